@@ -1,7 +1,7 @@
 //! Runs each node in its own process, so that you can kill one and watch it restart.
 //!
-//! A child shuts down cleanly when its standard input closes. So all children stop with their parent, however the
-//! parent exits.
+//! A child shuts down cleanly when its standard input closes. So all children stop with their
+//! parent, however the parent exits.
 
 use crate::node_log::NodeLog;
 use crate::pace::Slowdown;
@@ -35,7 +35,8 @@ const REASSURANCE: Duration = Duration::from_secs(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a killed node stays down, so that you can watch the other nodes meanwhile.
 const RESTART_PAUSE: Duration = Duration::from_secs(5);
-/// A node that shuts down cleanly so soon after its start was removed from the cluster. A restart would not help.
+/// A node that shuts down cleanly so soon after its start was removed from the cluster. A restart
+/// would not help.
 const NOTHING_TO_DO: Duration = Duration::from_secs(3);
 /// How often the size of a log is checked.
 const ROTATION_INTERVAL: Duration = Duration::from_secs(5);
@@ -83,7 +84,8 @@ impl ChildrenConfig {
         let mut ports = Vec::new();
         for name in names {
             let reserved = [reserve_port()?, reserve_port()?, reserve_port()?];
-            let [client, peer, for_redis] = reserved.each_ref().map(|port| port.address().to_string());
+            let [client, peer, for_redis] =
+                reserved.each_ref().map(|port| port.address().to_string());
             let client_urls = vec![format!("http://{client}")];
             members.push(Member { client_urls, ..Member::new(node_id(&token, name), name, &peer) });
             redis.push(for_redis);
@@ -125,13 +127,17 @@ pub(crate) fn reserve(
     let mut ports = Vec::new();
     for _ in 0..count {
         let reserved = ReservedPort::at_or_after(next).map_err(|error| {
-            Failure::new(format!("no free port from {next} on: {error}; choose another one with {flag}"))
+            Failure::new(format!(
+                "no free port from {next} on: {error}; choose another one with {flag}"
+            ))
         })?;
         next = port_of(&reserved).saturating_add(1);
         ports.push(reserved);
     }
     if port.is_some_and(|port| port != port_of(&ports[0])) {
-        return Err(Failure::new(format!("port {first} is in use; choose another one with {flag}")));
+        return Err(Failure::new(format!(
+            "port {first} is in use; choose another one with {flag}"
+        )));
     }
     Ok(ports)
 }
@@ -143,7 +149,8 @@ pub(crate) fn port_of(reserved: &ReservedPort) -> u16 {
 /// What a signal does to a child.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Signal {
-    /// It stops at once, as if it had crashed, and is restarted after a moment. Then its clock is right.
+    /// It stops at once, as if it had crashed, and is restarted after a moment. Then its clock is
+    /// right.
     Kill,
     /// It does nothing until [`Signal::Resume`].
     Pause,
@@ -231,7 +238,8 @@ impl Children {
         }
 
         // If one fails, the others may wait for it forever.
-        try_join_all(starting.iter_mut().map(|(process, node)| node.wait_until_ready(process))).await?;
+        try_join_all(starting.iter_mut().map(|(process, node)| node.wait_until_ready(process)))
+            .await?;
 
         for (process, node) in starting {
             let (sender, signals) = mpsc::unbounded_channel();
@@ -256,7 +264,8 @@ impl PidFile {
     /// The node must be ready: it accepts no unknown files in a new data directory.
     fn write(&self, process: &Child) -> Result<(), Failure> {
         let id = process.id().unwrap_or_default();
-        fs::write(&self.0, format!("{id}\n")).map_err(|source| Failure::File { path: self.0.clone(), source })
+        fs::write(&self.0, format!("{id}\n"))
+            .map_err(|source| Failure::File { path: self.0.clone(), source })
     }
 
     /// Another process can get the same id once the node has exited.
@@ -276,9 +285,16 @@ fn secret_file(config: &ChildrenConfig) -> PathBuf {
     config.data.join("peer-secret")
 }
 
-fn arguments(config: &ChildrenConfig, member: &Member, redis: &str) -> Result<Vec<String>, Failure> {
-    let cluster: Vec<String> =
-        config.members.iter().map(|member| format!("{}={}", member.name, member.peer_address())).collect();
+fn arguments(
+    config: &ChildrenConfig,
+    member: &Member,
+    redis: &str,
+) -> Result<Vec<String>, Failure> {
+    let cluster: Vec<String> = config
+        .members
+        .iter()
+        .map(|member| format!("{}={}", member.name, member.peer_address()))
+        .collect();
     let client = member.client_urls.first().map_or("", |url| url.trim_start_matches("http://"));
     let mut arguments: Vec<String> = ["serve", "--until-stdin-closes"].map(str::to_owned).to_vec();
     let mut flag = |name: &str, value: String| arguments.extend([name.to_owned(), value]);
@@ -322,7 +338,9 @@ impl Supervisor {
         let mut command = Command::new(&self.program);
         // Variables that are meant for another node must not change the settings of these.
         for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with(quorate_serve::variables::PREFIX) && name != LOG_VARIABLE {
+            if name.to_string_lossy().starts_with(quorate_serve::variables::PREFIX)
+                && name != LOG_VARIABLE
+            {
                 command.env_remove(name);
             }
         }
@@ -332,7 +350,9 @@ impl Supervisor {
 
         command.args(&self.arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         let process = command.process_group(0).kill_on_drop(true).spawn();
-        process.map_err(|error| Failure::new(format!("cannot start {}: {error}", self.program.display())))
+        process.map_err(|error| {
+            Failure::new(format!("cannot start {}: {error}", self.program.display()))
+        })
     }
 
     /// Waits until the child reports that it is ready, or exits.
@@ -341,8 +361,15 @@ impl Supervisor {
         let mut lines = BufReader::new(process.stdout.take().expect("it is piped")).lines();
         loop {
             match tokio::time::timeout(REASSURANCE, lines.next_line()).await {
-                Ok(Ok(Some(line))) if line.starts_with("ready") => return self.pid_file.write(process),
-                Ok(_) => return Err(Failure::new(format!("{name} did not start: {}", self.last_error()))),
+                Ok(Ok(Some(line))) if line.starts_with("ready") => {
+                    return self.pid_file.write(process);
+                }
+                Ok(_) => {
+                    return Err(Failure::new(format!(
+                        "{name} did not start: {}",
+                        self.last_error()
+                    )));
+                }
                 Err(_) => eprintln!("{name} is still loading its data …"),
             }
         }
@@ -361,7 +388,8 @@ impl Supervisor {
     ) {
         let name = &self.name;
         let mut started_at = Instant::now();
-        while let Some(status) = self.wait_for_exit(&mut process, &mut stopped, &mut signals).await {
+        while let Some(status) = self.wait_for_exit(&mut process, &mut stopped, &mut signals).await
+        {
             self.pid_file.remove();
             let how = match status {
                 Ok(status) if status.success() && started_at.elapsed() < NOTHING_TO_DO => {

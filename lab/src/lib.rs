@@ -1,5 +1,5 @@
-//! Clusters on one machine, for development and for learning: `quorate up`, the demos, and the interactive lab with its
-//! tour.
+//! Clusters on one machine, for development and for learning: `quorate up`, the demos, and the
+//! interactive lab with its tour.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,6 @@
-//! Files that `quorate up` leaves in its data directory: its keyspace declarations, so that the next run needs no
-//! `--config`, and its endpoints while it runs, so that other commands find all nodes.
+//! Files that `quorate up` leaves in its data directory: its keyspace declarations, so that the
+//! next run needs no `--config`, and its endpoints while it runs, so that other commands find all
+//! nodes.
 
 use quorate_command::connection::ENDPOINTS_FILE;
 use quorate_command::failure::Failure;
@@ -10,7 +11,8 @@ use std::path::{Path, PathBuf};
 const KEYSPACES_FILE: &str = "keyspaces.toml";
 const LOCK_FILE: &str = "lock";
 
-/// Creates the data directory if it does not exist, and keeps other clusters from using it until the result is dropped.
+/// Creates the data directory if it does not exist, and keeps other clusters from using it until
+/// the result is dropped.
 ///
 /// # Errors
 /// A [`Failure`] if another cluster uses it, or if it cannot be written.
@@ -39,8 +41,13 @@ pub(crate) struct Published {
 }
 
 impl Published {
-    /// Call this only when all nodes are ready: declarations that they rejected must not replace the old ones.
-    pub(crate) fn new(data: &Path, endpoints: &[&str], declarations: Option<&Path>) -> io::Result<Self> {
+    /// Call this only when all nodes are ready: declarations that they rejected must not replace
+    /// the old ones.
+    pub(crate) fn new(
+        data: &Path,
+        endpoints: &[&str],
+        declarations: Option<&Path>,
+    ) -> io::Result<Self> {
         if let Some(file) = declarations {
             // This goes through another file, because `from` may be the saved file itself.
             let new = data.join("keyspaces.toml.new");

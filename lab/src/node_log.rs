@@ -1,4 +1,5 @@
-//! The log files of nodes that run as child processes. The terminal shows only what their parent says.
+//! The log files of nodes that run as child processes. The terminal shows only what their parent
+//! says.
 
 use quorate_command::failure::Failure;
 use std::fs::{self, File};
@@ -32,10 +33,12 @@ impl NodeLog {
         Ok(file)
     }
 
-    /// Moves the lines of a full log to `NODE.log.1`. The node keeps its open file, so it is copied and truncated.
+    /// Moves the lines of a full log to `NODE.log.1`. The node keeps its open file, so it is copied
+    /// and truncated.
     pub(crate) fn rotate(&self) -> io::Result<()> {
         if fs::metadata(&self.0)?.len() > LEN_MAX_BYTES {
-            // If the disk has no room for the copy, the data needs the space more than old lines do.
+            // If the disk has no room for the copy, the data needs the space more than old lines
+            // do.
             let copied = fs::copy(&self.0, self.0.with_extension("log.1"));
             File::create(&self.0)?;
             copied?;
@@ -57,11 +60,14 @@ impl NodeLog {
     }
 }
 
-/// Saves the logs of a temporary cluster from deletion, and adds their new directory to the failure.
+/// Saves the logs of a temporary cluster from deletion, and adds their new directory to the
+/// failure.
 pub(crate) fn keep_logs(data: &Path, failure: Failure) -> Failure {
     let kept = data.with_extension(LOG_DIR);
     match fs::rename(data.join(LOG_DIR), &kept) {
-        Ok(()) => Failure::new(format!("{failure}\nThe logs of the nodes are in {}", kept.display())),
+        Ok(()) => {
+            Failure::new(format!("{failure}\nThe logs of the nodes are in {}", kept.display()))
+        }
         Err(_) => failure,
     }
 }

@@ -1,9 +1,10 @@
 //! Adapts demos to a busy machine.
 //!
-//! **Problem.** Demos draw conclusions from timeouts. On a busy machine, requests and elections also time out without
-//! a fault. **Idea.** A demo measures which share of a core it gets, and stretches its times by that factor. It
-//! measures before it starts its cluster, so its own load does not count. Clients also slow down when the cluster
-//! falls behind, and [`lowered_rate`] reports that.
+//! **Problem.** Demos draw conclusions from timeouts. On a busy machine, requests and elections
+//! also time out without a fault. **Idea.** A demo measures which share of a core it gets, and
+//! stretches its times by that factor. It measures before it starts its cluster, so its own load
+//! does not count. Clients also slow down when the cluster falls behind, and [`lowered_rate`]
+//! reports that.
 
 use quorate_command::output::grouped;
 use quorate_os::thread_cpu_time;
@@ -46,8 +47,9 @@ impl Slowdown {
     /// A sentence that says which `times` are stretched. `None` on an idle machine.
     pub(crate) fn notice(self, times: &str) -> Option<String> {
         let factor = self.0;
-        (factor > 1)
-            .then(|| format!("Other programs keep this machine busy, so {times} are {factor} times as long."))
+        (factor > 1).then(|| {
+            format!("Other programs keep this machine busy, so {times} are {factor} times as long.")
+        })
     }
 
     /// Prints the [`Slowdown::notice`], if there is one.
@@ -79,13 +81,15 @@ impl RateWatch {
     }
 }
 
-/// A sentence that says that clients have slowed down. `None` if they have reached the `wanted` rate.
+/// A sentence that says that clients have slowed down. `None` if they have reached the `wanted`
+/// rate.
 pub(crate) fn lowered_rate(reached: f64, wanted: u32, unit: &str) -> Option<String> {
     if reached >= f64::from(wanted) * REACHED_SHARE {
         return None;
     }
 
-    let build = if quorate_command::SLOW_BUILD.is_some() { " with a development build" } else { "" };
+    let build =
+        if quorate_command::SLOW_BUILD.is_some() { " with a development build" } else { "" };
     Some(format!(
         "The demo lowered its rate from {} to {} {unit}: the cluster did not keep up on this machine{build}.",
         grouped(wanted.into()),
@@ -100,7 +104,8 @@ mod tests {
 
     #[test]
     fn the_slowdown_follows_the_share_of_a_core() {
-        let factor = |cpu_ms| Slowdown::of(Duration::from_millis(300), Duration::from_millis(cpu_ms)).0;
+        let factor =
+            |cpu_ms| Slowdown::of(Duration::from_millis(300), Duration::from_millis(cpu_ms)).0;
         assert_eq!([300, 240, 150, 100, 10, 0].map(factor), [1, 1, 2, 3, 4, 4]);
         assert_eq!(Slowdown::NONE.notice("timeouts"), None);
     }
@@ -116,6 +121,8 @@ mod tests {
     #[test]
     fn only_a_lower_rate_is_reported() {
         assert_eq!(lowered_rate(4_900.0, 5_000, "orders"), None);
-        assert!(lowered_rate(1_200.5, 5_000, "orders").unwrap().contains("from 5,000 to 1,200 orders"));
+        assert!(
+            lowered_rate(1_200.5, 5_000, "orders").unwrap().contains("from 5,000 to 1,200 orders")
+        );
     }
 }

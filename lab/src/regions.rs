@@ -1,9 +1,11 @@
-//! Regions on one machine: a network that delays messages between nodes of different regions, and can cut a region off.
+//! Regions on one machine: a network that delays messages between nodes of different regions, and
+//! can cut a region off.
 //!
-//! **Idea.** The members' addresses are those of relays, and the nodes listen elsewhere. A connection between nodes
-//! starts with the id of the node that dials, so its relay knows which regions it connects. What passes between two
-//! regions waits for half a round trip, and for as long as one of them is cut off. As on a real network, a cut closes
-//! no connection and reports no error.
+//! **Idea.** The members' addresses are those of relays, and the nodes listen elsewhere. A
+//! connection between nodes starts with the id of the node that dials, so its relay knows which
+//! regions it connects. What passes between two regions waits for half a round trip, and for as
+//! long as one of them is cut off. As on a real network, a cut closes no connection and reports no
+//! error.
 
 use bytes::{Bytes, BytesMut};
 use quorate_command::args::duration;
@@ -24,7 +26,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};
 
-/// Nodes give up a connection that takes longer than a second to open, and opening it takes two round trips.
+/// Nodes give up a connection that takes longer than a second to open, and opening it takes two
+/// round trips.
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 /// Like nodes, a relay does not try longer to open a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,8 +79,8 @@ impl Shared {
 }
 
 impl RegionNetwork {
-    /// Puts a relay before each member, whose address becomes that of the relay. The members belong to the regions in
-    /// turn. `round_trip` is the time from one region to another and back.
+    /// Puts a relay before each member, whose address becomes that of the relay. The members belong
+    /// to the regions in turn. `round_trip` is the time from one region to another and back.
     ///
     /// # Errors
     /// A [`Failure`] if there is no free port.
@@ -146,12 +149,16 @@ impl RegionNetwork {
         self.shared.cut.send_replace(BTreeSet::new());
     }
 
-    /// Obeys `cut REGION` and `heal` on standard input, as long as the process runs. `names` are those of the regions.
+    /// Obeys `cut REGION` and `heal` on standard input, as long as the process runs. `names` are
+    /// those of the regions.
     pub(crate) fn read_commands(&self, names: Vec<String>) {
         let shared = self.shared.clone();
-        // Not a task: nothing can interrupt a read of standard input, and the runtime would wait for it.
+        // Not a task: nothing can interrupt a read of standard input, and the runtime would wait
+        // for it.
         std::thread::spawn(move || {
-            for line in io::stdin().lines().map_while(Result::ok).filter(|line| !line.trim().is_empty()) {
+            for line in
+                io::stdin().lines().map_while(Result::ok).filter(|line| !line.trim().is_empty())
+            {
                 match command(&line, &names) {
                     Some(Some(region)) => {
                         shared.cut_off(region);
@@ -161,7 +168,10 @@ impl RegionNetwork {
                         shared.cut.send_replace(BTreeSet::new());
                         println!("all regions are connected");
                     }
-                    None => println!("type `cut REGION` or `heal`; the regions are {}", names.join(", ")),
+                    None => println!(
+                        "type `cut REGION` or `heal`; the regions are {}",
+                        names.join(", ")
+                    ),
                 }
             }
         });
@@ -171,7 +181,11 @@ impl RegionNetwork {
 /// The round-trip time between regions, on the command line.
 pub(crate) fn round_trip(text: &str) -> Result<Duration, String> {
     let time = duration(text)?;
-    if time <= MAX_ROUND_TRIP { Ok(time) } else { Err(format!("at most {} ms", MAX_ROUND_TRIP.as_millis())) }
+    if time <= MAX_ROUND_TRIP {
+        Ok(time)
+    } else {
+        Err(format!("at most {} ms", MAX_ROUND_TRIP.as_millis()))
+    }
 }
 
 /// Raft's timing for nodes so far apart: a heartbeat must arrive before the next election.
@@ -247,7 +261,8 @@ impl Route {
         let _ = self.shared.cut.subscribe().wait_for(|cut| !cut.contains(&link(from, to))).await;
     }
 
-    /// Carries data in one direction until its sender closes the connection and everything has arrived.
+    /// Carries data in one direction until its sender closes the connection and everything has
+    /// arrived.
     async fn carry(
         &self,
         mut received: BytesMut,
@@ -309,8 +324,9 @@ mod tests {
         let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = node.local_addr().unwrap().to_string();
         let mut members = [1, 2].map(|id| Member::new(NodeId(id), "", &address));
-        let network =
-            RegionNetwork::start(Duration::from_millis(2), &["eu", "us"], &mut members).await.unwrap();
+        let network = RegionNetwork::start(Duration::from_millis(2), &["eu", "us"], &mut members)
+            .await
+            .unwrap();
         assert_eq!(network.node_address(&members[0]), Some(address));
         let mut nodes = Vec::new();
         for from in [1, 2] {

@@ -49,7 +49,9 @@ impl Svg {
 
     /// A dashed vertical line.
     pub(crate) fn moment(&mut self, x: f64, top: f64, bottom: f64) {
-        self.put(format_args!("<path d=\"M{x:.1} {top}V{bottom}\" stroke=\"#555\" stroke-dasharray=\"4\"/>"));
+        self.put(format_args!(
+            "<path d=\"M{x:.1} {top}V{bottom}\" stroke=\"#555\" stroke-dasharray=\"4\"/>"
+        ));
     }
 
     pub(crate) fn curve(&mut self, points: impl Iterator<Item = Point>, color: &str) {

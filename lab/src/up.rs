@@ -11,7 +11,9 @@ use quorate_command::connection::DATA_DIR;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
 use quorate_command::output::counted;
-use quorate_driver::{ChangeError, Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start};
+use quorate_driver::{
+    ChangeError, Handle, Member, NodeConfig, PeerSecret, Running, Timing, node_id, start,
+};
 use quorate_node::declaration::{Change, DEFAULT_KEYSPACE, Declarations};
 use quorate_os::ReservedPort;
 use quorate_redis_server::Memory;
@@ -50,11 +52,12 @@ pub struct Args {
     /// Number of nodes [default: 3, or as many as the data directory has]
     #[arg(long, value_name = "N")]
     nodes: Option<usize>,
-    /// Client port of the first node; the others use the next free ports [default: 2379, or the next free one]
+    /// Client port of the first node; the others use the next free ports [default: 2379, or the
+    /// next free one]
     #[arg(long)]
     port: Option<u16>,
-    /// Port of the first node for Redis clients; the others use the next free ports [default: 6379, or the next free
-    /// one]
+    /// Port of the first node for Redis clients; the others use the next free ports [default: 6379,
+    /// or the next free one]
     #[arg(long)]
     redis_port: Option<u16>,
     /// What a follower does with Redis commands that only the leader can execute
@@ -66,26 +69,28 @@ pub struct Args {
     /// Keep all data in memory
     #[arg(long, conflicts_with = "data")]
     ephemeral: bool,
-    /// Run each node in its own process, and write its process ID to DATA/NODE/pid, so that you can kill one; it
-    /// restarts after a few seconds. The logs are in DATA/logs
+    /// Run each node in its own process, and write its process ID to DATA/NODE/pid, so that you can
+    /// kill one; it restarts after a few seconds. The logs are in DATA/logs
     #[arg(long, conflicts_with = "ephemeral")]
     processes: bool,
-    /// A TOML file with `[[keyspace]]` declarations; see `quorate keyspace explain --help` [default: that of the last
-    /// run with the same data]
+    /// A TOML file with `[[keyspace]]` declarations; see `quorate keyspace explain --help`
+    /// [default: that of the last run with the same data]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Simulate regions with these names, comma-separated. Nodes are named after their regions, and you can cut a
-    /// region off while the cluster runs
+    /// Simulate regions with these names, comma-separated. Nodes are named after their regions, and
+    /// you can cut a region off while the cluster runs
     #[arg(long, value_name = "NAME,…", value_delimiter = ',', value_parser = region_name, conflicts_with = "processes")]
     regions: Vec<String>,
     /// Round-trip time between regions
     #[arg(long, value_name = "TIME", default_value = "80ms", value_parser = round_trip, requires = "regions")]
     latency: Duration,
-    /// Start a temporary cluster of three nodes, and a page on which you can cut links, stop nodes, and see what the
-    /// clients of each consistency level get. --port is the port of the page [default: 2370, or the next free one]
+    /// Start a temporary cluster of three nodes, and a page on which you can cut links, stop nodes,
+    /// and see what the clients of each consistency level get. --port is the port of the page
+    /// [default: 2370, or the next free one]
     #[arg(long, conflicts_with_all = ["nodes", "redis_port", "redis_followers", "data", "ephemeral", "processes", "config", "regions"])]
     lab: bool,
-    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see docs/using/sagas.md
+    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see
+    /// docs/using/sagas.md
     #[arg(long, value_name = "FILE")]
     saga_credentials: Option<PathBuf>,
     #[command(flatten)]
@@ -96,7 +101,8 @@ pub struct Args {
     traces: TraceArgs,
 }
 
-/// The settings that all nodes share have the variables of `quorate serve`. The other flags describe the cluster.
+/// The settings that all nodes share have the variables of `quorate serve`. The other flags
+/// describe the cluster.
 fn add_variable(flag: clap::Arg) -> clap::Arg {
     let of_cluster = [
         "nodes",
@@ -118,7 +124,8 @@ fn add_variable(flag: clap::Arg) -> clap::Arg {
 }
 
 fn region_name(text: &str) -> Result<String, &'static str> {
-    let is_name = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
+    let is_name =
+        !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'-');
     if is_name { Ok(text.to_owned()) } else { Err("use lowercase letters, such as eu,na,ap") }
 }
 
@@ -235,7 +242,8 @@ impl Args {
         memory: &Memory,
         files: OpenFiles,
     ) -> Result<Served, Failure> {
-        let clients = ports.clients.iter().map(ReservedPort::listen).collect::<Result<Vec<_>, _>>()?;
+        let clients =
+            ports.clients.iter().map(ReservedPort::listen).collect::<Result<Vec<_>, _>>()?;
         let fronts = handles.iter().cloned().zip(clients);
         let connections = files.connections();
         let front = |(handle, listener)| {
@@ -244,12 +252,17 @@ impl Args {
             let connections = connections.clone();
             let sagas = Some(sagas);
             let memory = memory.clone();
-            Ok((handle, listener, ServerOptions { connections, sagas, memory, ..ServerOptions::default() }))
+            Ok((
+                handle,
+                listener,
+                ServerOptions { connections, sagas, memory, ..ServerOptions::default() },
+            ))
         };
         let mut served = Served::start(fronts.map(front).collect::<Result<Vec<_>, Failure>>()?)?;
         for (handle, reserved) in handles.iter().zip(&ports.redis) {
             let address = reserved.address().to_string();
-            let mut port = RedisPort::new(reserved.listen()?, address, self.redis_followers, memory.clone());
+            let mut port =
+                RedisPort::new(reserved.listen()?, address, self.redis_followers, memory.clone());
             files.limit_redis(&mut port.config);
             served.serve_redis(handle, port, None)?;
         }
@@ -354,8 +367,10 @@ impl Args {
                     "--nodes is less than the number of regions: each one needs a node".to_owned(),
                 ));
             }
-            let token =
-                format!("up-{:016x}", getrandom::u64().map_err(|error| Failure::new(error.to_string()))?);
+            let token = format!(
+                "up-{:016x}",
+                getrandom::u64().map_err(|error| Failure::new(error.to_string()))?
+            );
             let nodes = requested.unwrap_or(DEFAULT_NODES.max(self.regions.len()));
             Ok(ClusterFile { token, nodes, regions: self.regions.clone() })
         };
@@ -394,8 +409,13 @@ impl Args {
         }
     }
 
-    /// Saves the endpoints for other commands, and the keyspaces for the next run. An ephemeral cluster saves nothing.
-    fn publish(&self, members: &[Member], declarations: Option<&Path>) -> Result<Option<Published>, Failure> {
+    /// Saves the endpoints for other commands, and the keyspaces for the next run. An ephemeral
+    /// cluster saves nothing.
+    fn publish(
+        &self,
+        members: &[Member],
+        declarations: Option<&Path>,
+    ) -> Result<Option<Published>, Failure> {
         if self.ephemeral {
             return Ok(None);
         }
@@ -434,7 +454,8 @@ impl Args {
         }
         println!("\nTry, in another terminal in this directory:\n");
         let is_found = !self.ephemeral && self.data == Path::new(DATA_DIR);
-        let flag = if is_found { String::new() } else { format!(" --endpoints {}", endpoints.join(",")) };
+        let flag =
+            if is_found { String::new() } else { format!(" --endpoints {}", endpoints.join(",")) };
         for command in ["kv put greeting hello", "redis incr visits", "status"] {
             println!("  {} {command}{flag}", quorate_command::program());
         }
@@ -449,7 +470,11 @@ impl Args {
     fn warn_of_other_servers(&self, endpoints: &[&str], redis_ports: &[u16]) {
         let is_usual = |endpoint: &&str| endpoint.ends_with(&format!(":{DEFAULT_PORT}"));
         let others = [
-            (self.port.is_none() && !endpoints.first().is_some_and(is_usual), DEFAULT_PORT, "etcdctl"),
+            (
+                self.port.is_none() && !endpoints.first().is_some_and(is_usual),
+                DEFAULT_PORT,
+                "etcdctl",
+            ),
             (
                 self.redis_port.is_none() && redis_ports.first() != Some(&DEFAULT_REDIS_PORT),
                 DEFAULT_REDIS_PORT,
@@ -489,7 +514,11 @@ fn members(cluster: &ClusterFile, ports: &Ports) -> Vec<Member> {
         let name = cluster.name(position);
         Member {
             client_urls: vec![format!("http://{}", ports.clients[position].address())],
-            ..Member::new(node_id(&cluster.token, &name), &name, &ports.peers[position].address().to_string())
+            ..Member::new(
+                node_id(&cluster.token, &name),
+                &name,
+                &ports.peers[position].address().to_string(),
+            )
         }
     };
     (0..cluster.nodes).map(member).collect()
@@ -517,13 +546,18 @@ async fn wait_for_leader(nodes: &[Handle]) -> Result<String, Failure> {
         let known = status.wait_for(|status| status.leader.is_some());
         match tokio::time::timeout_at(deadline, known).await {
             Ok(Ok(status)) => leader = status.leader,
-            _ => return Err(Failure::new(format!("no leader was elected within {LEADER_TIMEOUT:?}"))),
+            _ => {
+                return Err(Failure::new(format!(
+                    "no leader was elected within {LEADER_TIMEOUT:?}"
+                )));
+            }
         }
         node.sync_catalog()
             .await
             .map_err(|failure| Failure::new(format!("the keyspaces are not ready: {failure}")))?;
     }
-    let name =
-        |id| nodes[0].members().iter().find(|member| member.id == id).map(|member| member.name.clone());
+    let name = |id| {
+        nodes[0].members().iter().find(|member| member.id == id).map(|member| member.name.clone())
+    };
     Ok(leader.and_then(name).unwrap_or_default())
 }

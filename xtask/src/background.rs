@@ -1,7 +1,7 @@
 //! Runs commands in parallel to other steps.
 //!
-//! **Problem.** Tests with real processes mostly wait: for elections, restarts and downloads. **Idea.** Several run at
-//! the same time, and each one's output is shown when it has ended.
+//! **Problem.** Tests with real processes mostly wait: for elections, restarts and downloads.
+//! **Idea.** Several run at the same time, and each one's output is shown when it has ended.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -38,7 +38,8 @@ impl Background {
     /// # Errors
     /// If `is_good` refuses the exit status.
     pub fn finish(mut self, is_good: fn(&ExitStatus) -> bool) -> Result<(), String> {
-        let ended = self.process.wait().map_err(|source| format!("cannot wait for it: {source}"))?;
+        let ended =
+            self.process.wait().map_err(|source| format!("cannot wait for it: {source}"))?;
         print!("{}", std::fs::read_to_string(&self.output).unwrap_or_default());
         if is_good(&ended) { Ok(()) } else { Err(format!("`{}` ended with {ended}", self.name)) }
     }

@@ -1,4 +1,5 @@
-//! Builds the programs that steps run, in the same way as `cargo test`, so that nothing is built twice.
+//! Builds the programs that steps run, in the same way as `cargo test`, so that nothing is built
+//! twice.
 
 use crate::steps;
 use std::path::{Path, PathBuf};
@@ -16,11 +17,16 @@ pub fn build(root: &Path) -> Result<PathBuf, String> {
 /// # Errors
 /// If it does not build.
 pub fn build_optimized(root: &Path, profile: &str) -> Result<PathBuf, String> {
-    steps::cargo(root, &["build", "--locked", "--profile", profile, "--package", "quorate-cli"], &[])?;
+    steps::cargo(
+        root,
+        &["build", "--locked", "--profile", profile, "--package", "quorate-cli"],
+        &[],
+    )?;
     Ok(dir(root, Some(profile)).join("quorate"))
 }
 
-/// Builds `quorate` from another working copy, with more arguments. This replaces the program that [`build`] has built.
+/// Builds `quorate` from another working copy, with more arguments. This replaces the program that
+/// [`build`] has built.
 ///
 /// # Errors
 /// If it does not build.
@@ -28,7 +34,11 @@ pub fn build_from(root: &Path, source: &Path, more: &[&str]) -> Result<PathBuf, 
     let which = ["--locked", "--bin", "quorate"];
     let built = dir(root, None);
     let target = target(root).display().to_string();
-    steps::cargo(source, &[&["build"][..], &which, more].concat(), &[("CARGO_TARGET_DIR", &target)])?;
+    steps::cargo(
+        source,
+        &[&["build"][..], &which, more].concat(),
+        &[("CARGO_TARGET_DIR", &target)],
+    )?;
     Ok(built.join("quorate"))
 }
 
@@ -38,6 +48,7 @@ pub fn dir(root: &Path, profile: Option<&str>) -> PathBuf {
 }
 
 fn target(root: &Path) -> PathBuf {
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
+    let target =
+        std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
     root.join(target)
 }

@@ -1,7 +1,8 @@
 //! `cargo xtask ci`: runs named, timed steps.
 //!
-//! **Problem.** Checks with real nodes mostly wait. Compilers and simulations never do. **Idea.** The first kind runs
-//! in order, and starts as soon as the programs are built. The second kind runs beside it, at a lower priority.
+//! **Problem.** Checks with real nodes mostly wait. Compilers and simulations never do. **Idea.**
+//! The first kind runs in order, and starts as soon as the programs are built. The second kind runs
+//! beside it, at a lower priority.
 
 use crate::background::Background;
 use crate::tree::Tree;
@@ -35,7 +36,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     report.step("format", || steps::cargo(root, &["fmt", "--all", "--", "--check"], &[]))?;
     report.step("build", || steps::run(&mut ci.cargo("build", "--bins")))?;
 
-    let test_build = ci.start("clippy", with_niceness(NEEDED_SOON, &ci.cargo("test", "--no-run")))?;
+    let test_build =
+        ci.start("clippy", with_niceness(NEEDED_SOON, &ci.cargo("test", "--no-run")))?;
     let mut background = ci.start_background()?;
     report.step("install", || installation.join().map_err(|_| "it has panicked".to_owned()))?;
     report.step("clients", || ci.check_clients(is_full))?;
@@ -106,12 +108,16 @@ impl Ci<'_> {
 
     /// The commands for all tests that the README's command leaves out or scales down.
     fn full_tests(&self) -> Result<FullTests, String> {
-        let tree = Tree::read(self.root).map_err(|source| format!("cannot read the manifests: {source}"))?;
-        let [mut computing, mut scaled, mut slow] = [(); 3].map(|()| self.cargo("test", "--no-fail-fast"));
+        let tree = Tree::read(self.root)
+            .map_err(|source| format!("cannot read the manifests: {source}"))?;
+        let [mut computing, mut scaled, mut slow] =
+            [(); 3].map(|()| self.cargo("test", "--no-fail-fast"));
 
         for (name, dir) in tree.crates() {
-            let manifest = &tree.file(&format!("{dir}/Cargo.toml")).expect("each crate has one").text;
-            let mut sources = tree.ending(".rs").filter(|file| file.path.starts_with(&format!("{dir}/")));
+            let manifest =
+                &tree.file(&format!("{dir}/Cargo.toml")).expect("each crate has one").text;
+            let mut sources =
+                tree.ending(".rs").filter(|file| file.path.starts_with(&format!("{dir}/")));
             let command = if manifest.contains("[workspace") {
                 continue;
             } else if !FOR_SERVERS.iter().any(|library| manifest.contains(library)) {
@@ -130,7 +136,10 @@ impl Ci<'_> {
             (&mut slow, "--ignored"),
         ];
         for (command, selection) in groups {
-            command.args(["--tests", "--", selection]).envs([steps::FULL_SCALE]).env_remove("TEST_SEED");
+            command
+                .args(["--tests", "--", selection])
+                .envs([steps::FULL_SCALE])
+                .env_remove("TEST_SEED");
         }
         Ok(FullTests { computing, scaled, slow })
     }
@@ -145,16 +154,19 @@ impl Ci<'_> {
 
     /// Starts the checks that need only CPU time.
     fn start_background(&self) -> Result<Vec<Background>, String> {
-        let xtask =
-            std::env::current_exe().map_err(|source| format!("cannot find this program: {source}"))?;
+        let xtask = std::env::current_exe()
+            .map_err(|source| format!("cannot find this program: {source}"))?;
         let quorate = self.programs.join("quorate");
         let mut started = Vec::new();
         for (name, task) in [("site", "docs"), ("deny", "deny")] {
-            started.push(self.start(name, with_niceness(NEEDED_SOON, Command::new(&xtask).arg(task)))?);
+            started.push(
+                self.start(name, with_niceness(NEEDED_SOON, Command::new(&xtask).arg(task)))?,
+            );
         }
-        started.push(
-            self.start("smoke", with_niceness(NEEDED_LAST, Command::new(&quorate).args(steps::SMOKE)))?,
-        );
+        started.push(self.start(
+            "smoke",
+            with_niceness(NEEDED_LAST, Command::new(&quorate).args(steps::SMOKE)),
+        )?);
         Ok(started)
     }
 
@@ -173,18 +185,22 @@ impl Ci<'_> {
         for (name, arguments) in trials {
             started.push(self.start(name, interop::built(&self.programs, name, arguments))?);
         }
-        // A trial that is killed leaves its servers running, so all may end before a failure is reported.
+        // A trial that is killed leaves its servers running, so all may end before a failure is
+        // reported.
         let results = started.into_iter().map(|trial| trial.finish(interop::has_not_failed));
         let failures: Vec<String> = results.filter_map(Result::err).collect();
         if failures.is_empty() { Ok(()) } else { Err(failures.join("; ")) }
     }
 }
 
-/// Installs other programs while the build runs. Without them, some tests are skipped, or fail with `CI=true`.
+/// Installs other programs while the build runs. Without them, some tests are skipped, or fail with
+/// `CI=true`.
 fn install_programs() {
     // Tests use the first four; the others create networks for fault injection.
     packages::offer(&["etcd-client", "redis-server", "postgresql", "curl", "iproute2", "nftables"]);
-    for package in ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium", "tcl"] {
+    for package in
+        ["python3-pip", "python3-venv", "npm", "faketime", "prometheus", "chromium", "tcl"]
+    {
         packages::offer(&[package]);
     }
     for package in [conda::REDIS, conda::VALKEY] {
@@ -213,11 +229,16 @@ fn with_niceness(niceness: &str, command: &Command) -> Command {
 struct Report(Vec<(&'static str, Duration)>);
 
 impl Report {
-    fn step(&mut self, name: &'static str, run: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
+    fn step(
+        &mut self,
+        name: &'static str,
+        run: impl FnOnce() -> Result<(), String>,
+    ) -> Result<(), String> {
         println!("── {name}, after {}", seconds(self.total()));
         let start = Instant::now();
-        run()
-            .map_err(|reason| format!("step `{name}` failed after {}: {reason}", seconds(start.elapsed())))?;
+        run().map_err(|reason| {
+            format!("step `{name}` failed after {}: {reason}", seconds(start.elapsed()))
+        })?;
         self.0.push((name, start.elapsed()));
         Ok(())
     }

@@ -32,7 +32,11 @@ const COMMANDS: [Command; 12] = [
         about: "check the licenses, duplicates and sources of dependencies; `--advisories` looks for known vulnerabilities",
         run: deny::run,
     },
-    Command { name: "fix", about: "format, and apply clippy's suggestions", run: |root, _| steps::fix(root) },
+    Command {
+        name: "fix",
+        about: "format, and apply clippy's suggestions",
+        run: |root, _| steps::fix(root),
+    },
     Command {
         name: "sim",
         about: "simulate clusters under faults; `--smoke`: as in CI, `--inject-bug NAME`: find a known bug, `--all-bugs`: find all",

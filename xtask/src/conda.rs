@@ -1,4 +1,5 @@
-//! Installs programs from conda-forge with `micromamba`, because distributions package few of them, and old ones.
+//! Installs programs from conda-forge with `micromamba`, because distributions package few of them,
+//! and old ones.
 
 use crate::steps;
 use std::fs;
@@ -21,8 +22,8 @@ pub fn installed(root: &Path, package: &str) -> Option<PathBuf> {
     programs.exists().then_some(programs)
 }
 
-/// Installs a package such as `coredns=1.8.4` below `target/conda`, unless it is there. Returns the directory of its
-/// programs. Several threads and processes can call this at the same time.
+/// Installs a package such as `coredns=1.8.4` below `target/conda`, unless it is there. Returns the
+/// directory of its programs. Several threads and processes can call this at the same time.
 ///
 /// # Errors
 /// If `micromamba` is missing or fails.
@@ -48,7 +49,14 @@ pub fn install(root: &Path, package: &str) -> Result<PathBuf, String> {
         let cache = work.join("cache");
         fs::create_dir_all(&prefix).map_err(failed)?;
         let mut create = Command::new(MICROMAMBA);
-        create.args(["create", "--quiet", "--yes", "--override-channels", "--channel", "conda-forge"]);
+        create.args([
+            "create",
+            "--quiet",
+            "--yes",
+            "--override-channels",
+            "--channel",
+            "conda-forge",
+        ]);
         create.arg("--prefix").arg(&prefix).arg(package);
         // It keeps downloads and a list of installations in the home directory.
         create.env("HOME", &cache);
@@ -58,8 +66,8 @@ pub fn install(root: &Path, package: &str) -> Result<PathBuf, String> {
     Ok(dir.join("bin"))
 }
 
-/// Installs a program that is also a crate, unless it is there, and returns its path. Without `micromamba`, cargo
-/// builds it below `target/tools`.
+/// Installs a program that is also a crate, unless it is there, and returns its path. Without
+/// `micromamba`, cargo builds it below `target/tools`.
 ///
 /// # Errors
 /// If the installation fails.
@@ -70,7 +78,9 @@ pub fn install_or_build(root: &Path, name: &str, version: &str) -> Result<PathBu
     let dir = root.join(format!("target/tools/{name}-{version}"));
     let program = dir.join("bin").join(name);
     if !program.exists() {
-        println!("building {name} {version}, which takes minutes; `{MICROMAMBA}` would download it instead");
+        println!(
+            "building {name} {version}, which takes minutes; `{MICROMAMBA}` would download it instead"
+        );
         let install = ["install", "--locked", name, "--version", version, "--root"];
         steps::run(steps::cargo_command(root, &install, &[]).arg(dir))?;
     }

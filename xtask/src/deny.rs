@@ -1,4 +1,5 @@
-//! `cargo xtask deny`: checks the licenses, duplicates and sources of dependencies against `deny.toml`.
+//! `cargo xtask deny`: checks the licenses, duplicates and sources of dependencies against
+//! `deny.toml`.
 
 use crate::{conda, steps};
 use std::path::Path;
@@ -6,8 +7,8 @@ use std::process::Command;
 
 const CARGO_DENY_VERSION: &str = "0.19.0";
 
-/// With `--advisories`, it checks the RustSec database instead. That result can change without a commit, so it is not
-/// part of `cargo xtask ci`.
+/// With `--advisories`, it checks the RustSec database instead. That result can change without a
+/// commit, so it is not part of `cargo xtask ci`.
 ///
 /// # Errors
 /// If a dependency violates a rule, or an exception is no longer needed.

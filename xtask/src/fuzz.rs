@@ -52,11 +52,14 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let mut failed = Vec::new();
     for target in targets {
         let directory = root.join("target/fuzz").join(target);
-        std::fs::create_dir_all(&directory).map_err(|error| format!("{}: {error}", directory.display()))?;
+        std::fs::create_dir_all(&directory)
+            .map_err(|error| format!("{}: {error}", directory.display()))?;
         let mut command = Command::new(&runner);
         command.current_dir(&directory).env("FUZZ_TARGET", target).args(LIMITS);
-        command.args([format!("-max_total_time={seconds}"), format!("-artifact_prefix=../{target}-")]);
-        if steps::run(command.args(["-dict=dictionary", "-print_final_stats=1", "corpus"])).is_err() {
+        command
+            .args([format!("-max_total_time={seconds}"), format!("-artifact_prefix=../{target}-")]);
+        if steps::run(command.args(["-dict=dictionary", "-print_final_stats=1", "corpus"])).is_err()
+        {
             failed.push(format!("target/fuzz/{target}-*"));
         }
     }
@@ -78,7 +81,8 @@ fn parse(arguments: &[String]) -> Result<(Vec<&'static str>, u32), String> {
     while let Some(argument) = rest.next() {
         if argument == "--seconds" {
             let number = rest.next().and_then(|number| number.parse().ok());
-            seconds = number.filter(|number| *number > 0).ok_or("--seconds needs a positive number")?;
+            seconds =
+                number.filter(|number| *number > 0).ok_or("--seconds needs a positive number")?;
         } else {
             let target = all.into_iter().find(|name| name == argument);
             targets.push(target.ok_or_else(|| format!("there is no target {argument:?}"))?);
@@ -90,7 +94,11 @@ fn parse(arguments: &[String]) -> Result<(Vec<&'static str>, u32), String> {
 /// Returns the program.
 fn build(root: &Path) -> Result<PathBuf, String> {
     let compiler = std::env::var("CXX").unwrap_or_else(|_| "c++".to_owned());
-    if Command::new(compiler.split(' ').next().unwrap_or_default()).arg("--version").output().is_err() {
+    if Command::new(compiler.split(' ').next().unwrap_or_default())
+        .arg("--version")
+        .output()
+        .is_err()
+    {
         return Err(format!(
             "libFuzzer needs a C++ compiler, but `{compiler}` does not run: install g++, or set CXX"
         ));
@@ -114,7 +122,8 @@ mod tests {
 
     #[test]
     fn arguments_select_targets_and_time() {
-        let parse = |line: &str| parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
+        let parse =
+            |line: &str| parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>());
         assert_eq!(parse(""), Ok((TARGETS.map(|(name, _)| name).to_vec(), 300)));
         assert_eq!(parse("--seconds 5 lua"), Ok((vec!["lua"], 5)));
         for wrong in ["luna", "--seconds", "--seconds 0", "--seconds lua"] {

@@ -1,4 +1,5 @@
-//! Tests with whole systems. They are a separate program (`testing/interop/`), because it takes long to build.
+//! Tests with whole systems. They are a separate program (`testing/interop/`), because it takes
+//! long to build.
 
 use crate::steps;
 use std::path::Path;
@@ -80,7 +81,10 @@ pub const COMPAT: &[Trial] = &[
 
 /// Measurements.
 pub const BENCH: &[Trial] = &[
-    Trial { name: "gateway-speed", about: "compare `quorate service gateway` with nginx and HAProxy" },
+    Trial {
+        name: "gateway-speed",
+        about: "compare `quorate service gateway` with nginx and HAProxy",
+    },
     Trial {
         name: "instructions",
         about: "count the instructions of Redis commands, and fail above their limits",
@@ -156,7 +160,8 @@ pub fn trials() -> impl Iterator<Item = &'static Trial> {
     COMPAT.iter().chain(BENCH).chain(TRIAL)
 }
 
-/// Runs the trial of this group that the first argument names. Without a name, or with `--help`, it describes them.
+/// Runs the trial of this group that the first argument names. Without a name, or with `--help`, it
+/// describes them.
 ///
 /// # Errors
 /// If the group has no such trial, or as [`run`].
@@ -165,7 +170,9 @@ pub fn run_named(root: &Path, group: &[Trial], arguments: &[String]) -> Result<(
     let trial = group.iter().find(|trial| name.is_some_and(|name| name == trial.name));
 
     match trial {
-        Some(trial) if arguments.iter().any(|argument| is_help(argument)) => println!("{}", trial.about),
+        Some(trial) if arguments.iter().any(|argument| is_help(argument)) => {
+            println!("{}", trial.about)
+        }
         Some(trial) => return run(root, trial.name, &arguments[1..]),
         None => {
             group.iter().for_each(|trial| println!("{:<16} {}", trial.name, trial.about));
@@ -194,11 +201,15 @@ pub fn run(root: &Path, name: &str, arguments: &[String]) -> Result<(), String> 
     let is_measurement = BENCH.iter().any(|trial| trial.name == name);
     let environment = is_measurement.then_some(("QUORATE_CORES", cores.as_str()));
 
-    steps::cargo(root, &start.into_iter().chain(arguments).collect::<Vec<_>>(), environment.as_slice())
+    steps::cargo(
+        root,
+        &start.into_iter().chain(arguments).collect::<Vec<_>>(),
+        environment.as_slice(),
+    )
 }
 
-/// The command for a test with the servers under test. Both programs are in the directory `programs`, where `cargo
-/// test` has built them.
+/// The command for a test with the servers under test. Both programs are in the directory
+/// `programs`, where `cargo test` has built them.
 pub fn built(programs: &Path, name: &str, arguments: &[&str]) -> Command {
     let mut command = Command::new(programs.join("interop"));
     command.arg(name).arg("--binary").arg(programs.join("quorate")).args(arguments);
@@ -229,7 +240,8 @@ mod tests {
     #[test]
     fn the_scheduled_workflow_runs_each_trial() {
         let workflow = include_str!("../../.github/workflows/scheduled.yml");
-        let commands = workflow.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(' ').nth(1));
+        let commands =
+            workflow.lines().filter_map(|line| line.trim().strip_prefix("- ")?.split(' ').nth(1));
         let commands: Vec<&str> = commands.collect();
         for trial in trials() {
             assert!(commands.contains(&trial.name), "add `{}` to scheduled.yml", trial.name);

@@ -26,14 +26,23 @@ const PACKAGES: [Package; 24] = [
     Package { name: "wrk", sign: Sign::Exists("/usr/bin/wrk") },
     Package { name: "etcd-client", sign: Sign::Runs(&["etcdctl", "version"]) },
     Package { name: "protobuf-compiler", sign: Sign::Runs(&["protoc", "--version"]) },
-    Package { name: "libprotobuf-dev", sign: Sign::Exists("/usr/include/google/protobuf/struct.proto") },
+    Package {
+        name: "libprotobuf-dev",
+        sign: Sign::Exists("/usr/include/google/protobuf/struct.proto"),
+    },
     Package { name: "python3-pip", sign: Sign::Runs(&["python3", "-m", "pip", "--version"]) },
-    Package { name: "python3-venv", sign: Sign::Runs(&["python3", "-c", "import ensurepip, venv"]) },
+    Package {
+        name: "python3-venv",
+        sign: Sign::Runs(&["python3", "-c", "import ensurepip, venv"]),
+    },
     Package { name: "redis-server", sign: Sign::Runs(&["redis-server", "--version"]) },
     Package { name: "redis-tools", sign: Sign::Runs(&["redis-benchmark", "--version"]) },
     Package { name: "tcl", sign: Sign::Exists("/usr/bin/tclsh") },
     Package { name: "npm", sign: Sign::Runs(&["npm", "--version"]) },
-    Package { name: "postgresql", sign: Sign::Runs(&["sh", "-c", "ls /usr/lib/postgresql/*/bin/pg_ctl"]) },
+    Package {
+        name: "postgresql",
+        sign: Sign::Runs(&["sh", "-c", "ls /usr/lib/postgresql/*/bin/pg_ctl"]),
+    },
     Package { name: "curl", sign: Sign::Runs(&["curl", "--version"]) },
     Package { name: "openssl", sign: Sign::Runs(&["openssl", "version"]) },
     Package { name: "iproute2", sign: Sign::Runs(&["ip", "-V"]) },
@@ -71,8 +80,9 @@ impl Package {
 /// # Errors
 /// The packages that could not be installed.
 pub fn need(names: &[&str]) -> Result<(), String> {
-    let missing =
-        || names.iter().copied().filter(|name| !Package::named(name).is_there()).collect::<Vec<_>>();
+    let missing = || {
+        names.iter().copied().filter(|name| !Package::named(name).is_there()).collect::<Vec<_>>()
+    };
     let wanted = missing();
     if wanted.is_empty() {
         return Ok(());
@@ -84,10 +94,13 @@ pub fn need(names: &[&str]) -> Result<(), String> {
     }
     let why = installed.err().unwrap_or_else(|| "it is installed but does not run".to_owned());
     let left = left.join(" ");
-    Err(format!("cannot install {left}: {why}. To install it yourself: sudo apt-get install {left}"))
+    Err(format!(
+        "cannot install {left}: {why}. To install it yourself: sudo apt-get install {left}"
+    ))
 }
 
-/// Installs optional packages. If that fails, prints the error, and the caller skips what needs them.
+/// Installs optional packages. If that fails, prints the error, and the caller skips what needs
+/// them.
 pub fn offer(names: &[&str]) {
     if let Err(reason) = need(names) {
         println!("some checks are skipped: {reason}");
@@ -97,7 +110,8 @@ pub fn offer(names: &[&str]) {
 fn install(names: &[&str]) -> Result<(), String> {
     let is_root = fs::read_dir("/root").is_ok();
     // A user without these rights continues without a password prompt.
-    let (program, first): (&str, &[&str]) = if is_root { ("env", &[]) } else { ("sudo", &["-n", "env"]) };
+    let (program, first): (&str, &[&str]) =
+        if is_root { ("env", &[]) } else { ("sudo", &["-n", "env"]) };
     // Do not start services, because tests start their own servers.
     let quiet = ["RUNLEVEL=1", "DEBIAN_FRONTEND=noninteractive", "apt-get"];
     let install = [&["install", "-q", "-y", "--no-install-recommends"], names].concat();
@@ -114,7 +128,11 @@ mod tests {
     #[test]
     fn each_package_stands_once_and_has_a_sign() {
         for (at, package) in PACKAGES.iter().enumerate() {
-            assert!(PACKAGES[..at].iter().all(|other| other.name != package.name), "{}", package.name);
+            assert!(
+                PACKAGES[..at].iter().all(|other| other.name != package.name),
+                "{}",
+                package.name
+            );
             assert!(match package.sign {
                 Sign::Runs(line) => !line.is_empty(),
                 Sign::Exists(file) => file.starts_with('/'),

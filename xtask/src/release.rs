@@ -1,8 +1,9 @@
 //! `cargo xtask release`: builds the files of a release in `target/release-files`.
 //!
-//! **Problem.** Compiling takes ten minutes, and leaves neither a service nor an image. **Idea.** Known tools package
-//! one stripped program: cargo-deb, umoci for the container image, and cargo-cyclonedx for the list of dependencies
-//! (SBOM). Missing ones are installed. The other files of the packages are in `packaging/`.
+//! **Problem.** Compiling takes ten minutes, and leaves neither a service nor an image. **Idea.**
+//! Known tools package one stripped program: cargo-deb, umoci for the container image, and
+//! cargo-cyclonedx for the list of dependencies (SBOM). Missing ones are installed. The other files
+//! of the packages are in `packaging/`.
 
 use crate::steps::{self, run as execute};
 use crate::{binary, packages};
@@ -46,7 +47,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let contents = empty(root.join("target/package"))?;
     collect(root, &program, &contents)?;
     let mut archive = Command::new("tar");
-    archive.args([&format!("--transform=s/^package/{name}/"), "--numeric-owner", "--owner=0", "--group=0"]);
+    archive.args([
+        &format!("--transform=s/^package/{name}/"),
+        "--numeric-owner",
+        "--owner=0",
+        "--group=0",
+    ]);
     archive.arg("-czf").arg(file("tar.gz"));
     execute(archive.arg("-C").arg(root.join("target")).arg("package"))?;
     let mut deb = Command::new(deb?);
@@ -81,26 +87,30 @@ fn collect(root: &Path, program: &Path, contents: &Path) -> Result<(), String> {
     execute(Command::new(&stripped).args(["man", "--dir"]).arg(contents.join("man")))?;
     for shell in ["bash", "fish", "zsh"] {
         let path = contents.join(format!("quorate.{shell}"));
-        let script = File::create(&path).map_err(|source| format!("{}: {source}", path.display()))?;
+        let script =
+            File::create(&path).map_err(|source| format!("{}: {source}", path.display()))?;
         execute(Command::new(&stripped).args(["completions", shell]).stdout(script))?;
     }
     Ok(())
 }
 
-/// A container image in OCI's format: the program, its libraries, and the certificate authorities for HTTPS.
+/// A container image in OCI's format: the program, its libraries, and the certificate authorities
+/// for HTTPS.
 fn image(program: &Path, dir: &Path, archive: &Path) -> Result<(), String> {
     let tree = dir.join("tree");
     let layer = dir.join("layer.tar");
     let layout = dir.join("layout");
     empty(dir.to_owned())?;
     execute(Command::new("install").arg("-D").arg(program).arg(tree.join("usr/bin/quorate")))?;
-    let linked = Command::new("ldd").arg(program).output().map_err(|source| format!("ldd: {source}"))?;
+    let linked =
+        Command::new("ldd").arg(program).output().map_err(|source| format!("ldd: {source}"))?;
     let linked = String::from_utf8_lossy(&linked.stdout);
     let libraries = linked.split_whitespace().filter(|word| word.starts_with('/'));
     execute(Command::new("cp").args(["-L", "--parents", CERTIFICATES]).args(libraries).arg(&tree))?;
     let tar = |action, user, path| {
         let mut tar = Command::new("tar");
-        tar.args([action, "--numeric-owner", "--owner", user, "--group", user, "--file"]).arg(&layer);
+        tar.args([action, "--numeric-owner", "--owner", user, "--group", user, "--file"])
+            .arg(&layer);
         execute(tar.arg("-C").arg(&tree).arg(path))
     };
     tar("--create", "0", ".")?;
@@ -116,13 +126,23 @@ fn image(program: &Path, dir: &Path, archive: &Path) -> Result<(), String> {
     umoci(&["new", "--image", &image])?;
     execute(Command::new("umoci").args(["raw", "add-layer", "--image", &image]).arg(&layer))?;
     let mut config = Command::new("umoci");
-    config.args(["config", "--image", &image, "--config.user", &format!("{IMAGE_USER}:{IMAGE_USER}")]);
+    config.args([
+        "config",
+        "--image",
+        &image,
+        "--config.user",
+        &format!("{IMAGE_USER}:{IMAGE_USER}"),
+    ]);
     config.args([
         "--config.entrypoint=quorate",
         "--config.env=PATH=/usr/bin",
         "--config.volume=/var/lib/quorate",
     ]);
-    config.args(["--config.exposedports=2379", "--config.exposedports=2380", "--config.exposedports=6379"]);
+    config.args([
+        "--config.exposedports=2379",
+        "--config.exposedports=2380",
+        "--config.exposedports=6379",
+    ]);
     execute(config.args(SERVE.split(' ').map(|word| format!("--config.cmd={word}"))))?;
     execute(Command::new("tar").arg("-cf").arg(archive).arg("-C").arg(&layout).arg("."))
 }

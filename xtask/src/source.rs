@@ -1,8 +1,8 @@
 //! A minimal parser of Rust code for the tidy rules.
 //!
-//! A full parser would be exact, but slow to build. The rules need three things: the code without comments and
-//! literals, the code without tests, and where functions begin and end. Removed text is replaced by spaces, so all
-//! positions stay the same.
+//! A full parser would be exact, but slow to build. The rules need three things: the code without
+//! comments and literals, the code without tests, and where functions begin and end. Removed text
+//! is replaced by spaces, so all positions stay the same.
 
 /// A function with a body.
 #[derive(PartialEq, Eq, Debug)]
@@ -10,7 +10,7 @@ pub struct Function {
     pub name: String,
     /// The line of `fn`, from 1.
     pub line: usize,
-    /// From `fn` to the closing brace.
+    /// The lines with code, from `fn` to the closing brace.
     pub line_count: usize,
 }
 
@@ -57,14 +57,15 @@ pub fn functions(code: &str) -> Vec<Function> {
     let bytes = code.as_bytes();
     let mut found = Vec::new();
     for at in words(code, "fn") {
-        let name: String = code[at + 2..].trim_start().chars().take_while(|c| is_word(*c as u32)).collect();
+        let name: String =
+            code[at + 2..].trim_start().chars().take_while(|c| is_word(*c as u32)).collect();
         // A function type has no name.
         let Some(open) = body_start(bytes, at).filter(|_| !name.is_empty()) else { continue };
         let end = matching_brace(bytes, open);
         found.push(Function {
             name,
             line: line_of(code, at),
-            line_count: code[at..end].matches('\n').count() + 1,
+            line_count: code[at..end].lines().filter(|line| !line.trim().is_empty()).count(),
         });
     }
     found
@@ -135,7 +136,8 @@ fn char_end(bytes: &[u8], start: usize) -> usize {
     (2..=5)
         .find(|len| bytes.get(start + len) == Some(&b'\''))
         .filter(|len| {
-            std::str::from_utf8(&bytes[start + 1..start + len]).is_ok_and(|s| s.chars().count() == 1)
+            std::str::from_utf8(&bytes[start + 1..start + len])
+                .is_ok_and(|s| s.chars().count() == 1)
         })
         .map_or(start, |len| start + len + 1)
 }
@@ -224,7 +226,8 @@ mod tests {
     #[test]
     fn functions_are_measured() {
         let code = "fn a<T>(f: fn(T) -> u8) -> u8\nwhere\n    T: Sized,\n{\n    fn b() {}\n}\ntrait X { fn c(); }\nstruct Y { f: fn() -> u8, g: u8 }";
-        let lens = |name: &str, line, line_count| Function { name: name.to_owned(), line, line_count };
+        let lens =
+            |name: &str, line, line_count| Function { name: name.to_owned(), line, line_count };
         assert_eq!(functions(code), [lens("a", 1, 6), lens("b", 5, 1)]);
     }
 

@@ -8,7 +8,8 @@ use std::process::Command;
 pub const FULL_SCALE: (&str, &str) = ("TEST_SCALE", "1");
 /// The seeds that are simulated for every change.
 pub const SMOKE_SEEDS: &str = "0..3000";
-/// The arguments of that simulation. All guarantees must hold, and the coverage points of all features must be reached.
+/// The arguments of that simulation. All guarantees must hold, and the coverage points of all
+/// features must be reached.
 pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-coverage"];
 
 /// Injects and searches each known bug, then minimizes and replays the failure.
@@ -16,7 +17,15 @@ pub const SMOKE: [&str; 4] = ["sim", "--seeds", SMOKE_SEEDS, "--require-coverage
 /// # Errors
 /// If a bug was not found.
 pub fn find_bugs(root: &Path) -> Result<(), String> {
-    let test = ["test", "--quiet", "--locked", "--profile", "injected-bugs", "--features", "injected-bugs"];
+    let test = [
+        "test",
+        "--quiet",
+        "--locked",
+        "--profile",
+        "injected-bugs",
+        "--features",
+        "injected-bugs",
+    ];
     let environment = [("RUST_BACKTRACE", "0"), ("SEARCH_BUGS", "1"), FULL_SCALE];
     let packages = ["quorate-leaderless", "quorate-crdt", "quorate-node"];
     let packages = packages.map(|package| ["--package", package]).concat();
@@ -50,7 +59,10 @@ pub fn fix(root: &Path) -> Result<(), String> {
 pub fn require_clippy() -> Result<(), String> {
     match Command::new("clippy-driver").arg("--version").output() {
         Ok(output) if output.status.success() => Ok(()),
-        _ => Err("`clippy-driver` is missing: install it with `rustup component add clippy`".to_owned()),
+        _ => {
+            Err("`clippy-driver` is missing: install it with `rustup component add clippy`"
+                .to_owned())
+        }
     }
 }
 
@@ -67,11 +79,15 @@ pub fn cargo<S: AsRef<OsStr>>(
 }
 
 /// The command that [`cargo`] runs.
-pub fn cargo_command<S: AsRef<OsStr>>(dir: &Path, arguments: &[S], environment: &[(&str, &str)]) -> Command {
+pub fn cargo_command<S: AsRef<OsStr>>(
+    dir: &Path,
+    arguments: &[S],
+    environment: &[(&str, &str)],
+) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(dir).args(arguments).envs(environment.iter().copied());
-    // `cargo run` has described this program in variables. The build script of `ring` watches them, so cargo would
-    // rebuild it and everything above it.
+    // `cargo run` has described this program in variables. The build script of `ring` watches them,
+    // so cargo would rebuild it and everything above it.
     for (name, _) in std::env::vars_os() {
         let text = name.to_string_lossy();
         if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {

@@ -1,6 +1,7 @@
 //! A directory for the tidy rules and the link check: all paths, and the content of text files.
 //!
-//! The rules work on this value instead of the disk, so that each one can be tested with a few lines.
+//! The rules work on this value instead of the disk, so that each one can be tested with a few
+//! lines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,7 +12,8 @@ const SKIPPED: [&str; 4] = [".git", "target", "quorate-data", "generated"];
 /// The maximum depth; the repository is much flatter.
 const MAX_DEPTH: usize = 16;
 /// The endings of the names of text files.
-const TEXT: [&str; 9] = [".rs", ".toml", ".md", ".proto", ".lock", ".yml", ".txt", ".html", ".ci/run"];
+const TEXT: [&str; 9] =
+    [".rs", ".toml", ".md", ".proto", ".lock", ".yml", ".txt", ".html", ".ci/run"];
 
 /// One text file.
 pub struct File {
@@ -99,7 +101,8 @@ impl Tree {
 
 /// The target of a link in `file`, as a path from the root.
 pub fn resolve(file: &str, link: &str) -> String {
-    let mut parts: Vec<&str> = if link.starts_with('/') { Vec::new() } else { file.split('/').collect() };
+    let mut parts: Vec<&str> =
+        if link.starts_with('/') { Vec::new() } else { file.split('/').collect() };
     parts.pop();
     for part in link.split('/') {
         match part {

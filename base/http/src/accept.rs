@@ -18,8 +18,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long open requests may take when the server stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Accepts connections until `stop` is true, and serves each one in its own task. `serve` must limit their number.
-/// Returns when all are closed. If this is dropped, they are closed immediately.
+/// Accepts connections until `stop` is true, and serves each one in its own task. `serve` must
+/// limit their number. Returns when all are closed. If this is dropped, they are closed
+/// immediately.
 pub async fn accept<F>(
     listener: TcpListener,
     mut stop: watch::Receiver<bool>,
@@ -42,7 +43,10 @@ pub async fn accept<F>(
     drop(listener);
     let all_closed = async { while connections.join_next().await.is_some() {} };
     if timeout(DRAIN_TIMEOUT, all_closed).await.is_err() {
-        tracing::info!(connections = connections.len(), "closing connections with unfinished requests");
+        tracing::info!(
+            connections = connections.len(),
+            "closing connections with unfinished requests"
+        );
     }
 }
 

@@ -20,7 +20,8 @@ pub struct HttpClient(Arc<Pools>);
 
 struct Pools {
     plain: Pool<Full<Bytes>>,
-    /// Created for the first URL with `https`. Many hosts have no trusted certificates, and need none.
+    /// Created for the first URL with `https`. Many hosts have no trusted certificates, and need
+    /// none.
     secure: OnceLock<Pool<Full<Bytes>>>,
     tls: TlsOptions,
     connect_timeout: Duration,
@@ -42,14 +43,18 @@ impl HttpClient {
         HttpClient::through(None, tls, connect_timeout)
     }
 
-    fn through(socket: Option<Arc<Path>>, tls: TlsOptions, connect_timeout: Duration) -> HttpClient {
+    fn through(
+        socket: Option<Arc<Path>>,
+        tls: TlsOptions,
+        connect_timeout: Duration,
+    ) -> HttpClient {
         let dial = Dial::new(None, false, connect_timeout).expect("there are no certificates");
         let plain = Pool::with(dial.through(socket.clone()), false);
         HttpClient(Arc::new(Pools { plain, secure: OnceLock::new(), tls, connect_timeout, socket }))
     }
 
-    /// The client for an endpoint that an operator has named. For a Unix socket, it sends all requests to
-    /// that socket. The URL of a request can never name one.
+    /// The client for an endpoint that an operator has named. For a Unix socket, it sends all
+    /// requests to that socket. The URL of a request can never name one.
     #[must_use]
     pub fn for_endpoint(&self, endpoint: &str) -> HttpClient {
         let Some(socket) = socket_path(endpoint) else { return self.clone() };
@@ -68,14 +73,22 @@ impl HttpClient {
     ) -> BoxFuture<'_, Result<Response, HttpError>> {
         Box::pin(async move {
             let late = |_| HttpError::Lost(format!("no response within {timeout:?}"));
-            tokio::time::timeout(timeout, self.exchange(request, body_len_max_bytes)).await.map_err(late)?
+            tokio::time::timeout(timeout, self.exchange(request, body_len_max_bytes))
+                .await
+                .map_err(late)?
         })
     }
 
-    async fn exchange(&self, request: Request, body_len_max_bytes: usize) -> Result<Response, HttpError> {
+    async fn exchange(
+        &self,
+        request: Request,
+        body_len_max_bytes: usize,
+    ) -> Result<Response, HttpError> {
         let pool = match request.uri().scheme_str() {
             Some("http") => &self.0.plain,
-            Some("https") => self.0.secure().map_err(|error| HttpError::Unreached(describe(&error)))?,
+            Some("https") => {
+                self.0.secure().map_err(|error| HttpError::Unreached(describe(&error)))?
+            }
             _ => {
                 let text = "the URL begins neither with http:// nor with https://";
                 return Err(HttpError::Unreached(text.to_owned()));

@@ -42,7 +42,11 @@ impl Dial {
     ///
     /// # Errors
     /// If the certificates are invalid, or if this host trusts none.
-    pub(crate) fn new(tls: Option<&TlsOptions>, http2: bool, timeout: Duration) -> Result<Dial, TlsError> {
+    pub(crate) fn new(
+        tls: Option<&TlsOptions>,
+        http2: bool,
+        timeout: Duration,
+    ) -> Result<Dial, TlsError> {
         let protocols: &[&str] = if http2 { quorate_tls::HTTP_2 } else { &["http/1.1"] };
         let tls = tls.map(|options| Connector::new(options, protocols)).transpose()?;
         Ok(Dial { tls, socket: None, timeout })
@@ -85,8 +89,8 @@ impl Service<Uri> for Dial {
     }
 }
 
-/// Tries the addresses of a host in turn. Each one gets its share of the time, so that an unresponsive one does not
-/// block the others.
+/// Tries the addresses of a host in turn. Each one gets its share of the time, so that an
+/// unresponsive one does not block the others.
 async fn reach(host: &str, limit: Duration) -> io::Result<TcpStream> {
     let addresses: Vec<SocketAddr> = tokio::net::lookup_host(host).await?.collect();
     let share = limit / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);

@@ -1,8 +1,9 @@
-//! HTTP: a small server, a client, and helpers for servers of any kind: routes, errors and their description.
+//! HTTP: a small server, a client, and helpers for servers of any kind: routes, errors and their
+//! description.
 //!
-//! **Invariants.** Clients that never finish a request do not delay others. No web page can use a port that is for
-//! operators. An error of the client says whether the service may have executed the request, because callers retry
-//! requests.
+//! **Invariants.** Clients that never finish a request do not delay others. No web page can use a
+//! port that is for operators. An error of the client says whether the service may have executed
+//! the request, because callers retry requests.
 
 #![forbid(unsafe_code)]
 
@@ -39,5 +40,6 @@ pub use routes::{
 pub use server::{IDLE_TIMEOUT, serve};
 pub use signature::{InvalidSigningKey, Signer};
 pub use web_page::{
-    host_name, is_for_monitoring, is_from_own_page, is_from_web_page, is_same_origin, may_be_rebound,
+    host_name, is_for_monitoring, is_from_own_page, is_from_web_page, is_same_origin,
+    may_be_rebound,
 };

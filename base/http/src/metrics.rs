@@ -8,7 +8,8 @@ use std::time::Duration;
 
 const KIND: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Metrics with all their samples. Each metric starts with [`MetricsText::family`], and its samples follow.
+/// Metrics with all their samples. Each metric starts with [`MetricsText::family`], and its samples
+/// follow.
 #[derive(Default)]
 pub struct MetricsText(String);
 
@@ -100,7 +101,11 @@ mod tests {
         let expect = "h_bucket{le=\"0.001\"} 2\nh_bucket{le=\"8.192\"} 3\nh_bucket{le=\"+Inf\"} 4\nh_sum 20.5\nh_count 4\n";
         assert_eq!(text.0, expect);
         let mut text = MetricsText::default();
-        text.histogram("h", &[("To", "a")], &Counted { upto: vec![(ms(1), 0)], count: 0, sum: ms(0) });
+        text.histogram(
+            "h",
+            &[("To", "a")],
+            &Counted { upto: vec![(ms(1), 0)], count: 0, sum: ms(0) },
+        );
         let expect = "h_bucket{To=\"a\",le=\"0.001\"} 0\nh_bucket{To=\"a\",le=\"+Inf\"} 0\nh_sum{To=\"a\"} 0\nh_count{To=\"a\"} 0\n";
         assert_eq!(text.0, expect);
     }

@@ -56,11 +56,13 @@ pub fn openapi(title: &str, errors: &[ErrorCode], sections: &[Section]) -> Value
     })
 }
 
-/// A type that is both read and written has the schema of requests, which its responses satisfy, too.
+/// A type that is both read and written has the schema of requests, which its responses satisfy,
+/// too.
 fn named_types(read: &mut SchemaGenerator, written: &mut SchemaGenerator) -> Map<String, Value> {
     let mut all = written.take_definitions(true);
     for (name, schema) in read.take_definitions(true) {
-        let is_same = all.get(&name).is_none_or(|other| other["description"] == schema["description"]);
+        let is_same =
+            all.get(&name).is_none_or(|other| other["description"] == schema["description"]);
         assert!(is_same, "two types have the name {name}");
         all.insert(name, schema);
     }
@@ -80,14 +82,17 @@ fn parameter(parameter: &Parameter) -> Value {
     let schema = match parameter.values {
         // `false` would count, too.
         Values::Flag => json!({ "type": "string", "enum": ["true"] }),
-        Values::Text if parameter.location == Location::Path => json!({ "type": "string", "minLength": 1 }),
+        Values::Text if parameter.location == Location::Path => {
+            json!({ "type": "string", "minLength": 1 })
+        }
         Values::Text => json!({ "type": "string" }),
         Values::Number => json!({ "type": "number" }),
         Values::From(min) => json!({ "type": "integer", "minimum": min }),
         Values::Between(min, max) => json!({ "type": "integer", "minimum": min, "maximum": max }),
         Values::OneOf(names) => json!({ "type": "string", "enum": names }),
     };
-    let mut described = json!({ "name": parameter.name, "in": location, "description": parameter.meaning });
+    let mut described =
+        json!({ "name": parameter.name, "in": location, "description": parameter.meaning });
     if let Some(example) = parameter.required {
         described["required"] = true.into();
         described["example"] = match schema["type"].as_str() {
@@ -103,36 +108,48 @@ fn parameter(parameter: &Parameter) -> Value {
 fn media(content: Content, generator: &mut SchemaGenerator) -> (&'static str, Value) {
     match content {
         Content::Json(schema) => (JSON, std::mem::take(schema(generator).ensure_object()).into()),
-        Content::Bytes => ("application/octet-stream", json!({ "type": "string", "format": "binary" })),
+        Content::Bytes => {
+            ("application/octet-stream", json!({ "type": "string", "format": "binary" }))
+        }
         Content::Events => ("text/event-stream", json!({ "type": "string" })),
     }
 }
 
 fn request_body(body: &Body, generator: &mut SchemaGenerator) -> Value {
     let (kind, schema) = media(body.content, generator);
-    let example: Value =
-        if kind == JSON { body.example.parse().expect("an example is JSON") } else { body.example.into() };
+    let example: Value = if kind == JSON {
+        body.example.parse().expect("an example is JSON")
+    } else {
+        body.example.into()
+    };
     json!({ "required": body.is_required, "content": { kind: { "schema": schema, "example": example } } })
 }
 
-fn responses(operation: &Operation, errors: &BTreeSet<ErrorCode>, generator: &mut SchemaGenerator) -> Value {
+fn responses(
+    operation: &Operation,
+    errors: &BTreeSet<ErrorCode>,
+    generator: &mut SchemaGenerator,
+) -> Value {
     let problem = generator.subschema_for::<Problem>();
     let mut all = json!({});
     for code in errors {
         let same = errors.iter().filter(|other| other.status() == code.status());
         let names: Vec<String> = same.map(|code| format!("`{}`", code.name())).collect();
         let content = json!({ PROBLEM_JSON: { "schema": problem } });
-        all[code.status().as_str()] = json!({ "description": names.join(", "), "content": content });
+        all[code.status().as_str()] =
+            json!({ "description": names.join(", "), "content": content });
     }
     for (status, content) in operation.responses {
         let (kind, schema) = media(*content, generator);
         let response = &mut all[status.to_string()];
         if response.is_object() {
-            // The type has the further fields of an error, and other errors can have the same status.
+            // The type has the further fields of an error, and other errors can have the same
+            // status.
             response["content"][PROBLEM_JSON]["schema"] = json!({ "anyOf": [problem, schema] });
         } else {
-            let reason =
-                http::StatusCode::from_u16(*status).ok().and_then(|status| status.canonical_reason());
+            let reason = http::StatusCode::from_u16(*status)
+                .ok()
+                .and_then(|status| status.canonical_reason());
             *response = json!({ "description": reason.expect("a known status"), "content": { kind: { "schema": schema } } });
         }
     }

@@ -51,7 +51,8 @@ impl Values {
 #[derive(Clone, Copy, Debug)]
 pub struct Operation {
     pub method: &'static str,
-    /// As in axum, `{name}` stands for a segment, and `{*name}` for the rest of the path. `{name?}` can be empty.
+    /// As in axum, `{name}` stands for a segment, and `{*name}` for the rest of the path. `{name?}`
+    /// can be empty.
     pub path: &'static str,
     pub summary: &'static str,
     pub parameters: &'static [Parameter],
@@ -73,7 +74,15 @@ pub struct Body {
 impl Operation {
     #[must_use]
     pub const fn new(method: &'static str, path: &'static str, summary: &'static str) -> Operation {
-        Operation { method, path, summary, parameters: &[], body: None, responses: &[], errors: &[] }
+        Operation {
+            method,
+            path,
+            summary,
+            parameters: &[],
+            body: None,
+            responses: &[],
+            errors: &[],
+        }
     }
 
     #[must_use]
@@ -128,8 +137,18 @@ pub struct Parameter {
 
 impl Parameter {
     #[must_use]
-    pub const fn path(name: &'static str, example: &'static str, meaning: &'static str) -> Parameter {
-        Parameter { location: Location::Path, name, values: Values::Text, meaning, required: Some(example) }
+    pub const fn path(
+        name: &'static str,
+        example: &'static str,
+        meaning: &'static str,
+    ) -> Parameter {
+        Parameter {
+            location: Location::Path,
+            name,
+            values: Values::Text,
+            meaning,
+            required: Some(example),
+        }
     }
 
     #[must_use]

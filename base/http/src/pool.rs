@@ -1,7 +1,8 @@
 //! Reusable connections to services: hyper-util's pool, with our limits and errors.
 //!
-//! **Invariant.** The pool sends a request again only if none of it was written, because the host had closed an idle
-//! connection. A connection is used again only after its response was read completely.
+//! **Invariant.** The pool sends a request again only if none of it was written, because the host
+//! had closed an idle connection. A connection is used again only after its response was read
+//! completely.
 
 use crate::connect::Dial;
 use bytes::Bytes;
@@ -45,7 +46,8 @@ impl<B> Pool<B>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn Error + Send + Sync>>> + Send + Unpin + 'static,
 {
-    /// Connects with TLS if there are options for it. A connection must be open within `connect_timeout`.
+    /// Connects with TLS if there are options for it. A connection must be open within
+    /// `connect_timeout`.
     ///
     /// # Errors
     /// If the certificates are invalid, or if this host trusts none.
@@ -88,7 +90,9 @@ where
 fn classify(error: &legacy::Error) -> HttpError {
     let cause = error.source().unwrap_or(error);
     match cause.downcast_ref::<hyper::Error>() {
-        _ if error.is_connect() => HttpError::Unreached(format!("cannot connect: {}", describe(cause))),
+        _ if error.is_connect() => {
+            HttpError::Unreached(format!("cannot connect: {}", describe(cause)))
+        }
         Some(cause) if cause.is_parse() => HttpError::NotHttp,
         _ => HttpError::Lost(describe(cause)),
     }

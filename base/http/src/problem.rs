@@ -1,8 +1,9 @@
 //! The one form of errors in all JSON APIs.
 //!
-//! **Problem.** A status says too little: 404 can mean a missing key or a misspelled keyspace. A text can change.
-//! **Idea.** Each error has a code, which determines its status. **Invariant.** A code never changes its name or its
-//! status.
+//! **Problem.** A status says too little: 404 can mean a missing key or a misspelled keyspace. A
+//! text can change.
+//! **Idea.** Each error has a code, which determines its status. **Invariant.** A code never
+//! changes its name or its status.
 //!
 //! **Source.** RFC 9457, "Problem Details for HTTP APIs". `code` is an extension member.
 

@@ -3,7 +3,8 @@
 use http::Uri;
 use percent_encoding::percent_decode_str;
 
-/// The names and values after the `?`, in their order. A parameter without a value has an empty one.
+/// The names and values after the `?`, in their order. A parameter without a value has an empty
+/// one.
 #[derive(Clone, Debug)]
 pub struct Query(Vec<(String, String)>);
 
@@ -28,8 +29,12 @@ impl Query {
     pub fn only(self, known: &[&str]) -> Result<Query, String> {
         match self.0.iter().find(|(name, _)| !known.contains(&&**name)) {
             None => Ok(self),
-            Some((name, _)) if known.is_empty() => Err(format!("there is no parameter `{name}` here")),
-            Some((name, _)) => Err(format!("unknown parameter `{name}`; there are: {}", known.join(", "))),
+            Some((name, _)) if known.is_empty() => {
+                Err(format!("there is no parameter `{name}` here"))
+            }
+            Some((name, _)) => {
+                Err(format!("unknown parameter `{name}`; there are: {}", known.join(", ")))
+            }
         }
     }
 
@@ -73,7 +78,10 @@ mod tests {
     fn unknown_parameters_are_errors() {
         let only = |text: &str, known: &[&str]| Query::parse(text).only(known).map(drop);
         assert_eq!(only("a=1&b", &["a", "b"]), Ok(()));
-        assert_eq!(only("a&c=1", &["a", "b"]), Err("unknown parameter `c`; there are: a, b".to_owned()));
+        assert_eq!(
+            only("a&c=1", &["a", "b"]),
+            Err("unknown parameter `c`; there are: a, b".to_owned())
+        );
         assert_eq!(only("a", &[]), Err("there is no parameter `a` here".to_owned()));
     }
 }

@@ -1,8 +1,8 @@
 //! The table of an API's routes.
 //!
-//! **Problem.** A description that is written beside the code misses the next route. **Idea.** One table gives axum its
-//! routes, and describes them. **Invariant.** No request reaches a handler with a method, a path or a query parameter
-//! that the description lacks.
+//! **Problem.** A description that is written beside the code misses the next route. **Idea.** One
+//! table gives axum its routes, and describes them. **Invariant.** No request reaches a handler
+//! with a method, a path or a query parameter that the description lacks.
 
 use crate::operation::{Location, Operation};
 use crate::problem::{ErrorCode, json_error};
@@ -65,18 +65,22 @@ pub struct Arguments {
 
 impl Arguments {
     fn new(operation: &Operation, uri: &Uri) -> Result<Arguments, String> {
-        let known = operation.parameters.iter().filter(|parameter| parameter.location == Location::Query);
-        let query = Query::of(uri).only(&known.map(|parameter| parameter.name).collect::<Vec<_>>())?;
+        let known =
+            operation.parameters.iter().filter(|parameter| parameter.location == Location::Query);
+        let query =
+            Query::of(uri).only(&known.map(|parameter| parameter.name).collect::<Vec<_>>())?;
         Ok(Arguments { template: operation.path, uri: uri.clone(), query })
     }
 
-    /// A parameter in the path, still percent-encoded. It is empty if the route has none with this name.
+    /// A parameter in the path, still percent-encoded. It is empty if the route has none with this
+    /// name.
     #[must_use]
     pub fn raw(&self, name: &str) -> &str {
         let names = self.template.split('/');
         let values = self.uri.path().splitn(names.clone().count(), '/');
-        let is_meant =
-            |segment: &str| segment.starts_with('{') && segment.trim_matches(['{', '*', '?', '}']) == name;
+        let is_meant = |segment: &str| {
+            segment.starts_with('{') && segment.trim_matches(['{', '*', '?', '}']) == name
+        };
         names.zip(values).find(|(segment, _)| is_meant(segment)).map_or("", |(_, value)| value)
     }
 
@@ -91,11 +95,16 @@ impl Arguments {
     }
 }
 
-/// Handles the operation at a position of a table. With one type for all APIs, axum's code is compiled once.
-type Handler =
-    Arc<dyn Fn(usize, Arguments, Request) -> BoxFuture<'static, axum::response::Response> + Send + Sync>;
+/// Handles the operation at a position of a table. With one type for all APIs, axum's code is
+/// compiled once.
+type Handler = Arc<
+    dyn Fn(usize, Arguments, Request) -> BoxFuture<'static, axum::response::Response> + Send + Sync,
+>;
 
-fn method_routers(operations: Vec<&'static Operation>, handler: &Handler) -> Vec<(String, MethodRouter)> {
+fn method_routers(
+    operations: Vec<&'static Operation>,
+    handler: &Handler,
+) -> Vec<(String, MethodRouter)> {
     let mut by_path: BTreeMap<&str, (MethodRouter, Vec<&str>)> = BTreeMap::new();
     for (position, operation) in operations.into_iter().enumerate() {
         let handler = handler.clone();
@@ -112,8 +121,9 @@ fn method_routers(operations: Vec<&'static Operation>, handler: &Handler) -> Vec
     let mut all = Vec::new();
     for (path, (methods, mut allowed)) in by_path {
         allowed.sort_unstable();
-        let methods = methods
-            .fallback(async move |request: Parts| Unrouted(request).refuse(method_not_allowed(&allowed)));
+        let methods = methods.fallback(async move |request: Parts| {
+            Unrouted(request).refuse(method_not_allowed(&allowed))
+        });
         // A parameter of axum is never empty.
         if let Some(optional) = path.split('/').find(|segment| segment.ends_with("?}")) {
             all.push((path.replace(optional, ""), methods.clone()));
@@ -123,8 +133,8 @@ fn method_routers(operations: Vec<&'static Operation>, handler: &Handler) -> Vec
     all
 }
 
-/// A request for which no table has an operation. It is an extension of its refusal, so that a server can demand a
-/// login first.
+/// A request for which no table has an operation. It is an extension of its refusal, so that a
+/// server can demand a login first.
 #[derive(Clone, Debug)]
 pub struct Unrouted(pub Parts);
 
@@ -147,7 +157,8 @@ pub fn router(paths: Vec<(String, MethodRouter)>) -> Router {
 }
 
 impl<A: Copy + Debug + Send + Sync> Routes<A> {
-    /// The paths for a [`router`]. `handler` gets the requests for all operations, and `HEAD` for those with `GET`.
+    /// The paths for a [`router`]. `handler` gets the requests for all operations, and `HEAD` for
+    /// those with `GET`.
     pub fn paths<F>(
         &self,
         handler: impl Fn(Route<A>, Request) -> F + Send + Sync + 'static,
@@ -163,15 +174,21 @@ impl<A: Copy + Debug + Send + Sync> Routes<A> {
         method_routers(table.iter().map(|(_, operation)| operation).collect(), &handler)
     }
 
-    /// The route of a request, for tests that call a handler without a server. It builds a router each time.
+    /// The route of a request, for tests that call a handler without a server. It builds a router
+    /// each time.
     ///
     /// # Errors
     /// The refusal, if the API lacks the path, the method or a query parameter.
-    pub async fn resolve(&self, method: &Method, uri: &Uri) -> Result<Route<A>, http::Response<Bytes>> {
+    pub async fn resolve(
+        &self,
+        method: &Method,
+        uri: &Uri,
+    ) -> Result<Route<A>, http::Response<Bytes>> {
         let mut request = Request::new(Body::empty());
         *request.method_mut() = method.clone();
         *request.uri_mut() = uri.clone();
-        let Ok(response) = router(self.paths(async |route, _| axum::Extension(route))).call(request).await;
+        let Ok(response) =
+            router(self.paths(async |route, _| axum::Extension(route))).call(request).await;
         let (mut head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
         head.extensions.remove().ok_or_else(|| http::Response::from_parts(head, body))
@@ -179,22 +196,29 @@ impl<A: Copy + Debug + Send + Sync> Routes<A> {
 
     #[must_use]
     pub fn section(&self) -> Section {
-        let operations = self.table.iter().map(|(action, operation)| (format!("{action:?}"), *operation));
+        let operations =
+            self.table.iter().map(|(action, operation)| (format!("{action:?}"), *operation));
         Section { topic: self.topic, operations: operations.collect() }
     }
 }
 
 #[must_use]
 pub fn path_not_found() -> Response {
-    json_error(ErrorCode::PathNotFound, "this path does not exist: /v1/openapi.json lists all paths")
+    json_error(
+        ErrorCode::PathNotFound,
+        "this path does not exist: /v1/openapi.json lists all paths",
+    )
 }
 
 /// The response to a request with another method than the `allowed` ones.
 #[must_use]
 pub fn method_not_allowed(allowed: &[&str]) -> Response {
     let allowed = allowed.join(", ");
-    let mut response = json_error(ErrorCode::MethodNotAllowed, &format!("this path supports only {allowed}"));
-    response.headers_mut().extend(HeaderValue::from_str(&allowed).map(|allowed| (header::ALLOW, allowed)));
+    let mut response =
+        json_error(ErrorCode::MethodNotAllowed, &format!("this path supports only {allowed}"));
+    response
+        .headers_mut()
+        .extend(HeaderValue::from_str(&allowed).map(|allowed| (header::ALLOW, allowed)));
     response
 }
 
@@ -206,7 +230,14 @@ mod tests {
     const ROUTES: Routes<u8> = Routes {
         topic: Topic { name: "", page: "", errors: &[] },
         table: &[
-            (1, Operation::new("GET", "/a/all", "").parameters(&[Parameter::query("n", Values::Number, "")])),
+            (
+                1,
+                Operation::new("GET", "/a/all", "").parameters(&[Parameter::query(
+                    "n",
+                    Values::Number,
+                    "",
+                )]),
+            ),
             (2, Operation::new("GET", "/a/{x}", "")),
             (3, Operation::new("PUT", "/a/{x}", "")),
             (4, Operation::new("GET", "/b/{*x}", "")),
@@ -219,12 +250,18 @@ mod tests {
         let check = async |method: &str, url: &str, expect: Result<(u8, &str), (u16, &str)>| {
             let method = method.parse().expect("a method");
             let uri = url.parse().expect("a URL");
+            let found = ROUTES
+                .resolve(&method, &uri)
+                .await
+                .map(|route| (route.action, route.arguments.text("x")));
             let found =
-                ROUTES.resolve(&method, &uri).await.map(|route| (route.action, route.arguments.text("x")));
-            let found = found.as_ref().map(|(action, text)| (*action, &**text)).map_err(|refusal| {
-                let allowed = refusal.headers().get("allow").map(|allowed| allowed.to_str().expect("text"));
-                (refusal.status().as_u16(), allowed.unwrap_or_default())
-            });
+                found.as_ref().map(|(action, text)| (*action, &**text)).map_err(|refusal| {
+                    let allowed = refusal
+                        .headers()
+                        .get("allow")
+                        .map(|allowed| allowed.to_str().expect("text"));
+                    (refusal.status().as_u16(), allowed.unwrap_or_default())
+                });
             assert_eq!(found, expect, "{method} {url}");
         };
         check("GET", "/a/all?n=1", Ok((1, ""))).await;

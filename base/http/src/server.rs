@@ -1,9 +1,10 @@
 //! A small HTTP server, for programs that serve a few pages.
 //!
-//! **Problem.** Anybody can open connections, begin requests and finish none. They must neither use up the memory nor
-//! delay others. **Idea.** Requests are handled only when they have arrived completely. If too many connections have no
-//! such request, or too many requests are incomplete, the oldest one is dropped. **Invariants.** A client that never
-//! finishes a request does not delay others. The total size of all request bodies is bounded.
+//! **Problem.** Anybody can open connections, begin requests and finish none. They must neither use
+//! up the memory nor delay others. **Idea.** Requests are handled only when they have arrived
+//! completely. If too many connections have no such request, or too many requests are incomplete,
+//! the oldest one is dropped. **Invariants.** A client that never finishes a request does not delay
+//! others. The total size of all request bodies is bounded.
 
 use crate::accept::accept;
 use crate::problem::{ErrorCode, json_error};
@@ -27,16 +28,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
-/// The limit for each of these: idle connections, requests with a short body that are incomplete or waiting, and
-/// requests in progress.
+/// The limit for each of these: idle connections, requests with a short body that are incomplete or
+/// waiting, and requests in progress.
 const CONNECTIONS_MAX: usize = 1_000;
 const SHORT_LEN_BYTES: usize = 64 << 10;
 /// The memory for longer bodies that are incomplete or wait.
 const LONG_BODIES_LEN_BYTES: usize = 64 << 20;
 /// How long a client may take to send a body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A connection without requests for this time is closed. Load balancers usually close theirs after 60 s, so that no
-/// request meets a closing connection.
+/// A connection without requests for this time is closed. Load balancers usually close theirs after
+/// 60 s, so that no request meets a closing connection.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// A silent connection with HTTP/2 gets a ping after this time.
 const PING_INTERVAL: Duration = Duration::from_secs(10);
@@ -47,8 +48,8 @@ const STREAMS_MAX: u32 = 32;
 const REFUSAL: &str = "web pages may not use this server. Other clients must leave out the header Origin, and on the same \
                        machine use localhost or an IP address";
 
-/// Serves clients until it is dropped, with HTTP/1 or HTTP/2. `handle` gets requests with a body of at most
-/// `body_len_max_bytes`. Requests of web pages that come from elsewhere are refused.
+/// Serves clients until it is dropped, with HTTP/1 or HTTP/2. `handle` gets requests with a body of
+/// at most `body_len_max_bytes`. Requests of web pages that come from elsewhere are refused.
 pub async fn serve<H, R, B>(listener: TcpListener, body_len_max_bytes: usize, handle: H)
 where
     H: Fn(Request) -> R + Send + Sync + 'static,
@@ -98,7 +99,8 @@ where
 
     async fn serve(self: Arc<Self>, listener: TcpListener) {
         let (_running, stop) = watch::channel(false);
-        accept(listener, stop, |socket, client| self.clone().serve_connection(socket, client.ip())).await;
+        accept(listener, stop, |socket, client| self.clone().serve_connection(socket, client.ip()))
+            .await;
     }
 
     async fn serve_connection(self: Arc<Self>, socket: TcpStream, client: IpAddr) {
@@ -133,8 +135,8 @@ where
         drop(timeout(CLOSE_TIMEOUT, connection).await);
     }
 
-    /// Waits until the connection should be closed. Returns true if newer connections evict it, and false if it was
-    /// idle for too long.
+    /// Waits until the connection should be closed. Returns true if newer connections evict it, and
+    /// false if it was idle for too long.
     async fn ending(&self, handled: &watch::Sender<usize>) -> bool {
         let mut handled = handled.subscribe();
         loop {
@@ -182,10 +184,13 @@ where
         let mut body = BytesMut::new();
         let deadline = Instant::now() + BODY_TIMEOUT;
         let mut turn = None;
-        for (others, limit) in [(&self.short, SHORT_LEN_BYTES), (&self.long, self.body_len_max_bytes)] {
+        for (others, limit) in
+            [(&self.short, SHORT_LEN_BYTES), (&self.long, self.body_len_max_bytes)]
+        {
             if turn.is_none() {
                 let limit = limit.min(self.body_len_max_bytes);
-                let received = others.run(self.part(&mut incoming, &mut body, limit, deadline)).await;
+                let received =
+                    others.run(self.part(&mut incoming, &mut body, limit, deadline)).await;
                 let given_up = || json_error(ErrorCode::Overloaded, "too many requests");
                 turn = received.ok_or_else(given_up)?.ok_or_else(|| self.unreceived())?;
             }
@@ -194,8 +199,8 @@ where
         Ok((Request::from_parts(parts, body.freeze()), turn))
     }
 
-    /// Receives up to `limit` bytes of a body. If the body is complete, waits for the request's turn. Returns `None` if
-    /// the client fails.
+    /// Receives up to `limit` bytes of a body. If the body is complete, waits for the request's
+    /// turn. Returns `None` if the client fails.
     async fn part(
         &self,
         incoming: &mut Incoming,
@@ -217,7 +222,8 @@ where
     }
 
     fn unreceived(&self) -> Response {
-        let text = format!("the request is incomplete, or longer than {} bytes", self.body_len_max_bytes);
+        let text =
+            format!("the request is incomplete, or longer than {} bytes", self.body_len_max_bytes);
         json_error(ErrorCode::TooLarge, &text)
     }
 }
@@ -256,7 +262,9 @@ mod tests {
     #[tokio::test]
     async fn web_pages_are_refused() {
         let (listener, address) = listen().await;
-        tokio::spawn(serve(listener, 0, async |_| text_response(StatusCode::OK, "").map(Full::new)));
+        tokio::spawn(serve(listener, 0, async |_| {
+            text_response(StatusCode::OK, "").map(Full::new)
+        }));
         let check = async |line: &str, headers: &str, expect: &str| {
             let mut socket = begin(address, &format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n")).await;
             assert_eq!(status(&mut socket).await, expect, "{line} {headers}");
@@ -275,11 +283,15 @@ mod tests {
     async fn clients_that_finish_no_request_delay_nobody() {
         const MAX: usize = 20;
         let (listener, address) = listen().await;
-        let echo =
-            async |request: crate::Request| text_response(StatusCode::OK, request.into_body()).map(Full::new);
+        let echo = async |request: crate::Request| {
+            text_response(StatusCode::OK, request.into_body()).map(Full::new)
+        };
         tokio::spawn(Server::new(MAX, 1 << 20, echo).serve(listener));
         let request = |sent: usize, len: usize| {
-            format!("POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {len}\r\n\r\n{}", "x".repeat(sent))
+            format!(
+                "POST / HTTP/1.1\r\nhost: x\r\ncontent-length: {len}\r\n\r\n{}",
+                "x".repeat(sent)
+            )
         };
         let complete = request(9, 9);
         let unfinished =
@@ -295,7 +307,10 @@ mod tests {
             assert_eq!(served.as_deref(), Ok("200"), "after many that sent {} bytes", text.len());
             // The server closes the oldest connection, so that their number is limited.
             let mut rest = Vec::new();
-            timeout(Duration::from_secs(2), others[0].read_to_end(&mut rest)).await.expect("closed").ok();
+            timeout(Duration::from_secs(2), others[0].read_to_end(&mut rest))
+                .await
+                .expect("closed")
+                .ok();
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Signs requests, so that a service can tell who sent them, and when.
 //!
-//! **Source.** The Standard Webhooks specification, symmetric signatures (`v1`). Its libraries verify these headers.
+//! **Source.** The Standard Webhooks specification, symmetric signatures (`v1`). Its libraries
+//! verify these headers.
 
 use crate::response::Request;
 use base64::Engine;
@@ -13,7 +14,8 @@ use std::str::FromStr;
 const PREFIX: &str = "whsec_";
 const KEY_LEN_BYTES: RangeInclusive<usize> = 24..=64;
 
-/// Keys that sign requests. There are several while one replaces another. `Debug` shows none of them.
+/// Keys that sign requests. There are several while one replaces another. `Debug` shows none of
+/// them.
 #[derive(Clone, Debug)]
 pub struct Signer(Vec<hmac::Key>);
 
@@ -39,8 +41,8 @@ impl FromStr for Signer {
 }
 
 impl Signer {
-    /// Adds `webhook-id`, `webhook-timestamp` and `webhook-signature`. `id` must be the same in each attempt, and
-    /// `unix_s` the time of this one.
+    /// Adds `webhook-id`, `webhook-timestamp` and `webhook-signature`. `id` must be the same in
+    /// each attempt, and `unix_s` the time of this one.
     pub fn sign(&self, request: &mut Request, id: HeaderValue, unix_s: u64) {
         let content = [id.as_bytes(), format!(".{unix_s}.").as_bytes(), request.body()].concat();
         let signatures =
@@ -49,7 +51,8 @@ impl Signer {
         let headers = request.headers_mut();
         headers.insert("webhook-id", id);
         headers.insert("webhook-timestamp", unix_s.into());
-        headers.insert("webhook-signature", signatures.parse().expect("base64 is valid in a header"));
+        headers
+            .insert("webhook-signature", signatures.parse().expect("base64 is valid in a header"));
     }
 }
 

@@ -1,10 +1,11 @@
 //! Recognizes the requests of web pages, for servers that no page may use.
 //!
-//! **Problem.** A page that somebody opens in a browser can send requests to all addresses that the browser reaches, so
-//! also to a server on the same machine. The browser keeps the response from the page, but the write has happened. With
-//! DNS rebinding, a page can make its own host name point to this machine, so that the browser treats both as the same
-//! origin. **Idea.** Browsers name the origin of the page in each request that can change something. They do not name
-//! it in reads from the same origin, so reads of data need a host name that no page can have.
+//! **Problem.** A page that somebody opens in a browser can send requests to all addresses that the
+//! browser reaches, so also to a server on the same machine. The browser keeps the response from
+//! the page, but the write has happened. With DNS rebinding, a page can make its own host name
+//! point to this machine, so that the browser treats both as the same origin. **Idea.** Browsers
+//! name the origin of the page in each request that can change something. They do not name it in
+//! reads from the same origin, so reads of data need a host name that no page can have.
 
 use http::uri::Authority;
 use http::{Method, Request, header};
@@ -15,7 +16,8 @@ pub fn is_from_web_page<B>(client: IpAddr, request: &Request<B>) -> bool {
     request.headers().contains_key(header::ORIGIN) || may_be_rebound(client, request)
 }
 
-/// Whether a page may read data with this request, after DNS rebinding. Browsers do not name the page in such requests.
+/// Whether a page may read data with this request, after DNS rebinding. Browsers do not name the
+/// page in such requests.
 pub fn may_be_rebound<B>(client: IpAddr, request: &Request<B>) -> bool {
     let path = request.uri().path();
     let reads_data = [Method::GET, Method::HEAD].contains(request.method())
@@ -24,8 +26,9 @@ pub fn may_be_rebound<B>(client: IpAddr, request: &Request<B>) -> bool {
     client.to_canonical().is_loopback() && reads_data && !is_local(host_name(request))
 }
 
-/// Whether a page of this server has sent the request. Without TLS, the page must have used an address or `localhost`:
-/// the owner of any other name could first send a page, and then let the name point to this server.
+/// Whether a page of this server has sent the request. Without TLS, the page must have used an
+/// address or `localhost`: the owner of any other name could first send a page, and then let the
+/// name point to this server.
 pub fn is_from_own_page<B>(has_tls: bool, request: &Request<B>) -> bool {
     is_same_origin(has_tls, request) && (has_tls || is_local(host_name(request)))
 }
@@ -66,7 +69,11 @@ fn without_port(host: &str) -> &str {
         return host;
     }
     match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) && !name.contains(':') => name,
+        Some((name, port))
+            if port.bytes().all(|digit| digit.is_ascii_digit()) && !name.contains(':') =>
+        {
+            name
+        }
         _ => host,
     }
 }

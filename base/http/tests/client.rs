@@ -24,7 +24,8 @@ async fn receive(socket: &mut TcpStream) -> String {
 }
 
 async fn respond(socket: &mut TcpStream, headers: &str, body: &str) {
-    let response = format!("HTTP/1.1 200 OK\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
+    let response =
+        format!("HTTP/1.1 200 OK\r\n{headers}content-length: {}\r\n\r\n{body}", body.len());
     socket.write_all(response.as_bytes()).await.unwrap();
 }
 
@@ -43,7 +44,10 @@ async fn a_connection_is_used_again_until_the_server_closes_it() {
         respond(&mut second, "", "").await;
         receive(&mut second).await;
         // The rest of this body is never read, so the connection cannot be used again.
-        second.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nmuch too long").await.unwrap();
+        second
+            .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 99\r\n\r\nmuch too long")
+            .await
+            .unwrap();
         let (mut third, _) = listener.accept().await.unwrap();
         receive(&mut third).await;
         drop((second, third));
@@ -82,6 +86,10 @@ async fn a_port_for_something_else_is_recognized() {
             receive(&mut socket).await;
             socket.write_all(greeting.as_bytes()).await.unwrap();
         });
-        assert_eq!(send(&HttpClient::default(), &url).await, Err(HttpError::NotHttp), "{greeting:?}");
+        assert_eq!(
+            send(&HttpClient::default(), &url).await,
+            Err(HttpError::NotHttp),
+            "{greeting:?}"
+        );
     }
 }

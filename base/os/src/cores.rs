@@ -5,9 +5,12 @@ use std::sync::OnceLock;
 
 static CORES: OnceLock<NonZero<usize>> = OnceLock::new();
 
-/// The number from [`set_cores`], or else that of the cores which this process may use. It never changes.
+/// The number from [`set_cores`], or else that of the cores which this process may use. It never
+/// changes.
 pub fn cores() -> usize {
-    CORES.get_or_init(|| std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN)).get()
+    CORES
+        .get_or_init(|| std::thread::available_parallelism().unwrap_or(NonZero::<usize>::MIN))
+        .get()
 }
 
 /// Replaces the number of the machine. It does not limit the CPU time of the process.

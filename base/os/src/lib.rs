@@ -1,4 +1,5 @@
-//! What the operating system knows about this machine: cores, free ports, memory, and the resources of processes.
+//! What the operating system knows about this machine: cores, free ports, memory, and the resources
+//! of processes.
 
 #![forbid(unsafe_code)]
 
@@ -12,6 +13,6 @@ mod proc;
 pub use cores::{cores, set_cores};
 pub use ports::ReservedPort;
 pub use proc::{
-    CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay, tcp_segments,
-    thread_cpu_time,
+    CpuTime, Memory, Process, cgroup_memory_limit_bytes, machine_memory_bytes, run_queue_delay,
+    tcp_segments, thread_cpu_time,
 };

@@ -1,4 +1,5 @@
-//! Memory on macOS, which has no `/proc`. Its system calls need unsafe code, so this runs `ps` and `sysctl`.
+//! Memory on macOS, which has no `/proc`. Its system calls need unsafe code, so this runs `ps` and
+//! `sysctl`.
 
 use std::io;
 use std::process::{Command, Stdio};
@@ -8,8 +9,8 @@ use std::time::Duration;
 /// How often the memory of this process is measured.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The resident and the virtual memory of a process. Requests must not wait for a program, so a thread measures this
-/// process in the background.
+/// The resident and the virtual memory of a process. Requests must not wait for a program, so a
+/// thread measures this process in the background.
 pub(crate) fn memory_bytes(pid: u32) -> io::Result<[u64; 2]> {
     static OWN: Mutex<Option<[u64; 2]>> = Mutex::new(None);
     static START: Once = Once::new();
@@ -49,7 +50,10 @@ fn measure(pid: u32) -> Option<[u64; 2]> {
 /// The output of a program that prints only numbers.
 fn numbers(program: &str, arguments: &[&str]) -> Option<Vec<u64>> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output().ok()?;
-    String::from_utf8_lossy(&output.stdout).split_whitespace().map(|word| word.parse().ok()).collect()
+    String::from_utf8_lossy(&output.stdout)
+        .split_whitespace()
+        .map(|word| word.parse().ok())
+        .collect()
 }
 
 #[cfg(test)]

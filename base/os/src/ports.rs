@@ -1,11 +1,13 @@
 //! Reserves ports on loopback, for servers that start later or restart.
 //!
-//! **Problem.** A port that is found free and then released can go to another process, or to an outgoing connection,
-//! before its server listens. The same can happen while a killed server is down.
+//! **Problem.** A port that is found free and then released can go to another process, or to an
+//! outgoing connection, before its server listens. The same can happen while a killed server is
+//! down.
 //!
-//! **Idea.** A socket stays bound to the port, but never listens. Linux then assigns the port to nobody, and refuses
-//! connections to it. A server with `SO_REUSEADDR` can still listen there. So can a second reservation, and an abstract
-//! Unix socket with the port in its name keeps that out. Other systems allow neither, so they only find a free port.
+//! **Idea.** A socket stays bound to the port, but never listens. Linux then assigns the port to
+//! nobody, and refuses connections to it. A server with `SO_REUSEADDR` can still listen there. So
+//! can a second reservation, and an abstract Unix socket with the port in its name keeps that out.
+//! Other systems allow neither, so they only find a free port.
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::io;
@@ -89,7 +91,10 @@ mod tests {
         let reserved = ReservedPort::any().unwrap();
         let address = reserved.address();
 
-        assert!(TcpStream::connect(address).is_err(), "clients must not wait for a server that is down");
+        assert!(
+            TcpStream::connect(address).is_err(),
+            "clients must not wait for a server that is down"
+        );
         assert_ne!(ReservedPort::at_or_after(address.port()).unwrap().address(), address);
         let other = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         assert!(other.bind(&address.into()).is_err());

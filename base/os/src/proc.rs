@@ -1,5 +1,5 @@
-//! The resources of processes and of this machine, from Linux's `/proc`. On macOS, only memory is known. The other
-//! functions return an error or `None` there.
+//! The resources of processes and of this machine, from Linux's `/proc`. On macOS, only memory is
+//! known. The other functions return an error or `None` there.
 
 #[cfg(target_os = "macos")]
 pub use crate::macos::machine_memory_bytes;
@@ -12,7 +12,8 @@ use std::{fs, io};
 /// Linux reports CPU time to programs in hundredths of a second.
 const TICKS_PER_SECOND: u64 = 100;
 
-/// A process on this machine. Each method reads its current state, and fails if the process has exited.
+/// A process on this machine. Each method reads its current state, and fails if the process has
+/// exited.
 #[derive(Clone, Debug)]
 pub struct Process(PathBuf);
 
@@ -111,8 +112,8 @@ impl Process {
     }
 }
 
-/// The memory of this machine. The default memory limit depends on it, so it must also be found in sandboxes, whose
-/// file lacks lines that a full parser requires.
+/// The memory of this machine. The default memory limit depends on it, so it must also be found in
+/// sandboxes, whose file lacks lines that a full parser requires.
 #[cfg(not(target_os = "macos"))]
 pub fn machine_memory_bytes() -> Option<u64> {
     size_bytes(&fs::read_to_string("/proc/meminfo").ok()?, "MemTotal:")
@@ -123,7 +124,8 @@ pub fn cgroup_memory_limit_bytes() -> Option<u64> {
     let groups: ProcessCGroups = Process::current().read("cgroup").ok()?;
     let own = groups.into_iter().find(|group| group.hierarchy == 0)?.pathname;
     let limit = |group: &Path| {
-        let text = fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?;
+        let text =
+            fs::read_to_string(Path::new("/sys/fs/cgroup").join(group).join("memory.max")).ok()?;
         text.trim().parse().ok()
     };
     Path::new(own.strip_prefix('/')?).ancestors().filter_map(limit).min()

@@ -1,9 +1,10 @@
 //! The common style of web pages, and files that contain a whole page.
 //!
-//! **Idea.** A file contains data, styles and script, and loads nothing; a content security policy enforces this.
+//! **Idea.** A file contains data, styles and script, and loads nothing; a content security policy
+//! enforces this.
 //!
-//! **Invariant:** data never becomes markup. Text is escaped ([`escape_html`]), and the embedded data contains no `<`,
-//! so no value can close its element.
+//! **Invariant:** data never becomes markup. Text is escaped ([`escape_html`]), and the embedded
+//! data contains no `<`, so no value can close its element.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! The clients of all services: `tests/generated.rs` writes one line per method, and `client!` turns it into code.
+//! The clients of all services: `tests/generated.rs` writes one line per method, and `client!`
+//! turns it into code.
 
 /// A client of one service in a module of its own, like the ones that tonic generates.
 macro_rules! client {

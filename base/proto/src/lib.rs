@@ -1,10 +1,11 @@
 //! The messages and services of etcd's v3 API.
 //!
-//! **Problem.** Clients in every language speak this API; they must find exactly its package names, method names and
-//! field numbers. **Idea.** The definitions under `proto/` are our own text with the same names and numbers, split by
-//! service; the Rust under `src/generated` is made from them and committed (`tests/generated.rs`). `bytes` fields
-//! become `bytes::Bytes`, so a value is never copied between the network and the state machine. **Invariant.** A number
-//! once used keeps its meaning. **Source.** etcd's API reference, 3.7.
+//! **Problem.** Clients in every language speak this API; they must find exactly its package names,
+//! method names and field numbers. **Idea.** The definitions under `proto/` are our own text with
+//! the same names and numbers, split by service; the Rust under `src/generated` is made from them
+//! and committed (`tests/generated.rs`). `bytes` fields become `bytes::Bytes`, so a value is never
+//! copied between the network and the state machine. **Invariant.** A number once used keeps its
+//! meaning. **Source.** etcd's API reference, 3.7.
 
 #![forbid(unsafe_code)]
 
@@ -59,8 +60,8 @@ generated! {
     ratelimit from "envoy.service.ratelimit.v3"
 }
 
-/// All definitions as an encoded `google.protobuf.FileDescriptorSet`, for code that translates messages by name (the
-/// JSON front end).
+/// All definitions as an encoded `google.protobuf.FileDescriptorSet`, for code that translates
+/// messages by name (the JSON front end).
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptors.bin");
 
 #[cfg(test)]
@@ -93,17 +94,29 @@ mod tests {
             target_union: Some(pb::compare::TargetUnion::Lease(9)),
         };
         check(&compare, &[0x08, 3, 0x10, 4, 0x1a, 1, b'k', 0x40, 9, 0x82, 0x04, 1, b'l']);
-        let event =
-            mvccpb::Event { r#type: mvccpb::event::EventType::Delete as i32, kv: None, prev_kv: None };
-        let watch =
-            pb::WatchResponse { watch_id: 2, fragment: true, events: vec![event], ..Default::default() };
+        let event = mvccpb::Event {
+            r#type: mvccpb::event::EventType::Delete as i32,
+            kv: None,
+            prev_kv: None,
+        };
+        let watch = pb::WatchResponse {
+            watch_id: 2,
+            fragment: true,
+            events: vec![event],
+            ..Default::default()
+        };
         check(&watch, &[0x10, 2, 0x38, 1, 0x5a, 2, 0x08, 1]);
         check(
             &pb::LeaseTimeToLiveResponse { id: 1, ttl: 2, granted_ttl: 3, ..Default::default() },
             &[0x10, 1, 0x18, 2, 0x20, 3],
         );
         check(
-            &pb::StatusResponse { db_size: 1, raft_applied_index: 2, is_learner: true, ..Default::default() },
+            &pb::StatusResponse {
+                db_size: 1,
+                raft_applied_index: 2,
+                is_learner: true,
+                ..Default::default()
+            },
             &[0x18, 1, 0x38, 2, 0x50, 1],
         );
     }
@@ -111,7 +124,9 @@ mod tests {
     #[test]
     fn descriptors_name_every_package() {
         let text = String::from_utf8_lossy(super::FILE_DESCRIPTOR_SET);
-        for package in ["etcdserverpb", "mvccpb", "authpb", "v3lockpb", "v3electionpb", "grpc.health.v1"] {
+        for package in
+            ["etcdserverpb", "mvccpb", "authpb", "v3lockpb", "v3electionpb", "grpc.health.v1"]
+        {
             assert!(text.contains(package), "{package} is missing");
         }
     }

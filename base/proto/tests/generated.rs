@@ -1,5 +1,5 @@
-//! `src/generated` is committed, because the compiler that makes it takes longer to build than the rest of this crate:
-//! about 50 crates.
+//! `src/generated` is committed, because the compiler that makes it takes longer to build than the
+//! rest of this crate: about 50 crates.
 //!
 //! After a change under `proto/` write it again:
 //! `UPDATE=1 cargo test -p quorate-proto --features generate --test generated`.
@@ -76,12 +76,17 @@ mod generate {
     pub fn generate(definitions: &Path, to: &Path) {
         fs::create_dir_all(to).expect("the directory of generated code");
         let etcd = protox::compile(ETCD, [definitions]).expect("etcd's definitions compile");
-        fs::write(to.join("descriptors.bin"), etcd.encode_to_vec()).expect("descriptors are written");
-        let traces = protox::compile(OPENTELEMETRY, [definitions]).expect("OpenTelemetry's compile");
+        fs::write(to.join("descriptors.bin"), etcd.encode_to_vec())
+            .expect("descriptors are written");
+        let traces =
+            protox::compile(OPENTELEMETRY, [definitions]).expect("OpenTelemetry's compile");
         let limits = protox::compile(ENVOY, [definitions]).expect("Envoy's compile");
         // Our server does not use the service traits; one test implements a trace collector.
         for (descriptors, has_server) in [(etcd, false), (traces, true), (limits, false)] {
-            let code = tonic_prost_build::configure().bytes(".").build_server(has_server).build_client(false);
+            let code = tonic_prost_build::configure()
+                .bytes(".")
+                .build_server(has_server)
+                .build_client(false);
             code.out_dir(to).compile_fds(descriptors.clone()).expect("code is written");
             add_clients(&descriptors, to).expect("the clients are written");
         }
@@ -139,7 +144,10 @@ mod generate {
         let mut kept = String::new();
         let mut lines = code.lines().peekable();
         while let Some(line) = lines.next() {
-            if lines.peek().is_some_and(|next| next.contains("/// String value of the enum field names")) {
+            if lines
+                .peek()
+                .is_some_and(|next| next.contains("/// String value of the enum field names"))
+            {
                 let indent = line.len() - line.trim_start().len();
                 let end = format!("{:indent$}}}", "");
                 lines.by_ref().find(|line| *line == end);

@@ -1,5 +1,5 @@
-//! Connections to Redis servers, with or without TLS: as a client, and as a replica that gets all data and every
-//! change.
+//! Connections to Redis servers, with or without TLS: as a client, and as a replica that gets all
+//! data and every change.
 
 #![forbid(unsafe_code)]
 

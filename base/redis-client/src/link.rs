@@ -72,7 +72,8 @@ impl RedisLink {
         Ok(replies)
     }
 
-    /// Sends the batch, without a timeout. The caller must [receive](RedisLink::receive) its responses.
+    /// Sends the batch, without a timeout. The caller must [receive](RedisLink::receive) its
+    /// responses.
     ///
     /// # Errors
     /// As [`RedisLink::exchange`].
@@ -109,10 +110,17 @@ impl RedisLink {
     }
 }
 
-pub(crate) async fn connect(address: &str, tls: Option<&TlsOptions>) -> io::Result<Box<dyn Stream>> {
+pub(crate) async fn connect(
+    address: &str,
+    tls: Option<&TlsOptions>,
+) -> io::Result<Box<dyn Stream>> {
     let stream = dial(address).await?;
     // The Unix socket of a Redis server has no TLS.
-    let Some(tls) = tls.filter(|_| unix_path(address).is_none()) else { return Ok(Box::new(stream)) };
+    let Some(tls) = tls.filter(|_| unix_path(address).is_none()) else {
+        return Ok(Box::new(stream));
+    };
     let connector = Connector::new(tls, &[]).map_err(io::Error::other)?;
-    Ok(Box::new(connector.connect(certificate_host(address), stream).await.map_err(io::Error::other)?))
+    Ok(Box::new(
+        connector.connect(certificate_host(address), stream).await.map_err(io::Error::other)?,
+    ))
 }

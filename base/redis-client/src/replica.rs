@@ -1,7 +1,8 @@
 //! Joins a Redis server as its replica, to get all data and then every change.
 //!
-//! A replica first gets a dump file, and then the commands that change data, as bytes. Both sides count these bytes, so
-//! after a lost connection the replica continues at its *offset*, if the server still has everything since then.
+//! A replica first gets a dump file, and then the commands that change data, as bytes. Both sides
+//! count these bytes, so after a lost connection the replica continues at its *offset*, if the
+//! server still has everything since then.
 
 use crate::link::{Stream, connect};
 use bytes::{Buf, Bytes, BytesMut};
@@ -31,7 +32,8 @@ pub struct ReplicationOffset {
 pub enum SyncKind {
     /// A dump file ([`RedisReplica::dump`]), and then the changes from this position on.
     FromDump(ReplicationOffset),
-    /// The changes from the requested position on. Their history can have another name since a failover.
+    /// The changes from the requested position on. Their history can have another name since a
+    /// failover.
     Continued { history: Option<String> },
 }
 
@@ -52,8 +54,8 @@ pub struct RedisReplica {
 }
 
 impl RedisReplica {
-    /// Connects to a server and joins it. `user` is a name, which can be empty, and a password. With `from`, the server
-    /// continues there if it can.
+    /// Connects to a server and joins it. `user` is a name, which can be empty, and a password.
+    /// With `from`, the server continues there if it can.
     ///
     /// # Errors
     /// [`JoinError`]. The server's data is never changed.
@@ -64,9 +66,12 @@ impl RedisReplica {
         from: Option<&ReplicationOffset>,
     ) -> Result<(RedisReplica, SyncKind), JoinError> {
         let stream = within(Duration::from_secs(5), connect(address, tls)).await?;
-        let mut replica = RedisReplica { stream, input: BytesMut::new(), received_at: Instant::now() };
+        let mut replica =
+            RedisReplica { stream, input: BytesMut::new(), received_at: Instant::now() };
         match user {
-            Some(("", password)) => drop(replica.send_request(&[b"AUTH", password.as_bytes()]).await?),
+            Some(("", password)) => {
+                drop(replica.send_request(&[b"AUTH", password.as_bytes()]).await?)
+            }
             Some((name, password)) => {
                 replica.send_request(&[b"AUTH", name.as_bytes(), password.as_bytes()]).await?;
             }
@@ -78,7 +83,8 @@ impl RedisReplica {
             Some(from) => (from.history.clone(), (from.offset + 1).to_string()),
             None => ("?".to_owned(), "-1".to_owned()),
         };
-        let response = replica.send_request(&[b"PSYNC", history.as_bytes(), next.as_bytes()]).await?;
+        let response =
+            replica.send_request(&[b"PSYNC", history.as_bytes(), next.as_bytes()]).await?;
         let refused = || JoinError::Refused(response.clone());
         let args: Vec<&str> = response.split(' ').collect();
         let joined = match (&args[..], from) {
@@ -127,7 +133,8 @@ impl RedisReplica {
     async fn fill(&mut self) -> io::Result<()> {
         self.input.reserve(READ_LEN_BYTES);
         // The caller may cancel this and begin again, so the time is not counted from here.
-        let read = timeout_at(self.received_at + SILENCE_MAX, self.stream.read_buf(&mut self.input)).await;
+        let read =
+            timeout_at(self.received_at + SILENCE_MAX, self.stream.read_buf(&mut self.input)).await;
         match read.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => {
@@ -154,7 +161,8 @@ impl RedisReplica {
     pub async fn dump(&mut self, mut each: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<()> {
         let line = self.line().await?;
         let len_bytes: Option<u64> = line.strip_prefix('$').and_then(|len| len.parse().ok());
-        let mut left = len_bytes.ok_or_else(|| io::Error::other(format!("it sent no dump file: {line}")))?;
+        let mut left =
+            len_bytes.ok_or_else(|| io::Error::other(format!("it sent no dump file: {line}")))?;
         while left > 0 {
             if self.input.is_empty() {
                 self.fill().await?;
@@ -178,8 +186,8 @@ impl RedisReplica {
         Ok(self.input.split().freeze())
     }
 
-    /// Acknowledges that this replica has everything up to `offset`. The server disconnects replicas that are silent
-    /// for a minute.
+    /// Acknowledges that this replica has everything up to `offset`. The server disconnects
+    /// replicas that are silent for a minute.
     ///
     /// # Errors
     /// If the connection fails.
@@ -189,5 +197,7 @@ impl RedisReplica {
 }
 
 async fn within<T>(timeout: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    tokio::time::timeout(timeout, work).await.map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
+    tokio::time::timeout(timeout, work)
+        .await
+        .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?
 }

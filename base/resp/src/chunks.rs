@@ -1,8 +1,8 @@
 //! Writes a long reply in chunks.
 //!
-//! **Problem.** A reply can contain one long string thousands of times, or a million short ones. Completely encoded, it
-//! would use gigabytes until its client reads it. **Idea.** Encode only as much as fits into the output buffer, and
-//! continue when that was sent.
+//! **Problem.** A reply can contain one long string thousands of times, or a million short ones.
+//! Completely encoded, it would use gigabytes until its client reads it. **Idea.** Encode only as
+//! much as fits into the output buffer, and continue when that was sent.
 
 use crate::reply::{Protocol, Reply};
 use crate::writer::{Parts, put_len};
@@ -32,7 +32,8 @@ impl Reply {
 }
 
 impl<'a> Chunks<'a> {
-    /// Appends to `out` until it has `len_max_bytes` or a little more. Returns whether something is left.
+    /// Appends to `out` until it has `len_max_bytes` or a little more. Returns whether something is
+    /// left.
     pub fn write(&mut self, out: &mut Vec<u8>, len_max_bytes: usize) -> bool {
         while out.len() < len_max_bytes
             && let Some(next) = self.rest.pop()
@@ -99,7 +100,9 @@ impl<'a> Chunks<'a> {
 fn is_short(reply: &Reply) -> bool {
     match reply {
         Reply::Bulk(bytes) => bytes.len() <= WHOLE_LEN_MAX_BYTES,
-        Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => true,
+        Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => {
+            true
+        }
         _ => false,
     }
 }
@@ -111,7 +114,9 @@ mod tests {
     #[test]
     fn chunks_add_up_to_the_whole_reply() {
         let bulk = |len: usize| Reply::Bulk(vec![b'x'; len].into());
-        let pairs = || vec![(bulk(1), Reply::Double(0.5)), (bulk(5000), bulk(9000)), (bulk(3), Reply::Null)];
+        let pairs = || {
+            vec![(bulk(1), Reply::Double(0.5)), (bulk(5000), bulk(9000)), (bulk(3), Reply::Null)]
+        };
         let reply = Reply::Array(vec![
             Reply::OK,
             Reply::Map(pairs()),

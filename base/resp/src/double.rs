@@ -1,7 +1,7 @@
 //! Parses and prints doubles like Redis.
 //!
-//! Whole numbers up to 2^62 have all their digits. Others get the fewest digits that distinguish them from their
-//! neighbors, with an exponent if they are very large or very small.
+//! Whole numbers up to 2^62 have all their digits. Others get the fewest digits that distinguish
+//! them from their neighbors, with an exponent if they are very large or very small.
 
 use crate::number::put_integer;
 use std::io::Write;
@@ -25,8 +25,11 @@ pub fn put_double(out: &mut Vec<u8>, value: Double) {
     let start = out.len();
     write!(out, "{value:e}").expect("a vector takes everything");
     // Infinity has no exponent.
-    let Some(at) = out[start..].iter().position(|byte| *byte == b'e').map(|at| start + at) else { return };
-    let exponent = crate::parse_integer(&out[at + 1..]).expect("`{:e}` prints its exponent in decimal");
+    let Some(at) = out[start..].iter().position(|byte| *byte == b'e').map(|at| start + at) else {
+        return;
+    };
+    let exponent =
+        crate::parse_integer(&out[at + 1..]).expect("`{:e}` prints its exponent in decimal");
     let digits = out[start..at].iter().filter(|byte| byte.is_ascii_digit()).count() as i64;
     // The place value of the last digit.
     let last = exponent + 1 - digits;

@@ -1,29 +1,31 @@
-//! Patterns for the names of keys, channels and settings: `*`, `?`, `[a-z]`, `[^a]`, and a backslash before a literal
-//! character.
+//! Patterns for the names of keys, channels and settings: `*`, `?`, `[a-z]`, `[^a]`, and a
+//! backslash before a literal character.
 //!
-//! After a mismatch, only the last star is tried with a longer match, because earlier ones could not do better. So the
-//! time is at most the product of both lengths.
+//! After a mismatch, only the last star is tried with a longer match, because earlier ones could
+//! not do better. So the time is at most the product of both lengths.
 
 /// The steps for [`matches()`]: about a tenth of a millisecond.
 const STEPS_MAX: u64 = 16 << 10;
 /// How many bytes of a pattern are compared in the time of a step, which is about ten nanoseconds.
 const STEP_LEN_BYTES: u64 = 4;
 
-/// Whether `pattern` matches the whole `text`, which is a short name. False if that needs more than 65,536
-/// comparisons.
+/// Whether `pattern` matches the whole `text`, which is a short name. False if that needs more than
+/// 65,536 comparisons.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     matches_within(pattern, text, STEPS_MAX).0.unwrap_or(false)
 }
 
-/// Matches many patterns or many names for one request, within about 30 ms and a microsecond for each further pair.
+/// Matches many patterns or many names for one request, within about 30 ms and a microsecond for
+/// each further pair.
 #[derive(Default, Debug)]
 pub struct Matcher {
     steps: u64,
 }
 
 impl Matcher {
-    /// As [`matches()`]. Once earlier calls needed eight million comparisons, false if this one needs more than 256.
+    /// As [`matches()`]. Once earlier calls needed eight million comparisons, false if this one
+    /// needs more than 256.
     pub fn matches(&mut self, pattern: &[u8], text: &[u8]) -> bool {
         let steps_max = if self.steps < 128 * STEPS_MAX { STEPS_MAX } else { 64 };
         let (found, steps) = matches_within(pattern, text, steps_max);
@@ -32,7 +34,8 @@ impl Matcher {
     }
 }
 
-/// Whether `pattern` matches the whole `text`, and the steps to find that out. `None` if `steps_max` are not enough.
+/// Whether `pattern` matches the whole `text`, and the steps to find that out. `None` if
+/// `steps_max` are not enough.
 #[must_use]
 pub fn matches_within(pattern: &[u8], text: &[u8], steps_max: u64) -> (Option<bool>, u64) {
     let mut at = 0;
@@ -83,8 +86,8 @@ fn one(pattern: &[u8], byte: u8) -> (bool, usize) {
     }
 }
 
-/// Whether a class contains `byte`, and the length of the class. A class without an end continues to the end of the
-/// pattern.
+/// Whether a class contains `byte`, and the length of the class. A class without an end continues
+/// to the end of the pattern.
 fn in_class(class: &[u8], byte: u8) -> (bool, usize) {
     let is_negated = class.first() == Some(&b'^');
     let mut at = usize::from(is_negated);

@@ -1,12 +1,13 @@
 //! Inline commands: lines of words, for people who type commands into a connection.
 //!
-//! Words are separated by white space and can contain quoted parts. In double quotes, `\n`, `\r`, `\t`, `\b`, `\a`,
-//! `\xHH` and a backslash before any other byte have their usual meaning. In single quotes, only `\'` is special. A
-//! closing quote ends its word.
+//! Words are separated by white space and can contain quoted parts. In double quotes, `\n`, `\r`,
+//! `\t`, `\b`, `\a`, `\xHH` and a backslash before any other byte have their usual meaning. In
+//! single quotes, only `\'` is special. A closing quote ends its word.
 
 use bytes::Bytes;
 
-/// The arguments in `line`; `None` if its quotes are unbalanced, or a closing quote is not followed by white space.
+/// The arguments in `line`; `None` if its quotes are unbalanced, or a closing quote is not followed
+/// by white space.
 #[must_use]
 pub fn split_inline(line: &[u8]) -> Option<Vec<Bytes>> {
     let mut args = Vec::new();
@@ -117,7 +118,8 @@ mod tests {
     fn arguments_and_quotes() {
         let check = |line: &str, expect: Option<&[&[u8]]>| {
             let args = split_inline(line.as_bytes());
-            let args = args.as_ref().map(|args| args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
+            let args =
+                args.as_ref().map(|args| args.iter().map(|arg| &arg[..]).collect::<Vec<_>>());
             assert_eq!(args.as_deref(), expect, "{line}");
         };
         check("", Some(&[]));

@@ -1,7 +1,8 @@
 //! Decimal integers as Redis reads and writes them.
 //!
-//! Only the canonical form is an integer: no plus sign, no leading zeros, no spaces, no "-0". So a string is an integer
-//! exactly if printing the integer returns the same string. This lets Redis store such strings as numbers.
+//! Only the canonical form is an integer: no plus sign, no leading zeros, no spaces, no "-0". So a
+//! string is an integer exactly if printing the integer returns the same string. This lets Redis
+//! store such strings as numbers.
 
 /// Longest canonical form: `-9223372036854775808`.
 pub(crate) const INTEGER_LEN_MAX: usize = 20;
@@ -36,7 +37,9 @@ pub fn put_integer(out: &mut Vec<u8>, value: i64) {
     // Most lengths in replies have one or two digits.
     match value {
         0..10 => return out.push(b'0' + value as u8),
-        10..100 => return out.extend_from_slice(&[b'0' + value as u8 / 10, b'0' + value as u8 % 10]),
+        10..100 => {
+            return out.extend_from_slice(&[b'0' + value as u8 / 10, b'0' + value as u8 % 10]);
+        }
         _ => {}
     }
     let mut digits = [0u8; INTEGER_LEN_MAX];
@@ -81,7 +84,8 @@ mod tests {
 
     #[test]
     fn bounds() {
-        let check = |text: &str, expect| assert_eq!(parse_integer(text.as_bytes()), expect, "{text}");
+        let check =
+            |text: &str, expect| assert_eq!(parse_integer(text.as_bytes()), expect, "{text}");
         check("9223372036854775807", Some(i64::MAX));
         check("9223372036854775808", None);
         check("-9223372036854775808", Some(i64::MIN));

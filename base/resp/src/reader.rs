@@ -1,7 +1,8 @@
 //! Parses replies, for clients and tests.
 //!
-//! One parser reads both versions, because their first bytes never conflict. Nested arrays are on an explicit stack, so
-//! that no input can overflow the thread's stack. Attributes (`|`), which describe the next reply, are skipped.
+//! One parser reads both versions, because their first bytes never conflict. Nested arrays are on
+//! an explicit stack, so that no input can overflow the thread's stack. Attributes (`|`), which
+//! describe the next reply, are skipped.
 
 use crate::double::parse_double;
 use crate::number::parse_integer;
@@ -100,7 +101,13 @@ impl ReplyParser {
     /// A parser for a new connection.
     #[must_use]
     pub fn new(limits: ReplyLimits) -> Self {
-        ReplyParser { limits, buffer: BytesMut::new(), searched: 0, pending: None, open: Vec::new() }
+        ReplyParser {
+            limits,
+            buffer: BytesMut::new(),
+            searched: 0,
+            pending: None,
+            open: Vec::new(),
+        }
     }
 
     /// The buffer for new input. Only append to it.
@@ -113,7 +120,8 @@ impl ReplyParser {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The next whole reply; `None` if more bytes are needed. Pairs of version 3 come as arrays of arrays.
+    /// The next whole reply; `None` if more bytes are needed. Pairs of version 3 come as arrays of
+    /// arrays.
     ///
     /// # Errors
     /// [`Malformed`]. Nothing can be parsed after it.
@@ -127,8 +135,8 @@ impl ReplyParser {
         }
     }
 
-    /// Adds `item` to the innermost open array. Returns the item if no array is open, or the outermost array if it is
-    /// complete now.
+    /// Adds `item` to the innermost open array. Returns the item if no array is open, or the
+    /// outermost array if it is complete now.
     fn close(&mut self, mut item: Reply) -> Option<Reply> {
         loop {
             let Some(open) = self.open.last_mut() else { return Some(item) };
@@ -142,8 +150,8 @@ impl ReplyParser {
         }
     }
 
-    /// Reads one string, number or array header. The outer `None` means that more bytes are needed, and the inner one
-    /// that an array was opened.
+    /// Reads one string, number or array header. The outer `None` means that more bytes are needed,
+    /// and the inner one that an array was opened.
     fn item(&mut self) -> Result<Option<Option<Reply>>, Malformed> {
         if let Some(pending) = self.pending {
             return Ok(self.bulk(pending)?.map(Some));

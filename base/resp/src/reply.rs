@@ -25,7 +25,8 @@ pub enum Protocol {
 pub enum Reply {
     /// A short text without line breaks, such as `OK`.
     Status(Bytes),
-    /// An error: its code, such as `ERR` or `WRONGTYPE`, then its text. Line breaks are written as spaces.
+    /// An error: its code, such as `ERR` or `WRONGTYPE`, then its text. Line breaks are written as
+    /// spaces.
     Error(Bytes),
     /// A signed number.
     Integer(i64),
@@ -43,7 +44,8 @@ pub enum Reply {
     Map(Vec<(Reply, Reply)>),
     /// Unordered elements; an array in version 2.
     Set(Vec<Reply>),
-    /// Members with scores, or fields with values: a flat array in version 2, and an array of pairs in version 3.
+    /// Members with scores, or fields with values: a flat array in version 2, and an array of pairs
+    /// in version 3.
     Pairs(Vec<(Reply, Reply)>),
     /// Values by key: an array of pairs in version 2, a map in version 3.
     Table(Vec<(Reply, Reply)>),
@@ -114,15 +116,20 @@ impl Reply {
     fn size_of_any(&self, element_bytes: usize) -> usize {
         let size = |reply: &Reply| reply.size(element_bytes);
         let content = match self {
-            Reply::Status(text) | Reply::Error(text) | Reply::Bulk(text) | Reply::BigNumber(text) => {
-                text.len()
-            }
+            Reply::Status(text)
+            | Reply::Error(text)
+            | Reply::Bulk(text)
+            | Reply::BigNumber(text) => text.len(),
             Reply::Verbatim { text, .. } => text.len(),
             Reply::Array(all) | Reply::Set(all) | Reply::Push(all) => all.iter().map(size).sum(),
             Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
                 pairs.iter().map(|(key, value)| size(key) + size(value)).sum()
             }
-            Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => 0,
+            Reply::Integer(_)
+            | Reply::Double(_)
+            | Reply::Bool(_)
+            | Reply::Null
+            | Reply::NullArray => 0,
             Reply::Memoized(memoized) => return memoized.len_bytes,
         };
         element_bytes + content

@@ -5,12 +5,12 @@
 //! GET a\r\n                             an inline command
 //! ```
 //!
-//! The parser remembers how far it has searched, so that each byte is read only once, however small the chunks are.
-//! Arguments are slices of the input buffer: copy an argument if you keep it for long, because it keeps the whole
-//! buffer alive.
+//! The parser remembers how far it has searched, so that each byte is read only once, however small
+//! the chunks are. Arguments are slices of the input buffer: copy an argument if you keep it for
+//! long, because it keeps the whole buffer alive.
 //!
-//! Like Redis, it only looks for the carriage return and accepts any byte as line feed. Empty lines and arrays are
-//! skipped.
+//! Like Redis, it only looks for the carriage return and accepts any byte as line feed. Empty lines
+//! and arrays are skipped.
 
 use crate::inline::split_inline;
 use crate::number::parse_integer;
@@ -40,8 +40,8 @@ pub struct RequestLimits {
 }
 
 impl Default for RequestLimits {
-    /// Redis' limits: 512 MiB for an argument, 1 GiB for a request, 64 KiB for a line. The number of arguments is
-    /// limited as in Redis up to 6.2; later releases accept 2^31.
+    /// Redis' limits: 512 MiB for an argument, 1 GiB for a request, 64 KiB for a line. The number
+    /// of arguments is limited as in Redis up to 6.2; later releases accept 2^31.
     fn default() -> Self {
         RequestLimits {
             arguments_max: 1024 * 1024,
@@ -66,8 +66,8 @@ impl RequestLimits {
     }
 }
 
-/// A request that cannot be read. After most of them, the parser cannot continue: send the error and close the
-/// connection.
+/// A request that cannot be read. After most of them, the parser cannot continue: send the error
+/// and close the connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ProtocolError {
     /// The count of arguments is not a number, or too large.
@@ -80,8 +80,8 @@ pub enum ProtocolError {
     UnauthenticatedArgumentLength,
     /// Another byte is in the place of `$`.
     ExpectedLength { found: u8 },
-    /// An argument, or all together, are longer than this. The request was skipped, and the parser continues with the
-    /// next one.
+    /// An argument, or all together, are longer than this. The request was skipped, and the parser
+    /// continues with the next one.
     LongRequest { max_len_bytes: usize },
     /// The line of a count does not end.
     LongCountLine,
@@ -104,7 +104,11 @@ impl fmt::Display for ProtocolError {
                 return write!(f, "expected '$', got '{}'", char::from(*found));
             }
             ProtocolError::LongRequest { max_len_bytes } => {
-                return write!(f, "nothing was done: the request is longer than {} MiB", max_len_bytes >> 20);
+                return write!(
+                    f,
+                    "nothing was done: the request is longer than {} MiB",
+                    max_len_bytes >> 20
+                );
             }
             ProtocolError::LongCountLine => "too big mbulk count string",
             ProtocolError::LongLengthLine => "too big bulk count string",
@@ -123,7 +127,8 @@ impl ProtocolError {
         matches!(self, ProtocolError::LongRequest { .. })
     }
 
-    /// The error to send, before closing the connection unless the request was [skipped](ProtocolError::is_skipped).
+    /// The error to send, before closing the connection unless the request was
+    /// [skipped](ProtocolError::is_skipped).
     #[must_use]
     pub fn reply(&self) -> Reply {
         if self.is_skipped() {
@@ -201,7 +206,8 @@ impl RequestParser {
         self.buffer.extend_from_slice(bytes);
     }
 
-    /// The known minimum of missing bytes for the next request. Use it to reserve a buffer for a long argument.
+    /// The known minimum of missing bytes for the next request. Use it to reserve a buffer for a
+    /// long argument.
     #[must_use]
     pub fn missing_len_bytes(&self) -> usize {
         match self.next {
@@ -213,7 +219,8 @@ impl RequestParser {
     /// The next whole request: at least one argument. `None` if more bytes are needed.
     ///
     /// # Errors
-    /// [`ProtocolError`]. Nothing can be parsed after it, unless it [says so](ProtocolError::is_skipped).
+    /// [`ProtocolError`]. Nothing can be parsed after it, unless it [says
+    /// so](ProtocolError::is_skipped).
     pub fn next_request(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         loop {
             match self.next {
@@ -236,7 +243,8 @@ impl RequestParser {
                 Next::Length { left: 0 } => {
                     let exceeded = self.exceeded.take();
                     let request = self.complete();
-                    let error = exceeded.map(|max_len_bytes| ProtocolError::LongRequest { max_len_bytes });
+                    let error =
+                        exceeded.map(|max_len_bytes| ProtocolError::LongRequest { max_len_bytes });
                     return error.map_or(Ok(Some(request)), Err);
                 }
                 Next::Length { left } => {
@@ -265,13 +273,16 @@ impl RequestParser {
         }
     }
 
-    /// Takes an array in one pass, if it is complete, valid and short. Otherwise, it changes nothing.
+    /// Takes an array in one pass, if it is complete, valid and short. Otherwise, it changes
+    /// nothing.
     #[inline]
     fn short_request(&mut self) -> Option<Vec<Bytes>> {
-        let RequestLimits { arguments_max, argument_len_max_bytes, request_len_max_bytes, .. } = self.limits;
-        let input = &self.buffer[..self.buffer.len().min(argument_len_max_bytes).min(request_len_max_bytes)];
-        let (count, mut at) =
-            short_number(input, 0, b'*').filter(|(count, _)| (1..=arguments_max).contains(count))?;
+        let RequestLimits { arguments_max, argument_len_max_bytes, request_len_max_bytes, .. } =
+            self.limits;
+        let input = &self.buffer
+            [..self.buffer.len().min(argument_len_max_bytes).min(request_len_max_bytes)];
+        let (count, mut at) = short_number(input, 0, b'*')
+            .filter(|(count, _)| (1..=arguments_max).contains(count))?;
         for _ in 0..count {
             let Some((len, start)) =
                 short_number(input, at, b'$').filter(|(len, start)| start + len + 2 <= input.len())
@@ -345,12 +356,17 @@ impl RequestParser {
         Ok(true)
     }
 
-    /// Takes the line at `at`, without its line ending, and moves past it. `None` if it is incomplete.
+    /// Takes the line at `at`, without its line ending, and moves past it. `None` if it is
+    /// incomplete.
     fn line(&mut self, too_long: ProtocolError) -> Result<Option<Range<usize>>, ProtocolError> {
         let from = self.at + self.searched;
         let Some(len) = self.buffer[from..].iter().position(|byte| *byte == b'\r') else {
             self.searched = self.buffer.len() - self.at;
-            return if self.searched > self.limits.line_len_max_bytes { Err(too_long) } else { Ok(None) };
+            return if self.searched > self.limits.line_len_max_bytes {
+                Err(too_long)
+            } else {
+                Ok(None)
+            };
         };
         let line = self.at..from + len;
         if self.buffer.len() < line.end + 2 {
@@ -362,7 +378,8 @@ impl RequestParser {
         Ok(Some(line))
     }
 
-    /// Takes an inline command, which has no arguments if the line is empty. `None` if it is incomplete.
+    /// Takes an inline command, which has no arguments if the line is empty. `None` if it is
+    /// incomplete.
     fn inline(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some(len) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') else {
             self.searched = self.buffer.len();
@@ -403,7 +420,8 @@ impl RequestParser {
     }
 }
 
-/// The number below 1,000 in the line at `at` that begins with `kind`, and the position after that line.
+/// The number below 1,000 in the line at `at` that begins with `kind`, and the position after that
+/// line.
 #[inline(always)]
 fn short_number(input: &[u8], at: usize, kind: u8) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');

@@ -47,7 +47,9 @@ impl Reply {
                 out.extend_from_slice(b"\r\n");
             }
             Reply::Verbatim { text, .. } => put_bulk(out, text),
-            Reply::Bool(flag) if is_3 => out.extend_from_slice(if *flag { b"#t\r\n" } else { b"#f\r\n" }),
+            Reply::Bool(flag) if is_3 => {
+                out.extend_from_slice(if *flag { b"#t\r\n" } else { b"#f\r\n" })
+            }
             Reply::Bool(flag) => put_header(out, b':', i64::from(*flag)),
             Reply::BigNumber(digits) if is_3 => put_line(out, b'(', digits),
             Reply::BigNumber(digits) => put_bulk(out, digits),
@@ -69,17 +71,26 @@ impl Reply {
         }
     }
 
-    /// Appends the header of an aggregate reply, and returns its elements. Does nothing for other replies.
+    /// Appends the header of an aggregate reply, and returns its elements. Does nothing for other
+    /// replies.
     pub(crate) fn open(&self, protocol: Protocol, out: &mut Vec<u8>) -> Option<Parts<'_>> {
         let is_3 = protocol == Protocol::Resp3;
         let (kind, len, parts) = match self {
             Reply::Array(items) => (b'*', items.len(), Parts::Items(items.iter())),
-            Reply::Set(items) => (if is_3 { b'~' } else { b'*' }, items.len(), Parts::Items(items.iter())),
-            Reply::Push(items) => (if is_3 { b'>' } else { b'*' }, items.len(), Parts::Items(items.iter())),
-            Reply::Map(pairs) | Reply::Table(pairs) if is_3 => (b'%', pairs.len(), Parts::Flat(pairs.iter())),
+            Reply::Set(items) => {
+                (if is_3 { b'~' } else { b'*' }, items.len(), Parts::Items(items.iter()))
+            }
+            Reply::Push(items) => {
+                (if is_3 { b'>' } else { b'*' }, items.len(), Parts::Items(items.iter()))
+            }
+            Reply::Map(pairs) | Reply::Table(pairs) if is_3 => {
+                (b'%', pairs.len(), Parts::Flat(pairs.iter()))
+            }
             Reply::Pairs(pairs) if is_3 => (b'*', pairs.len(), Parts::KeyValues(pairs.iter())),
             Reply::Table(pairs) => (b'*', pairs.len(), Parts::KeyValues(pairs.iter())),
-            Reply::Map(pairs) | Reply::Pairs(pairs) => (b'*', pairs.len() * 2, Parts::Flat(pairs.iter())),
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                (b'*', pairs.len() * 2, Parts::Flat(pairs.iter()))
+            }
             _ => return None,
         };
         put_len(out, kind, len);
@@ -116,8 +127,8 @@ fn put_bulk(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes a score, because replies can have thousands of them: the text is written in place, and its length is inserted
-/// before it.
+/// Writes a score, because replies can have thousands of them: the text is written in place, and
+/// its length is inserted before it.
 fn put_double_bulk(out: &mut Vec<u8>, value: Double) {
     let start = out.len();
     put_double(out, value);
@@ -157,13 +168,25 @@ mod tests {
         check(bulk(""), "$0\r\n\r\n", "$0\r\n\r\n");
         check(Reply::Null, "$-1\r\n", "_\r\n");
         check(Reply::NullArray, "*-1\r\n", "_\r\n");
-        check(Reply::Array(vec![Reply::Integer(1), Reply::Null]), "*2\r\n:1\r\n$-1\r\n", "*2\r\n:1\r\n_\r\n");
+        check(
+            Reply::Array(vec![Reply::Integer(1), Reply::Null]),
+            "*2\r\n:1\r\n$-1\r\n",
+            "*2\r\n:1\r\n_\r\n",
+        );
         check(Reply::Set(vec![bulk("a")]), "*1\r\n$1\r\na\r\n", "~1\r\n$1\r\na\r\n");
         check(Reply::Push(vec![bulk("a")]), "*1\r\n$1\r\na\r\n", ">1\r\n$1\r\na\r\n");
         let pair = || vec![(bulk("a"), Reply::Double(2.0))];
         check(Reply::Map(pair()), "*2\r\n$1\r\na\r\n$1\r\n2\r\n", "%1\r\n$1\r\na\r\n,2\r\n");
-        check(Reply::Table(pair()), "*1\r\n*2\r\n$1\r\na\r\n$1\r\n2\r\n", "%1\r\n$1\r\na\r\n,2\r\n");
-        check(Reply::Pairs(pair()), "*2\r\n$1\r\na\r\n$1\r\n2\r\n", "*1\r\n*2\r\n$1\r\na\r\n,2\r\n");
+        check(
+            Reply::Table(pair()),
+            "*1\r\n*2\r\n$1\r\na\r\n$1\r\n2\r\n",
+            "%1\r\n$1\r\na\r\n,2\r\n",
+        );
+        check(
+            Reply::Pairs(pair()),
+            "*2\r\n$1\r\na\r\n$1\r\n2\r\n",
+            "*1\r\n*2\r\n$1\r\na\r\n,2\r\n",
+        );
         let text = Bytes::from_static(b"hi");
         check(Reply::Verbatim { kind: *b"txt", text }, "$2\r\nhi\r\n", "=6\r\ntxt:hi\r\n");
         check(Reply::Bool(true), ":1\r\n", "#t\r\n");

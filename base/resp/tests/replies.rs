@@ -4,7 +4,10 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_resp::{Malformed, Protocol, Reply, ReplyLimits, ReplyParser};
 
-fn read<'a>(limits: ReplyLimits, chunks: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Reply>, Malformed> {
+fn read<'a>(
+    limits: ReplyLimits,
+    chunks: impl Iterator<Item = &'a [u8]>,
+) -> Result<Vec<Reply>, Malformed> {
     let mut parser = ReplyParser::new(limits);
     let mut replies = Vec::new();
     for chunk in chunks {
@@ -32,7 +35,9 @@ fn reply() -> impl Strategy<Value = Reply> {
         line().prop_map(Reply::Status),
         line().prop_map(Reply::Error),
         any::<i64>().prop_map(Reply::Integer),
-        any::<f64>().prop_filter("equal to itself", |double| !double.is_nan()).prop_map(Reply::Double),
+        any::<f64>()
+            .prop_filter("equal to itself", |double| !double.is_nan())
+            .prop_map(Reply::Double),
         bytes().prop_map(Reply::Bulk),
         Just(Reply::Null),
         Just(Reply::NullArray),
@@ -65,7 +70,9 @@ fn as_read(reply: &Reply) -> Reply {
             Reply::Map(pairs.iter().map(|(key, value)| (as_read(key), as_read(value))).collect())
         }
         Reply::Pairs(pairs) => {
-            let pair = |(first, second): &(Reply, Reply)| Reply::Array(vec![as_read(first), as_read(second)]);
+            let pair = |(first, second): &(Reply, Reply)| {
+                Reply::Array(vec![as_read(first), as_read(second)])
+            };
             Reply::Array(pairs.iter().map(pair).collect())
         }
         other => other.clone(),
@@ -111,7 +118,8 @@ fn attributes_are_passed_over_and_errors_may_be_long() {
 
 #[test]
 fn malformed_replies_and_limits() {
-    let limits = ReplyLimits { items_max: 3, bulk_len_max_bytes: 5, line_len_max_bytes: 8, depth_max: 2 };
+    let limits =
+        ReplyLimits { items_max: 3, bulk_len_max_bytes: 5, line_len_max_bytes: 8, depth_max: 2 };
     let check = |input: &str, expect: Result<usize, Malformed>| {
         let count = read(limits, std::iter::once(input.as_bytes())).map(|replies| replies.len());
         assert_eq!(count, expect, "{input}");

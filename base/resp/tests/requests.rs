@@ -76,8 +76,9 @@ proptest! {
 
 #[test]
 fn inline_commands_and_arrays_take_turns() {
-    let (requests, error) =
-        whole(b"\r\n\nPING\r\n*0\r\n*-5\r\n*1\r\n$4\r\nECHO\r\n set 'a b' \"\\x00\"\n*1\rx$1\rxaxx");
+    let (requests, error) = whole(
+        b"\r\n\nPING\r\n*0\r\n*-5\r\n*1\r\n$4\r\nECHO\r\n set 'a b' \"\\x00\"\n*1\rx$1\rxaxx",
+    );
     let expect: [&[&[u8]]; 4] = [&[b"PING"], &[b"ECHO"], &[b"set", b"a b", b"\0"], &[b"a"]];
     assert_eq!(error, None);
     assert_eq!(

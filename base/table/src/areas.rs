@@ -1,10 +1,11 @@
 //! Where the rows of each shard are, and which pages shards share.
 //!
-//! An *area* is a prefix of keys. A shard has its rows in one area, and collects a snapshot in another one.
+//! An *area* is a prefix of keys. A shard has its rows in one area, and collects a snapshot in
+//! another one.
 //!
-//! **Problem:** a split cannot copy a gigabyte. **Idea:** most rows are *pages*, which never change. Their keys are
-//! ascending numbers, and the oldest one is deleted first. So a new shard borrows the pages up to some number from the
-//! areas of its ancestors.
+//! **Problem:** a split cannot copy a gigabyte. **Idea:** most rows are *pages*, which never
+//! change. Their keys are ascending numbers, and the oldest one is deleted first. So a new shard
+//! borrows the pages up to some number from the areas of its ancestors.
 //!
 //! **Invariant:** a page is deleted when the last area stops needing it.
 //!
@@ -58,7 +59,9 @@ impl Area {
     /// The areas with its pages, and the numbers of these, in ascending order. `own` is its id.
     pub fn pages(&self, own: AreaId) -> impl Iterator<Item = (AreaId, Range<u64>)> {
         let all = self.borrowed.iter().copied().chain([(own, u64::MAX)]);
-        all.scan(self.first_page, |start, (area, end)| Some((area, std::mem::replace(start, end)..end)))
+        all.scan(self.first_page, |start, (area, end)| {
+            Some((area, std::mem::replace(start, end)..end))
+        })
     }
 
     /// The area with one of its pages.
@@ -78,17 +81,20 @@ pub(crate) struct Areas(pub BTreeMap<AreaId, Area>);
 
 impl Areas {
     pub fn read(tables: &dyn Read) -> Result<Areas, TableError> {
-        let corrupt = |error| TableError::Corrupt { detail: format!("an area of a shard: {error}").into() };
+        let corrupt =
+            |error| TableError::Corrupt { detail: format!("an area of a shard: {error}").into() };
         let rows = tables.range(TABLE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
-        let decode =
-            |(id, area)| Ok((decode_whole(id).map_err(corrupt)?, decode_whole(area).map_err(corrupt)?));
+        let decode = |(id, area)| {
+            Ok((decode_whole(id).map_err(corrupt)?, decode_whole(area).map_err(corrupt)?))
+        };
         rows.map(|row| decode(row?)).collect::<Result<_, _>>().map(Areas)
     }
 
     /// Adds the rows that differ from `before` to `batch`. Returns their areas.
     pub fn write(&self, before: &Areas, batch: &mut Batch) -> Vec<AreaId> {
         let all = self.0.keys().chain(before.0.keys().filter(|id| !self.0.contains_key(id)));
-        let changed: Vec<AreaId> = all.copied().filter(|id| self.0.get(id) != before.0.get(id)).collect();
+        let changed: Vec<AreaId> =
+            all.copied().filter(|id| self.0.get(id) != before.0.get(id)).collect();
         for id in &changed {
             match self.0.get(id) {
                 Some(area) => batch.put(TABLE, id.encoded().into(), area.encoded().into()),
@@ -103,7 +109,10 @@ impl Areas {
     }
 
     pub fn find(&self, shard: u8, purpose: Purpose) -> Option<AreaId> {
-        self.0.iter().find(|(id, area)| **id as u8 == shard && area.purpose == purpose).map(|(id, _)| *id)
+        self.0
+            .iter()
+            .find(|(id, area)| **id as u8 == shard && area.purpose == purpose)
+            .map(|(id, _)| *id)
     }
 
     pub fn current(&self, shard: u8) -> AreaId {

@@ -1,24 +1,29 @@
 //! Tables in memory that lose recent commits in a power failure, for the simulator.
 //!
-//! **Problem:** tables on disk are not synced with every commit. After a power failure, a node finds an older state and
-//! must catch up from its log. In-memory tables that remember everything would hide bugs in that. **Idea:** each space
-//! keeps the durable state and the state after every commit that no [`Persist::persist`] has covered. The maps are
-//! persistent data structures, so each state costs only what its commit changed. After a power failure, the caller
-//! chooses one of these states. Durable commits go through the flushes and merges of [`FileSet`](crate::FileSet), and
-//! a power failure leaves what these files contain. **Invariant:** a power failure leaves the state after some
-//! commit, but never an older one than the last persisted one.
+//! **Problem:** tables on disk are not synced with every commit. After a power failure, a node
+//! finds an older state and must catch up from its log. In-memory tables that remember everything
+//! would hide bugs in that. **Idea:** each space keeps the durable state and the state after every
+//! commit that no [`Persist::persist`] has covered. The maps are persistent data structures, so
+//! each state costs only what its commit changed. After a power failure, the caller chooses one of
+//! these states. Durable commits go through the flushes and merges of [`FileSet`](crate::FileSet),
+//! and a power failure leaves what these files contain. **Invariant:** a power failure leaves the
+//! state after some commit, but never an older one than the last persisted one.
 
 use crate::files::MemoryFiles;
 use crate::memory::Maps;
-use crate::{Batch, Bounds, Direction, Engine, Persist, Read, Rows, Snapshot, TableError, TableId, Tables};
+use crate::{
+    Batch, Bounds, Direction, Engine, Persist, Read, Rows, Snapshot, TableError, TableId, Tables,
+};
 use quorate_types::{Bytes, Lock};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-/// Spaces of tables on a simulated disk with delayed durability, in one process's memory. Clones share them.
+/// Spaces of tables on a simulated disk with delayed durability, in one process's memory. Clones
+/// share them.
 ///
-/// Like tables on disk they belong to one process at a time: [`LaggingEngine::lose_power`], [`LaggingEngine::restart`]
-/// and [`LaggingEngine::wipe`] end it, and every commit through a handle of an earlier one fails.
+/// Like tables on disk they belong to one process at a time: [`LaggingEngine::lose_power`],
+/// [`LaggingEngine::restart`] and [`LaggingEngine::wipe`] end it, and every commit through a handle
+/// of an earlier one fails.
 #[derive(Clone, Default, Debug)]
 pub struct LaggingEngine {
     state: Arc<Mutex<Slots>>,
@@ -28,7 +33,8 @@ pub struct LaggingEngine {
 struct Slots {
     live: BTreeMap<String, SlotId>,
     staged: BTreeMap<String, SlotId>,
-    /// The targets of the handles. If a handle's slot is gone, its tables were replaced, and nobody sees its writes.
+    /// The targets of the handles. If a handle's slot is gone, its tables were replaced, and nobody
+    /// sees its writes.
     slots: BTreeMap<SlotId, Slot>,
     next_slot: SlotId,
     /// Handles of an earlier process are dead.
@@ -44,7 +50,8 @@ struct Slot {
     durable: Arc<Maps>,
     /// The same rows in files.
     files: MemoryFiles,
-    /// The commits that are not durable and the states after them, oldest first. The last one is what readers see.
+    /// The commits that are not durable and the states after them, oldest first. The last one is
+    /// what readers see.
     unsynced: Vec<(Batch, Arc<Maps>)>,
 }
 
@@ -112,22 +119,25 @@ impl LaggingEngine {
         state.live.contains_key(space) || state.staged.contains_key(space)
     }
 
-    /// How many commits of `space` a power failure could still lose; 0 for a space that was never opened.
+    /// How many commits of `space` a power failure could still lose; 0 for a space that was never
+    /// opened.
     #[must_use]
     pub fn unsynced(&self, space: &str) -> usize {
         let state = self.state.hold();
         state.live.get(space).map_or(0, |slot| state.slots[slot].unsynced.len())
     }
 
-    /// Simulates a power failure, which ends the process. `kept` is called for each space, in order of their names. It
-    /// gets the number of unsynced commits, and returns how many of the oldest ones survive; a larger number means all.
-    /// The surviving commits are durable from then on. Unfinished staged tables and a planned failure are discarded.
+    /// Simulates a power failure, which ends the process. `kept` is called for each space, in order
+    /// of their names. It gets the number of unsynced commits, and returns how many of the oldest
+    /// ones survive; a larger number means all. The surviving commits are durable from then on.
+    /// Unfinished staged tables and a planned failure are discarded.
     pub fn lose_power(&self, mut kept: impl FnMut(usize) -> usize) {
         let lags: Vec<(SlotId, usize)> = {
             let state = self.state.hold();
             state.live.values().map(|id| (*id, state.slots[id].unsynced.len())).collect()
         };
-        let kept: Vec<(SlotId, usize)> = lags.into_iter().map(|(id, count)| (id, kept(count))).collect();
+        let kept: Vec<(SlotId, usize)> =
+            lags.into_iter().map(|(id, count)| (id, kept(count))).collect();
         let mut state = self.state.hold();
         state.end_process();
         for (id, commits) in kept {
@@ -140,25 +150,29 @@ impl LaggingEngine {
         }
     }
 
-    /// Checks that merges bring the files of each space down to twice its rows, and that they finish on a full disk.
+    /// Checks that merges bring the files of each space down to twice its rows, and that they
+    /// finish on a full disk.
     ///
     /// # Errors
     /// What went wrong, and in which space.
     pub fn check_space(&self) -> Result<(), String> {
         let state = self.state.hold();
         state.live.iter().try_for_each(|(space, slot)| {
-            state.slots[slot].files.check_space().map_err(|problem| format!("in space {space}, {problem}"))
+            state.slots[slot]
+                .files
+                .check_space()
+                .map_err(|problem| format!("in space {space}, {problem}"))
         })
     }
 
-    /// Ends the process without a power failure: all commits are still there, but unsynced ones stay unsynced.
-    /// Unfinished staged tables and a planned failure are discarded.
+    /// Ends the process without a power failure: all commits are still there, but unsynced ones
+    /// stay unsynced. Unfinished staged tables and a planned failure are discarded.
     pub fn restart(&self) {
         self.state.hold().end_process();
     }
 
-    /// The next commit through whichever handle fails with [`TableError::Io`], and so do all later commits of that
-    /// handle. The plan is forgotten when the process ends.
+    /// The next commit through whichever handle fails with [`TableError::Io`], and so do all later
+    /// commits of that handle. The plan is forgotten when the process ends.
     pub fn fail_next_commit(&self) {
         self.state.hold().next_commit_fails = true;
     }
@@ -229,7 +243,8 @@ impl Engine for LaggingEngine {
         Ok(self.handle(&state, slot))
     }
 
-    /// Once this has returned, the staged tables are durable and the old ones are gone, whatever happens.
+    /// Once this has returned, the staged tables are durable and the old ones are gone, whatever
+    /// happens.
     fn promote(&self, space: &str, staged: Box<dyn Tables>) -> Result<Box<dyn Tables>, TableError> {
         let mut state = self.state.hold();
         let Some(slot) = state.staged.remove(space) else {
@@ -337,8 +352,14 @@ mod tests {
         get(&*engine.open(space).unwrap())
     }
 
-    /// Tables of `space` after the commits 1, …, `persisted`, a persist, and more up to `committed`.
-    fn lagging(engine: &LaggingEngine, space: &str, persisted: u8, committed: u8) -> Box<dyn Tables> {
+    /// Tables of `space` after the commits 1, …, `persisted`, a persist, and more up to
+    /// `committed`.
+    fn lagging(
+        engine: &LaggingEngine,
+        space: &str,
+        persisted: u8,
+        committed: u8,
+    ) -> Box<dyn Tables> {
         let mut tables = engine.open(space).unwrap();
         for value in 1..=committed {
             put(&mut *tables, value).unwrap();
@@ -414,7 +435,8 @@ mod tests {
             assert!(matches!(put(&mut *old, 9), Err(TableError::Io { .. })));
             assert!(matches!(old.persist_handle().persist(), Err(TableError::Io { .. })));
             assert_eq!(opened(&engine, "one"), kept);
-            put(&mut *engine.open("one").unwrap(), 4).expect("the planned failure went with its process");
+            put(&mut *engine.open("one").unwrap(), 4)
+                .expect("the planned failure went with its process");
         }
     }
 
@@ -452,7 +474,10 @@ mod tests {
         let unfinished = engine.stage("one").unwrap();
         engine.lose_power(|_| 0);
         assert_eq!(opened(&engine, "one"), Some(11));
-        assert!(engine.promote("one", unfinished).is_err(), "what was staged went with its process");
+        assert!(
+            engine.promote("one", unfinished).is_err(),
+            "what was staged went with its process"
+        );
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Ordered byte tables, in which a state machine stores its rows.
 //!
-//! A state machine uses a few tables, each an ordered map from bytes to bytes, and changes them with one atomic
-//! [`Batch`] at a time. It can run on memory (ephemeral keyspaces), on memory with simulated power failures (simulator)
-//! and on disk (the `storage` crate), because it uses only these traits.
+//! A state machine uses a few tables, each an ordered map from bytes to bytes, and changes them
+//! with one atomic [`Batch`] at a time. It can run on memory (ephemeral keyspaces), on memory with
+//! simulated power failures (simulator) and on disk (the `storage` crate), because it uses only
+//! these traits.
 //!
-//! **Invariant:** a committed batch is visible whole or not at all, even after a crash; batches become durable in the
-//! order of their commits. Durability itself may lag behind: [`Persist::persist`] waits for it.
+//! **Invariant:** a committed batch is visible whole or not at all, even after a crash; batches
+//! become durable in the order of their commits. Durability itself may lag behind:
+//! [`Persist::persist`] waits for it.
 
 #![forbid(unsafe_code)]
 
@@ -81,13 +83,15 @@ pub trait Tables: Read + Send {
     /// Makes all of `batch` visible at once.
     ///
     /// # Errors
-    /// [`TableError`]; then nothing of the batch is visible, and the caller must stop using the tables.
+    /// [`TableError`]; then nothing of the batch is visible, and the caller must stop using the
+    /// tables.
     fn commit(&mut self, batch: Batch) -> Result<(), TableError>;
 
     /// The state as of the last commit, for as long as the caller keeps it. Costs O(1).
     fn snapshot(&self) -> Arc<dyn Snapshot>;
 
-    /// A handle that waits, on whatever thread calls it, until all that was committed before is durable.
+    /// A handle that waits, on whatever thread calls it, until all that was committed before is
+    /// durable.
     fn persist_handle(&self) -> Arc<dyn Persist>;
 
     /// The storage size of the tables; never 0.
@@ -107,11 +111,13 @@ pub trait Persist: Send + Sync {
     /// [`TableError`]; then what is durable is unknown, and the node must stop.
     fn persist(&self) -> Result<(), TableError>;
 
-    /// Like [`Persist::persist`], and also waits until the rows that were replaced or deleted before the call have
-    /// left the files. Commits and reads continue meanwhile. Snapshots keep their files until they are dropped.
+    /// Like [`Persist::persist`], and also waits until the rows that were replaced or deleted
+    /// before the call have left the files. Commits and reads continue meanwhile. Snapshots keep
+    /// their files until they are dropped.
     ///
     /// # Errors
-    /// [`TableError::Full`] if there is no disk space for a merge; the tables are unchanged. Others as for `persist`.
+    /// [`TableError::Full`] if there is no disk space for a merge; the tables are unchanged. Others
+    /// as for `persist`.
     fn defragment(&self) -> Result<(), TableError> {
         self.persist()
     }
@@ -130,15 +136,15 @@ pub trait Engine: Send + Sync {
     /// [`TableError`] if they exist and cannot be opened.
     fn open(&self, space: &str) -> Result<Box<dyn Tables>, TableError>;
 
-    /// Creates an empty set of tables next to those of `space`, and discards an earlier unfinished one. A crash leaves
-    /// the tables of `space` unchanged.
+    /// Creates an empty set of tables next to those of `space`, and discards an earlier unfinished
+    /// one. A crash leaves the tables of `space` unchanged.
     ///
     /// # Errors
     /// [`TableError`]; nothing changed for `space`.
     fn stage(&self, space: &str) -> Result<Box<dyn Tables>, TableError>;
 
-    /// Replaces the tables of `space` by the staged ones, durably and atomically, and returns them. Snapshots of the
-    /// old ones stay readable until they are dropped.
+    /// Replaces the tables of `space` by the staged ones, durably and atomically, and returns them.
+    /// Snapshots of the old ones stay readable until they are dropped.
     ///
     /// # Errors
     /// [`TableError`]; then after a restart `space` has either the old or the new tables, whole.
@@ -150,8 +156,9 @@ pub trait Engine: Send + Sync {
     /// [`TableError`]. Parts of these spaces remain, as after a crash. The call can be repeated.
     fn remove(&self, is_removed: &dyn Fn(&str) -> bool) -> Result<(), TableError>;
 
-    /// Replaces the damaged tables of `space`, which are not open, by new ones. If the old ones can be opened at all,
-    /// `salvage` fills the new ones. An engine with files keeps the old ones under another name.
+    /// Replaces the damaged tables of `space`, which are not open, by new ones. If the old ones can
+    /// be opened at all, `salvage` fills the new ones. An engine with files keeps the old ones
+    /// under another name.
     ///
     /// # Errors
     /// [`TableError`]; `space` has its old tables, the new ones, or empty ones.

@@ -1,11 +1,12 @@
 //! Tables in memory, for the simulator and for ephemeral keyspaces.
 //!
-//! Each table is a persistent B-tree: a snapshot is a shared root, and a commit copies only the changed paths that a
-//! snapshot still holds. [`MemoryEngine`] keeps the last committed state of each space, so tables that are dropped and
-//! reopened in the same process keep their rows.
+//! Each table is a persistent B-tree: a snapshot is a shared root, and a commit copies only the
+//! changed paths that a snapshot still holds. [`MemoryEngine`] keeps the last committed state of
+//! each space, so tables that are dropped and reopened in the same process keep their rows.
 
 use crate::{
-    Batch, Bounds, Direction, Engine, Persist, Read, Row, Rows, Snapshot, TableError, TableId, Tables,
+    Batch, Bounds, Direction, Engine, Persist, Read, Row, Rows, Snapshot, TableError, TableId,
+    Tables,
 };
 use imbl::OrdSet;
 use quorate_types::{Bytes, Lock};
@@ -15,8 +16,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
-/// A row in one allocation: key, then value. Rows are ordered and compared by their key only. Copying a node of the
-/// tree then costs one reference count per row.
+/// A row in one allocation: key, then value. Rows are ordered and compared by their key only.
+/// Copying a node of the tree then costs one reference count per row.
 #[derive(Clone, Debug)]
 struct Packed {
     bytes: Bytes,
@@ -24,10 +25,11 @@ struct Packed {
 }
 
 impl Packed {
-    /// Copies the key and the value: a small row must not keep alive the large buffer that they are slices of.
+    /// Copies the key and the value: a small row must not keep alive the large buffer that they are
+    /// slices of.
     fn new(key: &[u8], value: &[u8]) -> Self {
-        // With spare capacity, `Bytes` has its reference count from the start, and does not allocate it at the first
-        // clone.
+        // With spare capacity, `Bytes` has its reference count from the start, and does not
+        // allocate it at the first clone.
         let mut row = Vec::with_capacity(key.len() + value.len() + 1);
         row.extend_from_slice(key);
         row.extend_from_slice(value);
@@ -103,8 +105,8 @@ impl Maps {
 #[cfg(debug_assertions)]
 static READ_STEPS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
 
-/// How much this process has read from tables in memory: one step for each row, and one for each 256 bytes. Tests
-/// measure work with it.
+/// How much this process has read from tables in memory: one step for each row, and one for each
+/// 256 bytes. Tests measure work with it.
 #[cfg(debug_assertions)]
 #[must_use]
 pub fn read_steps() -> u64 {
@@ -132,7 +134,11 @@ impl Drop for ReadSteps {
 impl Read for Maps {
     fn get(&self, table: TableId, key: &[u8]) -> Result<Option<Bytes>, TableError> {
         let mut steps = ReadSteps::default();
-        Ok(self.tables.get(&table).and_then(|rows| rows.get(key)).map(|row| steps.count(row).value()))
+        Ok(self
+            .tables
+            .get(&table)
+            .and_then(|rows| rows.get(key))
+            .map(|row| steps.count(row).value()))
     }
 
     fn range(&self, table: TableId, (from, to): Bounds<'_>, direction: Direction) -> Rows<'_> {
@@ -155,15 +161,17 @@ impl Snapshot for Maps {
     }
 }
 
-/// Whether no key can lie between the bounds. The standard and the persistent maps panic on some such ranges.
+/// Whether no key can lie between the bounds. The standard and the persistent maps panic on some
+/// such ranges.
 #[must_use]
 pub fn is_empty(keys: Bounds<'_>) -> bool {
     match keys {
         (Bound::Unbounded, _) | (_, Bound::Unbounded) => false,
         (Bound::Included(low), Bound::Included(high)) => low > high,
-        (Bound::Included(low) | Bound::Excluded(low), Bound::Included(high) | Bound::Excluded(high)) => {
-            low >= high
-        }
+        (
+            Bound::Included(low) | Bound::Excluded(low),
+            Bound::Included(high) | Bound::Excluded(high),
+        ) => low >= high,
     }
 }
 
@@ -265,7 +273,9 @@ impl Engine for MemoryEngine {
     fn promote(&self, space: &str, staged: Box<dyn Tables>) -> Result<Box<dyn Tables>, TableError> {
         let mut spaces = self.spaces.hold();
         let Some(slot) = spaces.staged.remove(space) else {
-            return Err(TableError::Io { detail: format!("space `{space}` has no staged tables").into() });
+            return Err(TableError::Io {
+                detail: format!("space `{space}` has no staged tables").into(),
+            });
         };
         spaces.live.insert(space.to_owned(), slot);
         Ok(staged)

@@ -1,8 +1,9 @@
 //! Changes that are not committed yet, and reading through them.
 //!
-//! A state machine applies many log entries before it commits their changes as one batch, and each entry must see the
-//! previous ones. The overlay keeps the newest pending change of each row in order. Reads merge it with the tables
-//! below. Finally, everything becomes a [`Batch`] with one change for each row, sorted by table and key.
+//! A state machine applies many log entries before it commits their changes as one batch, and each
+//! entry must see the previous ones. The overlay keeps the newest pending change of each row in
+//! order. Reads merge it with the tables below. Finally, everything becomes a [`Batch`] with one
+//! change for each row, sorted by table and key.
 
 use crate::memory::is_empty;
 use crate::{Batch, Bounds, Change, Direction, Read, Row, Rows, TableError, TableId};
@@ -100,7 +101,8 @@ impl Read for Merged<'_> {
         }
         let base = self.base.range(table, (from, to), direction);
         let Some(pending) = self.overlay.tables.get(&table) else { return base };
-        let pending = pending.range::<[u8], _>((from, to)).map(|(key, value)| (key.clone(), value.clone()));
+        let pending =
+            pending.range::<[u8], _>((from, to)).map(|(key, value)| (key.clone(), value.clone()));
         let pending: Changes<'_> = match direction {
             Direction::Forward => Box::new(pending),
             Direction::Backward => Box::new(pending.rev()),
@@ -130,7 +132,9 @@ impl Iterator for ChangedRows<'_> {
             let order = match (self.base.peek(), self.changes.peek()) {
                 (None, None) => return None,
                 (Some(Err(_)), _) | (Some(_), None) => Ordering::Less,
-                (Some(Ok((below, _))), Some((above, _))) if self.direction == Direction::Forward => {
+                (Some(Ok((below, _))), Some((above, _)))
+                    if self.direction == Direction::Forward =>
+                {
                     below.cmp(above)
                 }
                 (Some(Ok((below, _))), Some((above, _))) => above.cmp(below),

@@ -1,9 +1,11 @@
 //! The tables of one shard, which a snapshot can replace, and a split can divide.
 //!
-//! **Problem:** the shards of a keyspace share their tables, so a shard cannot replace them as a whole. **Idea:** new
-//! rows are collected in another [area](crate::areas), and one commit makes it the current one.
+//! **Problem:** the shards of a keyspace share their tables, so a shard cannot replace them as a
+//! whole. **Idea:** new rows are collected in another [area](crate::areas), and one commit makes it
+//! the current one.
 //!
-//! **Invariant:** after a crash, a shard has its old rows or all new ones. A split has stored both halves or none.
+//! **Invariant:** after a crash, a shard has its old rows or all new ones. A split has stored both
+//! halves or none.
 
 use crate::areas::{Area, Areas, Purpose};
 use crate::{Batch, Direction, Engine, ShardedTables, TableError, Tables};
@@ -26,8 +28,9 @@ impl ShardEngine {
         ShardEngine { all: all.clone(), shard }
     }
 
-    /// Commits `own`, and in the same batch offers shard `child` its first tables: the `pages` of this shard, with the
-    /// changes in `rows`. Returns false if there is no offer, because the child has replaced its tables before.
+    /// Commits `own`, and in the same batch offers shard `child` its first tables: the `pages` of
+    /// this shard, with the changes in `rows`. Returns false if there is no offer, because the
+    /// child has replaced its tables before.
     ///
     /// # Errors
     /// As [`Tables::commit`].
@@ -52,8 +55,10 @@ impl ShardEngine {
                 .all(|purpose| areas.find(child, *purpose).is_none());
             bug!(OFFER_OVER_DATA, is_offered = true);
             if is_offered {
-                let mut area =
-                    Area { purpose: Purpose::Offered, ..areas.0.entry(parent).or_default().clone() };
+                let mut area = Area {
+                    purpose: Purpose::Offered,
+                    ..areas.0.entry(parent).or_default().clone()
+                };
                 area.borrowed.push((parent, pages.end));
                 area.drop_pages_before(pages.start);
                 batches.push((areas.add(child, area), rows));
@@ -177,7 +182,8 @@ mod tests {
 
     /// Opens the shards 7 and 255 after a crash.
     fn open(engine: &LaggingEngine) -> [ShardEngine; 2] {
-        let all = ShardedTables::open(engine.open("all").expect("memory"), &[TABLE]).expect("memory");
+        let all =
+            ShardedTables::open(engine.open("all").expect("memory"), &[TABLE]).expect("memory");
         [7, 255].map(|shard| ShardEngine::new(&all, shard))
     }
 
@@ -198,7 +204,10 @@ mod tests {
             assert_eq!(rows(&*tables[0]), (2, Bytes::from_static(round)));
             assert_eq!(rows(&*tables[1]), (BATCH_ROWS + 1, Bytes::from_static(b"old")));
         }
-        assert!(before.get(TABLE, &1_usize.to_be_bytes()).expect("memory").is_some(), "readers continue");
+        assert!(
+            before.get(TABLE, &1_usize.to_be_bytes()).expect("memory").is_some(),
+            "readers continue"
+        );
     }
 
     #[test]
@@ -223,11 +232,19 @@ mod tests {
             shards
         };
         let [_, child] = check(6, 0, 9);
-        child.accept_offer().expect("memory").expect("an offer").commit(deletes(1..6)).expect("memory");
+        child
+            .accept_offer()
+            .expect("memory")
+            .expect("an offer")
+            .commit(deletes(1..6))
+            .expect("memory");
         let [parent, _] = check(6, 4, 6);
         let _ = parent.promote("", parent.stage("").expect("memory")).expect("memory");
         let [parent, child] = check(0, 4, 4);
-        assert!(!parent.split(Batch::new(), 255, 0..0, Batch::new()).expect("memory"), "the child has data");
+        assert!(
+            !parent.split(Batch::new(), 255, 0..0, Batch::new()).expect("memory"),
+            "the child has data"
+        );
         child.open("").expect("memory").commit(deletes(6..10)).expect("memory");
         check(0, 0, 0);
     }

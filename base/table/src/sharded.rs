@@ -1,17 +1,20 @@
 //! Several sets of tables in one space.
 //!
-//! **Problem:** a keyspace with many shards would need a database for each, with its own files, buffers and threads.
-//! **Idea:** all shards use the same tables, and the [area](crate::areas) of the shard comes before each key.
+//! **Problem:** a keyspace with many shards would need a database for each, with its own files,
+//! buffers and threads.
+//! **Idea:** all shards use the same tables, and the [area](crate::areas) of the shard comes before
+//! each key.
 //!
-//! **Invariant:** a shard sees only its own rows. [`Tables::len_bytes`] covers all shards. So does making rows durable:
-//! if several shards want that, the first one does it for the others.
+//! **Invariant:** a shard sees only its own rows. [`Tables::len_bytes`] covers all shards. So does
+//! making rows durable: if several shards want that, the first one does it for the others.
 //!
-//! **Invariant:** a snapshot of a shard keeps no old files until that shard commits again. Otherwise, each idle shard
-//! would keep a copy of all other shards on disk.
+//! **Invariant:** a snapshot of a shard keeps no old files until that shard commits again.
+//! Otherwise, each idle shard would keep a copy of all other shards on disk.
 
 use crate::areas::{self, Area, AreaId, Areas};
 use crate::{
-    Batch, Bounds, Change, Direction, Persist, Read, Row, Rows, Snapshot, TableError, TableId, Tables,
+    Batch, Bounds, Change, Direction, Persist, Read, Row, Rows, Snapshot, TableError, TableId,
+    Tables,
 };
 use quorate_types::codec::Codec;
 use quorate_types::{Bytes, Lock};
@@ -40,15 +43,16 @@ struct All {
     last_commits: Mutex<BTreeMap<u8, u64>>,
     /// How many commits there were. It grows while `tables` is locked.
     commits: AtomicU64,
-    /// The number of durable commits; `None` as long as rows of an earlier process may not be durable.
+    /// The number of durable commits; `None` as long as rows of an earlier process may not be
+    /// durable.
     durable: Mutex<Option<u64>>,
     /// For each area, the snapshot of the state after its last commit, if it is in use.
     snapshots: Mutex<BTreeMap<AreaId, Weak<ShardSnapshot>>>,
 }
 
 impl ShardedTables {
-    /// The rows in `page_tables` never change. Their keys are numbers of 8 bytes, big-endian, which ascend over all of
-    /// these tables. They are deleted in this order.
+    /// The rows in `page_tables` never change. Their keys are numbers of 8 bytes, big-endian, which
+    /// ascend over all of these tables. They are deleted in this order.
     ///
     /// # Errors
     /// [`TableError`] if the tables cannot be read.
@@ -99,7 +103,13 @@ impl All {
     }
 
     /// The key of a row of area `id` in the tables of all shards.
-    fn locate(&self, id: AreaId, area: impl FnOnce() -> Area, table: TableId, key: &[u8]) -> Option<Bytes> {
+    fn locate(
+        &self,
+        id: AreaId,
+        area: impl FnOnce() -> Area,
+        table: TableId,
+        key: &[u8],
+    ) -> Option<Bytes> {
         Some(prefixed(self.page(table, key).map_or(Some(id), |page| area().holder(id, page))?, key))
     }
 
@@ -114,8 +124,11 @@ impl All {
         for (id, batch) in batches(&mut areas) {
             changed.push(id);
             for change in batch {
-                let deleted = self.page(change.table, &change.key).filter(|_| change.value.is_none());
-                if let Some(holder) = deleted.map_or(Some(id), |page| areas.to_mut().release(id, page)) {
+                let deleted =
+                    self.page(change.table, &change.key).filter(|_| change.value.is_none());
+                if let Some(holder) =
+                    deleted.map_or(Some(id), |page| areas.to_mut().release(id, page))
+                {
                     all.push(Change { key: prefixed(holder, &change.key), ..change });
                 }
             }
@@ -126,7 +139,8 @@ impl All {
             return Ok(());
         }
         let mut tables = self.tables.hold();
-        for snapshot in changed.iter().filter_map(|id| self.snapshots.hold().remove(id)?.upgrade()) {
+        for snapshot in changed.iter().filter_map(|id| self.snapshots.hold().remove(id)?.upgrade())
+        {
             snapshot.frozen.get_or_init(|| tables.snapshot());
         }
         tables.commit(all)?;
@@ -177,7 +191,8 @@ struct ShardSnapshot {
     all: Arc<All>,
     id: AreaId,
     area: Area,
-    /// The tables before the next commit of the shard. Until that commit, the newest tables have the same rows.
+    /// The tables before the next commit of the shard. Until that commit, the newest tables have
+    /// the same rows.
     frozen: OnceLock<Arc<dyn Snapshot>>,
     /// Other shards can add tables, but the result of [`Snapshot::tables`] must not change.
     tables: OnceLock<Vec<TableId>>,
@@ -208,14 +223,18 @@ impl ShardSnapshot {
         }
         let part = |(area, pages): (AreaId, std::ops::Range<u64>)| {
             let [start, end] = [pages.start, pages.end].map(u64::to_be_bytes);
-            let is_within = |bounds: Bounds<'_>, key: &[u8]| RangeBounds::<[u8]>::contains(&bounds, key);
+            let is_within =
+                |bounds: Bounds<'_>, key: &[u8]| RangeBounds::<[u8]>::contains(&bounds, key);
             let from = if is_within((keys.0, Bound::Unbounded), &start) {
                 Bound::Included(&start[..])
             } else {
                 keys.0
             };
-            let to =
-                if is_within((Bound::Unbounded, keys.1), &end) { Bound::Excluded(&end[..]) } else { keys.1 };
+            let to = if is_within((Bound::Unbounded, keys.1), &end) {
+                Bound::Excluded(&end[..])
+            } else {
+                keys.1
+            };
             Cursor::new(rows.clone(), area, table, (from, to), direction)
         };
         let mut parts: Vec<Cursor> = self.area.pages(self.id).map(part).collect();
@@ -278,7 +297,16 @@ impl Cursor {
             }
             to => to.map(|key| prefixed(area, key)),
         };
-        Cursor { area, snapshot, table, from, to, direction, page: Vec::new().into_iter(), is_last: false }
+        Cursor {
+            area,
+            snapshot,
+            table,
+            from,
+            to,
+            direction,
+            page: Vec::new().into_iter(),
+            is_last: false,
+        }
     }
 
     fn read_more(&mut self) {
@@ -399,21 +427,28 @@ mod tests {
                 if direction == Direction::Backward {
                     keys.reverse();
                 }
-                assert!(keys.into_iter().eq(expect.clone().map(key)), "{from:?} {to:?} {direction:?}");
+                assert!(
+                    keys.into_iter().eq(expect.clone().map(key)),
+                    "{from:?} {to:?} {direction:?}"
+                );
             }
         };
         check(Bound::Unbounded, Bound::Unbounded, 0..count);
         check(Bound::Excluded(&key(0)), Bound::Included(&key(1_500)), 1..1_501);
         check(Bound::Included(&key(7)), Bound::Unbounded, 7..count);
         check(Bound::Included(&key(7)), Bound::Excluded(&key(7)), 0..0);
-        assert_eq!(shards[2].get(TABLE, &key(1)).expect("memory"), Some(Bytes::from_static(b"third")));
+        assert_eq!(
+            shards[2].get(TABLE, &key(1)).expect("memory"),
+            Some(Bytes::from_static(b"third"))
+        );
         assert_eq!(shards[0].snapshot().get(TABLE, &key(2)).expect("memory"), None);
     }
 
     #[test]
     fn what_one_shard_makes_durable_is_durable_for_all() {
         let engine = LaggingEngine::new();
-        let all = ShardedTables::open(engine.open("all").expect("memory"), &[]).expect("new tables");
+        let all =
+            ShardedTables::open(engine.open("all").expect("memory"), &[]).expect("new tables");
         let mut shards = [1, 2].map(|number| all.shard(number));
         let key = || std::iter::once(Bytes::from_static(b"key"));
         let handles = [0, 1].map(|shard| shards[shard].persist_handle());

@@ -1,7 +1,8 @@
 //! All tables of a machine as a sequence of chunks, for a replica that fell behind the log.
 //!
-//! A chunk contains the next rows of all tables in order. It has its sequence number and its own checksum. The last one
-//! also has the number of rows and their hash, so that only a complete state is promoted.
+//! A chunk contains the next rows of all tables in order. It has its sequence number and its own
+//! checksum. The last one also has the number of rows and their hash, so that only a complete state
+//! is promoted.
 //!
 //! ```text
 //! chunk  =  format u8 = 1 | sequence | (table u8 | key | value)* | 0 u8 | is last bool | [rows | hash u128 LE] | checksum u128 LE
@@ -65,8 +66,9 @@ fn is_left_out(table: TableId) -> bool {
 }
 
 impl dyn Snapshot {
-    /// The rows from `cursor` on, until the chunk has `max_len_bytes` or more; at least one row. Returns the chunk and
-    /// where to continue, `None` after the last one. The same cursor on the same snapshot gives the same chunk.
+    /// The rows from `cursor` on, until the chunk has `max_len_bytes` or more; at least one row.
+    /// Returns the chunk and where to continue, `None` after the last one. The same cursor on the
+    /// same snapshot gives the same chunk.
     ///
     /// # Errors
     /// [`TableError`] if the tables failed.
@@ -128,12 +130,14 @@ impl dyn Snapshot {
     }
 }
 
-/// Why a chunk was rejected. Discard the staged tables, except after [`SnapshotError::OutOfSequence`].
+/// Why a chunk was rejected. Discard the staged tables, except after
+/// [`SnapshotError::OutOfSequence`].
 #[derive(Debug)]
 pub enum SnapshotError {
     /// It is not the next one; nothing changed.
     OutOfSequence { expected: u64 },
-    /// Its checksum is wrong, it does not decode, or the received rows do not match the sender's totals.
+    /// Its checksum is wrong, it does not decode, or the received rows do not match the sender's
+    /// totals.
     Corrupt,
     /// It was written in a format that this program does not know.
     UnknownFormat { found: u8 },
@@ -144,9 +148,13 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotError::OutOfSequence { expected } => write!(f, "the next snapshot chunk is {expected}"),
+            SnapshotError::OutOfSequence { expected } => {
+                write!(f, "the next snapshot chunk is {expected}")
+            }
             SnapshotError::Corrupt => write!(f, "the snapshot is damaged or incomplete"),
-            SnapshotError::UnknownFormat { found } => write!(f, "the snapshot has unknown format {found}"),
+            SnapshotError::UnknownFormat { found } => {
+                write!(f, "the snapshot has unknown format {found}")
+            }
             SnapshotError::Tables(source) => source.fmt(f),
         }
     }

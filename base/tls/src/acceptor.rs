@@ -38,7 +38,8 @@ pub struct Accepted<S> {
 }
 
 impl Acceptor {
-    /// Reads the files. `alpn` lists the supported protocols, the preferred one first. An empty list accepts any.
+    /// Reads the files. `alpn` lists the supported protocols, the preferred one first. An empty
+    /// list accepts any.
     ///
     /// # Errors
     /// [`TlsError`].
@@ -52,8 +53,8 @@ impl Acceptor {
         Ok(Acceptor { config: Arc::new(config), allowed, names_clients })
     }
 
-    /// When the chain in use expires, as the time since 1970. Its file may already have another one, but with
-    /// the wrong key. Reads the files if they have changed.
+    /// When the chain in use expires, as the time since 1970. Its file may already have another
+    /// one, but with the wrong key. Reads the files if they have changed.
     #[must_use]
     pub fn expires_at(&self) -> Option<Duration> {
         self.config.current_blocking().expires_at
@@ -80,9 +81,11 @@ impl Acceptor {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let handshake = TlsAcceptor::from(self.config.current().await.server.clone()).accept(stream);
-        let stream =
-            tokio::time::timeout(limit, handshake).await.map_err(|_| HandshakeError::Late(limit))??;
+        let handshake =
+            TlsAcceptor::from(self.config.current().await.server.clone()).accept(stream);
+        let stream = tokio::time::timeout(limit, handshake)
+            .await
+            .map_err(|_| HandshakeError::Late(limit))??;
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         if !self.allowed.allows(certificate) {
             return Err(HandshakeError::NotAllowed);
@@ -112,7 +115,8 @@ fn config(options: &TlsOptions, alpn: &[&str]) -> Result<Config, TlsError> {
             .allow_unknown_revocation_status()
             .build()
             .map_err(TlsError::Verifier)?;
-        builder.with_client_cert_verifier(Arc::new(OrTrusted::new(pem::certificates(path)?, verifier)))
+        builder
+            .with_client_cert_verifier(Arc::new(OrTrusted::new(pem::certificates(path)?, verifier)))
     } else {
         builder.with_no_client_auth()
     };

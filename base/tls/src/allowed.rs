@@ -47,13 +47,15 @@ mod tests {
 
     #[test]
     fn common_name_or_host_decides() {
-        let mut params = CertificateParams::new(["n1.db.example".to_owned(), "10.0.0.1".to_owned()]).unwrap();
+        let mut params =
+            CertificateParams::new(["n1.db.example".to_owned(), "10.0.0.1".to_owned()]).unwrap();
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, "member");
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
         let check = |common_names: &[&str], hostnames: &[&str], expect: bool| {
             let owned = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
-            let allowed = Allowed { common_names: owned(common_names), hostnames: owned(hostnames) };
+            let allowed =
+                Allowed { common_names: owned(common_names), hostnames: owned(hostnames) };
             assert_eq!(allowed.allows(Some(certificate.der())), expect, "{allowed:?}");
             let nobody = common_names.is_empty() && hostnames.is_empty();
             assert_eq!(allowed.allows(None), nobody, "{allowed:?}");

@@ -1,13 +1,13 @@
 //! A certificate authority for the nodes of one cluster.
 //!
-//! Its certificate and key are files in a directory. Anyone with the key can act as any node, so the key does not
-//! belong on the nodes.
+//! Its certificate and key are files in a directory. Anyone with the key can act as any node, so
+//! the key does not belong on the nodes.
 
 use crate::self_signed::{this_year, write_private};
 use crate::{DialerCertificate, Identity, TlsError, TlsOptions, pem};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
 };
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The authority's name in its certificate.
 const NAME: &str = "quorate CA";
 const GOOD_FOR_YEARS: i32 = 10;
-/// With the tolerance, this must be less than 825 days: some clients reject certificates that are valid for longer.
+/// With the tolerance, this must be less than 825 days: some clients reject certificates that are
+/// valid for longer.
 const CERTIFICATE_GOOD_FOR: Duration = Duration::from_secs(820 * 24 * 60 * 60);
 /// Clocks of other machines may be behind.
 const CLOCK_TOLERANCE: Duration = Duration::from_secs(24 * 60 * 60);
@@ -30,9 +31,9 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// The authority in `dir`, with the files `ca.pem` and `ca-key.pem`. Creates it if there is none. Only the owner
-    /// can read the key. If only the certificate is missing, a new one for the same key replaces it: clients that trust
-    /// the old one accept certificates from both.
+    /// The authority in `dir`, with the files `ca.pem` and `ca-key.pem`. Creates it if there is
+    /// none. Only the owner can read the key. If only the certificate is missing, a new one for the
+    /// same key replaces it: clients that trust the old one accept certificates from both.
     ///
     /// # Errors
     /// [`TlsError`], also if only the key is missing. Existing files are not changed.
@@ -40,7 +41,8 @@ impl Authority {
         let cert = dir.join("ca.pem");
         let key = dir.join("ca-key.pem");
         let pair = if cert.exists() || key.exists() {
-            let text = fs::read_to_string(&key).map_err(|source| TlsError::Read { path: key, source })?;
+            let text =
+                fs::read_to_string(&key).map_err(|source| TlsError::Read { path: key, source })?;
             KeyPair::from_pem(&text).map_err(TlsError::Make)?
         } else {
             let pair = KeyPair::generate().map_err(TlsError::Make)?;
@@ -55,7 +57,8 @@ impl Authority {
         Ok(Authority { cert, issuer: Issuer::new(own_params(), pair) })
     }
 
-    /// Replaces the key in `dir` by a new one. `ca.pem` gets its certificate, followed by the `earlier` ones.
+    /// Replaces the key in `dir` by a new one. `ca.pem` gets its certificate, followed by the
+    /// `earlier` ones.
     ///
     /// # Errors
     /// [`TlsError`]; the call can be repeated.
@@ -65,8 +68,9 @@ impl Authority {
         write_private(&dir.join("ca-key.pem"), &pair.serialize_pem())
     }
 
-    /// Removes all but the newest authority from `ca.pem`, if that has issued all these certificates for `host`.
-    /// Returns the first one that it has not issued, and changes nothing then.
+    /// Removes all but the newest authority from `ca.pem`, if that has issued all these
+    /// certificates for `host`. Returns the first one that it has not issued, and changes nothing
+    /// then.
     ///
     /// # Errors
     /// [`TlsError`]; `ca.pem` is unchanged.
@@ -84,22 +88,27 @@ impl Authority {
         )?;
         let trusting = TlsOptions { trusted_ca: Some(newest.clone()), ..TlsOptions::default() };
         let is_issued = |path: &Path| {
-            DialerCertificate::read(path, &trusting).is_ok_and(|certificate| certificate.is_good_for(host))
+            DialerCertificate::read(path, &trusting)
+                .is_ok_and(|certificate| certificate.is_good_for(host))
         };
         let foreign = issued.iter().map(PathBuf::as_path).find(|path| !is_issued(path));
-        let ended =
-            if foreign.is_some() { fs::remove_file(&newest) } else { fs::rename(&newest, &self.cert) };
+        let ended = if foreign.is_some() {
+            fs::remove_file(&newest)
+        } else {
+            fs::rename(&newest, &self.cert)
+        };
         ended.map(|()| foreign).map_err(|source| TlsError::Write { path: newest, source })
     }
 
-    /// Writes a new certificate for a server with these hosts (DNS names and addresses), and its key. Only the owner
-    /// can read the key.
+    /// Writes a new certificate for a server with these hosts (DNS names and addresses), and its
+    /// key. Only the owner can read the key.
     ///
     /// # Errors
     /// [`TlsError`]. Then the files may be incomplete.
     pub fn issue(&self, name: &str, hosts: &[String], identity: &Identity) -> Result<(), TlsError> {
         let mut params = params(name);
-        params.subject_alt_names = CertificateParams::new(hosts).map_err(TlsError::Make)?.subject_alt_names;
+        params.subject_alt_names =
+            CertificateParams::new(hosts).map_err(TlsError::Make)?.subject_alt_names;
         let now = rcgen::date_time_ymd(1970, 1, 1)
             + SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         params.not_before = now - CLOCK_TOLERANCE;
@@ -153,7 +162,8 @@ mod tests {
     #[test]
     fn an_authority_is_created_once_and_issues_certificates() {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity { cert: dir.path().join("n1.pem"), key: dir.path().join("n1-key.pem") };
+        let identity =
+            Identity { cert: dir.path().join("n1.pem"), key: dir.path().join("n1-key.pem") };
         let hosts = ["10.0.0.1".to_owned(), "db.example".to_owned()];
         Authority::open(dir.path()).unwrap().issue("n1", &hosts, &identity).unwrap();
         let first = std::fs::read(&identity.cert).unwrap();
@@ -161,7 +171,8 @@ mod tests {
         assert_ne!(std::fs::read(&identity.cert).unwrap(), first);
         crate::pem::identity(&identity).unwrap();
 
-        // The authority's certificate is lost: its replacement accepts certificates that were issued before.
+        // The authority's certificate is lost: its replacement accepts certificates that were
+        // issued before.
         std::fs::remove_file(dir.path().join("ca.pem")).unwrap();
         Authority::open(dir.path()).unwrap().verify(&hosts, &identity).unwrap();
 

@@ -1,4 +1,5 @@
-//! Accepts clients over TCP and over Unix sockets, so that a front end serves both with the same code.
+//! Accepts clients over TCP and over Unix sockets, so that a front end serves both with the same
+//! code.
 
 use crate::listener::{Listener, accept};
 use crate::unix_socket::{SocketFile, UnixSocket};
@@ -51,10 +52,12 @@ impl ClientListener {
     /// # Errors
     /// If the system refuses that.
     pub fn new(sockets: ClientSockets) -> io::Result<Self> {
-        let tcp = sockets.tcp.map(|tcp| tcp.set_nonblocking(true).and_then(|()| TcpListener::from_std(tcp)));
-        let unix = sockets
-            .unix
-            .map(|unix| UnixListener::from_std(unix.listener).map(|listener| (listener, unix.file)));
+        let tcp = sockets
+            .tcp
+            .map(|tcp| tcp.set_nonblocking(true).and_then(|()| TcpListener::from_std(tcp)));
+        let unix = sockets.unix.map(|unix| {
+            UnixListener::from_std(unix.listener).map(|listener| (listener, unix.file))
+        });
         Ok(ClientListener {
             tcp: tcp.transpose()?.map(Listener::new),
             unix: unix.transpose()?,
@@ -104,7 +107,8 @@ pub enum ClientAddress {
 }
 
 impl ClientAddress {
-    /// The address for limits. All clients of Unix sockets share `0.0.0.0`, which no TCP client has.
+    /// The address for limits. All clients of Unix sockets share `0.0.0.0`, which no TCP client
+    /// has.
     #[must_use]
     pub fn ip(&self) -> IpAddr {
         match self {
@@ -143,7 +147,11 @@ impl NewConnection {
     /// # Errors
     /// If the connection is lost.
     pub fn local_address(&self) -> io::Result<ClientAddress> {
-        Ok(self.socket.local_addr()?.as_socket().map_or_else(|| self.address.clone(), ClientAddress::Tcp))
+        Ok(self
+            .socket
+            .local_addr()?
+            .as_socket()
+            .map_or_else(|| self.address.clone(), ClientAddress::Tcp))
     }
 
     /// Registers the connection with the current runtime.
@@ -178,8 +186,8 @@ macro_rules! either {
 }
 
 impl ClientStream {
-    /// Acknowledges the received data now. A server sends nothing after a handshake of TLS 1.3, so a client with
-    /// Nagle's algorithm would hold its first request back for 40 ms.
+    /// Acknowledges the received data now. A server sends nothing after a handshake of TLS 1.3, so
+    /// a client with Nagle's algorithm would hold its first request back for 40 ms.
     pub fn acknowledge(&self) {
         #[cfg(target_os = "linux")]
         if let ClientStream::Tcp(stream) = self {
@@ -187,7 +195,8 @@ impl ClientStream {
         }
     }
 
-    /// Waits until the client sends something, without reading it. Returns false if the connection ends before.
+    /// Waits until the client sends something, without reading it. Returns false if the connection
+    /// ends before.
     pub async fn has_input(&self) -> bool {
         let peeked = either!(self, stream => {
             stream.async_io(Interest::READABLE, || SockRef::from(stream).peek(&mut [MaybeUninit::uninit()])).await
@@ -209,7 +218,11 @@ impl AsyncRead for ClientStream {
 
 impl AsyncWrite for ClientStream {
     #[inline]
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         either!(self.get_mut(), stream => Pin::new(stream).poll_write(context, bytes))
     }
 

@@ -43,13 +43,15 @@ impl DialerCertificate {
         Ok(DialerCertificate { chain: pem::certificates(path)?, verifier })
     }
 
-    /// Whether it is valid for the server `host`, a DNS name or an address. Client certificates are not valid for
-    /// servers.
+    /// Whether it is valid for the server `host`, a DNS name or an address. Client certificates are
+    /// not valid for servers.
     #[must_use]
     pub fn is_good_for(&self, host: &str) -> bool {
         let Some((certificate, intermediates)) = self.chain.split_first() else { return false };
         let Ok(name) = server_name(host) else { return false };
-        self.verifier.verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now()).is_ok()
+        self.verifier
+            .verify_server_cert(certificate, intermediates, &name, &[], UnixTime::now())
+            .is_ok()
     }
 }
 
@@ -67,13 +69,14 @@ impl Connector {
         Ok(Connector { config: Arc::new(config), allowed })
     }
 
-    /// The configuration for libraries that do the handshake themselves. It does not check the list of allowed names.
+    /// The configuration for libraries that do the handshake themselves. It does not check the list
+    /// of allowed names.
     pub async fn client_config(&self) -> Arc<ClientConfig> {
         self.config.current().await.client.clone()
     }
 
-    /// Does the handshake with `host`, a DNS name or an address. The server's certificate must be valid for it. There
-    /// is no timeout.
+    /// Does the handshake with `host`, a DNS name or an address. The server's certificate must be
+    /// valid for it. There is no timeout.
     ///
     /// # Errors
     /// [`HandshakeError`]; the connection is closed.
@@ -100,7 +103,8 @@ impl Connector {
 
 fn server_name(host: &str) -> Result<ServerName<'static>, HandshakeError> {
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(host.to_owned()).map_err(|_| HandshakeError::BadHost { host: host.to_owned() })
+    ServerName::try_from(host.to_owned())
+        .map_err(|_| HandshakeError::BadHost { host: host.to_owned() })
 }
 
 impl fmt::Debug for Connector {
@@ -136,7 +140,9 @@ fn verifier(
     provider: Arc<CryptoProvider>,
 ) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     if options.skip_verify {
-        return Ok(Arc::new(AnyCertificate { algorithms: provider.signature_verification_algorithms }));
+        return Ok(Arc::new(AnyCertificate {
+            algorithms: provider.signature_verification_algorithms,
+        }));
     }
     let authorities = match &options.trusted_ca {
         Some(path) => pem::authorities(path)?,
@@ -147,7 +153,8 @@ fn verifier(
         .allow_unknown_revocation_status()
         .build()
         .map_err(TlsError::Verifier)?;
-    let trusted = options.trusted_ca.as_deref().map(pem::certificates).transpose()?.unwrap_or_default();
+    let trusted =
+        options.trusted_ca.as_deref().map(pem::certificates).transpose()?.unwrap_or_default();
     Ok(Arc::new(OrTrusted::<dyn ServerCertVerifier>::new(trusted, verifier)))
 }
 

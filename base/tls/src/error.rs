@@ -49,7 +49,9 @@ pub enum TlsError {
     NoSuiteToChoose,
     #[error("a certificate and its private key are required to accept TLS connections")]
     NoIdentity,
-    #[error("client certificates are required, but no certificate authority is trusted: specify a CA file")]
+    #[error(
+        "client certificates are required, but no certificate authority is trusted: specify a CA file"
+    )]
     NothingToVerifyBy,
     #[error("allowed common names and allowed host names are mutually exclusive")]
     TwoKindsOfNames,

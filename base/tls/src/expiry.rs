@@ -1,8 +1,8 @@
 //! Warns while a certificate can still be renewed in time.
 //!
-//! **Problem.** Connections outlive the certificate that they were opened with. So an expired one is noticed only when
-//! nodes and clients connect again, perhaps all at once. **Idea.** The files are read twice a day, and the log says how
-//! many days are left.
+//! **Problem.** Connections outlive the certificate that they were opened with. So an expired one
+//! is noticed only when nodes and clients connect again, perhaps all at once. **Idea.** The files
+//! are read twice a day, and the log says how many days are left.
 
 use crate::{TlsError, TlsOptions, pem};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -15,7 +15,8 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// How long before its end a certificate is reported.
 const NOTICE_DAYS: u32 = 14;
 
-/// Logs a warning twice a day for each of this side's certificates that expires within two weeks. Never returns.
+/// Logs a warning twice a day for each of this side's certificates that expires within two weeks.
+/// Never returns.
 pub async fn warn_before_expiry(options: Vec<TlsOptions>) {
     let identities =
         options.iter().flat_map(|options| options.identity.iter().chain(&options.dialing_identity));
@@ -24,7 +25,8 @@ pub async fn warn_before_expiry(options: Vec<TlsOptions>) {
         for file in &files {
             // The code that uses the file reports that it cannot be read.
             let end = expires_at(file).ok().flatten();
-            let left = end.map(|end| end.saturating_sub(Duration::from_secs(UnixTime::now().as_secs())));
+            let left =
+                end.map(|end| end.saturating_sub(Duration::from_secs(UnixTime::now().as_secs())));
             if let Some(left) = left.filter(|left| *left < NOTICE_DAYS * DAY) {
                 let days_left = left.as_secs() / DAY.as_secs();
                 tracing::warn!(

@@ -1,8 +1,9 @@
 //! Handshakes and requests that clients have not completed.
 //!
-//! **Problem.** Anybody who can reach a port can open connections and send nothing. If the port only limited their
-//! number, a thousand silent connections would block everybody else. **Idea.** If there are too many, the oldest one is
-//! closed. A real client needs only a few round trips, so it is done long before. The same holds for requests.
+//! **Problem.** Anybody who can reach a port can open connections and send nothing. If the port
+//! only limited their number, a thousand silent connections would block everybody else. **Idea.**
+//! If there are too many, the oldest one is closed. A real client needs only a few round trips, so
+//! it is done long before. The same holds for requests.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -1,18 +1,20 @@
 //! TLS for connections with clients and peers, with certificates from files.
 //!
-//! **Problem.** Certificates expire while servers run. If each new certificate or revocation required a restart, it
-//! would come too late. And if two files are read while they are being replaced, they may not match. **Idea.** The
-//! contents of all files become one immutable configuration. Each handshake uses the current one. At most once a
-//! second, a handshake checks whether a file has changed, and builds a new configuration from all of them.
+//! **Problem.** Certificates expire while servers run. If each new certificate or revocation
+//! required a restart, it would come too late. And if two files are read while they are being
+//! replaced, they may not match. **Idea.** The contents of all files become one immutable
+//! configuration. Each handshake uses the current one. At most once a second, a handshake checks
+//! whether a file has changed, and builds a new configuration from all of them.
 //!
-//! **Invariants.** A configuration is consistent: its key matches its certificate. If the files are invalid, the
-//! previous configuration stays in use, with a warning. Sessions are never resumed, so every connection is checked
-//! against the current certificates and revocation lists.
+//! **Invariants.** A configuration is consistent: its key matches its certificate. If the files are
+//! invalid, the previous configuration stays in use, with a warning. Sessions are never resumed, so
+//! every connection is checked against the current certificates and revocation lists.
 //!
-//! The crate also has the types that every port needs before a handshake, with or without TLS: [`Listener`],
-//! [`ClientListener`] and [`Incomplete`].
+//! The crate also has the types that every port needs before a handshake, with or without TLS:
+//! [`Listener`], [`ClientListener`] and [`Incomplete`].
 //!
-//! **Source.** RFC 8446, RFC 5246, RFC 5280 (by `rustls`); the options and their meaning are those of etcd's `TLSInfo`.
+//! **Source.** RFC 8446, RFC 5246, RFC 5280 (by `rustls`); the options and their meaning are those
+//! of etcd's `TLSInfo`.
 
 #![forbid(unsafe_code)]
 
@@ -38,7 +40,9 @@ mod unix_socket;
 pub use acceptor::{Accepted, Acceptor};
 pub use allowed::Allowed;
 pub use authority::Authority;
-pub use client_listener::{ClientAddress, ClientListener, ClientSockets, ClientStream, NewConnection};
+pub use client_listener::{
+    ClientAddress, ClientListener, ClientSockets, ClientStream, NewConnection,
+};
 pub use connector::{Connector, DialerCertificate};
 pub use dial::{SecureDial, certificate_host, dial, socket_path, socket_url};
 pub use error::{HandshakeError, TlsError};
@@ -59,8 +63,8 @@ pub const HTTP: &[&str] = &["h2", "http/1.1"];
 /// The protocol of a client that only supports gRPC.
 pub const HTTP_2: &[&str] = &["h2"];
 
-/// A value that identifies the TLS session: equal on both ends, and different for every session (RFC 9266). A proof
-/// that includes this value shows that there is no man in the middle.
+/// A value that identifies the TLS session: equal on both ends, and different for every session
+/// (RFC 9266). A proof that includes this value shows that there is no man in the middle.
 ///
 /// # Errors
 /// [`HandshakeError`], if the handshake is not complete.

@@ -1,10 +1,13 @@
 //! The accept loop of all ports.
 //!
-//! **Problem.** Accepting fails while the process or the system has no free file descriptor, and clients can cause
-//! that. A loop that gives up stops the node. A loop that tries again at once uses a whole core and floods the log.
-//! **Idea.** Try again after a pause, for ever. New connections wait in the kernel's backlog meanwhile.
+//! **Problem.** Accepting fails while the process or the system has no free file descriptor, and
+//! clients can cause that. A loop that gives up stops the node. A loop that tries again at once
+//! uses a whole core and floods the log.
+//! **Idea.** Try again after a pause, for ever. New connections wait in the kernel's backlog
+//! meanwhile.
 //!
-//! **Invariant.** A port logs one warning when accepting starts to fail, and one line when it has stopped failing.
+//! **Invariant.** A port logs one warning when accepting starts to fail, and one line when it has
+//! stopped failing.
 
 use socket2::SockRef;
 use std::io::{self, ErrorKind};
@@ -15,7 +18,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The pause after a failure.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Failures with less time between them are logged as one. Descriptors often become free one at a time.
+/// Failures with less time between them are logged as one. Descriptors often become free one at a
+/// time.
 const RECOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// A port that accepts connections. It refuses them as soon as it is dropped.
@@ -40,8 +44,8 @@ impl Listener {
         Listener { socket, failed_at: None }
     }
 
-    /// Waits for the next connection, and returns it with the client's address. If the future is dropped, no connection
-    /// is lost.
+    /// Waits for the next connection, and returns it with the client's address. If the future is
+    /// dropped, no connection is lost.
     pub async fn next(&mut self) -> (TcpStream, SocketAddr) {
         let socket = &self.socket;
         let address = || socket.local_addr().ok().map(|address| address.to_string());
@@ -75,7 +79,8 @@ pub(crate) async fn accept<T, F: Future<Output = io::Result<T>>>(
 }
 
 impl Drop for Listener {
-    /// Closing is not enough: a process that another thread is starting holds a copy of the socket for a moment.
+    /// Closing is not enough: a process that another thread is starting holds a copy of the socket
+    /// for a moment.
     fn drop(&mut self) {
         // Some systems cannot shut a listener down. There, the port closes with the last copy.
         drop(SockRef::from(&self.socket).shutdown(Shutdown::Both));

@@ -18,16 +18,19 @@ pub struct TlsOptions {
     pub identity: Option<Identity>,
     /// Our certificate for outgoing connections, if it is a different one.
     pub dialing_identity: Option<Identity>,
-    /// Trusted certificate authorities in PEM format. With them, a server requires client certificates.
+    /// Trusted certificate authorities in PEM format. With them, a server requires client
+    /// certificates.
     pub trusted_ca: Option<PathBuf>,
-    /// Certificate revocation lists, in PEM or DER format. An authority without a list has revoked nothing.
+    /// Certificate revocation lists, in PEM or DER format. An authority without a list has revoked
+    /// nothing.
     pub crl: Option<PathBuf>,
-    /// Whether a client's certificate identifies its user. This requires certificates, and `trusted_ca`.
+    /// Whether a client's certificate identifies its user. This requires certificates, and
+    /// `trusted_ca`.
     pub client_cert_auth: bool,
     /// The allowed names in the other side's certificate.
     pub allowed: Allowed,
-    /// Whether a client accepts any server certificate. The connection is then encrypted, but the server may be an
-    /// impostor.
+    /// Whether a client accepts any server certificate. The connection is then encrypted, but the
+    /// server may be an impostor.
     pub skip_verify: bool,
     pub protocol: Protocol,
 }

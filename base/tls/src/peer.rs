@@ -28,7 +28,9 @@ const STRINGS: [Tag; 4] = [TAG_UTF8STRING, TAG_PRINTABLESTRING, TAG_TELETEXSTRIN
 
 impl PeerCertificate {
     pub(crate) fn read(certificate: &CertificateDer<'_>) -> Self {
-        let Ok(parsed) = EndEntityCert::try_from(certificate) else { return PeerCertificate::default() };
+        let Ok(parsed) = EndEntityCert::try_from(certificate) else {
+            return PeerCertificate::default();
+        };
         PeerCertificate {
             common_name: common_name(parsed.subject()),
             dns_names: parsed.valid_dns_names().map(str::to_owned).collect(),
@@ -50,9 +52,12 @@ fn common_name(subject: &[u8]) -> Option<String> {
             Ok(())
         })
     };
-    let name = yasna::construct_der(|name| name.write_sequence(|sets| sets.next().write_der(subject)));
+    let name =
+        yasna::construct_der(|name| name.write_sequence(|sets| sets.next().write_der(subject)));
     // BER, because some authorities do not sort their sets.
-    let _ = yasna::parse_ber(&name, |name| name.read_sequence_of(|set| set.read_set_of(&mut read_attribute)));
+    let _ = yasna::parse_ber(&name, |name| {
+        name.read_sequence_of(|set| set.read_set_of(&mut read_attribute))
+    });
     found
 }
 

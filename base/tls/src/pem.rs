@@ -21,7 +21,9 @@ pub(crate) fn identity(
 pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
     let mut store = RootCertStore::empty();
     for certificate in certificates(path)? {
-        store.add(certificate).map_err(|source| TlsError::Authority { path: path.to_owned(), source })?;
+        store
+            .add(certificate)
+            .map_err(|source| TlsError::Authority { path: path.to_owned(), source })?;
     }
     Ok(store)
 }
@@ -29,7 +31,8 @@ pub(crate) fn authorities(path: &Path) -> Result<RootCertStore, TlsError> {
 /// The authorities that this machine trusts.
 pub(crate) fn system_authorities() -> Result<RootCertStore, TlsError> {
     let mut store = RootCertStore::empty();
-    let (added, _) = store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    let (added, _) =
+        store.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     if added == 0 { Err(TlsError::NoAuthority) } else { Ok(store) }
 }
 

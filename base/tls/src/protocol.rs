@@ -38,7 +38,8 @@ impl FromStr for Suite {
         // Go's older names of two suites lack their hash.
         let is_it = |known: &CipherSuite| {
             let known = name_of(*known);
-            known == name || name.contains("CHACHA20") && known.strip_suffix("_SHA256") == Some(name)
+            known == name
+                || name.contains("CHACHA20") && known.strip_suffix("_SHA256") == Some(name)
         };
         let mut suites = ring::ALL_CIPHER_SUITES.iter().map(|suite| suite.suite());
         suites.clone().find(is_it).map(Suite).ok_or_else(|| {
@@ -60,8 +61,8 @@ pub struct Protocol {
     pub min: Option<Version>,
     /// The newest version; by default, the newest known one.
     pub max: Option<Version>,
-    /// The cipher suites of TLS 1.2 that may be chosen; all safe ones if empty. TLS 1.3 has few, all of them safe and
-    /// allowed.
+    /// The cipher suites of TLS 1.2 that may be chosen; all safe ones if empty. TLS 1.3 has few,
+    /// all of them safe and allowed.
     pub suites: Vec<Suite>,
 }
 
@@ -77,19 +78,24 @@ impl Protocol {
     }
 
     pub(crate) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
-        let known = [(Version::Tls12, &rustls::version::TLS12), (Version::Tls13, &rustls::version::TLS13)];
+        let known =
+            [(Version::Tls12, &rustls::version::TLS12), (Version::Tls13, &rustls::version::TLS13)];
         let is_wanted = |version: Version| {
             self.min.is_none_or(|min| min <= version) && self.max.is_none_or(|max| version <= max)
         };
-        known.into_iter().filter(|(version, _)| is_wanted(*version)).map(|(_, known)| known).collect()
+        known
+            .into_iter()
+            .filter(|(version, _)| is_wanted(*version))
+            .map(|(_, known)| known)
+            .collect()
     }
 
     pub(crate) fn provider(&self) -> Arc<CryptoProvider> {
         let mut provider = ring::default_provider();
         if !self.suites.is_empty() {
-            provider
-                .cipher_suites
-                .retain(|suite| suite.tls13().is_some() || self.suites.contains(&Suite(suite.suite())));
+            provider.cipher_suites.retain(|suite| {
+                suite.tls13().is_some() || self.suites.contains(&Suite(suite.suite()))
+            });
         }
         Arc::new(provider)
     }
@@ -101,7 +107,8 @@ mod tests {
 
     #[test]
     fn versions_are_known_by_their_names() {
-        let check = |name: &str, expect: Option<Version>| assert_eq!(name.parse().ok(), expect, "{name}");
+        let check =
+            |name: &str, expect: Option<Version>| assert_eq!(name.parse().ok(), expect, "{name}");
         check("TLS1.2", Some(Version::Tls12));
         check("TLS1.3", Some(Version::Tls13));
         check("TLS1.1", None);
@@ -121,7 +128,10 @@ mod tests {
         same("TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384");
         same("TLS_AES_128_GCM_SHA256");
         same("TLS_CHACHA20_POLY1305_SHA256");
-        check("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305", Some("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256"));
+        check(
+            "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305",
+            Some("TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256"),
+        );
         check("TLS_RSA_WITH_AES_128_CBC_SHA", None);
         check("TLS_AES_128_GCM", None);
         check("", None);
@@ -129,14 +139,16 @@ mod tests {
 
     #[test]
     fn only_requested_versions_and_suites_remain() {
-        let check =
-            |min: Option<Version>, max: Option<Version>, suites: &str, expect: Option<(usize, usize)>| {
-                let suites =
-                    suites.split(',').filter(|name| !name.is_empty()).map(|name| name.parse().unwrap());
-                let protocol = Protocol { min, max, suites: suites.collect() };
-                let left = (protocol.versions().len(), protocol.provider().cipher_suites.len());
-                assert_eq!(protocol.check().is_ok().then_some(left), expect, "{protocol:?}");
-            };
+        let check = |min: Option<Version>,
+                     max: Option<Version>,
+                     suites: &str,
+                     expect: Option<(usize, usize)>| {
+            let suites =
+                suites.split(',').filter(|name| !name.is_empty()).map(|name| name.parse().unwrap());
+            let protocol = Protocol { min, max, suites: suites.collect() };
+            let left = (protocol.versions().len(), protocol.provider().cipher_suites.len());
+            assert_eq!(protocol.check().is_ok().then_some(left), expect, "{protocol:?}");
+        };
         let old = Some(Version::Tls12);
         let new = Some(Version::Tls13);
         check(None, None, "", Some((2, 9)));

@@ -12,7 +12,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of calls of [`reload_all`].
 static RELOADS: AtomicU64 = AtomicU64::new(0);
 
-/// Makes each configuration of this process read its files before its next use, even if they look unchanged.
+/// Makes each configuration of this process read its files before its next use, even if they look
+/// unchanged.
 pub fn reload_all() {
     RELOADS.fetch_add(1, Ordering::Relaxed);
 }

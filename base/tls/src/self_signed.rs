@@ -1,7 +1,7 @@
 //! A self-signed certificate, which is generated at the first start.
 //!
-//! It protects the connection from passive eavesdropping. It proves no identity, unless clients get a copy of the file
-//! and trust it.
+//! It protects the connection from passive eavesdropping. It proves no identity, unless clients get
+//! a copy of the file and trust it.
 
 use crate::{Identity, TlsError};
 use rcgen::{
@@ -13,17 +13,19 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 const SECONDS_PER_YEAR: u64 = 31_556_952;
-/// Its validity. It is not renewed automatically: if you remove the files, the next start generates new ones.
+/// Its validity. It is not renewed automatically: if you remove the files, the next start generates
+/// new ones.
 const GOOD_FOR_YEARS: i32 = 10;
 
-/// Returns the certificate in `dir`. If there is none, generates it for `hosts` (DNS names and addresses). Only the
-/// owner can read the key.
+/// Returns the certificate in `dir`. If there is none, generates it for `hosts` (DNS names and
+/// addresses). Only the owner can read the key.
 ///
 /// # Errors
 /// [`TlsError`]. An incomplete pair of files may remain, which is replaced the next time.
 pub fn self_signed(dir: &Path, hosts: &[String]) -> Result<Identity, TlsError> {
     let identity = Identity { cert: dir.join("cert.pem"), key: dir.join("key.pem") };
-    let options = crate::TlsOptions { identity: Some(identity.clone()), ..crate::TlsOptions::default() };
+    let options =
+        crate::TlsOptions { identity: Some(identity.clone()), ..crate::TlsOptions::default() };
     match crate::Acceptor::new(&options, &[]) {
         Ok(_) => return Ok(identity),
         Err(_) if !identity.cert.exists() || !identity.key.exists() => {}
@@ -62,8 +64,8 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes a new file that only its owner can read. Replaces an existing one. A file with this name is always complete,
-/// even if the disk is full or the machine crashes.
+/// Writes a new file that only its owner can read. Replaces an existing one. A file with this name
+/// is always complete, even if the disk is full or the machine crashes.
 ///
 /// # Errors
 /// [`TlsError::Write`].

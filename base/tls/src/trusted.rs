@@ -1,9 +1,9 @@
 //! Accepts certificates that are trusted themselves.
 //!
-//! `openssl req -x509` marks its certificates as authorities (`CA:TRUE`). Often, the same file is used as server
-//! certificate and as trusted authority. Go accepts that, and so does etcd, but rustls rejects an authority's
-//! certificate as server certificate. Here, it is accepted if it is identical to a trusted one. Dates, host name and
-//! private key are checked as usual.
+//! `openssl req -x509` marks its certificates as authorities (`CA:TRUE`). Often, the same file is
+//! used as server certificate and as trusted authority. Go accepts that, and so does etcd, but
+//! rustls rejects an authority's certificate as server certificate. Here, it is accepted if it is
+//! identical to a trusted one. Dates, host name and private key are checked as usual.
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
@@ -28,7 +28,9 @@ impl<V: ?Sized> OrTrusted<V> {
     /// Whether `error` only says that `certificate` is an authority's, and it is trusted itself.
     fn accepts(&self, certificate: &CertificateDer<'_>, error: &Error) -> bool {
         // The dates were checked before this error.
-        let Error::InvalidCertificate(CertificateError::Other(reason)) = error else { return false };
+        let Error::InvalidCertificate(CertificateError::Other(reason)) = error else {
+            return false;
+        };
         let is_authority = reason.0.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity);
         is_authority && self.trusted.iter().any(|trusted| trusted == certificate)
     }

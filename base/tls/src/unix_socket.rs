@@ -1,8 +1,9 @@
 //! Listening Unix sockets, and their files.
 //!
-//! **Problem.** The file of a socket stays when its process crashes, and a new socket cannot have the same path.
-//! **Idea.** A socket that refuses connections is stale, and is replaced. **Invariants.** Nothing else is ever removed.
-//! No client can connect before the file has its permissions.
+//! **Problem.** The file of a socket stays when its process crashes, and a new socket cannot have
+//! the same path.
+//! **Idea.** A socket that refuses connections is stale, and is replaced. **Invariants.** Nothing
+//! else is ever removed. No client can connect before the file has its permissions.
 
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::fs::{self, Permissions};
@@ -39,11 +40,13 @@ impl UnixSocket {
     /// Creates the socket with these permissions, such as `0o600`.
     ///
     /// # Errors
-    /// If the path is invalid, if it is another kind of file, or if a process listens there. That file is not changed.
+    /// If the path is invalid, if it is another kind of file, or if a process listens there. That
+    /// file is not changed.
     pub fn bind(path: &Path, mode: u32) -> io::Result<UnixSocket> {
         let address = SockAddr::unix(path).ok().filter(|_| !path.as_os_str().is_empty());
-        let address =
-            address.ok_or_else(|| io::Error::other("the path of a socket must have 1 to about 100 bytes"))?;
+        let address = address.ok_or_else(|| {
+            io::Error::other("the path of a socket must have 1 to about 100 bytes")
+        })?;
         remove_stale(path, &address)?;
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.bind(&address)?;

@@ -16,8 +16,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The results of both sides after a handshake with `host`. The server's result is the client's identity.
-async fn meet(server: &TlsOptions, client: &TlsOptions, host: &str) -> Result<Option<String>, String> {
+/// The results of both sides after a handshake with `host`. The server's result is the client's
+/// identity.
+async fn meet(
+    server: &TlsOptions,
+    client: &TlsOptions,
+    host: &str,
+) -> Result<Option<String>, String> {
     let (near, far) = tokio::io::duplex(1 << 14);
     let text = |error: HandshakeError| error.to_string();
     let acceptor = Acceptor::new(server, HTTP).map_err(|error| error.to_string())?;
@@ -56,7 +61,8 @@ impl Case {
 
     /// A server with a certificate, which requires a client certificate if `demands` is set.
     fn server(&self, demands: bool) -> TlsOptions {
-        let mut options = side(Some(self.good.issue("server", &CertificateOptions::default())), &self.good);
+        let mut options =
+            side(Some(self.good.issue("server", &CertificateOptions::default())), &self.good);
         options.client_cert_auth = demands;
         if !demands {
             options.trusted_ca = None;
@@ -95,7 +101,10 @@ async fn a_server_is_known_by_authority_and_name() {
 async fn a_client_is_known_by_authority_date_and_name() {
     let case = Case::new();
     let server = case.server(true);
-    assert_eq!(meet(&server, &case.client("root", 2), "localhost").await, Ok(Some("root".to_owned())));
+    assert_eq!(
+        meet(&server, &case.client("root", 2), "localhost").await,
+        Ok(Some("root".to_owned()))
+    );
     let demanding = TlsOptions { client_cert_auth: false, ..server.clone() };
     let root = case.client("root", 2);
     assert_eq!(
@@ -104,7 +113,8 @@ async fn a_client_is_known_by_authority_date_and_name() {
         "a certificate lets in, and makes nobody root"
     );
     refused(meet(&server, &side(None, &case.good), "localhost").await, "peer sent no certificates");
-    let untrusted = side(Some(case.other.issue("client", &CertificateOptions::default())), &case.good);
+    let untrusted =
+        side(Some(case.other.issue("client", &CertificateOptions::default())), &case.good);
     refused(meet(&server, &untrusted, "localhost").await, "UnknownIssuer");
     let past = CertificateOptions { until_year: 2001, ..CertificateOptions::default() };
     let old = side(Some(case.good.issue("old", &past)), &case.good);
@@ -136,9 +146,14 @@ async fn a_clients_certificate_makes_nobody_a_peer() {
     };
     check(CertificateOptions::default(), "127.0.0.1", true).await;
     check(CertificateOptions::default(), "10.0.0.1", false).await;
-    check(CertificateOptions { is_for_clients: true, ..CertificateOptions::default() }, "127.0.0.1", false)
+    check(
+        CertificateOptions { is_for_clients: true, ..CertificateOptions::default() },
+        "127.0.0.1",
+        false,
+    )
+    .await;
+    check(CertificateOptions { hosts: &[], ..CertificateOptions::default() }, "127.0.0.1", false)
         .await;
-    check(CertificateOptions { hosts: &[], ..CertificateOptions::default() }, "127.0.0.1", false).await;
 }
 
 #[tokio::test]
@@ -149,9 +164,11 @@ async fn a_name_that_is_not_allowed_is_rejected() {
     let (near, far) = tokio::io::duplex(1 << 14);
     let acceptor = Acceptor::new(&server, HTTP).unwrap();
     let connector = Connector::new(&case.client("guest", 2), HTTP_2).unwrap();
-    let dial =
-        async { connector.connect("localhost", near).await?.read_u8().await.map_err(HandshakeError::from) };
-    let (accepted, dialled) = tokio::join!(acceptor.accept(far, LIMIT), async { dial.await.is_err() });
+    let dial = async {
+        connector.connect("localhost", near).await?.read_u8().await.map_err(HandshakeError::from)
+    };
+    let (accepted, dialled) =
+        tokio::join!(acceptor.accept(far, LIMIT), async { dial.await.is_err() });
     assert!(matches!(accepted, Err(HandshakeError::NotAllowed)));
     drop(accepted);
     assert!(dialled);
@@ -170,7 +187,9 @@ async fn revoked_certificates_are_rejected() {
 #[tokio::test]
 async fn versions_must_meet() {
     let case = Case::new();
-    let check = async |server: (Option<Version>, Option<Version>), client: Option<Version>, expect: bool| {
+    let check = async |server: (Option<Version>, Option<Version>),
+                       client: Option<Version>,
+                       expect: bool| {
         let mut options = case.server(false);
         (options.protocol.min, options.protocol.max) = server;
         let mut dials = side(None, &case.good);
@@ -197,8 +216,12 @@ async fn a_suite_of_a_list_is_chosen_and_no_other() {
     };
     let client = side(None, &case.good);
     // The certificate's key is for ECDSA.
-    assert!(meet(&with("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"), &client, "localhost").await.is_ok());
-    assert!(meet(&with("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"), &client, "localhost").await.is_err());
+    assert!(
+        meet(&with("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"), &client, "localhost").await.is_ok()
+    );
+    assert!(
+        meet(&with("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"), &client, "localhost").await.is_err()
+    );
 }
 
 #[tokio::test]
@@ -230,10 +253,17 @@ fn files_and_options_that_make_no_sense_are_named() {
         let message = Acceptor::new(&options, HTTP).unwrap_err().to_string();
         assert!(message.contains(part), "{message}");
     };
-    check(TlsOptions { identity: None, ..good.clone() }, "a certificate and its private key are required");
-    check(TlsOptions { trusted_ca: None, client_cert_auth: true, ..good.clone() }, "specify a CA file");
+    check(
+        TlsOptions { identity: None, ..good.clone() },
+        "a certificate and its private key are required",
+    );
+    check(
+        TlsOptions { trusted_ca: None, client_cert_auth: true, ..good.clone() },
+        "specify a CA file",
+    );
     let mut mixed = good.clone();
-    mixed.identity.as_mut().unwrap().key = case.good.issue("another", &CertificateOptions::default()).key;
+    mixed.identity.as_mut().unwrap().key =
+        case.good.issue("another", &CertificateOptions::default()).key;
     check(mixed, "cannot be used together");
     let mut swapped = good.clone();
     let identity = swapped.identity.as_mut().unwrap();
@@ -255,8 +285,10 @@ fn marked_as_authority(dir: &Path, name: &str) -> Identity {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().unwrap();
     let certificate = params.self_signed(&key).unwrap();
-    let identity =
-        Identity { cert: dir.join(format!("{name}.pem")), key: dir.join(format!("{name}-key.pem")) };
+    let identity = Identity {
+        cert: dir.join(format!("{name}.pem")),
+        key: dir.join(format!("{name}-key.pem")),
+    };
     std::fs::write(&identity.cert, certificate.pem()).unwrap();
     std::fs::write(&identity.key, key.serialize_pem()).unwrap();
     identity

@@ -1,13 +1,14 @@
 //! Traces: they show how long each step of a request took, on all members and in all services.
 //!
-//! **Problem:** histograms show that something is slow, but not what a slow write waited for, and on which member.
+//! **Problem:** histograms show that something is slow, but not what a slow write waited for, and
+//! on which member.
 //!
-//! **Idea:** for some requests, every step is recorded as a *span* with a name, a start, an end, and a parent span. The
-//! request and its log entry contain the [`TraceContext`], so each member records its own steps with its own clock. The
-//! collector of the spans combines them.
+//! **Idea:** for some requests, every step is recorded as a *span* with a name, a start, an end,
+//! and a parent span. The request and its log entry contain the [`TraceContext`], so each member
+//! records its own steps with its own clock. The collector of the spans combines them.
 //!
-//! **Invariant:** a span goes to a queue with a limit, or is dropped and counted. Nothing ever waits for it. Without a
-//! tracer, each step costs a single branch.
+//! **Invariant:** a span goes to a queue with a limit, or is dropped and counted. Nothing ever
+//! waits for it. Without a tracer, each step costs a single branch.
 
 #![forbid(unsafe_code)]
 
@@ -116,16 +117,17 @@ impl fmt::Debug for Tracer {
 }
 
 impl Tracer {
-    /// The tracer of `member`. It records `samples_per_million` of the requests whose client does not decide this. Two
-    /// tracers must never have the same `seed`.
+    /// The tracer of `member`. It records `samples_per_million` of the requests whose client does
+    /// not decide this. Two tracers must never have the same `seed`.
     #[must_use]
     pub fn new(member: &str, samples_per_million: u32, seed: u64, spans: SpanSender) -> Self {
         let ids = Mutex::new(Rng::new(seed));
         Tracer(Arc::new(Inner { member: member.into(), samples_per_million, ids, spans }))
     }
 
-    /// Starts the trace of a request with this `traceparent`. Returns the context for the span of the request, and its
-    /// parent; `None` if the request is not recorded. If the client has not decided this, it is random.
+    /// Starts the trace of a request with this `traceparent`. Returns the context for the span of
+    /// the request, and its parent; `None` if the request is not recorded. If the client has not
+    /// decided this, it is random.
     #[must_use]
     pub fn begin(&self, traceparent: Option<&[u8]>) -> Option<(TraceContext, Option<SpanId>)> {
         if let Some(given) = traceparent.and_then(TraceContext::parse) {
@@ -141,14 +143,28 @@ impl Tracer {
         Some((TraceContext { trace: TraceId(trace), span, flags: TraceContext::SAMPLED }, None))
     }
 
-    /// Opens a span under `traceparent`. `None` as for [`Tracer::begin`]: the caller then passes `traceparent` on as it
-    /// is.
+    /// Opens a span under `traceparent`. `None` as for [`Tracer::begin`]: the caller then passes
+    /// `traceparent` on as it is.
     #[must_use]
-    pub fn open(&self, name: &'static str, kind: SpanKind, traceparent: Option<&[u8]>) -> Option<OpenSpan> {
+    pub fn open(
+        &self,
+        name: &'static str,
+        kind: SpanKind,
+        traceparent: Option<&[u8]>,
+    ) -> Option<OpenSpan> {
         let (context, parent) = self.begin(traceparent)?;
         let tracer = self.clone();
         let start = Instant::now();
-        Some(OpenSpan { tracer, context, parent, name, kind, start, attributes: Vec::new(), error: None })
+        Some(OpenSpan {
+            tracer,
+            context,
+            parent,
+            name,
+            kind,
+            start,
+            attributes: Vec::new(),
+            error: None,
+        })
     }
 
     /// The context of a new child span of `parent`.
@@ -172,9 +188,11 @@ impl Tracer {
         start: Instant,
         end: Instant,
     ) -> Span {
-        // Both times come from a single reading of the wall clock. Otherwise, a span could end before it starts.
+        // Both times come from a single reading of the wall clock. Otherwise, a span could end
+        // before it starts.
         let end_unix_ns = unix_ns(end.max(start));
-        let lasted_ns = u64::try_from(end.saturating_duration_since(start).as_nanos()).unwrap_or(u64::MAX);
+        let lasted_ns =
+            u64::try_from(end.saturating_duration_since(start).as_nanos()).unwrap_or(u64::MAX);
         Span {
             member: self.0.member.clone(),
             context,
@@ -237,7 +255,8 @@ impl OpenSpan {
 
 impl Drop for OpenSpan {
     fn drop(&mut self) {
-        let span = self.tracer.span(self.context, self.parent, self.name, self.start, Instant::now());
+        let span =
+            self.tracer.span(self.context, self.parent, self.name, self.start, Instant::now());
         let attributes = std::mem::take(&mut self.attributes);
         let error = self.error.take();
         self.tracer.end(Span { kind: self.kind, attributes, error, ..span });
@@ -266,14 +285,17 @@ mod tests {
     #[test]
     fn the_client_or_the_sampling_rate_decides() {
         let tracer = |samples| Tracer::new("a", samples, 1, SpanSender::channel().0);
-        let begun =
-            |samples, flags: &str| tracer(samples).begin(Some(format!("{PARENT}-{flags}").as_bytes()));
+        let begun = |samples, flags: &str| {
+            tracer(samples).begin(Some(format!("{PARENT}-{flags}").as_bytes()))
+        };
         let (context, parent) = begun(0, "01").expect("recorded");
         assert_eq!(parent.expect("the client's").0, 0x00f0_67aa_0ba9_02b7);
         assert_ne!(context.span, parent.expect("the client's"));
         assert_eq!(begun(1_000_000, "00"), None);
         assert_eq!(tracer(0).begin(None), None);
-        assert!(tracer(1_000_000).begin(Some(b"nonsense")).is_some_and(|(_, parent)| parent.is_none()));
+        assert!(
+            tracer(1_000_000).begin(Some(b"nonsense")).is_some_and(|(_, parent)| parent.is_none())
+        );
         let half = tracer(500_000);
         let recorded = (0..1000).filter(|_| half.begin(None).is_some()).count();
         assert!((400..600).contains(&recorded), "{recorded}");
@@ -295,7 +317,10 @@ mod tests {
         let now = Instant::now();
         for _ in 0..100 {
             let span = tracer.span(context, None, "nothing", now, now);
-            assert_eq!(span.start_unix_ns, span.end_unix_ns, "both times come from one reading of the clock");
+            assert_eq!(
+                span.start_unix_ns, span.end_unix_ns,
+                "both times come from one reading of the clock"
+            );
         }
     }
 }

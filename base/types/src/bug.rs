@@ -1,8 +1,9 @@
 //! Known bugs that can be injected, to prove that the simulator finds them.
 //!
-//! A simulator that finds no bugs may be unable to find any. So known bugs are in the code next to the correct version:
-//! `bug!(VOTE_TWICE, return true)`. [`inject`] enables one of them for a thread. The compiler removes all bugs, except
-//! in a build with the feature `injected-bugs`, and those of a crate in its own unit tests.
+//! A simulator that finds no bugs may be unable to find any. So known bugs are in the code next to
+//! the correct version: `bug!(VOTE_TWICE, return true)`. [`inject`] enables one of them for a
+//! thread. The compiler removes all bugs, except in a build with the feature `injected-bugs`, and
+//! those of a crate in its own unit tests.
 //!
 //! Each crate declares its own bugs, so a new one does not rebuild the crates below it.
 
@@ -61,7 +62,10 @@ impl Bug {
     ///
     /// # Errors
     /// The panic.
-    pub fn inject_into<T>(self, run: impl FnOnce() -> T + UnwindSafe) -> Result<T, Box<dyn Any + Send>> {
+    pub fn inject_into<T>(
+        self,
+        run: impl FnOnce() -> T + UnwindSafe,
+    ) -> Result<T, Box<dyn Any + Send>> {
         inject(Some(self));
         let outcome = catch_unwind(run);
         inject(None);
@@ -69,13 +73,14 @@ impl Bug {
     }
 }
 
-/// Does `$wrong` if a bug is injected. **Invariant:** it is a statement and has no value, so that the correct condition
-/// stands alone.
+/// Does `$wrong` if a bug is injected. **Invariant:** it is a statement and has no value, so that
+/// the correct condition stands alone.
 #[macro_export]
 #[expect(clippy::crate_in_macro_def, reason = "the calling crate declares the bug")]
 macro_rules! bug {
     ($bug:ident, $wrong:expr) => {
-        if (cfg!(test) || $crate::bug::ARE_BUILT_IN) && $crate::bug::is_injected(crate::bugs::$bug) {
+        if (cfg!(test) || $crate::bug::ARE_BUILT_IN) && $crate::bug::is_injected(crate::bugs::$bug)
+        {
             $wrong;
         }
     };
@@ -99,7 +104,8 @@ pub fn is_injected(bug: Bug) -> bool {
     INJECTED.get() == Some(bug)
 }
 
-/// The `bugs` that `simulate` does not find with the first seeds. `simulate` panics if it finds one.
+/// The `bugs` that `simulate` does not find with the first seeds. `simulate` panics if it finds
+/// one.
 #[must_use]
 pub fn missed(bugs: &[Bug], seeds: u64, simulate: fn(u64)) -> Vec<Bug> {
     let is_missed = |bug: &Bug| (0..seeds).all(|seed| bug.inject_into(|| simulate(seed)).is_ok());

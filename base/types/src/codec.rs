@@ -1,8 +1,9 @@
 //! The byte encoding of everything that Quorate logs or sends between its nodes.
 //!
-//! Fields are in a fixed order. Unsigned numbers are LEB128 varints (at most 10 bytes), signed ones are zigzag varints,
-//! and byte strings start with their length. There are no tags: the first byte or field of a message is its type or
-//! version. The layout of a type never changes after its release.
+//! Fields are in a fixed order. Unsigned numbers are LEB128 varints (at most 10 bytes), signed ones
+//! are zigzag varints, and byte strings start with their length. There are no tags: the first byte
+//! or field of a message is its type or version. The layout of a type never changes after its
+//! release.
 //!
 //! Decoding never panics and never allocates more than the input's own size.
 
@@ -28,7 +29,9 @@ impl fmt::Display for DecodeError {
         match self {
             DecodeError::Truncated => write!(f, "the input ends inside a field"),
             DecodeError::Invalid { field } => write!(f, "the field `{field}` has an invalid value"),
-            DecodeError::Trailing { len_bytes } => write!(f, "{len_bytes} extra bytes follow the message"),
+            DecodeError::Trailing { len_bytes } => {
+                write!(f, "{len_bytes} extra bytes follow the message")
+            }
         }
     }
 }
@@ -70,7 +73,8 @@ impl Write for Vec<u8> {
     }
 }
 
-/// A value that has one encoding. [`layout!`](macro@crate::layout) implements it from a list of fields.
+/// A value that has one encoding. [`layout!`](macro@crate::layout) implements it from a list of
+/// fields.
 pub trait Codec: Sized {
     /// Appends the encoded value.
     fn encode(&self, out: &mut Vec<u8>);
@@ -89,7 +93,8 @@ pub trait Codec: Sized {
     fn decode(input: &mut Reader) -> Result<Self, DecodeError>;
 }
 
-/// An enum whose encoding starts with the number of the variant. Other fields can follow before those of the variant.
+/// An enum whose encoding starts with the number of the variant. Other fields can follow before
+/// those of the variant.
 pub trait Tagged: Sized {
     /// Appends the variant's number, then what `between` appends, then the variant's fields.
     fn encode_with(&self, out: &mut Vec<u8>, between: impl FnOnce(&mut Vec<u8>));
@@ -228,8 +233,8 @@ impl Reader {
         Ok(self.rest.split_to(len))
     }
 
-    /// A count of items that each take at least one byte: never more than the bytes that are left, so that a
-    /// hostile count cannot make the caller reserve memory.
+    /// A count of items that each take at least one byte: never more than the bytes that are left,
+    /// so that a hostile count cannot make the caller reserve memory.
     ///
     /// # Errors
     /// As [`Reader::varint`]; [`DecodeError::Truncated`] if the items cannot be there.
@@ -270,7 +275,11 @@ impl Reader {
     /// # Errors
     /// [`DecodeError::Trailing`] if not.
     pub fn finish(self) -> Result<(), DecodeError> {
-        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Trailing { len_bytes: self.rest.len() }) }
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(DecodeError::Trailing { len_bytes: self.rest.len() })
+        }
     }
 }
 
@@ -311,8 +320,9 @@ mod tests {
 
     #[test]
     fn bounds() {
-        let check =
-            |input: &[u8], expect| assert_eq!(Reader::new(Bytes::copy_from_slice(input)).varint(), expect);
+        let check = |input: &[u8], expect| {
+            assert_eq!(Reader::new(Bytes::copy_from_slice(input)).varint(), expect)
+        };
         check(&[], Err(DecodeError::Truncated));
         check(&[0x80], Err(DecodeError::Truncated));
         check(&[0xff; 10], Err(DecodeError::Invalid { field: "varint" }));

@@ -1,12 +1,13 @@
 //! Coverage points: rare situations that simulations must reach.
 //!
-//! A simulation without failures proves nothing if nothing unusual happened. So when a core handles a rare situation,
-//! it reaches a [`CoveragePoint`]. After the run, the caller can read which points were reached. **Invariant:** no
-//! decision depends on coverage points. They are counted for each thread, because a simulation runs in one thread. On
-//! all other threads, a point costs one branch.
+//! A simulation without failures proves nothing if nothing unusual happened. So when a core handles
+//! a rare situation, it reaches a [`CoveragePoint`]. After the run, the caller can read which
+//! points were reached. **Invariant:** no decision depends on coverage points. They are counted for
+//! each thread, because a simulation runs in one thread. On all other threads, a point costs one
+//! branch.
 //!
-//! Campaigns must reach the points in [`coverage_points!`](crate::coverage_points). A point that only one saved
-//! scenario must reach is written in place, with [`reach!`](crate::reach).
+//! Campaigns must reach the points in [`coverage_points!`](crate::coverage_points). A point that
+//! only one saved scenario must reach is written in place, with [`reach!`](crate::reach).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -26,7 +27,8 @@ macro_rules! coverage_points {
     };
 }
 
-/// Reaches the coverage point that a saved scenario names: `reach!("raft: a vote came late", if is_late)`.
+/// Reaches the coverage point that a saved scenario names:
+/// `reach!("raft: a vote came late", if is_late)`.
 ///
 /// Only a simulation evaluates the condition, so it must have no effects.
 #[macro_export]
@@ -67,8 +69,8 @@ impl CoveragePoint {
     }
 }
 
-/// How often this thread has reached each coverage point since the last call, without those that were never reached.
-/// The first call starts counting.
+/// How often this thread has reached each coverage point since the last call, without those that
+/// were never reached. The first call starts counting.
 pub fn take_reached() -> BTreeMap<&'static str, u64> {
     IS_COUNTING.set(true);
     REACHED.take()

@@ -7,16 +7,18 @@ use std::fmt;
 pub enum RequestFailure {
     /// Nothing was done: no leader is known, and the request did not want to wait for one.
     NoLeader,
-    /// Nothing was done: for seconds, this node has reached neither the leader nor a majority of the replicas.
+    /// Nothing was done: for seconds, this node has reached neither the leader nor a majority of
+    /// the replicas.
     NoMajority,
     /// Nothing was done: the deadline came before the request entered any log.
     NotApplied,
-    /// A write **may have been done, or may still be**: the deadline came first, or a snapshot from the leader replaced
-    /// the part of the log with its outcome.
+    /// A write **may have been done, or may still be**: the deadline came first, or a snapshot from
+    /// the leader replaced the part of the log with its outcome.
     TimedOut,
     /// Nothing was done: fewer nodes can be reached than the keyspace declares for this.
     TooFewReplicas,
-    /// Nothing was done: this node is new or repairs itself, and still copies the keyspace's data from the others.
+    /// Nothing was done: this node is new or repairs itself, and still copies the keyspace's data
+    /// from the others.
     Loading,
     /// Nothing was done: a bounded queue is full.
     Overloaded,
@@ -28,7 +30,8 @@ pub enum RequestFailure {
     NoKeyspace,
     /// Nothing was done: the keyspace is declared read-only.
     ReadOnly,
-    /// Nothing was done: a job is switching the keyspace to other shards. The request can be repeated in a moment.
+    /// Nothing was done: a job is switching the keyspace to other shards. The request can be
+    /// repeated in a moment.
     Fenced,
     /// The node is shutting down. A write in progress **may have been done**.
     Stopped,
@@ -67,18 +70,28 @@ impl fmt::Display for RequestFailure {
             RequestFailure::NoMajority => {
                 "this node cannot reach a majority of the replicas; nothing was done"
             }
-            RequestFailure::NotApplied => "the request timed out before it was accepted; nothing was done",
-            RequestFailure::TimedOut => "the request timed out; a write may or may not have been applied",
-            RequestFailure::TooFewReplicas => "too few nodes can be reached for what the keyspace declares",
+            RequestFailure::NotApplied => {
+                "the request timed out before it was accepted; nothing was done"
+            }
+            RequestFailure::TimedOut => {
+                "the request timed out; a write may or may not have been applied"
+            }
+            RequestFailure::TooFewReplicas => {
+                "too few nodes can be reached for what the keyspace declares"
+            }
             RequestFailure::Loading => "the node is new and still copies the data of this keyspace",
             RequestFailure::Overloaded => "the node is overloaded: try again later",
-            RequestFailure::DiskFailed => "the node's disk failed or is full, so it accepts no writes",
+            RequestFailure::DiskFailed => {
+                "the node's disk failed or is full, so it accepts no writes"
+            }
             RequestFailure::Corrupt => {
                 "the data of this replica differs from the leader's, so it does not serve requests"
             }
             RequestFailure::NoKeyspace => "the keyspace was deleted; nothing was done",
             RequestFailure::ReadOnly => "the keyspace is read-only; nothing was done",
-            RequestFailure::Fenced => "a job is switching the keyspace to other shards; nothing was done",
+            RequestFailure::Fenced => {
+                "a job is switching the keyspace to other shards; nothing was done"
+            }
             RequestFailure::Stopped => "the node is shutting down",
         })
     }
@@ -98,14 +111,19 @@ pub enum OverQuota {
 impl fmt::Display for OverQuota {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (quota, unit, advice) = match *self {
-            OverQuota::Requests(max) => {
-                (max, "requests per second on this node", "send fewer, or raise quota_requests_per_s")
-            }
+            OverQuota::Requests(max) => (
+                max,
+                "requests per second on this node",
+                "send fewer, or raise quota_requests_per_s",
+            ),
             OverQuota::Connections(max) => {
                 (max, "connections on this node", "close some, or raise quota_connections")
             }
         };
-        write!(f, "the keyspace has used its quota of {quota} {unit}, so nothing was done: {advice}")
+        write!(
+            f,
+            "the keyspace has used its quota of {quota} {unit}, so nothing was done: {advice}"
+        )
     }
 }
 

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-/// The number of the holder of a lock. It grows from holder to holder, so a receiver can refuse the writes of a holder
-/// that does not know yet that it has lost the lock.
+/// The number of the holder of a lock. It grows from holder to holder, so a receiver can refuse the
+/// writes of a holder that does not know yet that it has lost the lock.
 ///
-/// There is no way to copy a token. Keep the guard of the lock, and get the token from it before each write.
+/// There is no way to copy a token. Keep the guard of the lock, and get the token from it before
+/// each write.
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct FenceToken(i64);
 

@@ -1,8 +1,9 @@
 //! A hash of a whole state that costs one row's work per changed row.
 //!
-//! The state's hash is the sum (mod 2^128) of its rows' hashes, so that adding, changing or removing a row
-//! is one subtraction and one addition, and the order of changes does not matter: two replicas with the
-//! same rows have the same hash, whatever path led there. A scan of all rows can check it at any time.
+//! The state's hash is the sum (mod 2^128) of its rows' hashes, so that adding, changing or
+//! removing a row is one subtraction and one addition, and the order of changes does not matter:
+//! two replicas with the same rows have the same hash, whatever path led there. A scan of all rows
+//! can check it at any time.
 
 use crate::codec::{Codec, DecodeError, Reader};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
@@ -62,7 +63,8 @@ impl StateHash {
         self.0 = self.0.wrapping_sub(row.finish());
     }
 
-    /// Adds a row that is a single byte string. For short rows, this is much faster than a [`RowHash`].
+    /// Adds a row that is a single byte string. For short rows, this is much faster than a
+    /// [`RowHash`].
     pub fn add_item(&mut self, row: &[u8]) {
         self.0 = self.0.wrapping_add(xxh3_128(row));
     }

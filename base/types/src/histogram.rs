@@ -1,8 +1,8 @@
 //! Counts durations, for operators.
 //!
-//! **Idea:** a histogram has a few counters. Each one is for a range of durations that ends at twice the previous
-//! limit. Recording a duration needs two relaxed additions. Reading takes no lock either, so it can miss the newest
-//! durations.
+//! **Idea:** a histogram has a few counters. Each one is for a range of durations that ends at
+//! twice the previous limit. Recording a duration needs two relaxed additions. Reading takes no
+//! lock either, so it can miss the newest durations.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

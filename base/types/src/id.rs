@@ -23,11 +23,13 @@ macro_rules! newtype {
 }
 
 newtype!(
-    /// A member of the cluster. Never 0, and never reused for another member; 0 means "none" in messages.
+    /// A member of the cluster. Never 0, and never reused for another member; 0 means "none" in
+    /// messages.
     NodeId(u64), "{:x}"
 );
 newtype!(
-    /// A cluster, generated when it is created. A node rejects peers and data directories of another cluster.
+    /// A cluster, generated when it is created. A node rejects peers and data directories of
+    /// another cluster.
     ClusterId(u64), "{:x}"
 );
 newtype!(
@@ -47,7 +49,8 @@ newtype!(
     LogIndex(u64), "{}"
 );
 newtype!(
-    /// A version of one keyspace's whole store. An empty store is at 1; each changing transaction adds 1.
+    /// A version of one keyspace's whole store. An empty store is at 1; each changing transaction
+    /// adds 1.
     Revision(i64), "{}"
 );
 newtype!(
@@ -94,7 +97,8 @@ impl Revision {
 pub struct ProposalId {
     /// The node that proposed it.
     pub origin: NodeId,
-    /// Unique among all proposals of this node, even across restarts. [`NO_WAITER`] if nobody waits for the outcome.
+    /// Unique among all proposals of this node, even across restarts. [`NO_WAITER`] if nobody waits
+    /// for the outcome.
     pub sequence: u64,
 }
 

@@ -5,11 +5,12 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Implements [`Codec`] for structs and enums. Each list has the fields in the order in which they are encoded.
+/// Implements [`Codec`] for structs and enums. Each list has the fields in the order in which they
+/// are encoded.
 ///
 /// A variant starts with its number, which is never used again for another layout. Enums get
-/// [`Tagged`](crate::codec::Tagged), too. A struct starts with a number if it is `struct Name = 1`. More than the name
-/// of a field is possible:
+/// [`Tagged`](crate::codec::Tagged), too. A struct starts with a number if it is `struct Name = 1`.
+/// More than the name of a field is possible:
 /// - `field = CONSTANT`: the variant applies to this value only, and does not contain the field.
 /// - `field if is_valid`: decoding fails if this function returns false.
 /// - `field as module`: the functions `encode` and `decode` of this module encode the field.
@@ -347,7 +348,9 @@ pub mod or_zero {
     ///
     /// # Errors
     /// The errors of decoding the value.
-    pub fn decode<T: Codec + Default + PartialEq>(input: &mut Reader) -> Result<Option<T>, DecodeError> {
+    pub fn decode<T: Codec + Default + PartialEq>(
+        input: &mut Reader,
+    ) -> Result<Option<T>, DecodeError> {
         input.read().map(|value| Some(value).filter(|value| *value != T::default()))
     }
 }

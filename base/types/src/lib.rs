@@ -1,8 +1,9 @@
 //! Basic types that all other crates use.
 //!
-//! Ids are newtypes, so that a log index is never added to a term. [`Time`] is a number that the driver passes in, so
-//! that a core never reads a clock. [`Rng`] is the only source of randomness, seeded by the driver. [`codec`] defines
-//! the encoding of everything that is logged or sent between nodes.
+//! Ids are newtypes, so that a log index is never added to a term. [`Time`] is a number that the
+//! driver passes in, so that a core never reads a clock. [`Rng`] is the only source of randomness,
+//! seeded by the driver. [`codec`] defines the encoding of everything that is logged or sent
+//! between nodes.
 //!
 //! **Invariant:** this crate uses no sockets, files, threads or clocks.
 
@@ -36,8 +37,8 @@ pub use fence::FenceToken;
 pub use hash::{RowHash, StateHash};
 pub use histogram::{Counted, Histogram};
 pub use id::{
-    ClusterId, DirectoryId, GroupId, LeaseId, LogIndex, NO_WAITER, NodeId, ProposalId, Revision, SessionId,
-    Term,
+    ClusterId, DirectoryId, GroupId, LeaseId, LogIndex, NO_WAITER, NodeId, ProposalId, Revision,
+    SessionId, Term,
 };
 pub use lock::Lock;
 pub use rng::Rng;
@@ -45,8 +46,9 @@ pub use shard_set::{BUCKETS, ShardSet};
 pub use time::Time;
 pub use trace::{SpanId, TraceContext, TraceId};
 
-/// A future that is compiled once. An `async fn` is compiled in each crate that awaits it, together with all that it
-/// awaits. So a function with much behind it, such as the client of a protocol, returns this to other crates.
+/// A future that is compiled once. An `async fn` is compiled in each crate that awaits it, together
+/// with all that it awaits. So a function with much behind it, such as the client of a protocol,
+/// returns this to other crates.
 pub type BoxFuture<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 // The macro `bug!` looks for a module with this name.

@@ -2,8 +2,8 @@
 
 /// Defines an enum together with the text of each variant.
 ///
-/// The identifiers after the enum's name are its methods: one returns the text, and an optional one finds the variant
-/// with a text. `ALL` contains the variants in their order.
+/// The identifiers after the enum's name are its methods: one returns the text, and an optional one
+/// finds the variant with a text. `ALL` contains the variants in their order.
 ///
 /// ```
 /// quorate_types::named! {

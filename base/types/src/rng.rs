@@ -1,8 +1,8 @@
 //! The random number generator for cores.
 //!
-//! `SplitMix64`: one 64-bit word of state, full period, passes the usual batteries, and simple enough to
-//! be certain that it gives the same numbers on every platform (Steele, Lea, Flood: "Fast splittable
-//! pseudorandom number generators", OOPSLA 2014).
+//! `SplitMix64`: one 64-bit word of state, full period, passes the usual batteries, and simple
+//! enough to be certain that it gives the same numbers on every platform (Steele, Lea, Flood: "Fast
+//! splittable pseudorandom number generators", OOPSLA 2014).
 
 /// A seeded generator of integers. Equal seeds give equal sequences, everywhere and always.
 #[derive(Clone, Debug)]
@@ -50,8 +50,8 @@ impl Rng {
         self.below(denominator) < numerator
     }
 
-    /// A number with an exponential distribution of this mean. Between two powers of two, the logarithm is replaced by
-    /// a line, which is off by less than a tenth.
+    /// A number with an exponential distribution of this mean. Between two powers of two, the
+    /// logarithm is replaced by a line, which is off by less than a tenth.
     pub fn exponential(&mut self, mean: u64) -> u64 {
         /// One in the fixed-point numbers here.
         const ONE: u64 = 1 << 16;
@@ -65,7 +65,8 @@ impl Rng {
         u64::try_from(u128::from(mean) * u128::from(factor) / u128::from(ONE)).unwrap_or(u64::MAX)
     }
 
-    /// A separate generator for a part of the work, so that parts do not affect each other's numbers.
+    /// A separate generator for a part of the work, so that parts do not affect each other's
+    /// numbers.
     #[must_use]
     pub fn fork(&mut self) -> Rng {
         Rng::new(self.next_u64())

@@ -7,8 +7,8 @@ use std::ops::Range;
 /// The number of buckets of a keyspace. Each one has 64 hash slots.
 pub const BUCKETS: u16 = 256;
 
-/// Shards by their numbers. A shard owns a range of buckets, and its number is the first of them. So all shards of a
-/// keyspace also give their ranges, and a split only adds a number.
+/// Shards by their numbers. A shard owns a range of buckets, and its number is the first of them.
+/// So all shards of a keyspace also give their ranges, and a split only adds a number.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShardSet(pub [u64; 4]);
 

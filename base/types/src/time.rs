@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// A moment on one host's monotonic clock, in nanoseconds from an arbitrary start.
 ///
-/// Moments of different hosts must never be compared. The driver passes `Time` in; in the simulator it is
-/// virtual.
+/// Moments of different hosts must never be compared. The driver passes `Time` in; in the simulator
+/// it is virtual.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct Time(pub u64);
 

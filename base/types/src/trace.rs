@@ -1,7 +1,8 @@
 //! Identifies the trace of a request.
 //!
-//! A trace contains everything that happens for one request, on all nodes: spans of time with their parents. A request
-//! carries the ids of the trace and of the span that caused it. No decision depends on them.
+//! A trace contains everything that happens for one request, on all nodes: spans of time with their
+//! parents. A request carries the ids of the trace and of the span that caused it. No decision
+//! depends on them.
 //!
 //! **Source:** W3C Trace Context, `traceparent` in its version 00.
 
@@ -53,15 +54,19 @@ impl TraceContext {
     /// Parses the binary form; `None` for invalid ids.
     #[must_use]
     pub fn from_bytes(bytes: &[u8; TraceContext::LEN_BYTES]) -> Option<Self> {
-        let fold = |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
+        let fold =
+            |bytes: &[u8]| bytes.iter().fold(0, |number, byte| number << 8 | u128::from(*byte));
         let span = u64::try_from(fold(&bytes[16..24])).ok()?;
-        TraceContext { trace: TraceId(fold(&bytes[..16])), span: SpanId(span), flags: bytes[24] }.named()
+        TraceContext { trace: TraceId(fold(&bytes[..16])), span: SpanId(span), flags: bytes[24] }
+            .named()
     }
 
-    /// Parses `traceparent`; `None` if it is invalid and must be ignored. For later versions, it reads the known part.
+    /// Parses `traceparent`; `None` if it is invalid and must be ignored. For later versions, it
+    /// reads the known part.
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
-        let is_whole = |version: u64| version < 0xff && (version > 0 || text.len() == TEXT_LEN_BYTES);
+        let is_whole =
+            |version: u64| version < 0xff && (version > 0 || text.len() == TEXT_LEN_BYTES);
         let head = text.get(..TEXT_LEN_BYTES)?;
         let parts: Vec<&[u8]> = head.split(|byte| *byte == b'-').collect();
         let [version, trace, span, flags] = parts.as_slice() else { return None };

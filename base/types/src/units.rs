@@ -14,7 +14,8 @@ const UNITS: [(&str, u64); 8] = [
     ("d", 86_400 * NS_PER_S),
 ];
 
-/// A duration such as `500ms`, `1.5s` or `1h30m`. This is Go's format, because etcd's flags use it, and also has days.
+/// A duration such as `500ms`, `1.5s` or `1h30m`. This is Go's format, because etcd's flags use it,
+/// and also has days.
 ///
 /// # Errors
 /// Advice for the user.
@@ -37,7 +38,8 @@ fn go_duration(text: &str) -> Option<Duration> {
     (!text.is_empty()).then(|| Duration::from_nanos(ns))
 }
 
-/// Bytes, such as `4096`, `500mb` or `1.5GiB`. As in Redis, `kb` is 1,024 and `k` is 1,000, and case does not matter.
+/// Bytes, such as `4096`, `500mb` or `1.5GiB`. As in Redis, `kb` is 1,024 and `k` is 1,000, and
+/// case does not matter.
 ///
 /// # Errors
 /// Advice for the user.
@@ -46,11 +48,13 @@ pub fn size(text: &str) -> Result<u64, &'static str> {
     let number_len = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = text.split_at(number_len);
     let unit = unit.to_ascii_lowercase();
-    let (prefix, base): (&str, u64) = match ["ib", "b", "i"].iter().find_map(|end| unit.strip_suffix(end)) {
-        Some(prefix) => (prefix, 1024),
-        None => (&unit, 1000),
-    };
-    let power = ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix).ok_or(INVALID)?;
+    let (prefix, base): (&str, u64) =
+        match ["ib", "b", "i"].iter().find_map(|end| unit.strip_suffix(end)) {
+            Some(prefix) => (prefix, 1024),
+            None => (&unit, 1000),
+        };
+    let power =
+        ["", "k", "m", "g", "t"].iter().position(|known| *known == prefix).ok_or(INVALID)?;
     if power == 0 && (number.contains('.') || unit.contains('i')) {
         return Err(INVALID);
     }

@@ -16,9 +16,10 @@ const BODY_LEN_MAX_BYTES: usize = 1 << 20;
 
 /// Run a TCP proxy that injects faults, for clients of Toxiproxy
 ///
-/// Let your program connect to the proxy instead of its database or another service. Then make the connection slow, cut
-/// it or reset it, over HTTP or with any client library for Toxiproxy. /effects shows how many connections and bytes
-/// each fault has reached, so a test can tell whether its fault was injected at all.
+/// Let your program connect to the proxy instead of its database or another service. Then make the
+/// connection slow, cut it or reset it, over HTTP or with any client library for Toxiproxy.
+/// /effects shows how many connections and bytes each fault has reached, so a test can tell whether
+/// its fault was injected at all.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate chaos
@@ -69,12 +70,13 @@ impl Args {
         let random = || getrandom::u32().map(u64::from);
         let seed = match self.seed {
             Some(seed) => seed,
-            None => random().map_err(|error| Failure::new(format!("there is no randomness: {error}")))?,
+            None => random()
+                .map_err(|error| Failure::new(format!("there is no randomness: {error}")))?,
         };
         let chaos = Chaos::new(seed);
         let listener = TcpListener::bind(self.listen).await;
-        let listener =
-            listener.map_err(|error| Failure::new(format!("cannot listen on {}: {error}", self.listen)))?;
+        let listener = listener
+            .map_err(|error| Failure::new(format!("cannot listen on {}: {error}", self.listen)))?;
         if let Some(path) = &self.config {
             let text = std::fs::read_to_string(path)
                 .map_err(|source| Failure::File { path: path.clone(), source })?;

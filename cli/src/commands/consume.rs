@@ -5,7 +5,9 @@ use quorate_command::args::duration;
 use quorate_command::client_tls::ClientTlsArgs;
 use quorate_command::failure::Failure;
 use quorate_command::logging::LogArgs;
-use quorate_relay::{Action, Consumer, ConsumerMetrics, ConsumerOptions, Source, Target, url_with_secrets};
+use quorate_relay::{
+    Action, Consumer, ConsumerMetrics, ConsumerOptions, Source, Target, url_with_secrets,
+};
 use quorate_serve::metrics_page;
 use quorate_serve::relay_metrics::{CONSUMER_PREFIX, consumer_rows};
 use quorate_serve::serving::{self, StopSignals};
@@ -17,12 +19,13 @@ use std::time::Duration;
 
 /// Apply each message of a Kafka topic or a Redis stream once
 ///
-/// For each message, this executes one Redis command, for example on a leaderboard. The same atomic write saves how far
-/// the messages are applied. So no message counts twice, whatever fails. With --post, each message goes to an HTTP
-/// service instead, for example to start a saga.
+/// For each message, this executes one Redis command, for example on a leaderboard. The same atomic
+/// write saves how far the messages are applied. So no message counts twice, whatever fails. With
+/// --post, each message goes to an HTTP service instead, for example to start a saga.
 ///
-/// The command can contain {value}, {value.FIELD} if the value is JSON, {key}, {header.NAME}, {id} and {timestamp}. If
-/// several consumers with the same name run, one applies the messages of a partition, and the others are standbys.
+/// The command can contain {value}, {value.FIELD} if the value is JSON, {key}, {header.NAME}, {id}
+/// and {timestamp}. If several consumers with the same name run, one applies the messages of a
+/// partition, and the others are standbys.
 ///
 /// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
@@ -34,20 +37,23 @@ use std::time::Duration;
 
 See docs/using/kafka.md for what is guaranteed.")]
 pub(super) struct Args {
-    /// The source: a topic as kafka://HOST:PORT/TOPIC, or kafkas:// for TLS; or a Redis server as redis:// or
-    /// rediss://, with --stream
+    /// The source: a topic as kafka://HOST:PORT/TOPIC, or kafkas:// for TLS; or a Redis server as
+    /// redis:// or rediss://, with --stream
     #[arg(value_name = "URL", env = "QUORATE_CONSUME_FROM", hide_env_values = true)]
     from: String,
     /// The stream on the Redis server
     #[arg(long, value_name = "KEY")]
     stream: Option<String>,
-    /// The name of this consumer. How far it has read is stored in the keys quorate:consumer:NAME:PARTITION
+    /// The name of this consumer. How far it has read is stored in the keys
+    /// quorate:consumer:NAME:PARTITION
     #[arg(long)]
     name: String,
-    /// Apply only messages with this value in the header `type`, and skip the others; can be repeated
+    /// Apply only messages with this value in the header `type`, and skip the others; can be
+    /// repeated
     #[arg(long = "type", value_name = "TYPE")]
     types: Vec<String>,
-    /// The Redis server with the data and the positions, or several nodes of a cluster: redis://HOST:PORT,HOST:PORT
+    /// The Redis server with the data and the positions, or several nodes of a cluster:
+    /// redis://HOST:PORT,HOST:PORT
     #[arg(long, value_name = "ADDRESS", default_value = "redis://127.0.0.1:6379")]
     #[arg(env = "QUORATE_CONSUME_TO", hide_env_values = true)]
     to: String,
@@ -56,18 +62,21 @@ pub(super) struct Args {
     command: Vec<String>,
     /// Send each message to this HTTP service instead
     ///
-    /// A message can arrive again after a crash, with the same Idempotency-Key. The URL can name several hosts, with
-    /// commas between them. Its path can contain the placeholders of a command.
+    /// A message can arrive again after a crash, with the same Idempotency-Key. The URL can name
+    /// several hosts, with commas between them. Its path can contain the placeholders of a command.
     #[arg(long, value_name = "URL", conflicts_with = "command")]
     post: Option<String>,
-    /// Append messages that cannot be applied to this list, as JSON, and continue [default: end at the first one]
+    /// Append messages that cannot be applied to this list, as JSON, and continue [default: end at
+    /// the first one]
     #[arg(long, value_name = "KEY")]
     dead_letters: Option<String>,
-    /// A message is a dead letter when it was refused for this time, even if it is not the cause [default: a message
-    /// waits while the service is down, or while the key of the command is unusable]
+    /// A message is a dead letter when it was refused for this time, even if it is not the cause
+    /// [default: a message waits while the service is down, or while the key of the command is
+    /// unusable]
     #[arg(long, value_name = "TIME", value_parser = duration, requires = "dead_letters")]
     dead_letters_after: Option<Duration>,
-    /// A new consumer begins with the messages that arrive from now on [default: with the oldest one]
+    /// A new consumer begins with the messages that arrive from now on [default: with the oldest
+    /// one]
     #[arg(long)]
     new_only: bool,
     /// Exit when all messages are applied
@@ -99,17 +108,22 @@ impl Args {
         let tls = self.tls.options().unwrap_or_default();
         let from = url_with_secrets(&self.from).map_err(invalid("the source"))?;
         let to = url_with_secrets(&self.to).map_err(invalid("--to"))?;
-        let source = Source::new(&from, self.stream.as_deref(), &tls).map_err(invalid("the source"))?;
+        let source =
+            Source::new(&from, self.stream.as_deref(), &tls).map_err(invalid("the source"))?;
         let action = match &self.post {
             Some(url) => {
                 let url = url_with_secrets(url).map_err(invalid("--post"))?;
-                let target = Target::new(&url, None, None, &tls, self.timeout).map_err(invalid("--post"))?;
-                Action::post(source.name(), self.credentials.add_to(target)?).map_err(invalid("--post"))?
+                let target =
+                    Target::new(&url, None, None, &tls, self.timeout).map_err(invalid("--post"))?;
+                Action::post(source.name(), self.credentials.add_to(target)?)
+                    .map_err(invalid("--post"))?
             }
             None if self.credentials.is_empty() => {
                 Action::command(&self.command).map_err(invalid("the command"))?
             }
-            None => return Err(Failure::Usage("--header and --signing-key need --post".to_owned())),
+            None => {
+                return Err(Failure::Usage("--header and --signing-key need --post".to_owned()));
+            }
         };
         let traces = self.traces.start()?;
         let options = ConsumerOptions {
@@ -126,8 +140,8 @@ impl Args {
             let metrics = metrics.clone();
             metrics_page::serve(address, CONSUMER_PREFIX, move || consumer_rows(&metrics)).await?;
         }
-        let consumer =
-            Consumer::new(source, action, &to, &tls, options, metrics.clone()).map_err(invalid("--to"))?;
+        let consumer = Consumer::new(source, action, &to, &tls, options, metrics.clone())
+            .map_err(invalid("--to"))?;
         let mut signals = StopSignals::of_service()?;
         let ended = consumer.run(async { drop(signals.wait(&[]).await) }).await;
         traces.finish().await;

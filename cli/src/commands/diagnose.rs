@@ -21,9 +21,10 @@ const SHOWN_MAX: usize = 5;
 
 /// Find the cause of an incident in traces and metrics
 ///
-/// Compares the traces of the incident with those before it, and follows the failures down to where they began. Reads
-/// JSON of OpenTelemetry (one document, or one on each line, as collectors write it), Jaeger and Zipkin. Metrics of
-/// Prometheus show which CPU, memory, pool or queue was saturated at that time.
+/// Compares the traces of the incident with those before it, and follows the failures down to where
+/// they began. Reads JSON of OpenTelemetry (one document, or one on each line, as collectors write
+/// it), Jaeger and Zipkin. Metrics of Prometheus show which CPU, memory, pool or queue was
+/// saturated at that time.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate analyze traces traces.json
@@ -37,13 +38,15 @@ pub(super) struct Args {
     /// Files with traces, or - for standard input
     #[arg(value_name = "FILE", required_unless_present = "listen")]
     files: Vec<PathBuf>,
-    /// Receive traces at this address until you press Ctrl-C: OTLP over gRPC or HTTP, or Zipkin's JSON
+    /// Receive traces at this address until you press Ctrl-C: OTLP over gRPC or HTTP, or Zipkin's
+    /// JSON
     #[arg(long, value_name = "HOST:PORT")]
     listen: Option<SocketAddr>,
     /// Receive them for this time
     #[arg(long = "duration", value_name = "TIME", value_parser = duration, requires = "listen")]
     time: Option<Duration>,
-    /// When the incident began and ended, in seconds after the first span [default: found by itself]
+    /// When the incident began and ended, in seconds after the first span [default: found by
+    /// itself]
     #[arg(long, value_name = "FROM..TO", value_parser = window)]
     incident: Option<Range<f64>>,
     /// Print JSON
@@ -83,17 +86,19 @@ impl Args {
             Ok(spans)
         })?;
         let count = spans.read_count();
-        let found = diagnose(&mut spans, &metrics, self.incident.as_ref()).map_err(|why| match why {
-            Unknown::NoSpans => Failure::new("there are no spans"),
-            why => Failure::new(format!("{} spans: {why}", grouped(count))),
-        })?;
+        let found =
+            diagnose(&mut spans, &metrics, self.incident.as_ref()).map_err(|why| match why {
+                Unknown::NoSpans => Failure::new("there are no spans"),
+                why => Failure::new(format!("{} spans: {why}", grouped(count))),
+            })?;
         if self.metrics.has_source() && found.compared_resources == 0 {
             eprintln!(
                 "warning: no known metric has samples both before the incident and during it, so only traces are used"
             );
         }
         if self.json {
-            let value = serde_json::to_value(&found).map_err(|error| Failure::new(error.to_string()))?;
+            let value =
+                serde_json::to_value(&found).map_err(|error| Failure::new(error.to_string()))?;
             return Ok(print_json(&value)?);
         }
         if spans.one_of() > 1 {
@@ -108,7 +113,8 @@ fn read(path: &Path, spans: &mut Spans) -> Result<(), Failure> {
     let read = if path == Path::new("-") {
         spans.read(BufReader::new(io::stdin().lock()))
     } else {
-        let file = File::open(path).map_err(|source| Failure::File { path: path.to_owned(), source })?;
+        let file =
+            File::open(path).map_err(|source| Failure::File { path: path.to_owned(), source })?;
         spans.read(BufReader::new(file))
     };
     match read {
@@ -138,8 +144,10 @@ fn report(found: &Diagnosis, spans: u64) -> String {
         for retries in found.amplifications.iter().take(SHOWN_MAX) {
             let caller = &retries.caller;
             let callee = &retries.callee;
-            text +=
-                &format!("  {:.1} calls instead of {:.1}: {caller} → {callee}\n", retries.now, retries.usual);
+            text += &format!(
+                "  {:.1} calls instead of {:.1}: {caller} → {callee}\n",
+                retries.now, retries.usual
+            );
         }
         if let Some(hidden @ 1..) = found.amplifications.len().checked_sub(SHOWN_MAX) {
             text += &format!("  and {hidden} more\n");
@@ -173,8 +181,10 @@ fn origins(found: &Diagnosis) -> String {
     let Some((first, others)) = found.origins.split_first() else {
         return "\nThe traces do not show where it began.\n".to_owned();
     };
-    let mut text =
-        format!("\nIt began here, in {}\n  {}, at {:.2} s\n", first.service, first.place, first.since_s);
+    let mut text = format!(
+        "\nIt began here, in {}\n  {}, at {:.2} s\n",
+        first.service, first.place, first.since_s
+    );
     text += &format!(
         "  own time usually {:.1} ms, then {:.1} ms; {} of {} failed\n",
         first.usual_ms,
@@ -200,7 +210,9 @@ fn resources(found: &Diagnosis) -> String {
             ResourceKind::Cpu => format!("{usual:.1} cores, then {peak:.1}"),
             ResourceKind::Memory => format!("{:.0} MB, then {:.0} MB", usual / 1e6, peak / 1e6),
             ResourceKind::Gc => format!("{usual:.1} collections a second, then {peak:.1}"),
-            ResourceKind::Pool | ResourceKind::Queue => format!("{usual:.0} waiting, then {peak:.0}"),
+            ResourceKind::Pool | ResourceKind::Queue => {
+                format!("{usual:.0} waiting, then {peak:.0}")
+            }
         };
         format!("  {}, at {:.1} s: usually {values}\n", it.resource, it.since_s)
     };
@@ -209,12 +221,19 @@ fn resources(found: &Diagnosis) -> String {
             format!("\nThis was saturated first, and is the likely cause\n{}", line(it))
         }
         Some(it) => {
-            format!("\nThis became saturated at about the same time, and may be the cause\n{}", line(it))
+            format!(
+                "\nThis became saturated at about the same time, and may be the cause\n{}",
+                line(it)
+            )
         }
         None if found.compared_resources == 0 => String::new(),
-        None => format!("\nNone of the {} resources in the metrics explains it.\n", found.compared_resources),
+        None => format!(
+            "\nNone of the {} resources in the metrics explains it.\n",
+            found.compared_resources
+        ),
     };
-    let others: Vec<_> = found.saturated.iter().filter(|it| Some(*it) != found.bottleneck.as_ref()).collect();
+    let others: Vec<_> =
+        found.saturated.iter().filter(|it| Some(*it) != found.bottleneck.as_ref()).collect();
     if !others.is_empty() {
         text += "\nThese were saturated, too\n";
         text.extend(others.iter().copied().take(SHOWN_MAX).map(line));

@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 
 /// Run a chaos experiment, and see whether your system survives it
 ///
-/// The file has the format of Chaos Toolkit: a hypothesis with probes, a method that causes a failure, and rollbacks.
-/// The hypothesis is checked before and after the method, and also during it if the file says so. The rollbacks run
-/// whenever the method has begun, even after Ctrl-C or if the terminal is closed. If an action fails, or a fault of
-/// `quorate chaos` reached no connection, the experiment does not pass.
+/// The file has the format of Chaos Toolkit: a hypothesis with probes, a method that causes a
+/// failure, and rollbacks. The hypothesis is checked before and after the method, and also during
+/// it if the file says so. The rollbacks run whenever the method has begun, even after Ctrl-C or if
+/// the terminal is closed. If an action fails, or a fault of `quorate chaos` reached no connection,
+/// the experiment does not pass.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate chaos experiment init                       # lists ready-made experiments
@@ -109,9 +110,11 @@ impl Args {
         // The signal is the only thing that ends this wait.
         let interrupt = async { drop(stop.wait(&[]).await) };
         let journal = run(&experiment, interrupt, &report).await;
-        let value = serde_json::to_value(&journal).map_err(|error| Failure::new(error.to_string()))?;
+        let value =
+            serde_json::to_value(&journal).map_err(|error| Failure::new(error.to_string()))?;
         if let Some(path) = &self.journal {
-            std::fs::write(path, format!("{value:#}\n")).map_err(|source| file_error(path, source))?;
+            std::fs::write(path, format!("{value:#}\n"))
+                .map_err(|source| file_error(path, source))?;
         }
         if self.json {
             print_json(&value)?;
@@ -164,13 +167,15 @@ fn verdict(journal: &Journal) -> Option<String> {
 /// Why the hypothesis is not confirmed.
 fn result(journal: &Journal) -> Option<String> {
     match journal.status {
-        Status::Failed => Some("the hypothesis did not hold at the start, so nothing was done".to_owned()),
+        Status::Failed => {
+            Some("the hypothesis did not hold at the start, so nothing was done".to_owned())
+        }
         Status::Interrupted => Some("interrupted; the rollbacks have run".to_owned()),
         Status::Completed if !journal.idle_faults.is_empty() => {
             Some(format!("nothing was tested: {}", journal.idle_faults.join("; ")))
         }
-        Status::Completed => {
-            journal.deviated.then(|| "the hypothesis did not hold during or after the failure".to_owned())
-        }
+        Status::Completed => journal
+            .deviated
+            .then(|| "the hypothesis did not hold during or after the failure".to_owned()),
     }
 }

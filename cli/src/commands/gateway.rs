@@ -14,8 +14,9 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Run a reverse proxy that keeps a slow service from taking down others
 ///
-/// It passes HTTP/1.1, HTTP/2, gRPC and WebSocket on to your services, with deadlines, retries, circuit breakers and
-/// limits for each of them. Without a file, it puts the default policies in front of one service.
+/// It passes HTTP/1.1, HTTP/2, gRPC and WebSocket on to your services, with deadlines, retries,
+/// circuit breakers and limits for each of them. Without a file, it puts the default policies in
+/// front of one service.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate service gateway 127.0.0.1:9000
@@ -46,10 +47,20 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// Address for clients
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8080", conflicts_with = "config")]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:8080",
+        conflicts_with = "config"
+    )]
     listen: SocketAddr,
     /// Address for the state of all policies and for metrics
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8081", conflicts_with = "config")]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        default_value = "127.0.0.1:8081",
+        conflicts_with = "config"
+    )]
     admin: SocketAddr,
     #[command(flatten)]
     log: LogArgs,

@@ -4,7 +4,8 @@ use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use std::ffi::OsString;
 
-/// The first help. A summary is shorter than the description of its command, so that it fits in a line.
+/// The first help. A summary is shorter than the description of its command, so that it fits in a
+/// line.
 const GROUPS: [(&str, &[(&str, &str)]); 4] = [
     (
         "Start",
@@ -80,7 +81,9 @@ pub(super) fn add(program: Command) -> Command {
     for (title, commands) in GROUPS {
         help += &format!("\n{header}{title}:{header:#}");
         help.extend(
-            commands.iter().map(|(name, summary)| format!("\n  {literal}{name:<8}{literal:#}  {summary}")),
+            commands
+                .iter()
+                .map(|(name, summary)| format!("\n  {literal}{name:<8}{literal:#}  {summary}")),
         );
     }
     help += "\n\nAlso: etcd (a node with etcd's flags), completions, man, --version\n";
@@ -89,7 +92,8 @@ pub(super) fn add(program: Command) -> Command {
 
 fn with_synonyms(command: Command) -> Command {
     let name = command.get_name().to_owned();
-    let action = VERBS.iter().find(|(verb, others)| *verb == name || others.contains(&name.as_str()));
+    let action =
+        VERBS.iter().find(|(verb, others)| *verb == name || others.contains(&name.as_str()));
     let words = action.into_iter().flat_map(|(verb, others)| others.iter().chain([verb]));
     command.aliases(words.filter(|word| **word != name)).mut_subcommands(with_synonyms)
 }
@@ -105,17 +109,22 @@ pub(super) fn walk(command: &Command) -> Vec<(String, &Command)> {
     all
 }
 
-/// Adds the commands that an unknown first word may mean. Clap only looks for misspellings at the same level.
+/// Adds the commands that an unknown first word may mean. Clap only looks for misspellings at the
+/// same level.
 pub(super) fn suggest(program: &Command, first: Option<&OsString>, error: &mut clap::Error) {
-    let unknown =
-        error.get(ContextKind::InvalidSubcommand).filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
-    let Some(word) =
-        unknown.map(ToString::to_string).filter(|word| first.is_some_and(|first| first == word.as_str()))
+    let unknown = error
+        .get(ContextKind::InvalidSubcommand)
+        .filter(|_| error.kind() == ErrorKind::InvalidSubcommand);
+    let Some(word) = unknown
+        .map(ToString::to_string)
+        .filter(|word| first.is_some_and(|first| first == word.as_str()))
     else {
         return;
     };
-    let named =
-        walk(program).into_iter().filter(|(_, command)| command.get_name() == word).map(|(path, _)| path);
+    let named = walk(program)
+        .into_iter()
+        .filter(|(_, command)| command.get_name() == word)
+        .map(|(path, _)| path);
     let guessed = GUESSES
         .iter()
         .filter(|(_, words)| words.contains(&word.as_str()))

@@ -57,7 +57,8 @@ A declaration file:
   name = \"catalog\"
   level = \"sequential\"")]
 pub(crate) struct Explain {
-    /// The file with the `[[keyspace]]` declarations [default: those of `quorate up` in this directory]
+    /// The file with the `[[keyspace]]` declarations [default: those of `quorate up` in this
+    /// directory]
     file: Option<PathBuf>,
     /// Print JSON instead of tables
     #[arg(long)]

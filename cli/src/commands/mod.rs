@@ -1,5 +1,5 @@
-//! The list of commands. A command is here if it only has flags and printing. The others are in the crates that they
-//! run: `quorate_serve`, `quorate_admin` and `quorate_lab`.
+//! The list of commands. A command is here if it only has flags and printing. The others are in the
+//! crates that they run: `quorate_serve`, `quorate_admin` and `quorate_lab`.
 
 mod chaos;
 mod check;
@@ -96,8 +96,11 @@ impl Cli {
     /// Parses the command line. If it is invalid, prints the error and exits.
     pub(crate) fn read() -> Self {
         let mut arguments: Vec<OsString> = std::env::args_os().collect();
-        // Under the name `etcd`, for example through a link, the binary accepts etcd's command line.
-        if arguments.first().is_some_and(|program| Path::new(program).file_name() == Some(OsStr::new("etcd")))
+        // Under the name `etcd`, for example through a link, the binary accepts etcd's command
+        // line.
+        if arguments
+            .first()
+            .is_some_and(|program| Path::new(program).file_name() == Some(OsStr::new("etcd")))
         {
             arguments.insert(1, "etcd".into());
         }
@@ -106,7 +109,9 @@ impl Cli {
             let rest = arguments.split_off(2);
             match redis::flags_first(program.find_subcommand("redis").expect("a command"), rest) {
                 Ok(sorted) => arguments.extend(sorted),
-                Err(advice) => clap::Error::raw(clap::error::ErrorKind::UnknownArgument, advice).exit(),
+                Err(advice) => {
+                    clap::Error::raw(clap::error::ErrorKind::UnknownArgument, advice).exit()
+                }
             }
         }
 
@@ -114,9 +119,11 @@ impl Cli {
         matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|mut error| {
             guidance::suggest(&Cli::command(), arguments.get(1), &mut error);
             // These commands use the exit code 2 for something else.
-            let codes = [(&["analyze", "history"][..], check::BAD_INPUT), (&["sim"], sim::BAD_INPUT)];
+            let codes =
+                [(&["analyze", "history"][..], check::BAD_INPUT), (&["sim"], sim::BAD_INPUT)];
             let command = std::env::args_os().nth(1).unwrap_or_default();
-            let own = codes.iter().find(|(path, _)| arguments.iter().skip(1).take(path.len()).eq(*path));
+            let own =
+                codes.iter().find(|(path, _)| arguments.iter().skip(1).take(path.len()).eq(*path));
             if let Some((_, code)) = own.filter(|_| error.use_stderr()) {
                 drop(error.print());
                 std::process::exit(i32::from(*code));
@@ -181,7 +188,10 @@ mod tests {
         let serve = program.find_subcommand("serve").expect("a command");
         for flag in serve.get_arguments().filter(|flag| !flag.is_hide_set()) {
             let variable = flag.get_env().and_then(|name| name.to_str()).expect("a variable");
-            assert!(flag.is_hide_env_values_set() && !variables::is_from_kubernetes(variable), "{variable}");
+            assert!(
+                flag.is_hide_env_values_set() && !variables::is_from_kubernetes(variable),
+                "{variable}"
+            );
             let readers = program
                 .get_subcommands()
                 .filter(|command| command.get_name() != "up")
@@ -193,11 +203,15 @@ mod tests {
     #[test]
     fn up_has_the_variables_of_serve_for_shared_settings() {
         let program = Cli::command();
-        let [up, serve] = ["up", "serve"].map(|name| program.find_subcommand(name).expect("a command"));
+        let [up, serve] =
+            ["up", "serve"].map(|name| program.find_subcommand(name).expect("a command"));
         for variable in up.get_arguments().filter_map(|flag| flag.get_env()?.to_str()) {
             assert!(variables::reads(serve, variable), "{variable}");
         }
-        assert!(variables::reads(up, "QUORATE_REDIS_FOLLOWERS") && !variables::reads(up, "QUORATE_DATA_DIR"));
+        assert!(
+            variables::reads(up, "QUORATE_REDIS_FOLLOWERS")
+                && !variables::reads(up, "QUORATE_DATA_DIR")
+        );
     }
 
     #[test]

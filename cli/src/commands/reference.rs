@@ -1,4 +1,5 @@
-//! Generates the reference of commands, settings and metrics in `docs/reference/`, and tests that it is current.
+//! Generates the reference of commands, settings and metrics in `docs/reference/`, and tests that
+//! it is current.
 
 use super::Cli;
 use clap::{Arg, Command, CommandFactory};
@@ -26,7 +27,8 @@ const METRICS_INTRODUCTION: &str = "# Metrics
 A node serves its metrics at `/metrics`, in the text format of Prometheus. Some other commands serve their own.
 [Logs, metrics and traces](../operating/observability.md#metrics) explains ports, alerts and dashboards.
 ";
-/// The headings for the metrics of a node. A metric goes under the first heading whose prefix it has.
+/// The headings for the metrics of a node. A metric goes under the first heading whose prefix it
+/// has.
 const METRIC_GROUPS: [(&str, &str); 8] = [
     ("Keyspaces", "quorate_keyspace_"),
     ("Redis data", "quorate_redis_"),
@@ -47,10 +49,13 @@ fn the_reference_is_current() {
         // The directory may be missing.
         let _ = fs::remove_dir_all(dir.join("commands"));
         fs::create_dir_all(dir.join("commands")).unwrap();
-        pages.iter().for_each(|(path, text)| fs::write(dir.join(path), format!("{text}{notice}")).unwrap());
+        pages
+            .iter()
+            .for_each(|(path, text)| fs::write(dir.join(path), format!("{text}{notice}")).unwrap());
     }
     for (path, text) in &pages {
-        let is_current = fs::read_to_string(dir.join(path)).is_ok_and(|old| old == format!("{text}{notice}"));
+        let is_current =
+            fs::read_to_string(dir.join(path)).is_ok_and(|old| old == format!("{text}{notice}"));
         assert!(is_current, "docs/reference/{path} is out of date; run: {UPDATE}");
     }
     for file in fs::read_dir(dir.join("commands")).unwrap() {
@@ -62,7 +67,8 @@ fn the_reference_is_current() {
 /// The chart refuses other names in its value `settings`.
 #[test]
 fn the_helm_chart_knows_all_settings() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/helm/quorate/files/settings.txt");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging/helm/quorate/files/settings.txt");
     let program = Cli::command();
     let names = program.find_subcommand("serve").unwrap().get_arguments().filter_map(Arg::get_long);
     let text = names.filter(|name| is_key_of_file(name)).collect::<Vec<_>>().join("\n") + "\n";
@@ -90,7 +96,10 @@ fn pages() -> BTreeMap<String, String> {
     let mut index = format!("{COMMANDS_INTRODUCTION}\n| Command | Description |\n|---|---|\n");
     for command in subcommands(&program) {
         let name = command.get_name();
-        index += &row(&[&format!("[`{name}`](commands/{name}.md)"), &markdown(&text(command.get_about()))]);
+        index += &row(&[
+            &format!("[`{name}`](commands/{name}.md)"),
+            &markdown(&text(command.get_about())),
+        ]);
         pages.insert(format!("commands/{name}.md"), command_section(command, &program, "#"));
     }
     pages.insert("commands.md".to_owned(), index + &after_help(&program));
@@ -99,13 +108,16 @@ fn pages() -> BTreeMap<String, String> {
 }
 
 fn subcommands(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help")
+    command
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set() && command.get_name() != "help")
 }
 
 /// The arguments by their headings, in the order of the help.
 fn argument_groups(command: &Command) -> Vec<(Option<&str>, Vec<&Arg>)> {
     let mut groups = vec![(None, Vec::new())];
-    let is_shown = |arg: &&Arg| !arg.is_hide_set() && !matches!(arg.get_long(), Some("help" | "version"));
+    let is_shown =
+        |arg: &&Arg| !arg.is_hide_set() && !matches!(arg.get_long(), Some("help" | "version"));
     for arg in command.get_arguments().filter(is_shown) {
         match groups.iter_mut().find(|(heading, _)| *heading == arg.get_help_heading()) {
             Some((_, args)) => args.push(arg),
@@ -131,9 +143,13 @@ fn command_section(command: &Command, parent: &Command, level: &str) -> String {
     };
     for (heading, args) in argument_groups(command) {
         let own = args.into_iter().filter(|arg| !is_inherited(arg));
-        let rows: String = own.map(|arg| row(&[&format!("`{}`", syntax(arg)), &option_text(arg)])).collect();
+        let rows: String =
+            own.map(|arg| row(&[&format!("`{}`", syntax(arg)), &option_text(arg)])).collect();
         if !rows.is_empty() {
-            page += &format!("\n| {} | Description |\n|---|---|\n{rows}", heading.unwrap_or("Argument"));
+            page += &format!(
+                "\n| {} | Description |\n|---|---|\n{rows}",
+                heading.unwrap_or("Argument")
+            );
         }
     }
     if command.has_subcommands() && command.get_arguments().any(Arg::is_global_set) {
@@ -166,12 +182,14 @@ fn option_text(arg: &Arg) -> String {
     [Some(description), default, variable].into_iter().flatten().collect::<Vec<_>>().join(" ")
 }
 
-/// The description and the default of an argument. Help texts state a default if clap does not know it.
+/// The description and the default of an argument. Help texts state a default if clap does not know
+/// it.
 fn describe(arg: &Arg) -> (String, Option<String>) {
     let help = text(arg.get_long_help().or(arg.get_help()));
     let (help, other_variable) = help.split_once(" [also: $").unwrap_or((&help, ""));
-    let stated =
-        help.split_once(" [default: ").and_then(|(start, rest)| Some((start, rest.rsplit_once(']')?)));
+    let stated = help
+        .split_once(" [default: ")
+        .and_then(|(start, rest)| Some((start, rest.rsplit_once(']')?)));
     let (help, mut default) = match stated {
         Some((start, (default, end))) => (format!("{start}{end}"), Some(markdown(default))),
         None => (help.to_owned(), None),
@@ -204,7 +222,9 @@ fn settings(serve: &Command) -> String {
             let name = arg.get_long().unwrap();
             let (description, default) = describe(arg);
             page += &format!("\n### {name}\n\n{description}\n\n- Flag: `{arg}`\n");
-            page.extend(arg.get_env().map(|variable| format!("- Variable: `{}`\n", variable.display())));
+            page.extend(
+                arg.get_env().map(|variable| format!("- Variable: `{}`\n", variable.display())),
+            );
             page.extend(is_key_of_file(name).then(|| format!("- Key in the file: `{name}`\n")));
             page.extend(default.map(|default| format!("- Default: {default}\n")));
         }
@@ -212,11 +232,13 @@ fn settings(serve: &Command) -> String {
     page
 }
 
-/// Whether the configuration file has this key. Its parser then accepts the value, or objects only to the value.
+/// Whether the configuration file has this key. Its parser then accepts the value, or objects only
+/// to the value.
 fn is_key_of_file(name: &str) -> bool {
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(file.path(), format!("{name} = 0.5")).unwrap();
-    !NodeFiles::read(file.path()).is_err_and(|failure| failure.to_string().contains("unknown field"))
+    !NodeFiles::read(file.path())
+        .is_err_and(|failure| failure.to_string().contains("unknown field"))
 }
 
 fn metrics() -> String {
@@ -224,7 +246,9 @@ fn metrics() -> String {
     let mut section = |heading: &str, metrics: Vec<[&str; 3]>| {
         page += &format!("\n## {heading}\n\n| Metric | Type | Description |\n|---|---|---|\n");
         page.extend(
-            metrics.iter().map(|[name, kind, help]| row(&[&format!("`{name}`"), kind, &markdown(help)])),
+            metrics
+                .iter()
+                .map(|[name, kind, help]| row(&[&format!("`{name}`"), kind, &markdown(help)])),
         );
     };
     let mut rest = families(NODE_METRICS);
@@ -240,9 +264,13 @@ fn metrics() -> String {
 
 /// The name, type and description of each metric in a text for Prometheus.
 fn families(metrics: &str) -> Vec<[&str; 3]> {
-    let fields =
-        |start| metrics.lines().filter_map(move |line| line.strip_prefix::<&str>(start)?.split_once(' '));
-    fields("# HELP ").zip(fields("# TYPE ")).map(|((name, help), (_, kind))| [name, kind, help]).collect()
+    let fields = |start| {
+        metrics.lines().filter_map(move |line| line.strip_prefix::<&str>(start)?.split_once(' '))
+    };
+    fields("# HELP ")
+        .zip(fields("# TYPE "))
+        .map(|((name, help), (_, kind))| [name, kind, help])
+        .collect()
 }
 
 fn text(help: Option<&clap::builder::StyledStr>) -> String {
@@ -256,7 +284,10 @@ fn paragraphs(text: &str) -> Vec<String> {
 }
 
 fn row(cells: &[&str]) -> String {
-    format!("| {} |\n", cells.iter().map(|cell| cell.replace('|', r"\|")).collect::<Vec<_>>().join(" | "))
+    format!(
+        "| {} |\n",
+        cells.iter().map(|cell| cell.replace('|', r"\|")).collect::<Vec<_>>().join(" | ")
+    )
 }
 
 /// A help text as one line of Markdown.

@@ -8,8 +8,8 @@ use quorate_command::logging::LogArgs;
 use quorate_command::output::{counted, print_columns, print_json};
 use quorate_postgres::DatabaseError;
 use quorate_relay::{
-    Credentials, DeadLetter, DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, Slot, Table, Target,
-    url_with_secrets,
+    Credentials, DeadLetter, DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, Slot, Table,
+    Target, url_with_secrets,
 };
 use quorate_serve::metrics_page;
 use quorate_serve::relay_metrics;
@@ -46,10 +46,12 @@ pub(super) fn invalid<E: Display>(option: &'static str) -> impl Fn(E) -> Failure
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "HTTP requests")]
 pub(super) struct CredentialArgs {
-    /// Send this header with each request; can be repeated. The value can contain {env:NAME} and {file:PATH}
+    /// Send this header with each request; can be repeated. The value can contain {env:NAME} and
+    /// {file:PATH}
     #[arg(long, value_name = "NAME: VALUE")]
     header: Vec<String>,
-    /// Sign each request as Standard Webhooks specifies, with a key `whsec_...` from {env:NAME} or {file:PATH}
+    /// Sign each request as Standard Webhooks specifies, with a key `whsec_...` from {env:NAME} or
+    /// {file:PATH}
     #[arg(long, value_name = "KEY")]
     signing_key: Option<String>,
 }
@@ -71,10 +73,11 @@ impl CredentialArgs {
 
 /// Publish the events of an outbox table in PostgreSQL
 ///
-/// A service writes its events into a table, in the transaction that changes its data. This command sends them to an
-/// HTTP service, to Kafka, or to streams or lists of a Redis server. Each event arrives at least once, and after the
-/// earlier ones of its aggregate. The columns are those of Debezium's outbox event router. If several relays run, one
-/// is active, and the others take over when it ends. Each event has one target: a relay with another one is refused.
+/// A service writes its events into a table, in the transaction that changes its data. This command
+/// sends them to an HTTP service, to Kafka, or to streams or lists of a Redis server. Each event
+/// arrives at least once, and after the earlier ones of its aggregate. The columns are those of
+/// Debezium's outbox event router. If several relays run, one is active, and the others take over
+/// when it ends. Each event has one target: a relay with another one is refused.
 ///
 /// Each URL can contain a login as USER:PASSWORD@, and secrets as {env:NAME} or {file:PATH}.
 #[derive(clap::Args, Debug)]
@@ -92,34 +95,40 @@ impl CredentialArgs {
 
 See docs/using/outbox.md for the table, and for what receivers have to do.")]
 pub(super) struct Args {
-    /// The database; with ?sslmode=require, the connection is encrypted and the server's certificate is verified
+    /// The database; with ?sslmode=require, the connection is encrypted and the server's
+    /// certificate is verified
     #[arg(value_name = "POSTGRES-URL", env = "QUORATE_RELAY_FROM", hide_env_values = true)]
     #[arg(required_unless_present = "print_sql")]
     from: Option<String>,
     /// Where to send events: an http://, https://, redis://, rediss://, kafka:// or kafkas:// URL
     ///
-    /// It can name several hosts, with commas between them. An HTTP URL can contain {aggregatetype}, {aggregateid} and
-    /// {type}. With ?max-len=NUMBER at the end of a Redis URL, a stream of this length loses the entries that all its
-    /// readers have finished, and events wait while it is still full.
+    /// It can name several hosts, with commas between them. An HTTP URL can contain
+    /// {aggregatetype}, {aggregateid} and {type}. With ?max-len=NUMBER at the end of a Redis URL, a
+    /// stream of this length loses the entries that all its readers have finished, and events wait
+    /// while it is still full.
     #[arg(long, value_name = "ADDRESS", env = "QUORATE_RELAY_TO", hide_env_values = true)]
     #[arg(required_unless_present_any = ["print_sql", "list_dead", "resend_dead"])]
     to: Option<String>,
-    /// Publish only events of this type; can be repeated. The others stay in the table, for another relay
+    /// Publish only events of this type; can be repeated. The others stay in the table, for another
+    /// relay
     #[arg(long = "type", value_name = "TYPE")]
     types: Vec<String>,
     /// The table with the events
     #[arg(long, value_name = "[SCHEMA.]NAME", default_value = "outbox")]
     table: Table,
-    /// Read events from PostgreSQL's write-ahead log, through this replication slot, instead of reading the table
+    /// Read events from PostgreSQL's write-ahead log, through this replication slot, instead of
+    /// reading the table
     ///
-    /// Needs wal_level = logical. PostgreSQL keeps its log until the events are published: when you no longer need the
-    /// slot, drop it with pg_drop_replication_slot.
+    /// Needs wal_level = logical. PostgreSQL keeps its log until the events are published: when you
+    /// no longer need the slot, drop it with pg_drop_replication_slot.
     #[arg(long, value_name = "NAME")]
     slot: Option<Slot>,
-    /// Create what is missing: the tables, the column that gives events an order, and the replication slot
+    /// Create what is missing: the tables, the column that gives events an order, and the
+    /// replication slot
     #[arg(long)]
     setup: bool,
-    /// Make --to the new target of the events, and exit; waits until you have stopped the relays of the old target
+    /// Make --to the new target of the events, and exit; waits until you have stopped the relays of
+    /// the old target
     #[arg(long, conflicts_with_all = ["dead", "print_sql"])]
     retarget: bool,
     /// Append the events to this stream of the Redis server [default: outbox.event.{aggregatetype}]
@@ -128,11 +137,12 @@ pub(super) struct Args {
     /// Append the events to this list of the Redis server, as JSON
     #[arg(long = "list-key", value_name = "KEY")]
     list: Option<String>,
-    /// Move an event to the table NAME_dead after it has failed this many times, or for this time, such as 10 or 1h
-    /// [default: try again until it is accepted, while later events of the same aggregate wait]
+    /// Move an event to the table NAME_dead after it has failed this many times, or for this time,
+    /// such as 10 or 1h [default: try again until it is accepted, while later events of the same
+    /// aggregate wait]
     ///
-    /// A number does not count attempts while the receiver is down: it cannot be reached, or fails for all events. A
-    /// response with status 5xx moves no event within the first minute.
+    /// A number does not count attempts while the receiver is down: it cannot be reached, or fails
+    /// for all events. A response with status 5xx moves no event within the first minute.
     #[arg(long, value_name = "TIME", value_parser = give_up)]
     dead_letters_after: Option<GiveUp>,
     /// List the dead letters, or only those with this text in their id, aggregate, type or reason
@@ -207,23 +217,29 @@ impl Args {
             let letters = found.iter().map(|DeadLetter { id, aggregate, kind, reason, died_at }| {
 json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since": died_at })
 });
-            return Ok(print_json(&json!({ "count": count, "dead_letters": letters.collect::<Vec<_>>() }))?);
+            return Ok(print_json(
+                &json!({ "count": count, "dead_letters": letters.collect::<Vec<_>>() }),
+            )?);
         }
         let row = |letter: DeadLetter| {
             let DeadLetter { id, aggregate, kind, reason, died_at } = letter;
             [died_at, id, aggregate, kind, reason.replace('\n', " ")]
         };
         let header = ["SINCE", "ID", "AGGREGATE", "TYPE", "REASON"].map(str::to_owned);
-        print_columns(&std::iter::once(header).chain(found.into_iter().map(row)).collect::<Vec<_>>());
+        print_columns(
+            &std::iter::once(header).chain(found.into_iter().map(row)).collect::<Vec<_>>(),
+        );
         println!("{}", counted(count as usize, "dead letter", "dead letters"));
         Ok(())
     }
 
     async fn go(&self) -> Result<(), Failure> {
         let config = self.database()?;
-        let to = url_with_secrets(self.to.as_deref().unwrap_or_default()).map_err(invalid("--to"))?;
+        let to =
+            url_with_secrets(self.to.as_deref().unwrap_or_default()).map_err(invalid("--to"))?;
         let tls = self.tls.options().unwrap_or_default();
-        let target = Target::new(&to, self.stream.as_deref(), self.list.as_deref(), &tls, self.timeout);
+        let target =
+            Target::new(&to, self.stream.as_deref(), self.list.as_deref(), &tls, self.timeout);
         let target = self.credentials.add_to(target.map_err(invalid("--to"))?)?;
         let traces = self.traces.start()?;
         let options = Options {
@@ -246,8 +262,10 @@ json!({ "id": id, "aggregate": aggregate, "type": kind, "reason": reason, "since
         let metrics = Arc::new(Metrics::default());
         if let Some(address) = self.listen_metrics {
             let metrics = metrics.clone();
-            metrics_page::serve(address, relay_metrics::PREFIX, move || relay_metrics::rows(&metrics))
-                .await?;
+            metrics_page::serve(address, relay_metrics::PREFIX, move || {
+                relay_metrics::rows(&metrics)
+            })
+            .await?;
         }
         let stop = async { drop(signals.wait(&[]).await) };
         let ended = quorate_relay::run(&config, &options, target, metrics.clone(), stop).await;

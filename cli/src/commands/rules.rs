@@ -22,9 +22,9 @@ fn check_commands(flag: &str, has_it: bool, expect: &str) {
     let program = program();
     let mut wrong = Vec::new();
     for (path, command) in runnable(&program) {
-        let is_listed = expect
-            .split(", ")
-            .any(|listed| listed.strip_suffix('*').map_or(listed == path, |start| path.starts_with(start)));
+        let is_listed = expect.split(", ").any(|listed| {
+            listed.strip_suffix('*').map_or(listed == path, |start| path.starts_with(start))
+        });
         let is_found = command.get_arguments().any(|arg| arg.get_long() == Some(flag)) == has_it;
         wrong.extend((is_listed != is_found).then_some(path));
     }
@@ -89,10 +89,13 @@ fn sizes_and_times_take_units() {
             _ if name.ends_with("-per-s") => continue,
             ("SIZE" | "BYTES", _) | (_, "bytes" | "size" | "memory") => ["1.5mb", "1gb"],
             ("TIME" | "MS" | "SECONDS", _)
-            | (_, "ms" | "s" | "minutes" | "ttl" | "timeout" | "interval" | "duration") => ["0m10s", "0.1s"],
+            | (_, "ms" | "s" | "minutes" | "ttl" | "timeout" | "interval" | "duration") => {
+                ["0m10s", "0.1s"]
+            }
             _ => continue,
         };
-        let alone = Command::new("test").arg(Arg::new("value").value_parser(arg.get_value_parser().clone()));
+        let alone = Command::new("test")
+            .arg(Arg::new("value").value_parser(arg.get_value_parser().clone()));
         wrong.extend(
             examples
                 .iter()
@@ -154,11 +157,16 @@ fn each_command_has_an_example_and_all_examples_parse() {
         );
         // Others need a shell.
         let plain = help.lines().filter(|line| {
-            line.starts_with("  quorate ") && !line.contains(['\'', '"', '\\', '$', '|', '<', '>', '&'])
+            line.starts_with("  quorate ")
+                && !line.contains(['\'', '"', '\\', '$', '|', '<', '>', '&'])
         });
         for line in plain.filter_map(|line| line.trim().split("  ").next()) {
             wrong.extend(
-                program.clone().try_get_matches_from(line.split(' ')).is_err().then(|| line.to_owned()),
+                program
+                    .clone()
+                    .try_get_matches_from(line.split(' '))
+                    .is_err()
+                    .then(|| line.to_owned()),
             );
         }
     }

@@ -17,9 +17,9 @@ use tokio_postgres::Config;
 
 /// Commit changes in several PostgreSQL databases together, or none of them
 ///
-/// The databases prepare the transaction, and the cluster stores the decision. If the program that commits is lost,
-/// `quorate service transaction sweep` finishes its transactions. The databases need the setting
-/// max_prepared_transactions.
+/// The databases prepare the transaction, and the cluster stores the decision. If the program that
+/// commits is lost, `quorate service transaction sweep` finishes its transactions. The databases
+/// need the setting max_prepared_transactions.
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
@@ -41,7 +41,8 @@ pub(crate) struct Args {
 
 #[derive(clap::Args, Debug)]
 struct Databases {
-    /// The databases; with ?sslmode=require, a connection is encrypted and the server's certificate is verified
+    /// The databases; with ?sslmode=require, a connection is encrypted and the server's certificate
+    /// is verified
     #[arg(
         value_name = "POSTGRES-URL",
         required = true,
@@ -59,8 +60,8 @@ enum Command {
   quorate service transaction run --on postgres://bank/eur 'UPDATE account SET balance = balance - 30 WHERE id = 1' \\
                   --on postgres://bank/usd 'UPDATE account SET balance = balance + 35 WHERE id = 1'")]
     Run {
-        /// A database, and what to execute there, without BEGIN, COMMIT and SET TRANSACTION; repeat this for each
-        /// database
+        /// A database, and what to execute there, without BEGIN, COMMIT and SET TRANSACTION; repeat
+        /// this for each database
         #[arg(long, num_args = 2, value_names = ["POSTGRES-URL", "SQL"], required = true)]
         on: Vec<String>,
     },
@@ -70,8 +71,8 @@ enum Command {
     List(Databases),
     /// Finish transactions whose coordinator was lost
     ///
-    /// Run this all the time, on two machines. It commits what was decided, and aborts what has no decision after a
-    /// while, but only after the cluster has recorded that.
+    /// Run this all the time, on two machines. It commits what was decided, and aborts what has no
+    /// decision after a while, but only after the cluster has recorded that.
     #[command(after_help = "Examples:
   quorate service transaction sweep postgres://bank/eur postgres://bank/usd
   quorate service transaction sweep --once --after 1m postgres://bank/eur postgres://bank/usd")]
@@ -105,7 +106,9 @@ impl Args {
         match &self.command {
             Command::Run { on } => self.execute(on).await,
             Command::List(databases) => self.list(databases).await,
-            Command::Sweep { databases, after, once, .. } => self.sweep(databases, *after, *once).await,
+            Command::Sweep { databases, after, once, .. } => {
+                self.sweep(databases, *after, *once).await
+            }
         }
     }
 
@@ -114,7 +117,8 @@ impl Args {
     }
 
     fn connections(&self, Databases { databases }: &Databases) -> Result<Connections, Failure> {
-        let configs: Result<Vec<Config>, Failure> = databases.iter().map(|url| config(url)).collect();
+        let configs: Result<Vec<Config>, Failure> =
+            databases.iter().map(|url| config(url)).collect();
         Ok(Connections::new(configs?, self.tls()))
     }
 
@@ -146,7 +150,8 @@ impl Args {
     async fn list(&self, databases: &Databases) -> Result<(), Failure> {
         let store = self.connection.client()?;
         let found = self.connections(databases)?.read(&store).await;
-        let found = found.map_err(|error| Failure::new(format!("cannot read the decisions: {error}")))?;
+        let found =
+            found.map_err(|error| Failure::new(format!("cannot read the decisions: {error}")))?;
         if self.json {
             print_json(&print::json(&found))?;
         } else {
@@ -156,9 +161,15 @@ impl Args {
         silent.map_or(Ok(()), |error| Err(Failure::new(format!("the list is incomplete: {error}"))))
     }
 
-    async fn sweep(&self, databases: &Databases, after: Duration, once: bool) -> Result<(), Failure> {
+    async fn sweep(
+        &self,
+        databases: &Databases,
+        after: Duration,
+        once: bool,
+    ) -> Result<(), Failure> {
         let mut signals = StopSignals::listen()?;
-        let mut sweeping = Sweeping::new(self.connection.client()?, self.connections(databases)?, after);
+        let mut sweeping =
+            Sweeping::new(self.connection.client()?, self.connections(databases)?, after);
         if once {
             return sweeping.run_once().await.map_err(Failure::new);
         }

@@ -10,7 +10,8 @@ use std::path::Path;
 use std::time::Duration;
 
 const KEY: &str = "a-key-with-more-than-thirty-two-characters";
-const FUNCTION: &str = "FUNCTION LOAD #!lua~name=f\nredis.register_function('seven',function()return~7~end)";
+const FUNCTION: &str =
+    "FUNCTION LOAD #!lua~name=f\nredis.register_function('seven',function()return~7~end)";
 
 fn json(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&root(cluster, &format!("{line} --json"))).unwrap()
@@ -33,10 +34,19 @@ async fn a_mistake_is_undone_and_a_cluster_is_restored() {
     carts.until("WAIT 2 0", "Integer(2)");
     check(&cluster, "root", "backup status", false, "no continuous backup");
     refuse_wrong_destinations(&cluster);
-    root(&cluster, &format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 30d"));
+    root(
+        &cluster,
+        &format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 30d"),
+    );
     let shorter = format!("backup enable {base}/bucket --encryption-key-file {base}/key --keep 6m");
     check(&cluster, "root", &shorter, false, "shortens the retention from 30 days");
-    check(&cluster, "root", &format!("backup enable {base}/plain"), false, "the new backup is not encrypted");
+    check(
+        &cluster,
+        "root",
+        &format!("backup enable {base}/plain"),
+        false,
+        "the new backup is not encrypted",
+    );
     check(
         &cluster,
         "root",
@@ -87,8 +97,20 @@ fn undo_flush(cluster: &Cluster) -> String {
         false,
         "keyspace shop exists",
     );
-    check(cluster, "root", "backup restore jobs --at 2020-01-01T00:00Z --as old", false, "No earlier moment");
-    check(cluster, "root", &format!("backup restore jobs --at {at} --as before"), true, "restored 5 keys");
+    check(
+        cluster,
+        "root",
+        "backup restore jobs --at 2020-01-01T00:00Z --as old",
+        false,
+        "No earlier moment",
+    );
+    check(
+        cluster,
+        "root",
+        &format!("backup restore jobs --at {at} --as before"),
+        true,
+        "restored 5 keys",
+    );
     root(cluster, &format!("backup restore jobs --at {at} --in-place --yes"));
     check_jobs(&mut Redis::log_in(cluster, 1, "root"));
     check(cluster, "root", "backup restore carts --as carts-before", true, "restored 1 key");
@@ -113,8 +135,12 @@ fn check_jobs(redis: &mut Redis) {
 async fn undo_delete(cluster: &Cluster) {
     let shop = client(cluster, "shop");
     let put = async |key: &str, lease| {
-        let request =
-            pb::PutRequest { key: key.to_owned().into(), value: "v".into(), lease, ..Default::default() };
+        let request = pb::PutRequest {
+            key: key.to_owned().into(),
+            value: "v".into(),
+            lease,
+            ..Default::default()
+        };
         shop.put_with(request).await.unwrap().header.unwrap().revision
     };
     let lease = shop.lease_grant(600, 0xabc).await.unwrap().id;
@@ -125,10 +151,18 @@ async fn undo_delete(cluster: &Cluster) {
     let newest = put("other", 0).await;
     let log = json(cluster, "backup log shop");
     assert_eq!([&log[0]["revision"], &log[0]["deleted_keys"]], [revision + 1, 2], "{log}");
-    let by_time =
-        json(cluster, &format!("backup restore shop --at {} --as by-time", log[0]["at"].as_str().unwrap()));
+    let by_time = json(
+        cluster,
+        &format!("backup restore shop --at {} --as by-time", log[0]["at"].as_str().unwrap()),
+    );
     assert_eq!([&by_time["revision"], &by_time["loaded"], &by_time["skipped"]], [revision, 1, 2]);
-    check(cluster, "root", "backup restore shop --revision 9999 --as none", false, "does not have revision");
+    check(
+        cluster,
+        "root",
+        "backup restore shop --revision 9999 --as none",
+        false,
+        "does not have revision",
+    );
     root(cluster, &format!("backup restore shop --revision {revision} --in-place --yes"));
     let keys = check(cluster, "shop", "kv get app/ --prefix", true, "app/plain");
     assert!(!keys.contains("app/leased"), "a key with a lease belongs to the present");
@@ -140,7 +174,9 @@ fn damage(cluster: &Cluster, shard: &Path, at: &str) {
     let segments = files.filter(|file| file.extension().is_some_and(|kind| kind == "log"));
     let segments: Vec<_> = segments.map(|file| (fs::read(&file).unwrap(), file)).collect();
     let restore = format!("backup restore jobs --at {at} --as damaged");
-    segments.iter().for_each(|(content, file)| fs::write(file, &content[..content.len() - 1]).unwrap());
+    segments
+        .iter()
+        .for_each(|(content, file)| fs::write(file, &content[..content.len() - 1]).unwrap());
     check(cluster, "root", &restore, false, ".log is damaged");
     segments.iter().for_each(|(_, file)| fs::remove_file(file).unwrap());
     check(cluster, "root", &restore, false, ".log is missing");
@@ -163,7 +199,8 @@ fn restore_without_shop(base: &str, at: &str) {
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{output:?}");
     assert!(
-        text.contains("keyspace \"shop\" starts empty") && text.contains("restored keyspace \"jobs\""),
+        text.contains("keyspace \"shop\" starts empty")
+            && text.contains("restored keyspace \"jobs\""),
         "{text}"
     );
 }
@@ -183,7 +220,8 @@ fn restore_cluster(base: &str, at: &str) {
     let clients = free_address();
     let redis = free_address();
     let serve = format!("serve {node} --listen-client {clients} --listen-redis {redis}");
-    let mut process = start(&serve.split(' ').collect::<Vec<_>>(), Path::new(&format!("{base}/log")));
+    let mut process =
+        start(&serve.split(' ').collect::<Vec<_>>(), Path::new(&format!("{base}/log")));
     process.wait_for("ready: ");
     check_jobs(&mut Redis::log_in_at(&redis, "root"));
     let mut carts = Redis::log_in_at(&redis, "shop");
@@ -208,7 +246,8 @@ fn each_destination_keeps_its_retention() {
     let enable = format!("backup enable {}/main --no-wait", dir.path().display());
     cluster.run(&format!("{enable} --keep 30d"));
     cluster.run(&format!("{enable} --keep 90d"));
-    cluster.run(&format!("backup enable {}/drill --no-wait --keep 30s --yes", dir.path().display()));
+    cluster
+        .run(&format!("backup enable {}/drill --no-wait --keep 30s --yes", dir.path().display()));
     cluster.run("backup disable --yes");
     let status: Value = serde_json::from_str(&cluster.run(&format!("{enable} --json"))).unwrap();
     assert_eq!(status["keep_s"], 90 * 86_400);

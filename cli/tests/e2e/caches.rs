@@ -1,4 +1,5 @@
-//! A cache stays writable when a node reaches its memory limit, and lets one client compute a missing value.
+//! A cache stays writable when a node reaches its memory limit, and lets one client compute a
+//! missing value.
 
 use crate::cluster::{Cluster, launcher, redis_as_root};
 use bytes::Bytes;
@@ -19,10 +20,12 @@ const VALUE_LEN_BYTES: usize = 10_000;
 const ROUNDS_MAX: usize = 20_000;
 
 fn send_request(connection: &mut Connection, args: &[&str]) -> Reply {
-    connection.send_request(&args.iter().map(|arg| Bytes::from((*arg).to_owned())).collect::<Vec<_>>())
+    connection
+        .send_request(&args.iter().map(|arg| Bytes::from((*arg).to_owned())).collect::<Vec<_>>())
 }
 
-/// The small node is over its limit from the start. It leads the shards, or follows them without any client.
+/// The small node is over its limit from the start. It leads the shards, or follows them without
+/// any client.
 fn check(is_small_preferred: bool) {
     let mut cluster =
         Cluster::prepare(&launcher().nodes(2).config(KEYSPACE).config("leader_region = 'used'"));
@@ -66,7 +69,11 @@ fn one_client_of_all_nodes_computes_a_missing_value() {
     // A wait that times out gives the other null.
     for at in 0..3 {
         let key = format!("first-{at}");
-        assert_eq!(send_request(&mut open(at), &["CACHE.BGET", &key, "200", "5"]), Reply::Null, "node {at}");
+        assert_eq!(
+            send_request(&mut open(at), &["CACHE.BGET", &key, "200", "5"]),
+            Reply::Null,
+            "node {at}"
+        );
     }
     assert_eq!(send_request(&mut first, &["CACHE.BGET", "page", "200", "60"]), Reply::Null);
 

@@ -61,7 +61,12 @@ fn exit_codes_tell_how_it_ended() {
     ends(&["-", "--memory-limit", "1K"], STALE, 2, "memory limit");
     ends(&["-"], "{:type :ok", 3, "standard input:1:");
     ends(&["-"], "no history at all", 3, "format");
-    ends(&["-", "--model", "queue"], GOOD, 3, "standard input:1: a queue has no operation \"write\"");
+    ends(
+        &["-", "--model", "queue"],
+        GOOD,
+        3,
+        "standard input:1: a queue has no operation \"write\"",
+    );
     ends(&["-", "--level", "serializable"], GOOD, 3, "a register has no level");
     ends(&["-", "--level", "linear"], GOOD, 3, "there is no level named");
     ends(&["-", "--model", "abacus"], GOOD, 3, "there is no model named");
@@ -76,7 +81,10 @@ fn a_history_without_a_success_is_unknown() {
         for end in ["info", "fail"] {
             let input = event("invoke") + &event(end);
             let (code, text) = code_and_text(&check(&[&["-"], arguments].concat(), &input));
-            assert!(code == 2 && text.contains("no operation succeeded"), "{arguments:?} {input}: {text}");
+            assert!(
+                code == 2 && text.contains("no operation succeeded"),
+                "{arguments:?} {input}: {text}"
+            );
         }
     };
     is_unknown(&[], ":f :write, :value 1");
@@ -91,7 +99,8 @@ fn the_worst_of_several_files_counts() {
     let dir = tempfile::tempdir().unwrap();
     let good = file(&dir, "good.edn", GOOD);
     let stale = file(&dir, "stale.edn", STALE);
-    let (code, text) = code_and_text(&check(&[good.to_str().unwrap(), stale.to_str().unwrap()], ""));
+    let (code, text) =
+        code_and_text(&check(&[good.to_str().unwrap(), stale.to_str().unwrap()], ""));
     assert_eq!((code, text.lines().count()), (1, 2), "{text}");
 }
 
@@ -111,7 +120,8 @@ fn json_says_what_the_text_says() {
 #[test]
 fn streams_are_judged_while_they_are_read() {
     let ends = |arguments: &[&str], input: &str, code: i32, expected: &str| {
-        let (found, text) = code_and_text(&check(&[&["-", "--streaming"], arguments].concat(), input));
+        let (found, text) =
+            code_and_text(&check(&[&["-", "--streaming"], arguments].concat(), input));
         assert_eq!(found, code, "{arguments:?}: {text}");
         assert!(text.contains(expected), "{arguments:?}: {text}");
     };
@@ -119,7 +129,12 @@ fn streams_are_judged_while_they_are_read() {
     ends(&["--model", "register"], STALE, 1, "violated");
     ends(&["--model", "register", "--json"], STALE, 1, "\"verdict\":\"violated\"");
     ends(&["--model", "queue"], GOOD, 3, "--streaming supports");
-    ends(&["--model", "register"], &GOOD.replace(":read, :value nil", ":read, :value [7 nil]"), 3, "pairs");
+    ends(
+        &["--model", "register"],
+        &GOOD.replace(":read, :value nil", ":read, :value [7 nil]"),
+        3,
+        "pairs",
+    );
     ends(&[], GOOD, 3, "--model");
 }
 

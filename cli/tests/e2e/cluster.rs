@@ -1,6 +1,8 @@
 //! Clusters of the tested binary, with the parts that need a client.
 
-use crate::process::{POLL_INTERVAL, TIMEOUT, Turn, quorate, survey, take_turn, wait_until, without_login};
+use crate::process::{
+    POLL_INTERVAL, TIMEOUT, Turn, quorate, survey, take_turn, wait_until, without_login,
+};
 use quorate_client::{Client, Config, Routing, User};
 use quorate_health::status::KeyspaceStatus;
 use quorate_processes::{Launcher, ROOT_PASSWORD};
@@ -23,7 +25,8 @@ pub fn launcher() -> Launcher {
     Launcher::new(env!("CARGO_BIN_EXE_quorate")).nodes(NODES).flags(&["--cluster-token", "e2e"])
 }
 
-/// Three nodes for a test that expects no failover. A busy machine stalls a leader for longer than the default timeout.
+/// Three nodes for a test that expects no failover. A busy machine stalls a leader for longer than
+/// the default timeout.
 pub fn steady() -> Launcher {
     launcher().flags(&["--election-timeout", "1000"])
 }
@@ -53,7 +56,8 @@ pub fn redis_as_root(address: SocketAddr) -> Connection {
     connection
 }
 
-/// A cluster that never runs beside a test that measures. Dropping it kills its processes and deletes its data.
+/// A cluster that never runs beside a test that measures. Dropping it kills its processes and
+/// deletes its data.
 pub struct Cluster {
     nodes: quorate_processes::Cluster,
     _turn: Turn,
@@ -132,13 +136,16 @@ impl Cluster {
         own
     }
 
-    /// Waits until all nodes have applied the same entries, and returns each node's status of the default keyspace.
+    /// Waits until all nodes have applied the same entries, and returns each node's status of the
+    /// default keyspace.
     pub async fn settled(&self) -> Vec<KeyspaceStatus> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let accounts = self.accounts();
-            let replicas: Vec<_> =
-                accounts.iter().filter_map(|keyspace| keyspace.shards[0].replica.as_ref()).collect();
+            let replicas: Vec<_> = accounts
+                .iter()
+                .filter_map(|keyspace| keyspace.shards[0].replica.as_ref())
+                .collect();
             if replicas.len() == NODES
                 && replicas.iter().all(|replica| replica.applied_index == replicas[0].commit_index)
             {
@@ -151,7 +158,8 @@ impl Cluster {
 
     /// What `quorate status` reports about the default keyspace on each node that responds.
     fn accounts(&self) -> Vec<KeyspaceStatus> {
-        let statuses = survey(&self.endpoints()).endpoints.into_iter().filter_map(|endpoint| endpoint.status);
+        let statuses =
+            survey(&self.endpoints()).endpoints.into_iter().filter_map(|endpoint| endpoint.status);
         statuses.filter_map(|status| status.keyspace("default").cloned()).collect()
     }
 }

@@ -97,13 +97,16 @@ fn a_tenant_has_its_own_notifications_and_flushes_in_scripts() {
         subscriber.until("PING", "session");
     }
     assert!(
-        !Client::open(&cluster, 0, "AUTH root pw").reply("CONFIG GET notify-keyspace-events").contains('$')
+        !Client::open(&cluster, 0, "AUTH root pw")
+            .reply("CONFIG GET notify-keyspace-events")
+            .contains('$')
     );
     Client::open(&cluster, 0, "AUTH root pw").check("ACL GETUSER shop", "~*");
     cluster.run("role add part");
     cluster.run("role grant part readwrite --prefix part/");
     cluster.run("user add part:pw --home shop --role part");
-    Client::open(&cluster, 0, "AUTH part pw").check("CONFIG SET notify-keyspace-events K", "NOPERM");
+    Client::open(&cluster, 0, "AUTH part pw")
+        .check("CONFIG SET notify-keyspace-events K", "NOPERM");
 
     let mut shop = Client::open(&cluster, 0, "AUTH shop pw");
     shop.check("EVAL redis.call('flushdb')~return~redis.call('flushall') 0", "OK");
@@ -118,7 +121,8 @@ fn a_read_only_default_keyspace_still_has_its_users_and_its_catalog() {
     let cluster = Cluster::start(&steady().nodes(1));
     cluster.run("keyspace alter default --read-only");
     assert!(refusal(&cluster, "kv put a 1").contains("read-only"));
-    for line in ["user add ann:pw", "keyspace create shop", "kv put a 1 --keyspace shop", "status"] {
+    for line in ["user add ann:pw", "keyspace create shop", "kv put a 1 --keyspace shop", "status"]
+    {
         cluster.run(line);
     }
     cluster.run("keyspace alter default --unset read-only");
@@ -155,13 +159,18 @@ fn backups_keep_scripts_and_producers_and_can_get_a_new_key() {
         client.check("XIDMPRECORD events producer 18 99999999999999-0", "No such message");
     }
 
-    assert!(refusal(&cluster, &format!("backup enable {}", with("b"))).contains("--old-encryption-key-file"));
+    assert!(
+        refusal(&cluster, &format!("backup enable {}", with("b")))
+            .contains("--old-encryption-key-file")
+    );
     for (old, new) in [("a", "b"), ("b", "c")] {
         cluster.run(&format!("backup enable {} --old-encryption-key-file {dir}/{old}", with(new)));
     }
     cluster.run("backup verify");
     cluster.run(&format!("backup verify --from {}", with("c")));
-    assert!(refusal(&cluster, &format!("backup verify --from {}", with("b"))).contains("key is wrong"));
+    assert!(
+        refusal(&cluster, &format!("backup verify --from {}", with("b"))).contains("key is wrong")
+    );
 }
 
 #[test]
@@ -190,7 +199,8 @@ fn a_causal_keyspace_follows_an_import() {
     cluster.run("keyspace create carts --level causal --data redis");
     send_request(&mut source, "SET cart apple");
     let url = format!("redis://{}", server.address());
-    let import = ["import", &url, "--to", &cluster[0].addresses.redis, "--keyspace", "carts", "--follow"];
+    let import =
+        ["import", &url, "--to", &cluster[0].addresses.redis, "--keyspace", "carts", "--follow"];
     let mut import = start(&import, &dir.path().join("import.log"));
     import.wait_for("caught up");
     // The keyspace itself would refuse both.
@@ -212,7 +222,8 @@ fn peers_get_tls_and_a_secret_node_by_node() {
     let protected = ["--peer-auto-tls", "--peer-secret-file", secret.to_str().unwrap()];
     for transition in [&["--peer-transition", "tls,secret"][..], &[]] {
         for at in 0..2 {
-            cluster[at].flags = protected.iter().chain(transition).map(ToString::to_string).collect();
+            cluster[at].flags =
+                protected.iter().chain(transition).map(ToString::to_string).collect();
             cluster[at].start();
             cluster[at].run("kv put a 1");
         }

@@ -1,4 +1,5 @@
-//! What commands ask before they lose data, how they read Redis data, and which cause their errors name.
+//! What commands ask before they lose data, how they read Redis data, and which cause their errors
+//! name.
 
 use crate::cluster::{Cluster, steady};
 use crate::process::{run, wait_until};
@@ -41,7 +42,8 @@ fn commands_say_how_much_they_would_lose_and_change_nothing() {
     check(&cluster, "root", "keyspace alter cache --eviction allkeys-lru", false, "weaker");
     (0..10).for_each(|_| drop(root(&cluster, &format!("kv put old {}", "x".repeat(20_000)))));
     wait_until("the history counts", || {
-        root(&cluster, "keyspace alter default --quota-bytes 100kb --dry-run").contains("refuses writes")
+        root(&cluster, "keyspace alter default --quota-bytes 100kb --dry-run")
+            .contains("refuses writes")
     });
     check(&cluster, "root", "kv delete a/1", true, "1 deleted");
 
@@ -59,7 +61,10 @@ fn redis_data_is_read_and_errors_name_their_cause() {
     redis.until("MSET a*1 one ab two", "OK");
     redis.check("RPUSH a*2 x y", "Integer(2)");
     assert_eq!(root(&cluster, "kv get ab --keyspace redis"), "two\n");
-    assert_eq!(root(&cluster, "kv get --prefix a* --keyspace redis"), "a*1\tone\na*2\t[\"x\",\"y\"]\n");
+    assert_eq!(
+        root(&cluster, "kv get --prefix a* --keyspace redis"),
+        "a*1\tone\na*2\t[\"x\",\"y\"]\n"
+    );
     redis.check("LB.CREATE top", "OK");
     redis.check("LB.ADD top 4 ann", "4");
     check(&cluster, "root", "kv get top --keyspace redis", true, "ann");
@@ -69,10 +74,14 @@ fn redis_data_is_read_and_errors_name_their_cause() {
         root(&cluster, "status --clients").contains("slow-key")
     });
     check(&cluster, "root", "relay", false, "quorate service relay");
-    for command in [&["status"][..], &["status", "--check"], &["keyspace", "list"], &["member", "list"]] {
-        let output = run(&[command, &["--user", "root:wrong", "--endpoints", cluster.endpoint(0)]].concat());
+    for command in
+        [&["status"][..], &["status", "--check"], &["keyspace", "list"], &["member", "list"]]
+    {
+        let output =
+            run(&[command, &["--user", "root:wrong", "--endpoints", cluster.endpoint(0)]].concat());
         assert!(
-            output.status.code() == Some(1) && String::from_utf8_lossy(&output.stderr).contains("password"),
+            output.status.code() == Some(1)
+                && String::from_utf8_lossy(&output.stderr).contains("password"),
             "{output:?}"
         );
     }

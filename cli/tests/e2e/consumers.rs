@@ -1,4 +1,5 @@
-//! `quorate service consume` and `quorate service relay` with a cluster: shards, killed nodes and sagas.
+//! `quorate service consume` and `quorate service relay` with a cluster: shards, killed nodes and
+//! sagas.
 
 use crate::cluster::{Cluster, redis_as_root, steady};
 use crate::process::{run, start, wait_until};
@@ -61,12 +62,14 @@ fn a_leaderboard_with_shards_gets_each_score_once_through_a_split_and_a_killed_n
     cluster[2].kill();
     assert!(consumer.wait().success());
 
-    let total =
-        |player: usize| (player..SCORES).step_by(PLAYERS).filter(|score| score % 500 != 7).sum::<usize>();
+    let total = |player: usize| {
+        (player..SCORES).step_by(PLAYERS).filter(|score| score % 500 != 7).sum::<usize>()
+    };
     let mut ranking: Vec<usize> = (0..PLAYERS).collect();
     ranking.sort_by_key(|player| std::cmp::Reverse(total(*player)));
     let row = |(rank, player): (i64, usize)| {
-        let texts = [format!("p{player}"), total(player).to_string()].map(|text| Reply::Bulk(text.into()));
+        let texts =
+            [format!("p{player}"), total(player).to_string()].map(|text| Reply::Bulk(text.into()));
         Reply::Array([Reply::Integer(rank)].into_iter().chain(texts).collect())
     };
     let mut top = Reply::Null;
@@ -90,7 +93,8 @@ fn a_strict_transaction_does_nothing_if_a_command_fails() {
         };
         execute(&["SET text x", "SET foo 1"]);
         for failing in ["INCR text", "RENAME missing other"] {
-            let reply = execute(&["MULTI", "INCR foo", "INCR bar", failing, "INCR b", "EXEC.STRICT"]);
+            let reply =
+                execute(&["MULTI", "INCR foo", "INCR bar", failing, "INCR b", "EXEC.STRICT"]);
             assert!(reply.starts_with("Error"), "{failing}: {reply}");
         }
         let reply = execute(&["MULTI", "INCR foo", "INCR bar", "INCR b", "EXEC.STRICT"]);
@@ -105,7 +109,8 @@ fn one_relay_starts_a_saga_for_each_order() {
     let web = Web::as_root(cluster.endpoint(0));
     let definition = "[saga]\nname = 'order'\n[[step]]\nname = 'pay'\nkind = 'wait'\nsignal = true";
     assert_eq!(web.send("PUT /v1/sagas/definitions/order", definition).status, 200);
-    let sql = |sql: &str| Command::new("psql").args([&database, "-qAtc", sql]).output().unwrap().stdout;
+    let sql =
+        |sql: &str| Command::new("psql").args([&database, "-qAtc", sql]).output().unwrap().stdout;
     sql(&format!(
         "{} INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
          VALUES ('order', 'o7', 'Placed', '{{\"amount\": 30}}'), ('order', 'o8', 'Shipped', '{{}}')",
@@ -118,7 +123,8 @@ fn one_relay_starts_a_saga_for_each_order() {
         free_address(),
         cluster.endpoint(0)
     );
-    let relayed = run(&["service", "relay", &database, "--type", "Placed", "--to", &to, "--until-empty"]);
+    let relayed =
+        run(&["service", "relay", &database, "--type", "Placed", "--to", &to, "--until-empty"]);
     assert!(relayed.status.success(), "{relayed:?}");
     assert!(web.send("GET /v1/sagas/o7", "").body.contains(r#""input":{"amount":30}"#));
     assert_eq!(web.send("GET /v1/sagas/o8", "").status, 404);
@@ -126,7 +132,8 @@ fn one_relay_starts_a_saga_for_each_order() {
 
     // The other event takes the way through a stream.
     let redis = format!("redis://root:pw@{}", cluster[0].addresses.redis);
-    let relay = ["service", "relay", &database, "--to", &redis, "--stream", "events", "--until-empty"];
+    let relay =
+        ["service", "relay", &database, "--to", &redis, "--stream", "events", "--until-empty"];
     assert!(!run(&relay).status.success(), "it would also take the events of the first relay");
     assert!(run(&[&relay[..], &["--type", "Shipped"]].concat()).status.success());
     for (kind, status) in [("Placed", 404), ("Shipped", 200)] {

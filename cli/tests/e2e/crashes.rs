@@ -1,4 +1,5 @@
-//! Kills processes while clients work: no acknowledged write is lost, and the cluster stays available.
+//! Kills processes while clients work: no acknowledged write is lost, and the cluster stays
+//! available.
 
 use crate::cluster::{Cluster, NODES, launcher, others};
 use crate::load::Load;
@@ -52,7 +53,8 @@ async fn all_nodes_are_killed_at_once_and_nothing_acknowledged_is_lost() {
 #[ignore = "slow"]
 async fn writes_go_on_soon_after_the_leader_is_killed() {
     const ROUNDS: usize = 7;
-    /// Generous, because the machine may be busy. The usual value is printed, and is in the documentation.
+    /// Generous, because the machine may be busy. The usual value is printed, and is in the
+    /// documentation.
     const MAX_GAP: Duration = Duration::from_secs(5);
     let mut cluster = Cluster::start(&launcher());
     let mut gaps = Vec::new();
@@ -62,7 +64,9 @@ async fn writes_go_on_soon_after_the_leader_is_killed() {
         cluster.start_all();
         cluster.settled().await;
     }
-    println!("the longest time between two acknowledged writes when the leader was killed: {gaps:?}");
+    println!(
+        "the longest time between two acknowledged writes when the leader was killed: {gaps:?}"
+    );
     gaps.sort();
     println!("median: {:?}", gaps[ROUNDS / 2]);
     assert!(gaps[ROUNDS - 1] < MAX_GAP);
@@ -95,7 +99,8 @@ async fn gap_around_kill(cluster: &mut Cluster, leader: usize) -> Duration {
     stop.store(true, Ordering::SeqCst);
     let done_at = writer.await.unwrap();
     assert!(done_at.len() > NODES, "the writer was at work");
-    // A committed write may be acknowledged a moment after the kill, so the longest pause after the kill counts.
+    // A committed write may be acknowledged a moment after the kill, so the longest pause after the
+    // kill counts.
     let around = done_at.windows(2).filter(|pair| pair[1] >= killed_at);
     around.map(|pair| pair[1] - pair[0]).max().expect("writes go on after the kill")
 }

@@ -25,7 +25,9 @@ fn traces() -> Value {
 /// A response of Prometheus. The pool is full after 9 s.
 fn matrix() -> String {
     let row = |name: &str, usual: u32| {
-        let sample = |second: u64| json!([START_S + second, if second < 9 { usual } else { 10 }.to_string()]);
+        let sample = |second: u64| {
+            json!([START_S + second, if second < 9 { usual } else { 10 }.to_string()])
+        };
         json!({ "metric": { "__name__": name, "job": "orders" }, "values": (0..30).map(sample).collect::<Value>() })
     };
     let result = [row("hikaricp_connections_active", 2), row("hikaricp_connections_max", 10)];
@@ -57,17 +59,36 @@ fn metrics_name_the_saturated_resource() {
     let check = |options: &[&str], exit_code, expect: &str| {
         let output = run(&[&["analyze", "traces", &traces], options].concat());
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.code() == Some(exit_code) && text.contains(expect), "{options:?}: {text}");
+        assert!(
+            output.status.code() == Some(exit_code) && text.contains(expect),
+            "{options:?}: {text}"
+        );
     };
-    let cause =
-        "likely cause\n  hikaricp_connections_active{job=\"orders\"}, at 9.0 s: usually 20 %, then 100 %";
+    let cause = "likely cause\n  hikaricp_connections_active{job=\"orders\"}, at 9.0 s: usually 20 %, then 100 %";
     check(&["--metrics", &metrics], 0, cause);
     check(&["--prometheus", &server], 0, cause);
     check(&["--prometheus", &format!("{server}/other")], 1, "404");
-    check(&["--metrics", &write("old", "process_cpu_usage 1 1000".to_owned())], 0, "only traces are used");
-    check(&["--metrics", &write("page", "process_cpu_usage 1".to_owned())], 1, "line 1 has no timestamp");
     check(
-        &["--scrape", &server, "--listen", &free_address(), "--duration", "100ms", "--metrics", &metrics],
+        &["--metrics", &write("old", "process_cpu_usage 1 1000".to_owned())],
+        0,
+        "only traces are used",
+    );
+    check(
+        &["--metrics", &write("page", "process_cpu_usage 1".to_owned())],
+        1,
+        "line 1 has no timestamp",
+    );
+    check(
+        &[
+            "--scrape",
+            &server,
+            "--listen",
+            &free_address(),
+            "--duration",
+            "100ms",
+            "--metrics",
+            &metrics,
+        ],
         0,
         cause,
     );

@@ -44,7 +44,11 @@ impl EtcdKey {
             None if output.is_nil() => Some(None),
             Some([value, version, revision]) => {
                 let value = self.values.id(value);
-                Some(Some(Pair { value, version: version.as_int()?, revision: Some(revision.as_int()?) }))
+                Some(Some(Pair {
+                    value,
+                    version: version.as_int()?,
+                    revision: Some(revision.as_int()?),
+                }))
             }
             _ => None,
         }
@@ -68,7 +72,11 @@ impl Model for EtcdKey {
             })?),
             f => {
                 let known = "put and get";
-                return Err(UnsupportedOp::UnknownFunction { model: Self::NAME, f: f.to_owned(), known });
+                return Err(UnsupportedOp::UnknownFunction {
+                    model: Self::NAME,
+                    f: f.to_owned(),
+                    known,
+                });
             }
         };
         Ok(KeyCall { key: self.keys.id(&op.key), what })

@@ -102,9 +102,11 @@ fn transactions(etcdctl: &Etcdctl) {
 }
 
 fn watches(etcdctl: &Etcdctl) {
-    let mut watch = Killed(etcdctl.command(&["watch", "--prefix", "orders/", "--rev", "1"]).spawn().unwrap());
+    let mut watch =
+        Killed(etcdctl.command(&["watch", "--prefix", "orders/", "--rev", "1"]).spawn().unwrap());
     let mut lines = BufReader::new(watch.0.stdout.take().unwrap()).lines();
-    let mut next = |count: usize| -> Vec<String> { lines.by_ref().take(count).map(Result::unwrap).collect() };
+    let mut next =
+        |count: usize| -> Vec<String> { lines.by_ref().take(count).map(Result::unwrap).collect() };
     etcdctl.check(&["put", "orders/1", "reserved"], "OK\n");
     assert_eq!(next(3), ["PUT", "orders/1", "reserved"]);
     etcdctl.check(&["put", "unrelated", "x"], "OK\n");
@@ -117,7 +119,10 @@ fn leases(etcdctl: &Etcdctl) {
     let id = granted.split(' ').nth(1).unwrap();
     assert_eq!(granted, format!("lease {id} granted with TTL(60s)\n"));
     etcdctl.check(&["put", "--lease", id, "session", "x"], "OK\n");
-    etcdctl.check(&["lease", "keep-alive", "--once", id], &format!("lease {id} keepalived with TTL(60)\n"));
+    etcdctl.check(
+        &["lease", "keep-alive", "--once", id],
+        &format!("lease {id} keepalived with TTL(60)\n"),
+    );
     let left = etcdctl.run(&["lease", "timetolive", id, "--keys"]);
     assert!(left.starts_with(&format!("lease {id} granted with TTL(60s), remaining(")), "{left}");
     assert!(left.ends_with("), attached keys([session])\n"), "{left}");
@@ -137,9 +142,17 @@ fn operators(etcdctl: &Etcdctl, endpoints: &str) {
     let status = etcdctl.run(&["endpoint", "status", "-w", "table"]);
     assert!(status.contains("ENDPOINT") && status.contains("RAFT TERM"), "{status}");
     assert!(endpoints.split(',').all(|endpoint| status.contains(endpoint)), "{status}");
-    assert_eq!(status.matches("| true |").count() + status.matches("|      true |").count(), 1, "{status}");
+    assert_eq!(
+        status.matches("| true |").count() + status.matches("|      true |").count(),
+        1,
+        "{status}"
+    );
     let members = etcdctl.run(&["member", "list"]);
-    assert_eq!(members.lines().filter(|line| line.contains(", started, n")).count(), NODES, "{members}");
+    assert_eq!(
+        members.lines().filter(|line| line.contains(", started, n")).count(),
+        NODES,
+        "{members}"
+    );
     assert!(endpoints.split(',').all(|endpoint| members.contains(endpoint)), "{members}");
 }
 

@@ -1,4 +1,5 @@
-//! An event travels from an outbox through a cluster with TLS and users to a service that wants credentials.
+//! An event travels from an outbox through a cluster with TLS and users to a service that wants
+//! credentials.
 
 use crate::cluster::{Cluster, secured};
 use crate::pki::{Authority, CertificateOptions, side};
@@ -58,7 +59,9 @@ pub async fn with_tls(server: String, options: &TlsOptions) -> String {
             let mut client =
                 acceptor.accept(listener.accept().await.unwrap().0, TIMEOUT).await.unwrap().stream;
             let mut server = TcpStream::connect(&server).await.unwrap();
-            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+            tokio::spawn(
+                async move { tokio::io::copy_bidirectional(&mut client, &mut server).await },
+            );
         }
     });
     address
@@ -68,9 +71,11 @@ pub async fn with_tls(server: String, options: &TlsOptions) -> String {
 pub fn spans(exports: &Receiver<Request>) -> BTreeMap<u64, (String, u64)> {
     let trace = TraceContext::parse(TRACEPARENT.as_bytes()).unwrap().trace.0.to_be_bytes();
     let id = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().unwrap());
-    let exports =
-        exports.try_iter().map(|request| ExportTraceServiceRequest::decode(&request.body()[5..]).unwrap());
-    let scopes = exports.flat_map(|export| export.resource_spans).flat_map(|resource| resource.scope_spans);
+    let exports = exports
+        .try_iter()
+        .map(|request| ExportTraceServiceRequest::decode(&request.body()[5..]).unwrap());
+    let scopes =
+        exports.flat_map(|export| export.resource_spans).flat_map(|resource| resource.scope_spans);
     let spans = scopes.flat_map(|scope| scope.spans).map(|span| Span::decode(span).unwrap());
     let spans = spans.filter(|span| span.trace_id[..] == trace);
     spans.map(|span| (id(&span.span_id), (span.name, id(&span.parent_span_id)))).collect()
@@ -87,9 +92,13 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     let cluster = start_cluster();
     let authority = Authority::new(dir, "pki");
     let server = side(Some(authority.issue("service", &CertificateOptions::default())), &authority);
-    authority.issue("me", &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() });
-    let trusted = [cluster.ca_file(), authority.file].map(|file| read_to_string(file).unwrap()).concat();
-    for (name, content) in [("trusted.pem", &trusted[..]), ("password", PASSWORD), ("key", SIGNING_KEY)] {
+    authority
+        .issue("me", &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() });
+    let trusted =
+        [cluster.ca_file(), authority.file].map(|file| read_to_string(file).unwrap()).concat();
+    for (name, content) in
+        [("trusted.pem", &trusted[..]), ("password", PASSWORD), ("key", SIGNING_KEY)]
+    {
         write(dir.join(name), content).unwrap();
     }
     let (collector, exports) = runtime.block_on(receiver());
@@ -113,7 +122,14 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
              VALUES (md5('{payload}')::uuid, 'order', 'a/7', 'Paid', '{payload}', '{TRACEPARENT}')",
             quorate_relay::OUTBOX_SQL
         );
-        assert!(Command::new("psql").args([&database, "-qc", &insert]).output().unwrap().status.success());
+        assert!(
+            Command::new("psql")
+                .args([&database, "-qc", &insert])
+                .output()
+                .unwrap()
+                .status
+                .success()
+        );
         succeed(format!("service relay {database} --retarget --to {to}"));
         succeed(format!("service relay {database} --until-empty --to {to}"));
     };
@@ -129,9 +145,12 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
         "copy",
         "XADD shop:paid * amount {value.payload.amount} traceparent {header.traceparent}",
     );
-    let credentials =
-        "--header x-token:{env:TOKEN} --signing-key {file:key} --cert pki/me.pem --key pki/me-key.pem";
-    consume("paid", "post", &format!("--post https://{service}/paid/{{value.amount}} {credentials}"));
+    let credentials = "--header x-token:{env:TOKEN} --signing-key {file:key} --cert pki/me.pem --key pki/me-key.pem";
+    consume(
+        "paid",
+        "post",
+        &format!("--post https://{service}/paid/{{value.amount}} {credentials}"),
+    );
     let request = requests.try_recv().unwrap();
     assert_eq!(request.uri().path(), format!("/paid/{AMOUNT}"));
     assert_eq!(request.headers()["x-token"], "t0ken");
@@ -139,13 +158,18 @@ fn an_event_keeps_its_trace_and_its_numbers_and_all_calls_authenticate() {
     check_trace(&request, &spans(&exports), &["process", "process", "publish"]);
 
     // The relay logs in over HTTP. It sends the event twice, as after a crash.
-    let commands =
-        format!("https://shop:{{file:password}}@{}/v1/keyspaces/redis/commands", cluster.endpoint(0));
+    let commands = format!(
+        "https://shop:{{file:password}}@{}/v1/keyspaces/redis/commands",
+        cluster.endpoint(0)
+    );
     (0..2).for_each(|_| relay(r#"[["XADD", "shop:once", "*", "a", "1"]]"#, &commands));
     consume("once", "count", &format!("--post https://{service}/ {credentials}"));
     assert_eq!(requests.try_iter().count(), 1);
     let log = read_to_string(dir.join("commands")).unwrap();
-    assert!(["p@ss", "p%40ss", "t0ken", "whsec_"].iter().all(|secret| !log.contains(secret)), "{log}");
+    assert!(
+        ["p@ss", "p%40ss", "t0ken", "whsec_"].iter().all(|secret| !log.contains(secret)),
+        "{log}"
+    );
 }
 
 pub fn check_signature(request: &Request) {

@@ -94,11 +94,15 @@ fn every_ready_made_experiment_runs() {
         }
         let text = quorate().args(["chaos", "experiment", "init", name]).output().unwrap().stdout;
         let path = file(name, String::from_utf8(text).unwrap());
-        // After a fault, a gateway avoids the host for a while. The next fault would then meet no request.
-        let mut front =
-            start(&["service", "gateway", "--config", &config], &dir.path().join(format!("{name}.log")));
+        // After a fault, a gateway avoids the host for a while. The next fault would then meet no
+        // request.
+        let mut front = start(
+            &["service", "gateway", "--config", &config],
+            &dir.path().join(format!("{name}.log")),
+        );
         front.wait_for("serves clients");
-        // Measured late, because the experiment also fills the space that other processes have freed since.
+        // Measured late, because the experiment also fills the space that other processes have
+        // freed since.
         let left_mb = free_mb(dir.path()) - 20;
         let current = [("PID", front.id().to_string()), ("LEFT_MB", left_mb.to_string())];
         let settings = settings.iter().cloned().chain(current);

@@ -21,15 +21,16 @@ const MAX_WRITES: usize = 2 * (DISK_LEN_MIB << 20) / VALUE_LEN_BYTES;
 /// Short, because the last writes may get no response.
 const FILL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Starts a node with only one subdirectory of its data on a small disk. It takes writes until that is full.
-/// Returns `None` if the test is skipped.
+/// Starts a node with only one subdirectory of its data on a small disk. It takes writes until that
+/// is full. Returns `None` if the test is skipped.
 fn start_with_small(subdir: &str) -> Option<Cluster> {
     if !SmallDisk::is_possible_or_skip() {
         return None;
     }
     // A node whose log has failed cannot confirm a password.
-    let mut cluster =
-        Cluster::prepare(&launcher().without_logins().nodes(1).small_disks((DISK_LEN_MIB as u64) << 20));
+    let mut cluster = Cluster::prepare(
+        &launcher().without_logins().nodes(1).small_disks((DISK_LEN_MIB as u64) << 20),
+    );
     let node = &mut cluster[0];
     node.disk().occupy((BALLAST_LEN_MIB as u64) << 20);
     node.data = node.disk().path().with_file_name("large-disk");
@@ -88,10 +89,14 @@ async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
     let error = write_until_it_fails(&cluster.client(&[0], FILL_TIMEOUT), &history).await;
     assert!(error.contains("disk failed or is full"), "{error}");
     // Reads that need no quorum still work, and the problem is reported to the operator.
-    let request =
-        RangeRequest { key: format!("{RECORDED}000000").into(), serializable: true, ..Default::default() };
+    let request = RangeRequest {
+        key: format!("{RECORDED}000000").into(),
+        serializable: true,
+        ..Default::default()
+    };
     assert_eq!(cluster.client(&[0], TIMEOUT).range(request).await.unwrap().count, 1);
-    let status = without_login().args(["status", "--endpoints", cluster.endpoint(0)]).output().unwrap();
+    let status =
+        without_login().args(["status", "--endpoints", cluster.endpoint(0)]).output().unwrap();
     assert_eq!(status.status.code(), Some(1), "{status:?}");
     let failure = String::from_utf8(status.stdout).unwrap();
     assert!(failure.contains("has stopped serving requests"), "{failure}");
@@ -122,8 +127,8 @@ async fn check_after_freeing_space(cluster: &mut Cluster, history: &History) {
     cluster.client(&[0], TIMEOUT).put("after", "x").await.unwrap();
 }
 
-/// Writes until two writes in a row fail, and returns the second error: the first write was in flight when the disk
-/// filled up.
+/// Writes until two writes in a row fail, and returns the second error: the first write was in
+/// flight when the disk filled up.
 async fn write_until_it_fails(client: &Client, history: &History) -> String {
     let mut caller = history.caller("writer", client.clone());
     let mut has_failed = false;

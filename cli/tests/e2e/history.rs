@@ -1,8 +1,9 @@
 //! Records the requests and responses of clients, and passes them to the checker.
 //!
-//! **Idea.** Nothing here compares values. Every call of every client goes into one history, at the end also a read of
-//! every key on every node, and the checker decides whether the history is linearizable. That covers lost writes, stale
-//! reads, writes that appear although they were refused or never made, and writes applied twice.
+//! **Idea.** Nothing here compares values. Every call of every client goes into one history, at the
+//! end also a read of every key on every node, and the checker decides whether the history is
+//! linearizable. That covers lost writes, stale reads, writes that appear although they were
+//! refused or never made, and writes applied twice.
 
 use crate::cluster::{Cluster, NODES};
 use crate::etcd_key::EtcdKey;
@@ -96,7 +97,11 @@ impl History {
     /// If the history is not linearizable.
     pub async fn check(&self, cluster: &Cluster) {
         for at in 0..NODES {
-            self.read_all(&cluster.client(&[at], READ_TIMEOUT), &format!("final reads of node {at}")).await;
+            self.read_all(
+                &cluster.client(&[at], READ_TIMEOUT),
+                &format!("final reads of node {at}"),
+            )
+            .await;
         }
         self.judge();
     }
@@ -112,14 +117,19 @@ impl History {
             .map(|(reader, key)| reader.invoke("get", &**key, Value::Nil))
             .collect();
         let Keys { key, range_end } = Keys::prefix(RECORDED);
-        let response = client.range(RangeRequest { key, range_end, ..Default::default() }).await.unwrap();
-        let mut found: BTreeMap<&[u8], &KeyValue> = response.kvs.iter().map(|kv| (&kv.key[..], kv)).collect();
+        let response =
+            client.range(RangeRequest { key, range_end, ..Default::default() }).await.unwrap();
+        let mut found: BTreeMap<&[u8], &KeyValue> =
+            response.kvs.iter().map(|kv| (&kv.key[..], kv)).collect();
         for (call, key) in calls.into_iter().zip(&keys) {
             call.ok(found.remove(key.as_bytes()).map_or(Value::Nil, seen));
         }
         for (key, kv) in found {
             let key = String::from_utf8_lossy(key);
-            self.recorder.client(&format!("{name}: {key}")).invoke("get", &*key, Value::Nil).ok(seen(kv));
+            self.recorder
+                .client(&format!("{name}: {key}"))
+                .invoke("get", &*key, Value::Nil)
+                .ok(seen(kv));
         }
     }
 
@@ -130,7 +140,8 @@ impl History {
     pub fn judge(&self) {
         assert_eq!(self.recorder.refused_count(), 0, "the recorder is too small");
         let history = self.recorder.snapshot();
-        let done = history.ops.iter().filter(|op| &*op.f == "put" && op.outcome == history::Outcome::Ok);
+        let done =
+            history.ops.iter().filter(|op| &*op.f == "put" && op.outcome == history::Outcome::Ok);
         println!(
             "{} calls recorded, {} of them writes that were acknowledged",
             history.ops.len(),
@@ -139,7 +150,11 @@ impl History {
         assert!(done.count() > 0, "a history without a success shows nothing");
         let verdict = verdict(&history);
         if verdict.kind() != VerdictKind::Holds {
-            panic!("{}\nThe history is in {}", describe(&history, &verdict), keep(&history).display());
+            panic!(
+                "{}\nThe history is in {}",
+                describe(&history, &verdict),
+                keep(&history).display()
+            );
         }
     }
 }
@@ -158,8 +173,8 @@ fn describe(history: &history::History, verdict: &Verdict) -> String {
 }
 
 fn keep(history: &history::History) -> PathBuf {
-    let path =
-        PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("history-{}.jsonl", std::process::id()));
+    let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
+        .join(format!("history-{}.jsonl", std::process::id()));
     format::write_jsonl(history, std::fs::File::create(&path).unwrap()).unwrap();
     path
 }

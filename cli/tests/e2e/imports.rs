@@ -1,4 +1,5 @@
-//! `quorate import` copies a running Redis or etcd, follows its changes, and ends with everything that the source has.
+//! `quorate import` copies a running Redis or etcd, follows its changes, and ends with everything
+//! that the source has.
 
 use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{run, start, take_turn, wait_until, without_login};
@@ -68,7 +69,9 @@ fn changes_from_a_replica_reach_the_database_that_its_primary_had_selected() {
     send_request(&mut reader, &format!("REPLICAOF {}", primary.address()).replace(':', " "));
     let mut add = || {
         send_request(&mut writer, "INCRBY balance 50");
-        wait_until("the replica has it", || send_request(&mut writer, "WAIT 1 100") == Reply::Integer(1));
+        wait_until("the replica has it", || {
+            send_request(&mut writer, "WAIT 1 100") == Reply::Integer(1)
+        });
     };
     // The first one can be in the dump file. The second one selects the database in the stream.
     add();
@@ -76,7 +79,8 @@ fn changes_from_a_replica_reach_the_database_that_its_primary_had_selected() {
     let cluster = Cluster::start(&launcher().nodes(1));
     let to = &cluster[0].addresses.redis;
     let url = format!("redis://{}", replica.address());
-    let mut import = start(&["import", &url, "--to", to, "--follow"], &dir.path().join("import.log"));
+    let mut import =
+        start(&["import", &url, "--to", to, "--follow"], &dir.path().join("import.log"));
     import.wait_for("caught up");
     add();
     import.signal("INT");
@@ -95,8 +99,9 @@ fn an_import_fails_instead_of_ending_with_other_data() {
     let cluster = Cluster::start(&launcher().nodes(1));
     let to = &cluster[0].addresses.redis;
     let url = format!("redis://{}/0", server.address());
-    let import =
-        |log| start(&["import", &url, "--to", to, "--follow", "--no-compare"], &dir.path().join(log));
+    let import = |log| {
+        start(&["import", &url, "--to", to, "--follow", "--no-compare"], &dir.path().join(log))
+    };
     send_request(&mut source, "CONFIG SET repl-diskless-sync-delay 0");
     let mut moved = import("moved.log");
     moved.wait_for("caught up");
@@ -113,7 +118,10 @@ fn an_import_fails_instead_of_ending_with_other_data() {
     }
     import("functions.log").wait_for("the functions conflict");
 
-    send_request(&mut source, &format!("REPLICAOF 127.0.0.1 {}", quorate_processes::free_port().unwrap()));
+    send_request(
+        &mut source,
+        &format!("REPLICAOF 127.0.0.1 {}", quorate_processes::free_port().unwrap()),
+    );
     import("orphan.log").wait_for("has lost its primary");
     assert_eq!(send_request(&mut copy, "DBSIZE"), Reply::Integer(0));
 }
@@ -123,7 +131,9 @@ fn a_file_with_pending_entries_is_loaded_into_another_server() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let Some((server, mut other)) = redis(dir.path(), "other.rdb") else { return };
-    for line in ["XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "SAVE"] {
+    for line in
+        ["XADD s 1-1 a b", "XGROUP CREATE s g 0", "XREADGROUP GROUP g c STREAMS s >", "SAVE"]
+    {
         send_request(&mut other, line);
     }
     let pending = send_request(&mut other, "XPENDING s g");
@@ -134,18 +144,27 @@ fn a_file_with_pending_entries_is_loaded_into_another_server() {
     assert_eq!(send_request(&mut other, "XPENDING s g"), pending);
 }
 
-/// Two primaries: the first has the slots of `{b}` and `{c}`, and the second those of `{a}` and `{d}`.
+/// Two primaries: the first has the slots of `{b}` and `{c}`, and the second those of `{a}` and
+/// `{d}`.
 fn start_cluster(dir: &Path) -> Option<[(Server, Connection); 2]> {
     let ports = [(); 2].map(|()| quorate_processes::free_port().unwrap().to_string());
-    let [first, second] = [(&ports[0], "0 8191"), (&ports[1], "8192 16383")].map(|(port, slots)| {
-        let own = dir.join(port);
-        std::fs::create_dir(&own).unwrap();
-        let settings = ["--dir", own.to_str().unwrap(), "--cluster-enabled", "yes", "--cluster-port", port];
-        let server = Server::start_with(&settings)?;
-        let mut connection = server.connect(Protocol::Resp2);
-        send_request(&mut connection, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
-        Some((server, connection))
-    });
+    let [first, second] =
+        [(&ports[0], "0 8191"), (&ports[1], "8192 16383")].map(|(port, slots)| {
+            let own = dir.join(port);
+            std::fs::create_dir(&own).unwrap();
+            let settings = [
+                "--dir",
+                own.to_str().unwrap(),
+                "--cluster-enabled",
+                "yes",
+                "--cluster-port",
+                port,
+            ];
+            let server = Server::start_with(&settings)?;
+            let mut connection = server.connect(Protocol::Resp2);
+            send_request(&mut connection, &format!("CLUSTER ADDSLOTSRANGE {slots}"));
+            Some((server, connection))
+        });
     let mut nodes = [first?, second?];
     let meet = format!("CLUSTER MEET 127.0.0.1 {} {}", nodes[1].0.address().port(), ports[1]);
     send_request(&mut nodes[0].1, &meet);
@@ -159,7 +178,8 @@ fn start_cluster(dir: &Path) -> Option<[(Server, Connection); 2]> {
 
 /// A node with the keyspace `carts`, which has eight shards, and a connection to it.
 fn start_sharded() -> (Cluster, String, Connection) {
-    let keyspace = "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 8\n";
+    let keyspace =
+        "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 8\n";
     let cluster = Cluster::start(&launcher().nodes(1).config(keyspace));
     let address = cluster[0].addresses.redis.clone();
     let mut connection = redis_as_root(address.parse().unwrap());
@@ -171,7 +191,9 @@ fn start_sharded() -> (Cluster, String, Connection) {
 fn a_cluster_is_imported_into_shards() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
-    let Some([(server, mut first), (_second, mut second)]) = start_cluster(dir.path()) else { return };
+    let Some([(server, mut first), (_second, mut second)]) = start_cluster(dir.path()) else {
+        return;
+    };
     send_request(&mut first, "RPUSH {b}list 1 2");
     send_request(&mut second, "SET {a}count 1 PXAT 4102444800000");
     let (_cluster, address, mut ours) = start_sharded();
@@ -196,8 +218,13 @@ fn a_cluster_is_imported_into_shards() {
     }
     assert_eq!(send_request(&mut ours, "DBSIZE"), Reply::Integer(4));
 
-    let Reply::Bulk(id) = send_request(&mut second, "CLUSTER MYID") else { panic!("a node has an id") };
-    send_request(&mut first, &format!("CLUSTER SETSLOT 5 MIGRATING {}", String::from_utf8_lossy(&id)));
+    let Reply::Bulk(id) = send_request(&mut second, "CLUSTER MYID") else {
+        panic!("a node has an id")
+    };
+    send_request(
+        &mut first,
+        &format!("CLUSTER SETSLOT 5 MIGRATING {}", String::from_utf8_lossy(&id)),
+    );
     let refused = run(&arguments);
     assert!(
         !refused.status.success()
@@ -208,9 +235,14 @@ fn a_cluster_is_imported_into_shards() {
 #[test]
 fn current_servers_are_imported_into_shards() {
     let _turn = take_turn();
-    let of_redis =
-        ["XADD stream IDMP producer message * a 1", "XNACK stream group FATAL IDS 1 1-1", "DELEX gone"];
-    for (server, own) in [(Server::reference(&[]), &of_redis[..]), (Server::valkey(), &["DELIFEQ gone 1"])] {
+    let of_redis = [
+        "XADD stream IDMP producer message * a 1",
+        "XNACK stream group FATAL IDS 1 1-1",
+        "DELEX gone",
+    ];
+    for (server, own) in
+        [(Server::reference(&[]), &of_redis[..]), (Server::valkey(), &["DELIFEQ gone 1"])]
+    {
         let Some(server) = server else { continue };
         let dir = tempfile::tempdir().unwrap();
         let mut source = server.connect(Protocol::Resp2);
@@ -259,7 +291,11 @@ fn current_servers_are_imported_into_shards() {
             "XRANGE stream - +",
             "DBSIZE",
         ] {
-            assert_eq!(send_request(&mut ours, line), send_request(&mut source, line), "{line:.40}");
+            assert_eq!(
+                send_request(&mut ours, line),
+                send_request(&mut source, line),
+                "{line:.40}"
+            );
         }
         let claim = "XCLAIM stream group bob 0 1-1 JUSTID";
         assert_eq!(send_request(&mut ours, claim), send_request(&mut source, claim));
@@ -269,7 +305,10 @@ fn current_servers_are_imported_into_shards() {
 #[test]
 fn types_that_quorate_lacks_are_named_before_anything_is_written() {
     let (_cluster, address, mut ours) = start_sharded();
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/../store/data/redis-data/fixtures/dumps/redis-8.8.rdb");
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../store/data/redis-data/fixtures/dumps/redis-8.8.rdb"
+    );
     let refused = run(&["import", file, "--to", &address, "--keyspace", "carts"]);
     let said = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && said.contains("2 keys: 1 array, 1 vector set"), "{said}");
@@ -306,7 +345,8 @@ fn etcd_is_imported_while_it_changes() {
     }
     let again = run(&["import", &url, "--to", &to]);
     assert!(
-        !again.status.success() && String::from_utf8_lossy(&again.stderr).contains("without keys and leases")
+        !again.status.success()
+            && String::from_utf8_lossy(&again.stderr).contains("without keys and leases")
     );
 }
 
@@ -327,9 +367,15 @@ fn one_database_of_a_server_without_replication_is_scanned() {
         "--keyspace",
         "carts",
     ]);
-    assert!(String::from_utf8_lossy(&output.stdout).contains("0 different from a second scan"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("0 different from a second scan"),
+        "{output:?}"
+    );
     assert_eq!(send_request(&mut ours, "DBSIZE"), Reply::Integer(0));
     send_request(&mut ours, "SELECT 3");
-    assert_eq!(send_request(&mut ours, "LRANGE queue 0 -1"), send_request(&mut source, "LRANGE queue 0 -1"));
+    assert_eq!(
+        send_request(&mut ours, "LRANGE queue 0 -1"),
+        send_request(&mut source, "LRANGE queue 0 -1")
+    );
     assert!(matches!(send_request(&mut ours, "TTL session"), Reply::Integer(4000..=5001)));
 }

@@ -1,4 +1,5 @@
-//! Jobs end as done or undone, whatever happens to their command and to the node of their controller.
+//! Jobs end as done or undone, whatever happens to their command and to the node of their
+//! controller.
 
 use crate::cluster::{Cluster, NODES, launcher, others, redis_as_root, steady};
 use crate::process::{quorate, run, wait_until};
@@ -24,7 +25,11 @@ fn check(cluster: &Cluster, line: &str, code: i32, expect: &str) -> String {
     let output = run(&arguments(cluster, line));
     let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     let is_expected = out.contains(expect) || err.contains(expect);
-    assert!(output.status.code() == Some(code) && is_expected, "{line}: {}\n{out}{err}", output.status);
+    assert!(
+        output.status.code() == Some(code) && is_expected,
+        "{line}: {}\n{out}{err}",
+        output.status
+    );
     out
 }
 
@@ -37,7 +42,9 @@ struct Redis(Connection);
 impl Redis {
     fn open(cluster: &Cluster, at: usize, database: u16) -> Redis {
         let mut redis = Redis(redis_as_root(cluster[at].addresses.redis_socket()));
-        wait_until("the database can be selected", || redis.send(&format!("SELECT {database}")) == Reply::OK);
+        wait_until("the database can be selected", || {
+            redis.send(&format!("SELECT {database}")) == Reply::OK
+        });
         redis
     }
 
@@ -110,20 +117,28 @@ fn start_job(cluster: &Cluster, line: &str) -> (Child, u64) {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    let mut said = BufReader::with_capacity(1, command.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
+    let mut said =
+        BufReader::with_capacity(1, command.stderr.as_mut().unwrap()).lines().map(Result::unwrap);
     let id = said.find_map(|line| line.strip_prefix("job ")?.split(':').next()?.parse().ok());
     (command, id.unwrap_or_else(|| panic!("{line} has started no job")))
 }
 
 fn signal(command: &Child, name: &str) {
-    assert!(Command::new("kill").args([name, &command.id().to_string()]).status().unwrap().success());
+    assert!(
+        Command::new("kill").args([name, &command.id().to_string()]).status().unwrap().success()
+    );
 }
 
 #[test]
 #[ignore = "slow"]
 fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
     let cluster = Cluster::start(&steady());
-    check(&cluster, "keyspace create players --level linearizable --data redis --select 1 --shards 8", 0, "");
+    check(
+        &cluster,
+        "keyspace create players --level linearizable --data redis --select 1 --shards 8",
+        0,
+        "",
+    );
     let mut reader = Redis::open(&cluster, 0, 1);
     reader.fill();
     let counter = |at| Counter::start(Redis::open(&cluster, at, 1), format!("counter{at}"));
@@ -142,7 +157,10 @@ fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
         let code = command.wait().unwrap().code();
         match name {
             "-INT" => {
-                assert!(code == Some(4) && said.contains(&format!("quorate job cancel {id}")), "{said}");
+                assert!(
+                    code == Some(4) && said.contains(&format!("quorate job cancel {id}")),
+                    "{said}"
+                );
             }
             "-STOP" => assert_eq!(code, Some(0), "{said}"),
             _ => {}
@@ -162,12 +180,18 @@ fn a_conversion_gives_clients_no_error_and_outlives_its_command() {
 #[ignore = "slow"]
 async fn a_conversion_outlives_the_node_of_its_controller() {
     let mut cluster = Cluster::start(&launcher());
-    check(&cluster, "keyspace create players --level linearizable --data redis --select 1 --shards 2", 0, "");
+    check(
+        &cluster,
+        "keyspace create players --level linearizable --data redis --select 1 --shards 2",
+        0,
+        "",
+    );
     Redis::open(&cluster, 0, 1).fill();
     for (shards, is_killed) in [(3, false), (4, true)] {
         let leader = cluster.leader().await;
         let survivor = others(leader)[0];
-        let counter = Counter::start(Redis::open(&cluster, survivor, 1), format!("counter{shards}"));
+        let counter =
+            Counter::start(Redis::open(&cluster, survivor, 1), format!("counter{shards}"));
         let (mut command, id) =
             start_job(&cluster, &format!("keyspace alter players --shards {shards} --yes"));
         if is_killed {
@@ -175,8 +199,14 @@ async fn a_conversion_outlives_the_node_of_its_controller() {
         } else {
             cluster[leader].pause();
         }
-        let output =
-            run(&["job", "show", &id.to_string(), "--follow", "--endpoints", cluster.endpoint(survivor)]);
+        let output = run(&[
+            "job",
+            "show",
+            &id.to_string(),
+            "--follow",
+            "--endpoints",
+            cluster.endpoint(survivor),
+        ]);
         assert!(output.status.success(), "{output:?}");
         if !is_killed {
             // Its worker continues where it has stopped.
@@ -270,7 +300,8 @@ fn a_restore_has_the_writes_after_a_conversion_or_is_refused() {
     std::thread::sleep(Duration::from_millis(2));
     let now = Command::new("date").args(["-u", "+%Y-%m-%dT%H:%M:%S.%3NZ"]).output().unwrap();
     let at = String::from_utf8(now.stdout).unwrap().trim().to_owned();
-    let restored = run(&arguments(&cluster, &format!("backup restore redis --at {at} --as back --json")));
+    let restored =
+        run(&arguments(&cluster, &format!("backup restore redis --at {at} --as back --json")));
     match serde_json::from_slice::<Value>(&restored.stdout) {
         Ok(restored) if restored["loaded"].is_number() => assert_eq!(restored["loaded"], KEYS + 1),
         _ => assert!(

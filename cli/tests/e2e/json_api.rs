@@ -10,7 +10,15 @@ const TIMEOUT: &str = "60";
 
 fn curl(endpoint: &str, path: &str, body: &Value) -> Command {
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--no-buffer", "--max-time", TIMEOUT, "--user", "root:pw"]);
+    command.args([
+        "--silent",
+        "--show-error",
+        "--no-buffer",
+        "--max-time",
+        TIMEOUT,
+        "--user",
+        "root:pw",
+    ]);
     command.args(["--data", &body.to_string(), &format!("http://{endpoint}/v3/{path}")]);
     command.stdin(Stdio::null()).stdout(Stdio::piped());
     command
@@ -60,7 +68,8 @@ fn a_shell_speaks_json() {
 }
 
 fn keys(first: &str, second: &str) {
-    let mut watch = OpenCall::start(second, "watch", &json!({ "create_request": { "key": "Zm9v" } }));
+    let mut watch =
+        OpenCall::start(second, "watch", &json!({ "create_request": { "key": "Zm9v" } }));
     assert_eq!(watch.line()["result"]["created"], true);
     let put = post(first, "kv/put", &json!({ "key": "Zm9v", "value": "YmFy" }));
     let revision = put["header"]["revision"].clone();
@@ -88,8 +97,8 @@ fn keys(first: &str, second: &str) {
 }
 
 fn locks(first: &str, second: &str, third: &str) {
-    let [held, waits] =
-        [first, second].map(|endpoint| post(endpoint, "lease/grant", &json!({ "TTL": 600 }))["ID"].clone());
+    let [held, waits] = [first, second]
+        .map(|endpoint| post(endpoint, "lease/grant", &json!({ "TTL": 600 }))["ID"].clone());
     let lock = |lease: &Value| json!({ "name": "bA==", "lease": lease });
     let key = post(first, "lock/lock", &lock(&held))["key"].clone();
     let mut waiting = OpenCall::start(second, "lock/lock", &lock(&waits));

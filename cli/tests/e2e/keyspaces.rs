@@ -16,16 +16,28 @@ fn answered(cluster: &Cluster, line: &str, input: &str, code: i32, expect: &str)
     } else {
         // Only a terminal can answer.
         command = std::process::Command::new("script");
-        command.args(["-qec", &format!("'{}' {arguments}", env!("CARGO_BIN_EXE_quorate")), "/dev/null"]);
+        command.args([
+            "-qec",
+            &format!("'{}' {arguments}", env!("CARGO_BIN_EXE_quorate")),
+            "/dev/null",
+        ]);
         command.env("QUORATE_USER", "root:pw");
     }
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
     let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
     let is_expected = out.contains(expect) || err.contains(expect);
-    assert!(output.status.code() == Some(code) && is_expected, "{line}: {}\n{out}{err}", output.status);
+    assert!(
+        output.status.code() == Some(code) && is_expected,
+        "{line}: {}\n{out}{err}",
+        output.status
+    );
     out
 }
 
@@ -41,7 +53,8 @@ fn show(cluster: &Cluster, name: &str) -> Value {
 fn redis(cluster: &Cluster, at: usize, database: u16, line: &str) -> String {
     let mut connection = redis_as_root(cluster[at].addresses.redis_socket());
     let mut send = |line: &str| {
-        let arguments: Vec<bytes::Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
+        let arguments: Vec<bytes::Bytes> =
+            line.split(' ').map(|word| word.to_owned().into()).collect();
         connection.send_request(&arguments)
     };
     match send(&format!("SELECT {database}")) {
@@ -67,7 +80,9 @@ async fn keyspaces_change_while_the_cluster_runs() {
         0,
         "created keyspace catalog",
     );
-    wait_until("all have confirmed", || show(&cluster, "catalog")["behind"] == Value::Array(vec![]));
+    wait_until("all have confirmed", || {
+        show(&cluster, "catalog")["behind"] == Value::Array(vec![])
+    });
     while_a_node_is_down(&mut cluster).await;
     refusals_change_nothing(&cluster);
     apply(&cluster);
@@ -79,7 +94,12 @@ async fn while_a_node_is_down(cluster: &mut Cluster) {
     let down = others(leader)[0];
     let name = format!("n{}", down + 1);
     cluster[down].kill();
-    check(cluster, "create team --level linearizable --data redis --select 5", 0, &format!("again: {name}"));
+    check(
+        cluster,
+        "create team --level linearizable --data redis --select 5",
+        0,
+        &format!("again: {name}"),
+    );
     check(cluster, "create team --level linearizable --data redis --select 5", 0, "already exists");
     expect(cluster, leader, 5, "SET first one", "OK");
     let stronger = "alter catalog --level linearizable";
@@ -89,7 +109,8 @@ async fn while_a_node_is_down(cluster: &mut Cluster) {
     check(cluster, "list", 0, &format!("serving, waits for {name}"));
 
     cluster.start_all();
-    // The node may not know the new keyspace yet, but must not acknowledge a write to the old database 5.
+    // The node may not know the new keyspace yet, but must not acknowledge a write to the old
+    // database 5.
     expect(cluster, down, 5, "SET second two", "OK");
     assert!(redis(cluster, leader, 5, "GET second").contains("two"));
     assert!(redis(cluster, down, 5, "GET first").contains("one"));
@@ -127,10 +148,15 @@ fn apply(cluster: &Cluster) {
     };
     check(cluster, &with_file(&before), 0, "nothing to change");
     let declare = |name: &str, level: &str, select: u16| {
-        format!("[[keyspace]]\nname = {name:?}\nlevel = {level:?}\ndata = \"redis\"\nselect = {select}\n")
+        format!(
+            "[[keyspace]]\nname = {name:?}\nlevel = {level:?}\ndata = \"redis\"\nselect = {select}\n"
+        )
     };
-    let valid =
-        format!("name = \"n1\"\n{}{}", declare("next", "causal", 2), declare("team", "sequential", 5));
+    let valid = format!(
+        "name = \"n1\"\n{}{}",
+        declare("next", "causal", 2),
+        declare("team", "sequential", 5)
+    );
     let conflicting = valid.clone() + &declare("other", "causal", 1);
     check(cluster, &(with_file(&conflicting) + " --yes"), 1, "the same `select` number");
     let line = with_file(&valid);
@@ -150,7 +176,13 @@ fn delete_and_undelete(cluster: &Cluster) {
     let id = show(cluster, "team")["id"].to_string();
     let has_tables = |at: usize| cluster[at].data.join("tables").join(&id).exists();
     answered(cluster, "delete team", "team\n", 0, "deleted in 24 h");
-    answered(cluster, "delete team --keep 0s", "no\n", 1, "The deleted keyspace team with 2 keys (");
+    answered(
+        cluster,
+        "delete team --keep 0s",
+        "no\n",
+        1,
+        "The deleted keyspace team with 2 keys (",
+    );
     check(cluster, "delete team --keep 0s --yes", 1, &format!("add --id {id}"));
     check(cluster, "delete team --keep 20d --yes", 1, "undelete it first");
     check(cluster, "delete team --yes", 0, "already deleted");

@@ -79,21 +79,26 @@ fn cut_off_a_follower(duration: Duration) {
     let greeting = process.wait_for("The lab is ready");
     let address = greeting.split("http://").nth(1).and_then(|rest| rest.split('/').next()).unwrap();
     let lab = Lab { address: address.to_owned() };
-    let all_work = |shown: &Value| (0..3).all(|node| results(shown, node) == ["reads and writes"; 4]);
+    let all_work =
+        |shown: &Value| (0..3).all(|node| results(shown, node) == ["reads and writes"; 4]);
     let shown = lab.wait_until("working", all_work);
     let refused = lab.act("http://evil.example", &json!({ "do": "kill", "node": 0 }));
     assert!(refused.starts_with("HTTP/1.1 403"), "{refused}");
-    let follows = |node: &usize| shown["nodes"][*node]["leads"].as_array().is_some_and(Vec::is_empty);
-    let cut_off = (0..3).find(follows).expect("at most two nodes lead the two keyspaces with a leader");
+    let follows =
+        |node: &usize| shown["nodes"][*node]["leads"].as_array().is_some_and(Vec::is_empty);
+    let cut_off =
+        (0..3).find(follows).expect("at most two nodes lead the two keyspaces with a leader");
     for other in (0..3).filter(|other| *other != cut_off) {
         lab.must(&json!({ "do": "link", "between": [cut_off, other], "cut": true }));
     }
     let is_as_declared = |shown: &Value| {
         let [balance, catalog, cart, visits] = results(shown, cut_off)[..] else { return false };
-        let is_alone =
-            balance == "refuses" && catalog.starts_with("reads only, ") && visits.starts_with("reads only");
-        let others_work =
-            (0..3).filter(|node| *node != cut_off).all(|node| results(shown, node)[0] == "reads and writes");
+        let is_alone = balance == "refuses"
+            && catalog.starts_with("reads only, ")
+            && visits.starts_with("reads only");
+        let others_work = (0..3)
+            .filter(|node| *node != cut_off)
+            .all(|node| results(shown, node)[0] == "reads and writes");
         is_alone && cart.starts_with("writes") && others_work
     };
     lab.wait_until("cut off", is_as_declared);

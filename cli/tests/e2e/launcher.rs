@@ -12,7 +12,9 @@ const UNAVAILABLE: i32 = 3;
 
 /// The exit code of a linearizable read without TLS.
 fn plain_read(node: &Node) -> Option<i32> {
-    run(&["kv", "get", "color", "--endpoints", &node.addresses.client, "--timeout", "2s"]).status.code()
+    run(&["kv", "get", "color", "--endpoints", &node.addresses.client, "--timeout", "2s"])
+        .status
+        .code()
 }
 
 #[test]
@@ -67,7 +69,9 @@ fn a_node_with_a_wrong_clock_reports_the_wrong_time() {
     let now_s = SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() as i64;
     cluster[0].set_clocks(ClockOffsets { wall_ns: DAY_S * 1_000_000_000, monotonic_ns: 0 });
     let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
-    let Reply::Array(time) = redis.send_request(&["TIME".into()]) else { panic!("a time is an array") };
+    let Reply::Array(time) = redis.send_request(&["TIME".into()]) else {
+        panic!("a time is an array")
+    };
     let Reply::Bulk(seconds) = &time[0] else { panic!("{time:?}") };
     assert!(str::from_utf8(seconds).unwrap().parse::<i64>().unwrap() >= now_s + DAY_S, "{time:?}");
 }

@@ -1,7 +1,8 @@
 //! Clients that write and read all the time.
 //!
-//! Each writer writes unique values to keys of their own and, in turn with them, the numbers 1, 2, 3, … to a register.
-//! Readers read the registers through every node. All of it is recorded, for [`History`] to judge.
+//! Each writer writes unique values to keys of their own and, in turn with them, the numbers 1, 2,
+//! 3, … to a register. Readers read the registers through every node. All of it is recorded, for
+//! [`History`] to judge.
 
 use crate::cluster::{Cluster, NODES};
 use crate::history::{Caller, History, RECORDED};

@@ -1,4 +1,5 @@
-//! Undos, restores and imports: what they change, what they leave alone, and that their comparison can fail.
+//! Undos, restores and imports: what they change, what they leave alone, and that their comparison
+//! can fail.
 
 use crate::cluster::{Cluster, config_as_root, redis_as_root, steady};
 use crate::process::{run, wait_until};
@@ -16,7 +17,8 @@ use std::time::Duration;
 
 /// The report of a command, or its error.
 fn quorate(endpoints: &str, line: &str) -> Result<Value, String> {
-    let output = run(&format!("{line} --json --endpoints {endpoints}").split(' ').collect::<Vec<_>>());
+    let output =
+        run(&format!("{line} --json --endpoints {endpoints}").split(' ').collect::<Vec<_>>());
     if output.status.success() {
         Ok(serde_json::from_slice(&output.stdout).unwrap())
     } else {
@@ -68,9 +70,14 @@ async fn an_undo_of_default_leaves_coordination_in_the_present_and_can_be_undone
     let etcd = &client(&cluster, "default");
     etcd.lease_grant(600, 1).await.unwrap();
     let mut revision = 0;
-    for (key, lease) in
-        [("changed", 0), ("deleted", 0), ("excluded", 0), ("lock/a", 1), ("taken", 0), ("transactions/1", 0)]
-    {
+    for (key, lease) in [
+        ("changed", 0),
+        ("deleted", 0),
+        ("excluded", 0),
+        ("lock/a", 1),
+        ("taken", 0),
+        ("transactions/1", 0),
+    ] {
         revision = put(etcd, key, "old", lease).await;
     }
     quorate(&format!("backup enable {}", dir.path().display())).unwrap();
@@ -78,17 +85,21 @@ async fn an_undo_of_default_leaves_coordination_in_the_present_and_can_be_undone
         etcd.delete(key).await.unwrap();
     }
     let mut newest = 0;
-    for (key, lease) in [("added", 0), ("changed", 0), ("excluded", 0), ("lock/b", 1), ("taken", 1)] {
+    for (key, lease) in [("added", 0), ("changed", 0), ("excluded", 0), ("lock/b", 1), ("taken", 1)]
+    {
         newest = put(etcd, key, "new", lease).await;
     }
     quorate("keyspace create later --level linearizable").unwrap();
     let present = shown(etcd).await;
-    let mut watcher =
-        etcd.watch(Keys::all(), WatchOptions { start_revision: newest + 1, ..WatchOptions::default() });
+    let mut watcher = etcd
+        .watch(Keys::all(), WatchOptions { start_revision: newest + 1, ..WatchOptions::default() });
 
     let undo = format!("backup restore default --revision {revision} --in-place --exclude excl");
     let refusal = quorate(&undo).unwrap_err();
-    assert!(refusal.contains("1 created, 1 changed, 1 deleted") && refusal.contains("--yes"), "{refusal}");
+    assert!(
+        refusal.contains("1 created, 1 changed, 1 deleted") && refusal.contains("--yes"),
+        "{refusal}"
+    );
     assert_eq!(shown(etcd).await, present);
     let report = quorate(&format!("{undo} --yes")).unwrap();
     assert_eq!(changes(&report), json!([1, 1, 1]));
@@ -100,8 +111,11 @@ async fn an_undo_of_default_leaves_coordination_in_the_present_and_can_be_undone
     assert_eq!(events.len(), 3);
     quorate("keyspace show later").unwrap();
 
-    quorate(&format!("backup restore default --revision {} --in-place --yes", report["undo_revision"]))
-        .unwrap();
+    quorate(&format!(
+        "backup restore default --revision {} --in-place --yes",
+        report["undo_revision"]
+    ))
+    .unwrap();
     assert_eq!(shown(etcd).await, present);
     assert_eq!(changes(&quorate(&format!("{undo} --missing --yes")).unwrap()), json!([1, 0, 0]));
 }
@@ -113,7 +127,9 @@ fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
     let quorate = |line: &str| quorate(&cluster.endpoints(), line).unwrap();
     quorate("keyspace create carts --level linearizable --data redis --select 2 --shards 3");
     let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
-    for line in ["SELECT 2", "MSET a1 old a2 old a9 old b1 old b2 old", "PEXPIREAT a2 4102444800000"] {
+    for line in
+        ["SELECT 2", "MSET a1 old a2 old a9 old b1 old b2 old", "PEXPIREAT a2 4102444800000"]
+    {
         send_request(&mut redis, line);
     }
     let status = quorate(&format!("backup enable {}", dir.path().display()));
@@ -123,8 +139,9 @@ fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
     let mut check = |options: &str, changed: Value, values: &str| {
         let report = quorate(&format!("backup restore carts --yes {options}"));
         assert_eq!(changes(&report), changed, "{options}");
-        let reply =
-            |value: &str| if value == "-" { Reply::Null } else { Reply::Bulk(value.to_owned().into()) };
+        let reply = |value: &str| {
+            if value == "-" { Reply::Null } else { Reply::Bulk(value.to_owned().into()) }
+        };
         assert_eq!(
             send_request(&mut redis, "MGET a1 a2 a3 a9 b1 b2"),
             Reply::Array(values.split(' ').map(reply).collect())
@@ -145,7 +162,8 @@ fn an_undo_of_some_redis_keys_keeps_the_others_and_can_be_undone() {
 
 /// Takes new snapshots, and returns a moment that all keyspaces have.
 fn backed_up(cluster: &Cluster, dir: &Path) -> String {
-    let enable = || quorate(&cluster.endpoints(), &format!("backup enable {}", dir.display())).unwrap();
+    let enable =
+        || quorate(&cluster.endpoints(), &format!("backup enable {}", dir.display())).unwrap();
     enable();
     enable()["keyspaces"][0]["windows"][0]["until"].as_str().unwrap().to_owned()
 }
@@ -161,7 +179,8 @@ fn an_undo_is_refused_if_its_keys_would_not_fit_or_be_out_of_reach() {
     let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
     send_request(&mut redis, "SELECT 2");
     send_request(&mut redis, &format!("SET old {}", "x".repeat(1_500_000)));
-    let undo = format!("backup restore carts --at {} --in-place --yes", backed_up(&cluster, dir.path()));
+    let undo =
+        format!("backup restore carts --at {} --in-place --yes", backed_up(&cluster, dir.path()));
     send_request(&mut redis, "RENAME old new");
     assert!(quorate(&format!("{undo} --missing")).unwrap_err().contains("raise its quota_bytes"));
     assert_eq!(send_request(&mut redis, "KEYS *"), Reply::Array(vec![Reply::text("new")]));
@@ -176,7 +195,8 @@ fn an_undo_is_refused_if_its_keys_would_not_fit_or_be_out_of_reach() {
 fn a_causal_keyspace_is_restored_while_a_node_is_down() {
     let mut cluster = Cluster::start(&steady());
     let dir = tempfile::tempdir().unwrap();
-    quorate(&cluster.endpoints(), "keyspace create carts --level causal --data redis --writes 3").unwrap();
+    quorate(&cluster.endpoints(), "keyspace create carts --level causal --data redis --writes 3")
+        .unwrap();
     let send = |address, keyspace: &str, line| {
         let mut redis = redis_as_root(address);
         send_request(&mut redis, &format!("KEYSPACE {keyspace}"));
@@ -186,7 +206,10 @@ fn a_causal_keyspace_is_restored_while_a_node_is_down() {
     send(first, "carts", "SADD cart lamp desk");
     backed_up(&cluster, dir.path());
     cluster[2].kill();
-    assert_eq!(quorate(&cluster.endpoints(), "backup restore carts --as before").unwrap()["loaded"], 1);
+    assert_eq!(
+        quorate(&cluster.endpoints(), "backup restore carts --as before").unwrap()["loaded"],
+        1
+    );
     assert_eq!(send(first, "before", "SCARD cart"), Reply::Integer(2));
     cluster.start_all();
     wait_until("the node catches up", || {
@@ -221,9 +244,15 @@ fn damage(feed: &mut Feed, fault: Fault) -> bool {
         true
     }
     match feed {
-        Feed::Values(values) if fault == Fault::Double => damage_last(&mut values.effects, fault, |_| {}),
-        Feed::Values(values) => damage_last(&mut values.effects, fault, |effect| effect.database += 1),
-        Feed::Pairs(copied) => damage_last(&mut copied.pairs, fault, |pair| pair.key = "other".into()),
+        Feed::Values(values) if fault == Fault::Double => {
+            damage_last(&mut values.effects, fault, |_| {})
+        }
+        Feed::Values(values) => {
+            damage_last(&mut values.effects, fault, |effect| effect.database += 1)
+        }
+        Feed::Pairs(copied) => {
+            damage_last(&mut copied.pairs, fault, |pair| pair.key = "other".into())
+        }
         _ => false,
     }
 }
@@ -238,7 +267,9 @@ fn relay(client: &TcpStream, to: &str, pending: &Mutex<Option<Fault>>) -> io::Re
     loop {
         let mut head = String::new();
         let mut body = Vec::new();
-        for line in requests.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()) {
+        for line in
+            requests.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty())
+        {
             match line.strip_prefix("content-length: ") {
                 Some(len) => body.resize(len.parse().unwrap(), 0),
                 None => head += &format!("{line}\r\n"),
@@ -319,10 +350,17 @@ async fn each_source_finds_a_key_that_was_dropped_doubled_or_misplaced() {
         // The failed jobs have left nothing that would be in the way.
         *pending.lock().unwrap() = Some(Fault::LoseResponse);
         assert_eq!(quorate(proxy, &line).unwrap()["different"], 0, "{line}");
-        assert!(quorate(proxy, "job list").unwrap()["jobs"][0]["attempt"].as_u64() >= Some(2), "{line}");
+        assert!(
+            quorate(proxy, "job list").unwrap()["jobs"][0]["attempt"].as_u64() >= Some(2),
+            "{line}"
+        );
         assert_eq!(send_request(&mut ours, "LLEN list"), Reply::Integer(2), "{line}");
     }
     let moved = client(&cluster, "moved");
     assert_eq!(all(&moved).await.kvs, all(&etcd).await.kvs, "keys keep their revisions and leases");
-    assert_eq!(moved.lease_ttl(2, false).await.unwrap().granted_ttl, 600, "a lease without keys moves, too");
+    assert_eq!(
+        moved.lease_ttl(2, false).await.unwrap().granted_ttl,
+        600,
+        "a lease without keys moves, too"
+    );
 }

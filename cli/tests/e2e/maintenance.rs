@@ -11,8 +11,11 @@ fn a_full_store_says_so_and_mends_itself() {
         quorate_processes::skip("etcdctl is not installed");
         return;
     }
-    let arguments =
-        ["--quota-backend-bytes=100000", "--auto-compaction-mode=periodic", "--auto-compaction-retention=1s"];
+    let arguments = [
+        "--quota-backend-bytes=100000",
+        "--auto-compaction-mode=periodic",
+        "--auto-compaction-retention=1s",
+    ];
     let cluster = Cluster::start(&steady().flags(&arguments));
     let etcdctl = Etcdctl::as_root(cluster.endpoints());
     let value = "v".repeat(20_000);

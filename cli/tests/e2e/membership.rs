@@ -1,5 +1,5 @@
-//! A cluster that grows from one to five, loses its first member, shrinks and replaces a dead member, while a client
-//! writes all the time. Its causal keyspace loses nothing either.
+//! A cluster that grows from one to five, loses its first member, shrinks and replaces a dead
+//! member, while a client writes all the time. Its causal keyspace loses nothing either.
 
 use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{POLL_INTERVAL, TIMEOUT, run, survey, wait_until};
@@ -15,7 +15,8 @@ use tokio::time::sleep;
 /// Generous, because the machine may be busy. The usual value is printed.
 const MAX_GAP: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-const KEYSPACES: &str = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
+const KEYSPACES: &str =
+    "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
 
 struct Growing {
     nodes: Cluster,
@@ -33,9 +34,13 @@ impl Growing {
     fn member(&self, arguments: &[&str], succeeds: bool, expect: &str) {
         let endpoints = self.nodes.started_endpoints();
         let output =
-            run(&[&["member"], arguments, &["--endpoints", &endpoints, "--timeout", "20s"]].concat());
+            run(&[&["member"], arguments, &["--endpoints", &endpoints, "--timeout", "20s"]]
+                .concat());
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        assert!(output.status.success() == succeeds && text.contains(expect), "{arguments:?}: {text}");
+        assert!(
+            output.status.success() == succeeds && text.contains(expect),
+            "{arguments:?}: {text}"
+        );
     }
 
     /// Adds a member and starts it; waits until it votes.
@@ -58,7 +63,8 @@ impl Growing {
         self.member(&["remove", "--yes", name], true, "was already removed");
     }
 
-    /// Replaces a member with n6. The first command ends early, and its job waits for the consent of the second one.
+    /// Replaces a member with n6. The first command ends early, and its job waits for the consent
+    /// of the second one.
     async fn replace(&mut self, dead: &str) {
         let peer = self.nodes.add().addresses.peer.clone();
         let endpoints = self.nodes.started_endpoints();
@@ -68,19 +74,25 @@ impl Growing {
         self.member(&["replace", "--yes", dead, &taken], false, "is already a member");
         self.member(&["add", &taken], false, "is already a member");
         self.member(&["remove", "--yes", "n7"], false, "no member has the name");
-        let line =
-            format!("member replace {dead} {new} --yes --wait 1ms --endpoints {endpoints} --timeout 20s");
+        let line = format!(
+            "member replace {dead} {new} --yes --wait 1ms --endpoints {endpoints} --timeout 20s"
+        );
         let interrupted = std::thread::spawn(move || run(&line.split(' ').collect::<Vec<_>>()));
         // It may be started before it is added: then it waits until it is a member.
         self.nodes.last_mut().unwrap().start();
         assert!(!interrupted.join().unwrap().status.success());
         self.wait_until_newest_votes().await;
-        self.member(&["replace", "--yes", dead, &same, "--accept-lost-data"], true, "replaced member");
+        self.member(
+            &["replace", "--yes", dead, &same, "--accept-lost-data"],
+            true,
+            "replaced member",
+        );
         self.member(&["replace", "--yes", dead, &same], true, "was already replaced");
         self.member(&["promote", "n6"], true, "already a voting member");
     }
 
-    /// Adds something to the cart on each member that runs. A new one must have copied the data first.
+    /// Adds something to the cart on each member that runs. A new one must have copied the data
+    /// first.
     fn fill_cart(&mut self) {
         for member in self.nodes.started() {
             self.in_cart += 1;
@@ -116,8 +128,9 @@ impl Growing {
 fn cart_command(member: &Node, line: &str) -> Reply {
     let mut connection = redis_as_root(member.addresses.redis_socket());
     let mut send_request = |line: &str| {
-        connection
-            .send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<bytes::Bytes>>())
+        connection.send_request(
+            &line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<bytes::Bytes>>(),
+        )
     };
     assert_eq!(send_request("SELECT 2"), Reply::OK);
     loop {
@@ -165,7 +178,8 @@ impl Writer {
         Writer { client, stop, longest_gap_ms, task }
     }
 
-    /// Switches to the members that are running now. Reports the longest pause so far, and restarts the measurement.
+    /// Switches to the members that are running now. Reports the longest pause so far, and restarts
+    /// the measurement.
     async fn go_on_with(&self, cluster: &Growing, what: &str) {
         *self.client.lock().await = cluster.client();
         sleep(Duration::from_millis(300)).await;
@@ -183,7 +197,8 @@ impl Writer {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
-    let mut cluster = Growing { nodes: Cluster::start(&launcher().nodes(1).config(KEYSPACES)), in_cart: 0 };
+    let mut cluster =
+        Growing { nodes: Cluster::start(&launcher().nodes(1).config(KEYSPACES)), in_cart: 0 };
     let writer = Writer::start(&cluster);
     for what in ["1 to 2", "2 to 3", "3 to 4", "4 to 5"] {
         cluster.grow().await;
@@ -217,12 +232,24 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     cluster.nodes.leader().await;
     for at in &running[1..] {
         wait_until("the member is known to be down", || {
-            survey(cluster.nodes.endpoint(*at)).health.nodes.iter().any(|node| node.state == NodeState::Down)
+            survey(cluster.nodes.endpoint(*at))
+                .health
+                .nodes
+                .iter()
+                .any(|node| node.state == NodeState::Down)
         });
     }
     let endpoints = cluster.nodes.started_endpoints();
-    let refused =
-        || run(&["member", "remove", "--yes", &cluster.nodes[running[1]].name, "--endpoints", &endpoints]);
+    let refused = || {
+        run(&[
+            "member",
+            "remove",
+            "--yes",
+            &cluster.nodes[running[1]].name,
+            "--endpoints",
+            &endpoints,
+        ])
+    };
     let deadline = Instant::now() + TIMEOUT;
     let message = loop {
         let output = refused();
@@ -239,8 +266,12 @@ async fn a_cluster_grows_shrinks_and_replaces_a_dead_member_while_it_works() {
     // Two of three run: enough to read.
     let client = cluster.client();
     let all = pb::RangeRequest { keys_only: true, ..of(Keys::prefix("once/")) };
-    let kept: Vec<u64> = client.range(all).await.unwrap().kvs.iter().map(|kv| number(&kv.key)).collect();
-    assert!(done.iter().all(|number| kept.binary_search(number).is_ok()), "an acknowledged write is lost");
+    let kept: Vec<u64> =
+        client.range(all).await.unwrap().kvs.iter().map(|kv| number(&kv.key)).collect();
+    assert!(
+        done.iter().all(|number| kept.binary_search(number).is_ok()),
+        "an acknowledged write is lost"
+    );
 }
 
 fn of(keys: Keys) -> pb::RangeRequest {

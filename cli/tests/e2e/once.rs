@@ -14,8 +14,8 @@ use tokio::net::{TcpListener, TcpStream};
 const WRITES: i64 = 8;
 const BUFFER_LEN_BYTES: usize = 16 << 10;
 
-/// Forwards connections to `server`. Each response counts `lose` down. The one that reaches 0 is dropped, and its
-/// connection is closed.
+/// Forwards connections to `server`. Each response counts `lose` down. The one that reaches 0 is
+/// dropped, and its connection is closed.
 async fn proxy(listener: TcpListener, server: String, lose: Arc<AtomicUsize>) {
     while let Ok((client, _)) = listener.accept().await {
         let server = server.clone();
@@ -41,7 +41,8 @@ fn is_response_to_lose(bytes: &[u8], lose: &AtomicUsize) -> bool {
     let mut rest = bytes;
     while let Some((head, body)) = rest.split_at_checked(9) {
         if head[3] == 0 {
-            return lose.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
+            return lose
+                .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1))
                 == Ok(1);
         }
         let len = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
@@ -78,7 +79,8 @@ const WRITE_DONE: usize = 3;
 /// Runs a command, and drops one of the responses to it.
 async fn run_and_lose(cluster: &Cluster, line: &str, response: usize) -> Output {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let line = format!("{line} --endpoints {} --timeout {TIMEOUT:?}", listener.local_addr().unwrap());
+    let line =
+        format!("{line} --endpoints {} --timeout {TIMEOUT:?}", listener.local_addr().unwrap());
     let lose = Arc::new(AtomicUsize::new(response));
     tokio::spawn(proxy(listener, cluster.endpoint(0).to_owned(), lose.clone()));
     let output = run(&Vec::from_iter(line.split(' ')));
@@ -99,7 +101,8 @@ async fn kv_put_is_done_once_whichever_response_is_lost() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_repeated_write_does_not_count_twice_for_a_quota() {
     let cluster = Cluster::start(&steady().nodes(1).flags(&["--quota-backend-bytes", "120000"]));
-    let output = run_and_lose(&cluster, &format!("kv put k {}", "x".repeat(80_000)), WRITE_DONE).await;
+    let output =
+        run_and_lose(&cluster, &format!("kv put k {}", "x".repeat(80_000)), WRITE_DONE).await;
     assert!(output.status.success(), "{output:?}");
     // No alarm was raised.
     cluster.run("kv put small 1");

@@ -1,4 +1,5 @@
-//! `quorate demo orders` compares every order with the books of the services, and fails if one is half done.
+//! `quorate demo orders` compares every order with the books of the services, and fails if one is
+//! half done.
 
 use crate::process::{run, take_turn};
 use serde_json::Value;
@@ -7,7 +8,8 @@ use serde_json::Value;
 #[ignore = "slow"]
 fn no_order_is_half_done_although_services_and_a_node_fail() {
     let _turn = take_turn();
-    let mut arguments = vec!["demo", "orders", "--per-minute", "1200", "--duration", "6s", "--json"];
+    let mut arguments =
+        vec!["demo", "orders", "--per-minute", "1200", "--duration", "6s", "--json"];
     // The services use a real database, if there is one.
     let database = quorate_processes::postgres_database();
     arguments.extend(database.iter().flat_map(|url| ["--postgres", url.as_str()]));

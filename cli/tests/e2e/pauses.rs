@@ -39,7 +39,8 @@ async fn check(arguments: &[&str]) {
     let mut keep_alive = cluster.client(&others(old), RENEWAL_TIMEOUT).keep_alive(lease.id);
     let renewals = tokio::spawn(async move {
         loop {
-            // Without a leader, a renewal may fail, but it must never report that the lease has expired.
+            // Without a leader, a renewal may fail, but it must never report that the lease has
+            // expired.
             if let Err(error) = keep_alive.renew().await {
                 assert!(matches!(error, quorate_client::Error::Unavailable { .. }), "{error}");
             }

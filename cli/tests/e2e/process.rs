@@ -10,7 +10,8 @@ use std::rc::{Rc, Weak};
 use std::sync::{LockResult, RwLock, RwLockReadGuard};
 use std::time::{Duration, Instant};
 
-/// How long a test waits for a condition. It only ends a test that fails, so it suffices on a busy machine.
+/// How long a test waits for a condition. It only ends a test that fails, so it suffices on a busy
+/// machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -42,7 +43,8 @@ pub fn take_turn() -> Turn {
     thread_local! {
         static HELD: RefCell<Weak<Guard>> = const { RefCell::new(Weak::new()) };
     }
-    // A test with two clusters locks only once. A second lock would queue behind a test that waits to measure.
+    // A test with two clusters locks only once. A second lock would queue behind a test that waits
+    // to measure.
     let turn = HELD.with_borrow(Weak::upgrade).unwrap_or_else(|| Rc::new(MEASURING.read()));
     HELD.set(Rc::downgrade(&turn));
     turn
@@ -53,8 +55,8 @@ pub fn measure_alone() -> impl Sized {
     MEASURING.write()
 }
 
-/// Starts the binary. What it prints is appended to the file `log`. Its temporary files are beside that, so the test
-/// deletes them even if it kills the process.
+/// Starts the binary. What it prints is appended to the file `log`. Its temporary files are beside
+/// that, so the test deletes them even if it kills the process.
 pub fn start<S: AsRef<OsStr>>(arguments: &[S], log: &Path) -> Process {
     Process::start(
         quorate().args(arguments).env_remove("QUORATE_LOG").env("TMPDIR", log.parent().unwrap()),

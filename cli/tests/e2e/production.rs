@@ -1,4 +1,5 @@
-//! The files of `quorate init` start a cluster, and `quorate status --check` finds what is wrong with it.
+//! The files of `quorate init` start a cluster, and `quorate status --check` finds what is wrong
+//! with it.
 
 use crate::cluster::Cluster;
 use crate::process::{free_address, run, take_turn, wait_until};
@@ -18,9 +19,11 @@ fn a_cluster_from_written_files_is_examined() {
     assert!(written.status.success(), "{written:?}");
 
     // The cluster token and the logins come from the files.
-    let mut cluster = Cluster::prepare(&Launcher::new(env!("CARGO_BIN_EXE_quorate")).without_logins());
+    let mut cluster =
+        Cluster::prepare(&Launcher::new(env!("CARGO_BIN_EXE_quorate")).without_logins());
     for node in cluster.iter_mut() {
-        // The files are not where the configuration expects them, and the usual ports may be in use.
+        // The files are not where the configuration expects them, and the usual ports may be in
+        // use.
         let files = dir.path().join(&node.name);
         node.flag("--config", files.join("quorate.toml"))
             .flag("--members-file", files.join("state/members"))
@@ -56,7 +59,10 @@ fn a_cluster_from_written_files_is_examined() {
         !run(&[&["status", "--check"], &connection[..]].concat()).status.success()
     });
     let found = problems(1);
-    assert!(found.contains("n3 ") && found.contains(" not respond") && !found.contains("n3 runs"), "{found}");
+    assert!(
+        found.contains("n3 ") && found.contains(" not respond") && !found.contains("n3 runs"),
+        "{found}"
+    );
     cluster.kill_all();
     assert!(problems(3).contains(&endpoint), "{}", problems(3));
 }

@@ -72,7 +72,8 @@ fn send(address: &str, head: &str, headers: &str, body: &str) -> String {
     response
 }
 
-/// A node with rules for the domain `shop-api`. The user `edge` may only count there, and use idempotency keys.
+/// A node with rules for the domain `shop-api`. The user `edge` may only count there, and use
+/// idempotency keys.
 fn store() -> Cluster {
     let cluster = Cluster::start(&secured());
     for line in [
@@ -118,19 +119,29 @@ fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     std::fs::write(&file, config).unwrap();
     std::fs::write(&password, "secret\n").unwrap();
     let (collector, exports) = runtime.block_on(receiver());
-    let arguments = ["service", "gateway", "--config", file.to_str().unwrap(), "--otlp-endpoint", &collector];
+    let arguments =
+        ["service", "gateway", "--config", file.to_str().unwrap(), "--otlp-endpoint", &collector];
     let mut gateway = start(&arguments, &dir.path().join("gateway.log"));
     gateway.wait_for("serves clients");
 
     let pay = |key: &str, body| {
-        let trace = if key == "2" { format!("traceparent: {TRACEPARENT}\r\n") } else { String::new() };
-        send(&clients, "POST /payments", &format!("user: ann\r\nidempotency-key: {key}\r\n{trace}"), body)
+        let trace =
+            if key == "2" { format!("traceparent: {TRACEPARENT}\r\n") } else { String::new() };
+        send(
+            &clients,
+            "POST /payments",
+            &format!("user: ann\r\nidempotency-key: {key}\r\n{trace}"),
+            body,
+        )
     };
     let first = pay("1", "30");
     assert!(first.starts_with("HTTP/1.1 201") && first.ends_with("\r\n1"), "{first}");
     assert!(first.contains("ratelimit: \"shop-api\";r=1"), "{first}");
     let repeated = pay("1", "30");
-    assert!(repeated.ends_with("\r\n1") && repeated.contains("idempotent-replayed: true"), "{repeated}");
+    assert!(
+        repeated.ends_with("\r\n1") && repeated.contains("idempotent-replayed: true"),
+        "{repeated}"
+    );
     assert!(pay("1", "40").starts_with("HTTP/1.1 422"), "another request with the same key");
     assert!(pay("2", "30").ends_with("\r\n2"), "repetitions do not count");
     let refused = pay("3", "30");
@@ -143,8 +154,9 @@ fn the_gateway_limits_requests_repeats_responses_and_exports_spans() {
     assert!(gateway.terminate().success());
 
     let spans = spans(&exports);
-    let named =
-        |name: &str| spans.iter().find(|(_, span)| span.0 == name).map(|(id, span)| (*id, span.1)).unwrap();
+    let named = |name: &str| {
+        spans.iter().find(|(_, span)| span.0 == name).map(|(id, span)| (*id, span.1)).unwrap()
+    };
     let (request, client) = named("gateway request");
     let (_, parent) = named("gateway attempt");
     assert!(
@@ -161,11 +173,12 @@ fn envoy_counts_with_a_password_and_its_own_limit() {
     let envoy = Pool::<Full<Bytes>>::new(Some(&tls), true, Duration::from_secs(30)).unwrap();
     // The code of the response, or else the status of gRPC.
     let call = async |login: &str, domain: &str, limit: Option<u32>| {
-        let limit = limit.map(|requests_per_unit| RateLimit { requests_per_unit, unit: Unit::Month.into() });
+        let limit = limit
+            .map(|requests_per_unit| RateLimit { requests_per_unit, unit: Unit::Month.into() });
         let entries = vec![Entry { key: "user".to_owned(), value: "ann".to_owned() }];
         let descriptors = vec![RateLimitDescriptor { entries, limit, hits_addend: None }];
-        let message =
-            RateLimitRequest { domain: domain.to_owned(), descriptors, hits_addend: 0 }.encode_to_vec();
+        let message = RateLimitRequest { domain: domain.to_owned(), descriptors, hits_addend: 0 }
+            .encode_to_vec();
         let body = [&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat();
         let url = format!(
             "https://{}/envoy.service.ratelimit.v3.RateLimitService/ShouldRateLimit",
@@ -175,9 +188,12 @@ fn envoy_counts_with_a_password_and_its_own_limit() {
         if !login.is_empty() {
             request = request.header("authorization", format!("Basic {}", STANDARD.encode(login)));
         }
-        let (head, body) = envoy.request(request.body(Full::from(body)).unwrap()).await.unwrap().into_parts();
+        let (head, body) =
+            envoy.request(request.body(Full::from(body)).unwrap()).await.unwrap().into_parts();
         match body.collect().await.unwrap().to_bytes().get(5..) {
-            Some(message) => format!("{:?}", RateLimitResponse::decode(message).unwrap().overall_code()),
+            Some(message) => {
+                format!("{:?}", RateLimitResponse::decode(message).unwrap().overall_code())
+            }
             None => head.headers["grpc-status"].to_str().unwrap().to_owned(),
         }
     };

@@ -9,8 +9,12 @@ use std::process::Stdio;
 fn piped(cluster: &Cluster, line: &str, input: &[u8]) -> (i32, Vec<u8>) {
     let mut command = quorate();
     command.args(line.split(' ')).args(["--endpoints", &cluster.endpoints()]);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
 
     let output = child.wait_with_output().unwrap();
@@ -42,17 +46,26 @@ fn scripts_get_exact_bytes_and_exit_codes() {
     for line in ["redis get bytes", "kv get bytes --keyspace redis"] {
         assert_eq!(piped(&cluster, line, b""), (0, b"\xff\0\n".into()), "{line}");
     }
-    assert_eq!(piped(&cluster, "redis", b"multi\nincr 'a b'\n\nexec\n"), (0, b"OK\nQUEUED\n1\n".into()));
+    assert_eq!(
+        piped(&cluster, "redis", b"multi\nincr 'a b'\n\nexec\n"),
+        (0, b"OK\nQUEUED\n1\n".into())
+    );
 
     // None of these may add or delete a key.
     assert_eq!(piped(&cluster, "redis", b"select none\nflushdb\n").0, 1);
     assert_eq!(piped(&cluster, "redis", b"multi\nflushdb\n").0, 1);
     assert_eq!(piped(&cluster, "redis", b"multi\nincr bytes\nexec\nflushdb\n").0, 1);
-    assert_eq!(piped(&cluster, "redis", b"watch bytes\nset bytes x\nmulti\nget x\nexec\nflushdb\n").0, 1);
+    assert_eq!(
+        piped(&cluster, "redis", b"watch bytes\nset bytes x\nmulti\nget x\nexec\nflushdb\n").0,
+        1
+    );
     assert_eq!(piped(&cluster, "redis", b"unsubscribe a b\nflushdb\n").0, 2);
-    for line in
-        ["redis del bytes --misspelled", "redis del bytes -n 3", "redis -h host flushdb", "redis select 3"]
-    {
+    for line in [
+        "redis del bytes --misspelled",
+        "redis del bytes -n 3",
+        "redis -h host flushdb",
+        "redis select 3",
+    ] {
         assert_eq!(piped(&cluster, line, b"").0, 2, "{line}");
     }
     assert_eq!(piped(&cluster, "kv put new 1 --keyspace redis --lease a", b"").0, 2);
@@ -69,7 +82,10 @@ fn scripts_get_exact_bytes_and_exit_codes() {
 fn a_batch_whose_reader_has_left_is_no_success() {
     let cluster = Cluster::start(&launcher().nodes(1));
     let mut command = quorate();
-    command.args(["redis", "--endpoints", &cluster.endpoints()]).stdin(Stdio::piped()).stdout(Stdio::piped());
+    command
+        .args(["redis", "--endpoints", &cluster.endpoints()])
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
 
     drop(child.stdout.take());
@@ -81,8 +97,10 @@ fn a_batch_whose_reader_has_left_is_no_success() {
 fn a_subscriber_prints_each_message() {
     let cluster = Cluster::start(&launcher().nodes(1));
     let dir = tempfile::tempdir().unwrap();
-    let mut subscriber =
-        start(&["redis", "subscribe", "news", "--to", &cluster[0].addresses.redis], &dir.path().join("log"));
+    let mut subscriber = start(
+        &["redis", "subscribe", "news", "--to", &cluster[0].addresses.redis],
+        &dir.path().join("log"),
+    );
 
     subscriber.wait_for("news");
     cluster.run("redis publish news hello");

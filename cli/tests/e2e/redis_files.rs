@@ -1,4 +1,5 @@
-//! Moves data from Redis to a node and back through dump files. Redis' own digest shows that nothing is lost.
+//! Moves data from Redis to a node and back through dump files. Redis' own digest shows that
+//! nothing is lost.
 
 use crate::cluster::{Cluster, launcher, redis_as_root};
 use crate::process::{run, take_turn, wait_until};
@@ -19,13 +20,15 @@ pub fn redis(directory: &Path, file: &str) -> Option<(Server, Connection)> {
 }
 
 pub fn send_request(connection: &mut Connection, line: &str) -> Reply {
-    let reply = connection
-        .send_request(&line.split(' ').map(|word| Bytes::from(word.to_owned())).collect::<Vec<_>>());
+    let reply = connection.send_request(
+        &line.split(' ').map(|word| Bytes::from(word.to_owned())).collect::<Vec<_>>(),
+    );
     assert!(!reply.is_error(), "{line}: {reply:?}");
     reply
 }
 
-/// Writes values of every type, with few and with many elements, so that Redis uses its different encodings.
+/// Writes values of every type, with few and with many elements, so that Redis uses its different
+/// encodings.
 pub fn fill(connection: &mut Connection) {
     let long = "x".repeat(5_000);
     for line in [
@@ -52,10 +55,14 @@ pub fn fill(connection: &mut Connection) {
     ] {
         send_request(connection, line);
     }
-    for (command, key) in
-        [("RPUSH", "many-elements"), ("SADD", "many-names"), ("HSET", "many-fields"), ("ZADD", "many-scores")]
-    {
-        let elements: Vec<String> = (0..2_000).map(|number| format!("{number} element-{number}")).collect();
+    for (command, key) in [
+        ("RPUSH", "many-elements"),
+        ("SADD", "many-names"),
+        ("HSET", "many-fields"),
+        ("ZADD", "many-scores"),
+    ] {
+        let elements: Vec<String> =
+            (0..2_000).map(|number| format!("{number} element-{number}")).collect();
         send_request(connection, &format!("{command} {key} {}", elements.join(" ")));
     }
 }
@@ -91,7 +98,11 @@ fn redis_data_comes_and_goes_by_files() {
     };
     let loaded = load(&[]);
     assert!(loaded.status.success(), "{}", said(&loaded));
-    assert!(said(&loaded).contains("16 keys") && said(&loaded).contains("2 streams"), "{}", said(&loaded));
+    assert!(
+        said(&loaded).contains("16 keys") && said(&loaded).contains("2 streams"),
+        "{}",
+        said(&loaded)
+    );
     let again = load(&[]);
     assert!(!again.status.success() && said(&again).contains("--replace"), "{}", said(&again));
     assert!(load(&["--replace", "--yes"]).status.success());
@@ -121,10 +132,11 @@ fn redis_data_comes_and_goes_by_files() {
     assert_eq!(send_request(&mut ours_live, "LB.RANK game ann"), rank);
 }
 
-/// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for etcd and Redis
-/// clients.
+/// A node of a new cluster with a keyspace of this level in database 2. Returns its addresses for
+/// etcd and Redis clients.
 fn start_carts(name: &str, level: &str) -> (Cluster, String, String) {
-    let declaration = format!("[[keyspace]]\nname = 'carts'\ndata = 'redis'\nselect = 2\nlevel = {level}\n");
+    let declaration =
+        format!("[[keyspace]]\nname = 'carts'\ndata = 'redis'\nselect = 2\nlevel = {level}\n");
     let mut cluster = Cluster::prepare(&launcher().nodes(1).config(&declaration));
     let Addresses { client, redis, peer } = cluster[0].addresses.clone();
     // The ID of a replica follows from its name, and the data must move between different replicas.
@@ -157,7 +169,16 @@ fn a_backup_of_many_shards_shows_one_moment_while_clients_write() {
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     for _ in 0..3 {
         let saved = std::thread::scope(|scope| {
-            let save = ["snapshot", "save", &file, "--yes", "--endpoints", &clients, "--keyspace", "carts"];
+            let save = [
+                "snapshot",
+                "save",
+                &file,
+                "--yes",
+                "--endpoints",
+                &clients,
+                "--keyspace",
+                "carts",
+            ];
             let saving = scope.spawn(move || run(&save));
             while !saving.is_finished() {
                 let Reply::Integer(count) = send_request(&mut old, "INCR first") else {
@@ -186,8 +207,13 @@ fn a_causal_keyspace_is_saved_and_loaded_into_a_new_cluster() {
     let dir = tempfile::tempdir().unwrap();
     let (_old, clients, address) = start_carts("old", "'causal'");
     let mut old = open(&address);
-    for line in ["SADD cart apple pear", "SREM cart pear", "INCRBY visits 3", "INCR visits", "ZADD top 5 ann"]
-    {
+    for line in [
+        "SADD cart apple pear",
+        "SREM cart pear",
+        "INCRBY visits 3",
+        "INCR visits",
+        "ZADD top 5 ann",
+    ] {
         send_request(&mut old, line);
     }
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
@@ -208,17 +234,25 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
     let dir = tempfile::tempdir().unwrap();
     let (_old, clients, address) = start_carts("old", "'linearizable'");
     let mut old = open(&address);
-    for line in ["SET a 1", "RPUSH l 1", "RPUSH m 1", "XADD s * f v", "HSETEX h EX 999 FIELDS 2 a 1 b 2"] {
+    for line in
+        ["SET a 1", "RPUSH l 1", "RPUSH m 1", "XADD s * f v", "HSETEX h EX 999 FIELDS 2 a 1 b 2"]
+    {
         send_request(&mut old, line);
     }
     let file = dir.path().join("carts.rdb").to_str().unwrap().to_owned();
     assert!(
-        run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"]).status.success()
+        run(&["snapshot", "save", &file, "--endpoints", &clients, "--keyspace", "carts"])
+            .status
+            .success()
     );
     let (_new, _, address) = start_carts("new", "'causal'");
     let refused = said(&run(&["import", &file, "--to", &address]));
-    let parts =
-        ["nothing was written", "2 keys, such as", "1 key, such as s: a stream", "1 key, such as h: fields"];
+    let parts = [
+        "nothing was written",
+        "2 keys, such as",
+        "1 key, such as s: a stream",
+        "1 key, such as h: fields",
+    ];
     assert!(parts.iter().all(|part| refused.contains(part)), "{refused}");
     let mut new = open(&address);
     assert_eq!(send_request(&mut new, "DBSIZE"), Reply::Integer(0));
@@ -232,7 +266,10 @@ fn what_a_causal_keyspace_cannot_hold_is_named_before_anything_is_written() {
 fn fetch_dump(node: &quorate_processes::Node, dir: &Path) -> String {
     let path = format!("{}/{}.rdb", dir.display(), node.name);
     let url = format!("redis://root:pw@{}", node.addresses.redis);
-    let output = std::process::Command::new("redis-cli").args(["-u", &url, "--rdb", &path]).output().unwrap();
+    let output = std::process::Command::new("redis-cli")
+        .args(["-u", &url, "--rdb", &path])
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
     path
 }
@@ -244,8 +281,10 @@ fn files_that_lack_a_shard_are_refused() {
     if redis(dir.path(), "unused.rdb").is_none() {
         return;
     }
-    let declaration = "[[keyspace]]\nname = 'redis'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 6\n";
-    let source = Cluster::start(&launcher().config(declaration).flags(&["--redis-followers", "redirect"]));
+    let declaration =
+        "[[keyspace]]\nname = 'redis'\ndata = 'redis'\nlevel = 'linearizable'\nshards = 6\n";
+    let source =
+        Cluster::start(&launcher().config(declaration).flags(&["--redis-followers", "redirect"]));
     source.run("keyspace split redis");
     let destination = Cluster::start(&launcher().nodes(1));
     let is_refused = |files: &[String]| {

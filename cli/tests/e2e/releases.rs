@@ -1,4 +1,5 @@
-//! This version reads the data directory and the backup of each release. `cli/fixtures/record.py` has written them.
+//! This version reads the data directory and the backup of each release. `cli/fixtures/record.py`
+//! has written them.
 
 use crate::process::{free_address, run, start, take_turn};
 use crate::teams::Redis;
@@ -15,7 +16,10 @@ fn succeed(line: &str) -> String {
 
 #[test]
 fn the_data_and_the_backup_of_each_release_are_read() {
-    if ["tar", "gzip"].iter().any(|program| Command::new(program).arg("--version").output().is_err()) {
+    if ["tar", "gzip"]
+        .iter()
+        .any(|program| Command::new(program).arg("--version").output().is_err())
+    {
         return quorate_processes::skip("tar or gzip is not installed");
     }
 
@@ -46,8 +50,9 @@ fn check_node(flags: &str, log: &Path) {
     let line = format!("serve {flags} --listen-client {clients} --listen-redis {redis}");
     let mut node = start(&line.split(' ').collect::<Vec<_>>(), log);
     node.wait_for("ready: ");
-    let as_user =
-        |user, line: &str| succeed(&format!("{line} --user {user}:pw --endpoints {clients} --timeout 30s"));
+    let as_user = |user, line: &str| {
+        succeed(&format!("{line} --user {user}:pw --endpoints {clients} --timeout 30s"))
+    };
     assert_eq!(as_user("shop", "kv get --prefix in-"), "in-log\tnew\nin-tables\tnew\n");
     assert!(as_user("root", "kv lease ttl abc --with-keys").contains("leased"));
     assert!(as_user("root", "saga show order-1").contains("approve"));

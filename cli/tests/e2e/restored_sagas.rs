@@ -5,7 +5,8 @@ use crate::process::{run, wait_until};
 use crate::web::Web;
 use serde_json::{Value, json};
 
-const APPROVAL: &str = "[saga]\nname = 'approval'\n[[step]]\nname = 'approve'\nkind = 'wait'\nsignal = true";
+const APPROVAL: &str =
+    "[saga]\nname = 'approval'\n[[step]]\nname = 'approve'\nkind = 'wait'\nsignal = true";
 
 #[test]
 #[ignore = "slow"]
@@ -57,8 +58,12 @@ fn a_restore_ends_locks_and_keeps_idempotency_keys_and_ended_sagas() {
         let web = Web::as_root(cluster.endpoint(0)).with("idempotency-key", "k");
         serde_json::from_str(&web.send(line, &body.to_string()).body).unwrap()
     };
-    let pay = |cluster: &Cluster| send(cluster, "POST /v1/idempotency/pay", json!({ "fingerprint": "f" }));
-    let count = |cluster: &Cluster| send(cluster, "POST /v1/keyspaces/redis/commands", json!(["INCR", "n"]));
+    let pay = |cluster: &Cluster| {
+        send(cluster, "POST /v1/idempotency/pay", json!({ "fingerprint": "f" }))
+    };
+    let count = |cluster: &Cluster| {
+        send(cluster, "POST /v1/keyspaces/redis/commands", json!(["INCR", "n"]))
+    };
 
     let old = Cluster::start(&steady().nodes(1));
     assert_eq!(
@@ -76,7 +81,8 @@ fn a_restore_ends_locks_and_keeps_idempotency_keys_and_ended_sagas() {
     old.run(&format!("backup enable {backup}"));
 
     let mut new = Cluster::prepare(&steady().nodes(1));
-    let node = format!("--data-dir {} --cluster n1={}", new[0].data.display(), new[0].addresses.peer);
+    let node =
+        format!("--data-dir {} --cluster n1={}", new[0].data.display(), new[0].addresses.peer);
     let line = format!("backup restore-cluster {backup} --cluster-token e2e {node}");
     let restored = run(&Vec::from_iter(line.split(' ')));
     assert!(restored.status.success(), "{restored:?}");

@@ -1,7 +1,9 @@
 //! An order passes the gateway, a saga, a relay and a consumer, in a cluster with TLS and users.
 
 use crate::cluster::{Cluster, secured};
-use crate::events::{AMOUNT, SIGNING_KEY, TIMEOUT, TRACEPARENT, check_signature, receiver, spans, with_tls};
+use crate::events::{
+    AMOUNT, SIGNING_KEY, TIMEOUT, TRACEPARENT, check_signature, receiver, spans, with_tls,
+};
 use crate::pki::{Authority, CertificateOptions, side};
 use crate::process::{Process, free_address, quorate, start, take_turn};
 use quorate_http::{HttpClient, Request};
@@ -55,7 +57,8 @@ fn start_cluster(dir: &Path, service: &str, collector: &str) -> Cluster {
         .flag("--saga-hosts", hosts)
         .flag("--otlp-endpoint", collector)
         .start();
-    write(dir.join("order.toml"), ORDER.replace("SERVICE", service).replace("REDIS", &redis)).unwrap();
+    write(dir.join("order.toml"), ORDER.replace("SERVICE", service).replace("REDIS", &redis))
+        .unwrap();
     for line in [
         "role add shop",
         "role grant shop readwrite --keyspace redis --prefix shop:",
@@ -87,41 +90,61 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     let dir = dir.path();
     let authority = Authority::new(dir, "services");
     let server = side(Some(authority.issue("service", &CertificateOptions::default())), &authority);
-    authority.issue("client", &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() });
+    authority.issue(
+        "client",
+        &CertificateOptions { is_for_clients: true, ..CertificateOptions::default() },
+    );
     let [(collector, exports), (service, charges), (mailer, mails)] =
         [(); 3].map(|()| runtime.block_on(receiver()));
     std::fs::copy(&authority.file, dir.join("trusted.pem")).unwrap();
     let cluster = start_cluster(dir, &runtime.block_on(with_tls(service, &server)), &collector);
     let front = free_address();
     let config = dir.join("gateway.toml");
-    let upstream = format!("hosts = ['{}'], tls.ca = '{}'", cluster.endpoint(0), cluster.ca_file().display());
+    let upstream =
+        format!("hosts = ['{}'], tls.ca = '{}'", cluster.endpoint(0), cluster.ca_file().display());
     write(
         &config,
-        format!("listen = '{front}'\nupstream.sagas = {{ {upstream} }}\n[[route]]\nupstream = 'sagas'"),
+        format!(
+            "listen = '{front}'\nupstream.sagas = {{ {upstream} }}\n[[route]]\nupstream = 'sagas'"
+        ),
     )
     .unwrap();
     let mut gateway = start(
-        &["service", "gateway", "--config", config.to_str().unwrap(), "--otlp-endpoint", &collector],
+        &[
+            "service",
+            "gateway",
+            "--config",
+            config.to_str().unwrap(),
+            "--otlp-endpoint",
+            &collector,
+        ],
         &dir.join("gateway"),
     );
     gateway.wait_for("serves clients");
 
     let client = HttpClient::new(TlsOptions::default(), TIMEOUT);
     let send = |request: http::request::Builder, body: String| {
-        let response =
-            runtime.block_on(client.send(request.body(body.into()).unwrap(), TIMEOUT, 1 << 20)).unwrap();
+        let response = runtime
+            .block_on(client.send(request.body(body.into()).unwrap(), TIMEOUT, 1 << 20))
+            .unwrap();
         (response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned())
     };
     let post = |path: &str| http::Request::post(format!("http://{front}{path}"));
     let (_, login) =
         send(post("/v3/auth/authenticate"), r#"{"name": "shop", "password": "p@ss"}"#.to_owned());
-    let token = serde_json::from_str::<Value>(&login).unwrap()["token"].as_str().unwrap().to_owned();
+    let token =
+        serde_json::from_str::<Value>(&login).unwrap()["token"].as_str().unwrap().to_owned();
     let input = format!(r#"{{"amount":{AMOUNT},"delay_s":0.2,"wei":25000000000000000001}}"#);
-    let order = |query: &str| post(&format!("/v1/sagas/order?id=o.1{query}")).header("authorization", &token);
+    let order = |query: &str| {
+        post(&format!("/v1/sagas/order?id=o.1{query}")).header("authorization", &token)
+    };
     assert_eq!(send(order("").header("traceparent", TRACEPARENT), input.clone()).0, 202);
 
     let charge = charges.recv_timeout(TIMEOUT).unwrap();
-    assert_eq!((charge.method().as_str(), charge.uri().path()), ("PUT", &*format!("/charges/{AMOUNT}")));
+    assert_eq!(
+        (charge.method().as_str(), charge.uri().path()),
+        ("PUT", &*format!("/charges/{AMOUNT}"))
+    );
     assert!(
         *charge.body() == input && charge.headers()["authorization"] == "Bearer open-sesame",
         "{charge:?}"
@@ -129,14 +152,18 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     check_signature(&charge);
     let trace = charge.headers()["traceparent"].to_str().unwrap();
     let event = |kind| {
-        format!(r#"(gen_random_uuid(), 'payment', 'o.1', '{kind}', '{{"amount": {AMOUNT}}}', '{trace}')"#)
+        format!(
+            r#"(gen_random_uuid(), 'payment', 'o.1', '{kind}', '{{"amount": {AMOUNT}}}', '{trace}')"#
+        )
     };
     let events = ["Seen", "Paid", "Paid"].map(event).join(", ");
     let insert = format!(
         "{} INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, traceparent) VALUES {events}",
         quorate_relay::OUTBOX_SQL
     );
-    assert!(Command::new("psql").args([&database, "-qc", &insert]).output().unwrap().status.success());
+    assert!(
+        Command::new("psql").args([&database, "-qc", &insert]).output().unwrap().status.success()
+    );
     let succeed = |line: String| {
         let mut command = quorate();
         command
@@ -178,7 +205,10 @@ fn an_order_has_one_trace_and_exact_numbers_and_its_calls_authenticate() {
     }
     assert_eq!(ancestors(&charge, &found), expect[1..]);
     let shown = [record, cluster[0].log()].concat();
-    assert!(["sesame", "p@ss", "p%40ss", "whsec_"].iter().all(|secret| !shown.contains(secret)), "{shown}");
+    assert!(
+        ["sesame", "p@ss", "p%40ss", "whsec_"].iter().all(|secret| !shown.contains(secret)),
+        "{shown}"
+    );
 }
 
 #[test]
@@ -190,16 +220,22 @@ fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     let mut cluster = Cluster::prepare(&secured());
     let ca = cluster.ca_file();
     let file = dir.path().join("credentials.toml");
-    write(&file, format!("['*']\nkeyspace = 'default'\ncacert = {ca:?}\nuser = 'shop'\npassword = 'pw'"))
-        .unwrap();
+    write(
+        &file,
+        format!("['*']\nkeyspace = 'default'\ncacert = {ca:?}\nuser = 'shop'\npassword = 'pw'"),
+    )
+    .unwrap();
     cluster[0].flag("--saga-credentials", file).start();
     cluster.run("user add shop:pw --role root");
-    let client =
-        HttpClient::new(TlsOptions { trusted_ca: Some(cluster.ca_file()), ..TlsOptions::default() }, TIMEOUT);
+    let client = HttpClient::new(
+        TlsOptions { trusted_ca: Some(cluster.ca_file()), ..TlsOptions::default() },
+        TIMEOUT,
+    );
     let send_as = |token: &str, line: &str, body: &str| {
         let (method, path) = line.split_once(' ').unwrap();
-        let request =
-            http::Request::builder().method(method).uri(format!("https://{}{path}", cluster.endpoint(0)));
+        let request = http::Request::builder()
+            .method(method)
+            .uri(format!("https://{}{path}", cluster.endpoint(0)));
         let request = request.header("authorization", token).body(body.to_owned().into()).unwrap();
         let response = runtime.block_on(client.send(request, TIMEOUT, 1 << 20)).unwrap();
         assert!(response.status().is_success(), "{line}: {response:?}");
@@ -237,6 +273,7 @@ fn replies_that_are_lost_or_unreadable_have_metrics_and_findings() {
     command("SET orders text");
     wait_for("GET /v1/health", "saga-replies-unreadable");
     assert!(
-        !send("GET /metrics", "").contains("\nquorate_sagas_failed_reads_total{keyspace=\"default\"} 0\n")
+        !send("GET /metrics", "")
+            .contains("\nquorate_sagas_failed_reads_total{keyspace=\"default\"} 0\n")
     );
 }

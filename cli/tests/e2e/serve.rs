@@ -15,8 +15,15 @@ fn serve_refuses_a_directory_of_another_cluster_or_node() {
     // A node is ready when it knows a leader, for which both must run.
     let arguments = |name: &str, token: &str, data: &str, endpoint: &str| {
         let data = dir.path().join(data);
-        let own =
-            ["serve", "--listen-client", endpoint, "--data-dir", data.to_str().unwrap(), "--name", name];
+        let own = [
+            "serve",
+            "--listen-client",
+            endpoint,
+            "--data-dir",
+            data.to_str().unwrap(),
+            "--name",
+            name,
+        ];
         let shared = ["--cluster", &members, "--cluster-token", token];
         [&own[..], &shared].concat().into_iter().map(str::to_owned).collect::<Vec<_>>()
     };
@@ -47,8 +54,11 @@ fn flags_override_variables_and_variables_override_the_file() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let endpoint = free_address();
-    fs::write(dir.path().join("node.toml"), "name = 'file'\nlisten-client = 'file'\ndata-dir = 'of-file'")
-        .unwrap();
+    fs::write(
+        dir.path().join("node.toml"),
+        "name = 'file'\nlisten-client = 'file'\ndata-dir = 'of-file'",
+    )
+    .unwrap();
     let mut command = quorate();
     command.current_dir(&dir).env_remove("QUORATE_LOG").args(["serve", "--name", "flag"]).envs([
         ("QUORATE_CONFIG", "node.toml"),
@@ -72,10 +82,13 @@ fn flags_override_variables_and_variables_override_the_file() {
 #[test]
 fn an_error_names_the_variable() {
     let dir = tempfile::tempdir().unwrap();
-    for (variable, value) in
-        [("QUORATE_WEIGHT", "0"), ("QUORATE_SEGMENT_BYTES", "1"), ("QUORATE_LISTEN_CLIENT", "nowhere")]
-    {
-        let output = quorate().current_dir(&dir).arg("serve").env(variable, value).output().unwrap();
+    for (variable, value) in [
+        ("QUORATE_WEIGHT", "0"),
+        ("QUORATE_SEGMENT_BYTES", "1"),
+        ("QUORATE_LISTEN_CLIENT", "nowhere"),
+    ] {
+        let output =
+            quorate().current_dir(&dir).arg("serve").env(variable, value).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && said.contains(variable), "{said}");
     }
@@ -90,11 +103,25 @@ fn a_node_with_an_initial_password_never_serves_without_a_login() {
     let [clients, redis, metrics] = [(); 3].map(|()| [free_address(), free_address()]);
     let start_node = |at: usize| {
         let mut command = quorate();
-        command.current_dir(&dir).args(["serve", "--name", ["n1", "n2"][at], "--cluster", &members]);
+        command.current_dir(&dir).args([
+            "serve",
+            "--name",
+            ["n1", "n2"][at],
+            "--cluster",
+            &members,
+        ]);
         command.args(["--listen-client", &clients[at], "--listen-redis", &redis[at]]);
-        command.args(["--listen-metrics", &metrics[at], "--initial-root-password-file", "password"]);
+        command.args([
+            "--listen-metrics",
+            &metrics[at],
+            "--initial-root-password-file",
+            "password",
+        ]);
         command.args(["--bcrypt-cost", "4", "--log-level", "info"]);
-        Process::start(&mut command, &tempfile::NamedTempFile::new_in(&dir).unwrap().keep().unwrap().1)
+        Process::start(
+            &mut command,
+            &tempfile::NamedTempFile::new_in(&dir).unwrap().keep().unwrap().1,
+        )
     };
     let send = |address: &str, request: &str| {
         let mut stream = TcpStream::connect(address).unwrap();
@@ -108,18 +135,22 @@ fn a_node_with_an_initial_password_never_serves_without_a_login() {
     };
     let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
 
-    // Alone, the first node has no leader. It responds only to health checks, and tells root what it waits for.
+    // Alone, the first node has no leader. It responds only to health checks, and tells root what
+    // it waits for.
     let mut first = start_node(0);
     first.wait_for("until access control is on");
-    let early = [send(&clients[0], &get("/v1/status")), send(&redis[0], "ECHO before-the-login\r\n")];
+    let early =
+        [send(&clients[0], &get("/v1/status")), send(&redis[0], "ECHO before-the-login\r\n")];
     assert_eq!(start_of(send(&metrics[0], &get("/livez"))), "HTTP/1.1 200");
-    let status = run(&["status", "--endpoints", &clients[0], "--user", "root:first", "--timeout", "30s"]);
+    let status =
+        run(&["status", "--endpoints", &clients[0], "--user", "root:first", "--timeout", "30s"]);
     assert!(String::from_utf8_lossy(&status.stdout).contains("n2 was never started"), "{status:?}");
     let second = start_node(1);
     assert_eq!(early.map(start_of), ["HTTP/1.1 401", "-NOAUTH Auth"]);
 
-    let can_log_in =
-        |user| run(&["kv", "put", "a", "1", "--endpoints", &clients[0], "--user", user]).status.success();
+    let can_log_in = |user| {
+        run(&["kv", "put", "a", "1", "--endpoints", &clients[0], "--user", user]).status.success()
+    };
     assert!(can_log_in("root:first"));
     if !Etcdctl::is_installed() {
         quorate_processes::skip("etcdctl is not installed");

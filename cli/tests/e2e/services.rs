@@ -1,5 +1,5 @@
-//! Each service of a team goes through each event that could lose its state. `docs/operating/services.md` has the
-//! results as a table, and this test compares it.
+//! Each service of a team goes through each event that could lose its state.
+//! `docs/operating/services.md` has the results as a table, and this test compares it.
 
 use crate::cluster::{Cluster, steady};
 use crate::process::{run, wait_until};
@@ -34,8 +34,10 @@ impl<'a> Team<'a> {
         let web = Web::new(cluster.endpoint(0));
         let mut token = None;
         wait_until("the team can log in", || {
-            let login = web
-                .send("POST /v3/auth/authenticate", &json!({ "name": name, "password": "pw" }).to_string());
+            let login = web.send(
+                "POST /v3/auth/authenticate",
+                &json!({ "name": name, "password": "pw" }).to_string(),
+            );
             token = json_of(&login)["token"].as_str().map(str::to_owned);
             token.is_some()
         });
@@ -54,7 +56,8 @@ impl<'a> Team<'a> {
         Redis::log_in(self.cluster, 0, self.name)
     }
 
-    /// Adds a message to a stream in another keyspace, and returns all that the consumer applies then.
+    /// Adds a message to a stream in another keyspace, and returns all that the consumer applies
+    /// then.
     fn consume(&self, message: &str) -> RedisReply {
         let address = &self.cluster[0].addresses.redis;
         let name = self.name;
@@ -107,7 +110,8 @@ impl<'a> Team<'a> {
             Some("started") => "continues",
             _ => "LOST",
         };
-        let repeated = json_of(&self.send("POST /v1/idempotency/pay", id, r#"{"fingerprint": "f"}"#));
+        let repeated =
+            json_of(&self.send("POST /v1/idempotency/pay", id, r#"{"fingerprint": "f"}"#));
         let key = if repeated["response"]["body"] == self.name { "kept" } else { "LOST" };
         let counted = self.send(&format!("POST /v1/limits/api/user={id}"), id, "");
         let limit = if counted.status == 429 { "kept" } else { "RESET" };
@@ -196,7 +200,8 @@ fn each_service_keeps_its_state_through_each_event() {
     let cluster = restore(&backup);
     let shop = Team::log_in(&cluster, "shop");
     wait_until("health names the keyspace", || {
-        let doctor = run(&["status", "--check", "--user", "root:pw", "--endpoints", cluster.endpoint(0)]);
+        let doctor =
+            run(&["status", "--check", "--user", "root:pw", "--endpoints", cluster.endpoint(0)]);
         String::from_utf8_lossy(&doctor.stdout).contains("--needs-operator --keyspace shop")
     });
     check(&cluster, "root", "saga list --keyspace shop --because restored", true, "restore");
@@ -209,14 +214,23 @@ fn the_services_of_a_team_count_for_its_quota() {
     let shop = Team::log_in(&cluster, "shop");
     assert_eq!(shop.send("PUT /v1/sagas/definitions/approval", "a", APPROVAL).status, 200);
     let input = json!("x".repeat(50_000)).to_string();
-    let start = |number: u32| shop.send(&format!("POST /v1/sagas/approval?id={number}"), "a", &input).status;
+    let start = |number: u32| {
+        shop.send(&format!("POST /v1/sagas/approval?id={number}"), "a", &input).status
+    };
     let started = (0..40).take_while(|number| start(*number) == 202).count();
     assert!((10..20).contains(&started), "{started} sagas of 50 kB in 1 MB");
     assert_eq!(start(99), 507);
     let large = json!("x".repeat(50_000)).to_string();
     assert_eq!(shop.send("POST /v1/sagas/0/signal/end", "a", &large).status, 507);
-    assert_eq!(shop.send("POST /v1/sagas/0/signal/approve", "a", "").status, 200, "running sagas can end");
-    assert!(!root(&cluster, "saga list").contains("approval"), "the default keyspace has none of them");
+    assert_eq!(
+        shop.send("POST /v1/sagas/0/signal/approve", "a", "").status,
+        200,
+        "running sagas can end"
+    );
+    assert!(
+        !root(&cluster, "saga list").contains("approval"),
+        "the default keyspace has none of them"
+    );
 }
 
 #[test]

@@ -7,7 +7,8 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// A cluster whose messages take longer than every timeout. It cannot elect a leader, which violates a guarantee.
+/// A cluster whose messages take longer than every timeout. It cannot elect a leader, which
+/// violates a guarantee.
 const SLOW: &str = "\
 format = 1
 nodes = 3
@@ -27,7 +28,12 @@ const CALM: [&str; 6] = ["--nodes", "1", "--faults", "none", "--workload", "regi
 
 fn sim(dir: &Path, arguments: &[&str]) -> Output {
     let _turn = take_turn();
-    Command::new(env!("CARGO_BIN_EXE_quorate")).current_dir(dir).arg("sim").args(arguments).output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_quorate"))
+        .current_dir(dir)
+        .arg("sim")
+        .args(arguments)
+        .output()
+        .unwrap()
 }
 
 fn code_and_text(output: &Output) -> (i32, String) {
@@ -85,7 +91,8 @@ fn a_build_without_bugs_says_which_one_has_them() {
 fn the_verdict_comes_first_and_counters_on_request() {
     let dir = tempfile::tempdir().unwrap();
     for (option, has_counters) in [(&[][..], false), (&["--stats"], true)] {
-        let (_, text) = code_and_text(&sim(dir.path(), &[&CALM[..], &["--seed", "1"], option].concat()));
+        let (_, text) =
+            code_and_text(&sim(dir.path(), &[&CALM[..], &["--seed", "1"], option].concat()));
         assert!(text.starts_with("passed: all guarantees held\n"), "{text}");
         assert_eq!(text.contains("elections won"), has_counters, "{text}");
     }
@@ -95,15 +102,22 @@ fn the_verdict_comes_first_and_counters_on_request() {
 fn a_seed_says_what_happened_and_how_to_get_its_timeline() {
     let dir = tempfile::tempdir().unwrap();
     let (_, text) = code_and_text(&sim(dir.path(), &["--seed", "17"]));
-    for expect in
-        ["becomes the leader", "crashes: ", "must recover", "What was checked:", "are linearizable ("]
-    {
+    for expect in [
+        "becomes the leader",
+        "crashes: ",
+        "must recover",
+        "What was checked:",
+        "are linearizable (",
+    ] {
         assert!(text.contains(expect), "{text}");
     }
 
-    let advice = text.lines().find_map(|line| line.strip_prefix("The timeline, as a page:")).unwrap();
+    let advice =
+        text.lines().find_map(|line| line.strip_prefix("The timeline, as a page:")).unwrap();
     let arguments: Vec<&str> = advice.rsplit_once(" sim ").unwrap().1.split(' ').collect();
-    assert!(sim(dir.path(), &arguments).status.success() && dir.path().join("timeline.html").exists());
+    assert!(
+        sim(dir.path(), &arguments).status.success() && dir.path().join("timeline.html").exists()
+    );
 }
 
 #[test]
@@ -129,7 +143,8 @@ fn a_saved_scenario_replays_its_seed() {
 #[ignore = "slow"]
 fn a_campaign_does_not_depend_on_threads() {
     let dir = tempfile::tempdir().unwrap();
-    let [one, three] = ["1", "3"].map(|threads| json(dir.path(), &["--seeds", "0..4", "--threads", threads]));
+    let [one, three] =
+        ["1", "3"].map(|threads| json(dir.path(), &["--seeds", "0..4", "--threads", threads]));
     for field in ["verdict", "coverage", "never_met", "failures"] {
         assert_eq!(one[field], three[field], "{field}");
     }
@@ -192,8 +207,16 @@ fn the_reader_of_the_output_may_stop_early() {
 #[test]
 fn a_missed_bug_names_its_built_in_scenario() {
     let dir = tempfile::tempdir().unwrap();
-    let missed =
-        ["--protocol", "zab", "--seeds", "0..1", "--faults", "none", "--inject-bug", "join-before-sync"];
+    let missed = [
+        "--protocol",
+        "zab",
+        "--seeds",
+        "0..1",
+        "--faults",
+        "none",
+        "--inject-bug",
+        "join-before-sync",
+    ];
     let (_, text) = code_and_text(&sim(dir.path(), &missed));
     let (_, arguments) = text.split_once("This scenario shows it: quorate sim ").expect(&text);
     let found = sim(dir.path(), &arguments.split_whitespace().collect::<Vec<_>>());

@@ -26,7 +26,10 @@ async fn a_follower_that_is_far_behind_gets_the_log_from_disk() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_follower_that_is_beyond_the_limit_of_the_log_gets_a_snapshot() {
-    assert!(catches_up_by_snapshot(&[&SMALL_SEGMENTS[..], &["--log-retention-bytes", "0"]].concat()).await);
+    assert!(
+        catches_up_by_snapshot(&[&SMALL_SEGMENTS[..], &["--log-retention-bytes", "0"]].concat())
+            .await
+    );
 }
 
 /// Lets a follower miss writes and catch up. Returns whether it got a snapshot.
@@ -86,7 +89,11 @@ async fn check_all(cluster: &Cluster, at: usize) {
         };
         let page = client.range(request).await.unwrap();
         for kv in &page.kvs {
-            assert!(kv.value == value(std::str::from_utf8(&kv.key).unwrap()), "{:?} is damaged", kv.key);
+            assert!(
+                kv.value == value(std::str::from_utf8(&kv.key).unwrap()),
+                "{:?} is damaged",
+                kv.key
+            );
         }
         let Some(last) = page.kvs.last().filter(|_| page.more) else { return };
         first = [&last.key[..], &[0]].concat().into();

@@ -1,4 +1,5 @@
-//! Teams with keyspaces of their own on a cluster of three: homes, scripts, quotas, copies and the audit log.
+//! Teams with keyspaces of their own on a cluster of three: homes, scripts, quotas, copies and the
+//! audit log.
 
 use crate::cluster::{Cluster, steady};
 use crate::process::run;
@@ -16,7 +17,8 @@ fn arguments(cluster: &Cluster, user: &str, line: &str) -> Vec<String> {
     line.split(' ').map(str::to_owned).collect()
 }
 
-/// Runs the program as `user`, and checks whether it succeeds and what it prints. Returns its standard output.
+/// Runs the program as `user`, and checks whether it succeeds and what it prints. Returns its
+/// standard output.
 pub fn check(cluster: &Cluster, user: &str, line: &str, succeeds: bool, expect: &str) -> String {
     let output = run(&arguments(cluster, user, line));
     let [out, err] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
@@ -51,7 +53,9 @@ impl Redis {
     }
 
     pub fn reply(&mut self, line: &str) -> Reply {
-        self.0.send_request(&line.split(' ').map(|word| word.replace('~', " ").into()).collect::<Vec<_>>())
+        self.0.send_request(
+            &line.split(' ').map(|word| word.replace('~', " ").into()).collect::<Vec<_>>(),
+        )
     }
 
     pub fn check(&mut self, line: &str, expect: &str) {
@@ -62,7 +66,11 @@ impl Redis {
     pub fn until(&mut self, line: &str, expect: &str) {
         let deadline = Instant::now() + TIMEOUT;
         while !format!("{:?}", self.reply(line)).contains(expect) {
-            assert!(Instant::now() < deadline, "{line} never gives {expect}: {:?}", self.reply(line));
+            assert!(
+                Instant::now() < deadline,
+                "{line} never gives {expect}: {:?}",
+                self.reply(line)
+            );
         }
     }
 }
@@ -99,8 +107,9 @@ fn owners_and_readers(cluster: &Cluster) {
     check(cluster, "shop", "kv put a 1 --keyspace default", false, "permission denied");
     assert_eq!(check(cluster, "shop", "keyspace list", true, "carts").lines().count(), 3);
     let dir = tempfile::tempdir().unwrap();
-    let save =
-        |keyspace: &str| format!("snapshot save {}/{keyspace} --keyspace {keyspace}", dir.path().display());
+    let save = |keyspace: &str| {
+        format!("snapshot save {}/{keyspace} --keyspace {keyspace}", dir.path().display())
+    };
     ["shop", "carts"]
         .into_iter()
         .for_each(|keyspace| drop(check(cluster, "shop", &save(keyspace), true, "")));
@@ -186,8 +195,20 @@ fn quotas(cluster: &Cluster) {
     check(cluster, "root", again, false, "user small, role small");
     root(cluster, &format!("{again} --keep-rights"));
     root(cluster, "kv put k v --keyspace small");
-    check(cluster, "root", "kv compact 9000000000000000000 --yes --keyspace small", false, "future revision");
-    check(cluster, "root", "snapshot save small.rdb --for-valkey --keyspace small", false, "has etcd keys");
+    check(
+        cluster,
+        "root",
+        "kv compact 9000000000000000000 --yes --keyspace small",
+        false,
+        "future revision",
+    );
+    check(
+        cluster,
+        "root",
+        "snapshot save small.rdb --for-valkey --keyspace small",
+        false,
+        "has etcd keys",
+    );
     root(cluster, "user delete small --yes");
     assert!(!root(cluster, "role list").contains("small"));
 }
@@ -239,7 +260,10 @@ fn copy_redis_data(cluster: &Cluster) {
     shop.check("LB.DROP {b}", "");
     let Reply::Bulk(total) = shop.reply("GET n") else { panic!("there is no counter") };
     let total: i64 = str::from_utf8(&total).unwrap().parse().unwrap();
-    assert!((one + two..=one + two + unknown_one + unknown_two).contains(&total), "{total} of {one} + {two}");
+    assert!(
+        (one + two..=one + two + unknown_one + unknown_two).contains(&total),
+        "{total} of {one} + {two}"
+    );
     for (line, expect) in
         [("HGET h b", "2"), ("SCARD s", "2"), ("ZSCORE z m", "1.5"), ("TTL t", "Integer(99")]
     {
@@ -294,7 +318,11 @@ async fn copy_etcd_keys(cluster: &Cluster) {
     .await
     .unwrap();
     let all = || {
-        shop.range(pb::RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..Default::default() })
+        shop.range(pb::RangeRequest {
+            key: vec![0].into(),
+            range_end: vec![0].into(),
+            ..Default::default()
+        })
     };
     let before = all().await.unwrap();
     check(cluster, "root", "keyspace copy shop shop-new", true, "1 left behind");
@@ -344,7 +372,10 @@ fn audit(cluster: &Cluster) {
             && !log.contains("$2"),
         "{log}"
     );
-    assert!(!events.iter().any(|event| event["action"] == "Put" && event["outcome"] == "ok"), "only deletes");
+    assert!(
+        !events.iter().any(|event| event["action"] == "Put" && event["outcome"] == "ok"),
+        "only deletes"
+    );
 }
 
 /// A tenant sees its own keyspaces, errors and slow commands, on whichever node these are executed.
@@ -357,17 +388,21 @@ fn own_health(cluster: &Cluster) {
         ["app/culprit", "worker"].into_iter().for_each(|part| app.check("SLOWLOG GET 1", part));
         app.check("SLOWLOG GET -2", "ERR count");
         assert!(
-            !format!("{:?}", Redis::log_in(cluster, at, "shop").reply("SLOWLOG GET -1")).contains("culprit")
+            !format!("{:?}", Redis::log_in(cluster, at, "shop").reply("SLOWLOG GET -1"))
+                .contains("culprit")
         );
     }
     let status = |user| {
         let arguments = arguments(cluster, user, "status --json");
-        String::from_utf8(run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).stdout).unwrap()
+        String::from_utf8(run(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).stdout)
+            .unwrap()
     };
     assert!(["root", "app"].map(status).iter().all(|status| status.contains("app/culprit")));
     let other = status("shop");
     assert!(
-        other.contains("\"carts\"") && !other.contains("culprit") && !other.contains("\"name\": \"jobs\""),
+        other.contains("\"carts\"")
+            && !other.contains("culprit")
+            && !other.contains("\"name\": \"jobs\""),
         "{other}"
     );
 }

@@ -1,4 +1,5 @@
-//! Three nodes with mutual TLS among themselves and with their clients, tested with our client and with etcd's.
+//! Three nodes with mutual TLS among themselves and with their clients, tested with our client and
+//! with etcd's.
 
 use crate::cluster::{Cluster, NODES, steady};
 use crate::pki::{Authority, CertificateOptions};
@@ -66,19 +67,24 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
     assert!(said(&get).contains("hello"), "{}", said(&get));
     let redis = secured.quorate(good, &["redis", "incr", "visits"]);
     assert_eq!(said(&redis), "1\n");
-    let without_certificate = secured
-        .quorate(&good[..2], &["redis", "incr", "visits", "--to", &secured.cluster[0].addresses.redis]);
+    let without_certificate = secured.quorate(
+        &good[..2],
+        &["redis", "incr", "visits", "--to", &secured.cluster[0].addresses.redis],
+    );
     assert_eq!(without_certificate.status.code(), Some(3), "{}", said(&without_certificate));
     let first = secured.cluster.endpoint(0);
-    let status =
-        run(&[&["status", "--endpoints", first], &good.iter().map(String::as_str).collect::<Vec<_>>()[..]]
-            .concat());
+    let status = run(&[
+        &["status", "--endpoints", first],
+        &good.iter().map(String::as_str).collect::<Vec<_>>()[..],
+    ]
+    .concat());
     let rows = said(&status).lines().filter(|line| line.ends_with("  up")).count();
     assert_eq!(rows, NODES, "{}", said(&status));
     let bench = secured.quorate(good, &["bench", "put", "--count", "50", "--connections", "2"]);
     assert!(bench.status.success(), "{}", said(&bench));
     let other = Authority::new(secured.dir.path(), "other");
-    let stranger = options(&secured.clients, &other.issue("client", &CertificateOptions::default()));
+    let stranger =
+        options(&secured.clients, &other.issue("client", &CertificateOptions::default()));
     let cases = [&good[..2], &stranger, &[], &["--insecure-skip-tls-verify".to_owned()]];
     for bad in cases {
         let get = secured.quorate(bad, &["kv", "get", "greeting", "--timeout", "500ms"]);
@@ -92,10 +98,17 @@ fn a_cluster_with_mutual_tls_serves_whom_it_knows() {
 
 fn etcdctl(secured: &Secured) {
     let command = |arguments: &[&str]| {
-        let endpoints: Vec<String> =
-            secured.cluster.endpoints().split(',').map(|endpoint| format!("https://{endpoint}")).collect();
+        let endpoints: Vec<String> = secured
+            .cluster
+            .endpoints()
+            .split(',')
+            .map(|endpoint| format!("https://{endpoint}"))
+            .collect();
         let mut command = Command::new("etcdctl");
-        command.env("ETCDCTL_API", "3").args(["--endpoints", &endpoints.join(",")]).args(&secured.options);
+        command
+            .env("ETCDCTL_API", "3")
+            .args(["--endpoints", &endpoints.join(",")])
+            .args(&secured.options);
         command.args(arguments).output()
     };
     let Ok(get) = command(&["get", "greeting"]) else {
@@ -116,10 +129,12 @@ fn certificates_that_nodes_make_themselves_are_enough_for_secrecy() {
     let endpoint = free_address();
     let data = dir.path().join("data");
     let file = dir.path().join("node.toml");
-    let text =
-        format!("data-dir = {data:?}\nlisten-client = {endpoint:?}\nauto-tls = true\npeer-auto-tls = true\n");
+    let text = format!(
+        "data-dir = {data:?}\nlisten-client = {endpoint:?}\nauto-tls = true\npeer-auto-tls = true\n"
+    );
     std::fs::write(&file, text).unwrap();
-    let mut process = start(&["serve", "--config", file.to_str().unwrap()], &dir.path().join("log"));
+    let mut process =
+        start(&["serve", "--config", file.to_str().unwrap()], &dir.path().join("log"));
     process.wait_for("ready: ");
     let made = data.join("fixtures/client/cert.pem");
     let put = ["kv", "put", "a", "1", "--endpoints", &endpoint, "--cacert", made.to_str().unwrap()];

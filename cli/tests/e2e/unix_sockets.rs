@@ -34,7 +34,9 @@ fn clients_connect_over_sockets_beside_tcp() {
 
     fs::write(dir.path().join("file"), "kept").unwrap();
     let long = "a".repeat(200);
-    for (path, reason) in [("etcd.sock", "another process"), ("file", "not a socket"), (&long, "100 bytes")] {
+    for (path, reason) in
+        [("etcd.sock", "another process"), ("file", "not a socket"), (&long, "100 bytes")]
+    {
         let other = ["serve", "--name", "other", "--listen-client", &format!("unix://{path}")];
         let output = quorate().current_dir(&dir).args(other).output().unwrap();
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
@@ -60,7 +62,10 @@ fn clients_connect_over_sockets_beside_tcp() {
     let mut replies = String::new();
     over_socket.write_all(b"GET b\r\nCLIENT LIST\r\nQUIT\r\n").unwrap();
     over_socket.read_to_string(&mut replies).unwrap();
-    assert!(replies.starts_with("$1\r\n2\r\n") && replies.contains(" addr=redis.sock:0 "), "{replies}");
+    assert!(
+        replies.starts_with("$1\r\n2\r\n") && replies.contains(" addr=redis.sock:0 "),
+        "{replies}"
+    );
     assert!(replies.contains(&format!("laddr={redis_tcp}")), "{replies}");
     over_tcp.shutdown(Shutdown::Both).unwrap();
 
@@ -88,7 +93,8 @@ fn all_commands_use_sockets_with_tls() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let source = dir.path().join("source.sock");
-    let Some(redis) = quorate_redis_oracle::Server::start_with(&["--unixsocket", source.to_str().unwrap()])
+    let Some(redis) =
+        quorate_redis_oracle::Server::start_with(&["--unixsocket", source.to_str().unwrap()])
     else {
         return;
     };
@@ -99,7 +105,8 @@ fn all_commands_use_sockets_with_tls() {
         command
     };
     assert!(in_dir("init localhost --dir tls").output().unwrap().status.success());
-    let mut serve = in_dir("serve --listen-client unixs://etcd.sock --listen-redis unix://redis.sock");
+    let mut serve =
+        in_dir("serve --listen-client unixs://etcd.sock --listen-redis unix://redis.sock");
     serve.args(["--cert-file", "tls/n1/node.pem", "--key-file", "tls/n1/node-key.pem"]);
     let mut node = Process::start(&mut serve, &dir.path().join("log"));
     node.wait_for("ready: ");
@@ -110,23 +117,29 @@ fn all_commands_use_sockets_with_tls() {
         ("import redis+unix://source.sock --to unix://redis.sock", "done"),
         ("kv get color --keyspace redis", "red"),
     ] {
-        let output =
-            in_dir(&format!("{line} --endpoints unixs://etcd.sock --cacert tls/ca.pem")).output().unwrap();
+        let output = in_dir(&format!("{line} --endpoints unixs://etcd.sock --cacert tls/ca.pem"))
+            .output()
+            .unwrap();
         assert!(
             output.status.success() && String::from_utf8_lossy(&output.stdout).contains(expect),
             "{line}: {output:?}"
         );
     }
     assert!(
-        !in_dir("kv get a --endpoints unixs://etcd.sock --timeout 1s").output().unwrap().status.success()
+        !in_dir("kv get a --endpoints unixs://etcd.sock --timeout 1s")
+            .output()
+            .unwrap()
+            .status
+            .success()
     );
 }
 
 #[test]
 fn clients_of_a_socket_get_no_redirects() {
     let dir = tempfile::tempdir().unwrap();
-    let mut cluster =
-        Cluster::prepare(&steady().without_logins().nodes(2).flags(&["--redis-followers", "redirect"]));
+    let mut cluster = Cluster::prepare(
+        &steady().without_logins().nodes(2).flags(&["--redis-followers", "redirect"]),
+    );
     for node in cluster.iter_mut() {
         node.addresses.redis += &format!(",unix://{}/{}", dir.path().display(), node.name);
     }

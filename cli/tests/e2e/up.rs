@@ -38,7 +38,11 @@ fn refused(arguments: &str, reason: &str) {
 /// The same where `dir` is the current directory.
 fn printed_in(dir: &Path, arguments: &str) -> String {
     let output = process::quorate().current_dir(dir).args(arguments.split(' ')).output().unwrap();
-    assert!(output.status.success(), "{arguments} fails: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{arguments} fails: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8(output.stdout).unwrap()
 }
 
@@ -50,7 +54,8 @@ fn up(dir: &Path, arguments: &str) -> (Process, String) {
     (process, greeting)
 }
 
-/// An address for `up`, whose nodes also take the next ports. These tests ask for at most five nodes.
+/// An address for `up`, whose nodes also take the next ports. These tests ask for at most five
+/// nodes.
 fn first_address() -> String {
     format!("127.0.0.1:{}", quorate_processes::free_ports(5).unwrap())
 }
@@ -68,10 +73,15 @@ fn up_resumes_its_data_and_guards_it() {
     let endpoint = first_address();
     let arguments = format!("--port {} --data-dir {data}", port(&endpoint));
     let keyspaces = dir.path().join("orders.toml");
-    std::fs::write(&keyspaces, "[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n").unwrap();
-    let (process, greeting) = up(dir.path(), &format!("{arguments} --config {}", keyspaces.display()));
+    std::fs::write(&keyspaces, "[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n")
+        .unwrap();
+    let (process, greeting) =
+        up(dir.path(), &format!("{arguments} --config {}", keyspaces.display()));
     assert!(greeting.starts_with("A cluster of 3 nodes is ready ("), "{greeting}");
-    assert!(greeting.contains(&format!("http://{endpoint}")) && greeting.contains("  leader"), "{greeting}");
+    assert!(
+        greeting.contains(&format!("http://{endpoint}")) && greeting.contains("  leader"),
+        "{greeting}"
+    );
     assert!(greeting.contains(&format!("data in {data}")), "{greeting}");
     printed(&format!("kv put greeting hello --endpoints {endpoint} --keyspace orders"));
     check_status(&endpoint);
@@ -89,15 +99,17 @@ fn up_resumes_its_data_and_guards_it() {
     assert_eq!(redis_response(redis, "SELECT 1\r\nSET k v\r\n"), "+OK\r\n+OK\r\n+OK\r\n");
     assert!(process.terminate().success());
     refused(&format!("up {arguments} --nodes 5"), "contains a cluster of 3 nodes, not 5");
-    let players =
-        "[[keyspace]]\nname = \"players\"\nlevel = \"linearizable\"\ndata = \"redis\"\nselect = 1\n";
+    let players = "[[keyspace]]\nname = \"players\"\nlevel = \"linearizable\"\ndata = \"redis\"\nselect = 1\n";
     let more = std::fs::read_to_string(&keyspaces).unwrap() + players;
     std::fs::write(&keyspaces, more).unwrap();
     refused(&format!("up {arguments} --config {}", keyspaces.display()), "would hide the keys");
 
     let (process, _) = up(dir.path(), &arguments);
     let found = printed(&format!("kv get greeting --endpoints {endpoint} --keyspace orders"));
-    assert!(found.contains("hello"), "the second run has the first one's keyspaces and data: {found}");
+    assert!(
+        found.contains("hello"),
+        "the second run has the first one's keyspaces and data: {found}"
+    );
     check_backup(&endpoint, dir.path());
     assert!(process.terminate().success());
 }
@@ -118,13 +130,17 @@ fn check_backup(endpoint: &str, dir: &Path) {
     printed_in(dir, &format!("snapshot restore backup {node}"));
     let data = dir.join("restored");
     let node = node.replace("restored", data.to_str().unwrap());
-    // On Kubernetes, a node must be able to join again if it loses its data, and a restored one has the same options.
+    // On Kubernetes, a node must be able to join again if it loses its data, and a restored one has
+    // the same options.
     let serve = format!(
         "serve {node} --cluster-state existing --join {peer} --listen-client {client} --listen-redis {redis}"
     );
     let mut process = start(&serve.split(' ').collect::<Vec<_>>(), &dir.join("restored.log"));
     process.wait_for("ready: ");
-    assert!(printed(&format!("kv get greeting --endpoints {client} --keyspace orders")).contains("hello"));
+    assert!(
+        printed(&format!("kv get greeting --endpoints {client} --keyspace orders"))
+            .contains("hello")
+    );
     assert!(printed(&format!("kv get place --endpoints {client}")).contains("here"));
     assert_eq!(redis_response(&redis, "SELECT 1\r\nGET k\r\n"), "+OK\r\n$1\r\nv\r\n+OK\r\n");
     let elsewhere = quorate(&format!("kv get greeting --endpoints {client}"));
@@ -154,9 +170,16 @@ fn up_takes_another_port_than_a_taken_one_and_forgets_what_is_ephemeral() {
     assert!(greeting.contains("A cluster of 1 node is ready ("), "{greeting}");
     assert!(!greeting.contains(&format!("{USUAL_ENDPOINT}\n")), "{greeting}");
     assert!(greeting.contains("data in memory"), "{greeting}");
-    assert!(greeting.contains("Port 2379 is used by another server: `etcdctl` without a port"), "{greeting}");
-    let endpoint = greeting.lines().find_map(|line| Some(line.split_once("quorate status --endpoints ")?.1));
-    printed(&format!("kv put greeting hello --endpoints {}", endpoint.expect("it prints how to go on")));
+    assert!(
+        greeting.contains("Port 2379 is used by another server: `etcdctl` without a port"),
+        "{greeting}"
+    );
+    let endpoint =
+        greeting.lines().find_map(|line| Some(line.split_once("quorate status --endpoints ")?.1));
+    printed(&format!(
+        "kv put greeting hello --endpoints {}",
+        endpoint.expect("it prints how to go on")
+    ));
     assert!(process.terminate().success());
     let left: Vec<_> =
         std::fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -172,7 +195,11 @@ fn a_killed_process_comes_back_and_nobody_misses_it() {
     let redis = first_address();
     let (mut process, _) = up(
         dir.path(),
-        &format!("--processes --port {} --redis-port {} --data-dir {data}", port(&endpoint), port(&redis)),
+        &format!(
+            "--processes --port {} --redis-port {} --data-dir {data}",
+            port(&endpoint),
+            port(&redis)
+        ),
     );
     let pid = || std::fs::read_to_string(dir.path().join("quorate-data/n1/pid"));
     let first = pid().unwrap();
@@ -222,13 +249,17 @@ fn followers_may_send_redis_clients_to_the_leader() {
     let endpoint = first_address();
     let redis = first_address();
     let ports = format!("--port {} --redis-port {}", port(&endpoint), port(&redis));
-    let (process, greeting) = up(dir.path(), &format!("--ephemeral --redis-followers redirect {ports}"));
-    let after = |line: &str| Some(line.split_once("Redis clients ")?.1.split(' ').next()?.to_owned());
+    let (process, greeting) =
+        up(dir.path(), &format!("--ephemeral --redis-followers redirect {ports}"));
+    let after =
+        |line: &str| Some(line.split_once("Redis clients ")?.1.split(' ').next()?.to_owned());
     let nodes: Vec<String> = greeting.lines().filter_map(after).collect();
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
-        let response: Vec<String> = nodes.iter().map(|node| redis_response(node, "SET foo 1\r\n")).collect();
-        let leader = response.iter().position(|response| response.starts_with("+OK")).unwrap_or_default();
+        let response: Vec<String> =
+            nodes.iter().map(|node| redis_response(node, "SET foo 1\r\n")).collect();
+        let leader =
+            response.iter().position(|response| response.starts_with("+OK")).unwrap_or_default();
         let moved = format!("-MOVED 12182 {}\r\n+OK\r\n", nodes[leader]);
         if response.iter().filter(|response| **response == moved).count() == 2 {
             break;
@@ -260,7 +291,8 @@ fn a_region_that_is_cut_off_keeps_what_its_levels_allow() {
     let _turn = take_turn();
     let dir = tempfile::tempdir().unwrap();
     let chart = dir.path().join("partition.svg");
-    let response = printed(&format!("demo partition --partition 4s --json --chart {}", chart.display()));
+    let response =
+        printed(&format!("demo partition --partition 4s --json --chart {}", chart.display()));
     let response: Value = serde_json::from_str(&response).unwrap();
     let regions = |keyspace: usize, what: &str| response["keyspaces"][keyspace][what].to_string();
     for (keyspace, could_read, could_write) in
@@ -278,11 +310,13 @@ fn levels_are_planned_or_refused() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("keyspaces.toml");
     let declare = |level: &str| {
-        std::fs::write(&file, format!("[[keyspace]]\nname = \"carts\"\nlevel = \"{level}\"\n")).unwrap();
+        std::fs::write(&file, format!("[[keyspace]]\nname = \"carts\"\nlevel = \"{level}\"\n"))
+            .unwrap();
     };
     let name = file.to_str().unwrap();
     declare("sequential");
-    let plan: Value = serde_json::from_str(&printed(&format!("keyspace explain {name} --json"))).unwrap();
+    let plan: Value =
+        serde_json::from_str(&printed(&format!("keyspace explain {name} --json"))).unwrap();
     let text = plan.to_string();
     assert!(text.contains("\"carts\"") && text.contains("\"default\""), "{plan:#}");
     assert!(printed(&format!("keyspace explain {name}")).contains("carts"));

@@ -34,8 +34,10 @@ impl Web {
 
     /// A client that has logged in as `root`.
     pub fn as_root(endpoint: &str) -> Web {
-        Web::new(endpoint)
-            .with("authorization", &format!("Basic {}", STANDARD.encode(format!("root:{ROOT_PASSWORD}"))))
+        Web::new(endpoint).with(
+            "authorization",
+            &format!("Basic {}", STANDARD.encode(format!("root:{ROOT_PASSWORD}"))),
+        )
     }
 
     /// A client that also sends this header.
@@ -48,12 +50,14 @@ impl Web {
     /// Sends a request, such as `POST /v3/kv/put`.
     pub fn send(&self, line: &str, body: &str) -> Reply {
         let (method, path) = line.split_once(' ').unwrap();
-        let request = http::Request::builder().method(method).uri(format!("http://{}{path}", self.endpoint));
+        let request =
+            http::Request::builder().method(method).uri(format!("http://{}{path}", self.endpoint));
         let mut request = request.body(body.to_owned().into()).unwrap();
         request.headers_mut().extend(self.headers.clone());
         // A new connection, because the node may have restarted.
         let client = HttpClient::new(TlsOptions::default(), TIMEOUT);
-        let response = self.runtime.block_on(client.send(request, TIMEOUT, RESPONSE_LEN_MAX_BYTES)).unwrap();
+        let response =
+            self.runtime.block_on(client.send(request, TIMEOUT, RESPONSE_LEN_MAX_BYTES)).unwrap();
         let body = String::from_utf8_lossy(response.body()).into_owned();
         Reply { status: response.status().as_u16(), headers: response.headers().clone(), body }
     }

@@ -1,10 +1,11 @@
 //! Common rules for all calls: the endpoint, the deadline, and whether to repeat a call.
 //!
-//! **Problem.** An endpoint can be down, hang, or lose the response. **Idea.** A call has a single deadline. A read
-//! without a response is repeated on the next endpoint. While there are untried endpoints, each one gets an equal share
-//! of the remaining time, so that one hanging server does not use it up. A write is repeated if it was certainly never
-//! sent, or if it has a number by which the cluster recognizes it (see [`crate::once`]). **Invariant.** A write without
-//! a number is sent at most once.
+//! **Problem.** An endpoint can be down, hang, or lose the response. **Idea.** A call has a single
+//! deadline. A read without a response is repeated on the next endpoint. While there are untried
+//! endpoints, each one gets an equal share of the remaining time, so that one hanging server does
+//! not use it up. A write is repeated if it was certainly never sent, or if it has a number by
+//! which the cluster recognizes it (see [`crate::once`]). **Invariant.** A write without a number
+//! is sent at most once.
 
 use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
@@ -32,12 +33,14 @@ pub(crate) const TOKEN_HEADER: &str = "token";
 
 /// The maximum number of attempts, however long the timeout is.
 const MAX_ATTEMPTS: u32 = 64;
-const PAUSES: Backoff = Backoff { first: Duration::from_millis(25), max: Duration::from_millis(500) };
-/// A write that no endpoint has got is repeated only with this much time left. An attempt that reaches the deadline
-/// would turn "nothing was changed" into an unknown outcome.
+const PAUSES: Backoff =
+    Backoff { first: Duration::from_millis(25), max: Duration::from_millis(500) };
+/// A write that no endpoint has got is repeated only with this much time left. An attempt that
+/// reaches the deadline would turn "nothing was changed" into an unknown outcome.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// The pause after this many consecutive failures. It is random, so that clients do not return together.
+/// The pause after this many consecutive failures. It is random, so that clients do not return
+/// together.
 pub(crate) fn pause(pauses: Backoff, failures: u32) -> Duration {
     // Each state has other random keys.
     pauses.pause(failures, &mut Rng::new(RandomState::new().hash_one(failures)))
@@ -69,7 +72,9 @@ impl Rpc {
     pub(crate) fn failed(self, status: Status, delivery: Delivery) -> Error {
         match delivery {
             Delivery::Refused => Error::Refused { call: self.name, source: status },
-            Delivery::NoResponse if self.writes => Error::OutcomeUnknown { call: self.name, source: status },
+            Delivery::NoResponse if self.writes => {
+                Error::OutcomeUnknown { call: self.name, source: status }
+            }
             Delivery::NoResponse | Delivery::NeverSent => {
                 Error::Unavailable { call: self.name, source: status }
             }
@@ -180,12 +185,20 @@ impl Core {
     }
 
     /// Gives a write its number, and a new one if its session has expired.
-    async fn numbered(&self, call: Rpc, deadline: Instant, send: &Attempt<'_>) -> Result<(), Error> {
+    async fn numbered(
+        &self,
+        call: Rpc,
+        deadline: Instant,
+        send: &Attempt<'_>,
+    ) -> Result<(), Error> {
         for is_last in [false, true] {
-            let number = if call.may_be_numbered { self.number(call, deadline).await? } else { None };
+            let number =
+                if call.may_be_numbered { self.number(call, deadline).await? } else { None };
             let outcome = self.attempts(call, deadline, number.as_ref(), send).await;
             let message = match &outcome {
-                Err(Error::Refused { source, .. } | Error::OutcomeUnknown { source, .. }) => source.message(),
+                Err(Error::Refused { source, .. } | Error::OutcomeUnknown { source, .. }) => {
+                    source.message()
+                }
                 _ => return outcome,
             };
             let is_gone = number.as_ref().is_some_and(|number| number.session_is_gone(message));
@@ -213,7 +226,8 @@ impl Core {
                     let _opening = self.once.opening.lock().await;
                     if self.once.must_open() {
                         match self.open_session(call, deadline).await {
-                            // A quota, for example. This write is sent only once, and the next one asks again.
+                            // A quota, for example. This write is sent only once, and the next one
+                            // asks again.
                             Err(Error::Refused { .. }) => return Ok(None),
                             opened => opened?,
                         }
@@ -235,7 +249,8 @@ impl Core {
                 Ok(response.into_parts().0)
             })
         };
-        // An error names what the caller has requested. That write was not sent, so nothing was changed.
+        // An error names what the caller has requested. That write was not sent, so nothing was
+        // changed.
         let call = Rpc::read(write.name);
         match self.attempts(call, deadline, None, &send).await {
             Err(Error::Refused { source, .. })
@@ -300,7 +315,9 @@ impl Core {
             let may_repeat = match delivery {
                 Delivery::Refused => false,
                 Delivery::NeverSent => {
-                    self.config.waits_for_majority || self.channels.len() > 1 || !is_cut_off(&status)
+                    self.config.waits_for_majority
+                        || self.channels.len() > 1
+                        || !is_cut_off(&status)
                 }
                 Delivery::NoResponse => may_go_on && is_transient(&status),
             };
@@ -310,7 +327,8 @@ impl Core {
             let all_tried = attempt as usize >= self.channels.len();
             rounds += u32::from(all_tried);
             let wait = if all_tried { pause(PAUSES, rounds) } else { Duration::ZERO };
-            let is_unsent = all_tried && call.writes && !may_be_done && delivery == Delivery::NeverSent;
+            let is_unsent =
+                all_tried && call.writes && !may_be_done && delivery == Delivery::NeverSent;
             let needed = if is_unsent { WRITE_TIME_MIN } else { Duration::ZERO };
             let mut repeats =
                 may_repeat && attempt < MAX_ATTEMPTS && Instant::now() + wait + needed < deadline;
@@ -322,7 +340,8 @@ impl Core {
             if !repeats {
                 // The result of the last attempt says nothing about earlier ones.
                 let speaks_for_all = !may_be_done || once::was_done(status.message());
-                return Err(call.failed(status, if speaks_for_all { delivery } else { Delivery::NoResponse }));
+                return Err(call
+                    .failed(status, if speaks_for_all { delivery } else { Delivery::NoResponse }));
             }
             may_be_done |= call.writes && delivery == Delivery::NoResponse;
         }
@@ -408,15 +427,19 @@ impl Core {
             let password = user.password.clone();
             let request = headers.map(|()| pb::AuthenticateRequest { name, password });
             Box::pin(async {
-                let response = pb::auth_client::AuthClient::new(channel).authenticate(request).await?;
+                let response =
+                    pb::auth_client::AuthClient::new(channel).authenticate(request).await?;
                 let token = header("token", Some(&response.get_ref().token));
-                *locked(&self.token) = token.map_err(|_| Status::data_loss("the token is no text"))?;
+                *locked(&self.token) =
+                    token.map_err(|_| Status::data_loss("the token is no text"))?;
                 Ok(response.into_parts().0)
             })
         };
         match self.attempts(Rpc::read("authenticate"), deadline, None, &send).await {
             // So clients can have their passwords before access control is enabled.
-            Err(Error::Refused { source, .. }) if source.message().ends_with("is not enabled") => Ok(()),
+            Err(Error::Refused { source, .. }) if source.message().ends_with("is not enabled") => {
+                Ok(())
+            }
             done => done,
         }
     }

@@ -19,30 +19,36 @@ use crate::pb::kv_client::KvClient;
 use crate::pb::lease_client::LeaseClient;
 use crate::pb::maintenance_client::MaintenanceClient;
 use crate::{
-    Config, Counted, Error, Guard, KeepAlive, Keys, Keyspace, SnapshotStream, Txn, WatchOptions, Watcher, pb,
-    rate_limit,
+    Config, Counted, Error, Guard, KeepAlive, Keys, Keyspace, SnapshotStream, Txn, WatchOptions,
+    Watcher, pb, rate_limit,
 };
 
 /// A client of one cluster. Clones share its connections.
 ///
-/// Every method fails with [`Error::Unavailable`] or [`Error::Refused`] when nothing was changed, and a method that
-/// writes fails with [`Error::OutcomeUnknown`] when that is not known.
+/// Every method fails with [`Error::Unavailable`] or [`Error::Refused`] when nothing was changed,
+/// and a method that writes fails with [`Error::OutcomeUnknown`] when that is not known.
 #[derive(Clone)]
 pub struct Client {
     core: Arc<Core>,
 }
 
-/// A call in progress. Its code is compiled once, here, and not again in every program that makes the call.
+/// A call in progress. Its code is compiled once, here, and not again in every program that makes
+/// the call.
 pub type CallFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// A unary call: the client type and the method that sends it. `member` is an option that etcd ignores.
+/// A unary call: the client type and the method that sends it. `member` is an option that etcd
+/// ignores.
 macro_rules! unary {
     ($self:ident, $call:expr, $client:ident.$method:ident($request:expr), member: $option:expr) => {{
         let option = MetadataValue::try_from($option).expect("it is ASCII");
-        Box::pin($self.core.call($call, $request, move |channel: Channel, mut request: Request<_>| {
-            request.metadata_mut().insert("quorate-member", option.clone());
-            async { $client::new(channel).$method(request).await }
-        }))
+        Box::pin($self.core.call(
+            $call,
+            $request,
+            move |channel: Channel, mut request: Request<_>| {
+                request.metadata_mut().insert("quorate-member", option.clone());
+                async { $client::new(channel).$method(request).await }
+            },
+        ))
     }};
     ($self:ident, $call:expr, $client:ident.$method:ident($request:expr)) => {
         Box::pin($self.core.call($call, $request, async |channel: Channel, request: Request<_>| {
@@ -139,7 +145,8 @@ impl Client {
         key: impl Into<Bytes>,
         value: impl Into<Bytes>,
     ) -> Result<pb::PutResponse, Error> {
-        self.put_with(pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() }).await
+        self.put_with(pb::PutRequest { key: key.into(), value: value.into(), ..Default::default() })
+            .await
     }
 
     /// Writes one key, with all of the protocol's options.
@@ -153,7 +160,10 @@ impl Client {
     }
 
     /// Deletes keys, with all of the protocol's options.
-    pub fn delete_with(&self, request: pb::DeleteRangeRequest) -> CallFuture<'_, pb::DeleteRangeResponse> {
+    pub fn delete_with(
+        &self,
+        request: pb::DeleteRangeRequest,
+    ) -> CallFuture<'_, pb::DeleteRangeResponse> {
         unary!(self, Rpc::write("delete"), KvClient.delete_range(request))
     }
 
@@ -165,7 +175,11 @@ impl Client {
 
     /// Compacts the history before `revision`. With `physical`, waits until the space is free.
     pub fn compact(&self, revision: i64, physical: bool) -> CallFuture<'_, pb::CompactionResponse> {
-        unary!(self, Rpc::write("compact"), KvClient.compact(pb::CompactionRequest { revision, physical }))
+        unary!(
+            self,
+            Rpc::write("compact"),
+            KvClient.compact(pb::CompactionRequest { revision, physical })
+        )
     }
 
     /// Watches keys. Nothing is sent before you call [`Watcher::next`].
@@ -173,7 +187,8 @@ impl Client {
         Watcher::new(Arc::clone(&self.core), keys.into(), options)
     }
 
-    /// Grants a lease of `ttl_s` seconds. The server may choose a longer time. With an `id` of 0, it chooses the id.
+    /// Grants a lease of `ttl_s` seconds. The server may choose a longer time. With an `id` of 0,
+    /// it chooses the id.
     pub fn lease_grant(&self, ttl_s: i64, id: i64) -> CallFuture<'_, pb::LeaseGrantResponse> {
         unary!(
             self,
@@ -184,7 +199,11 @@ impl Client {
 
     /// Revokes a lease and deletes its keys.
     pub fn lease_revoke(&self, id: i64) -> CallFuture<'_, pb::LeaseRevokeResponse> {
-        unary!(self, Rpc::write("lease revoke"), LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id }))
+        unary!(
+            self,
+            Rpc::write("lease revoke"),
+            LeaseClient.lease_revoke(pb::LeaseRevokeRequest { id })
+        )
     }
 
     /// The remaining time of a lease (−1 if it does not exist), and optionally its keys.
@@ -204,8 +223,8 @@ impl Client {
         KeepAlive::new(Arc::clone(&self.core), id)
     }
 
-    /// Waits for a lock, and holds it as long as this process renews it. If the process stops, the lock is free after
-    /// `ttl`. Elections work in the same way: the holder is the leader.
+    /// Waits for a lock, and holds it as long as this process renews it. If the process stops, the
+    /// lock is free after `ttl`. Elections work in the same way: the holder is the leader.
     ///
     /// # Errors
     /// [`Error::LockLost`] if this process was interrupted for longer than `ttl` while it waited.
@@ -213,8 +232,8 @@ impl Client {
         Guard::acquire(self, name, ttl).await
     }
 
-    /// Counts a request under the rate limits of `domain`. `entries` are pairs of a key and a value that describe it,
-    /// such as `("user", "ann")`. Only Quorate supports this.
+    /// Counts a request under the rate limits of `domain`. `entries` are pairs of a key and a value
+    /// that describe it, such as `("user", "ann")`. Only Quorate supports this.
     pub async fn count(&self, domain: &str, entries: &[(&str, &str)]) -> Result<Counted, Error> {
         rate_limit::count(&self.core, domain, entries).await
     }
@@ -236,8 +255,9 @@ impl Client {
         unary!(self, Rpc::read("status"), MaintenanceClient.status(pb::StatusRequest {}))
     }
 
-    /// Lets the cluster delete the responses that it keeps for [`Config::exactly_once`]. Call it before a program ends.
-    /// It does nothing while a write is in progress. A later write opens a new session.
+    /// Lets the cluster delete the responses that it keeps for [`Config::exactly_once`]. Call it
+    /// before a program ends. It does nothing while a write is in progress. A later write opens a
+    /// new session.
     ///
     /// # Errors
     /// As for a read. The cluster may then keep the session until newer ones replace it.
@@ -298,13 +318,21 @@ impl Client {
         unary!(self, Rpc::write_once("member add"), ClusterClient.member_add(request))
     }
 
-    pub fn member_remove(&self, id: u64, accept_lost_data: bool) -> CallFuture<'_, pb::MemberRemoveResponse> {
+    pub fn member_remove(
+        &self,
+        id: u64,
+        accept_lost_data: bool,
+    ) -> CallFuture<'_, pb::MemberRemoveResponse> {
         let request = pb::MemberRemoveRequest { id, accept_lost_data };
         unary!(self, Rpc::write_once("member remove"), ClusterClient.member_remove(request))
     }
 
     /// Changes the peer URLs of a member.
-    pub fn member_update(&self, id: u64, peer_urls: Vec<String>) -> CallFuture<'_, pb::MemberUpdateResponse> {
+    pub fn member_update(
+        &self,
+        id: u64,
+        peer_urls: Vec<String>,
+    ) -> CallFuture<'_, pb::MemberUpdateResponse> {
         let request = pb::MemberUpdateRequest { id, peer_ur_ls: peer_urls };
         unary!(self, Rpc::write_once("member update"), ClusterClient.member_update(request))
     }

@@ -33,7 +33,8 @@ impl std::fmt::Debug for User {
 /// Change the public fields before [`crate::Client::connect`].
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `host:port`, `http://host:port`, `https://host:port`, `unix://path` or `unixs://path` each; at least one.
+    /// `host:port`, `http://host:port`, `https://host:port`, `unix://path` or `unixs://path` each;
+    /// at least one.
     pub endpoints: Vec<String>,
     pub routing: Routing,
     /// The time limit for a call, including retries.
@@ -44,13 +45,13 @@ pub struct Config {
     pub keyspace: Option<String>,
     /// A token of an earlier session, so that reads are never older than what that session saw.
     pub session: Option<String>,
-    /// Whether to repeat a write without a response. Servers with numbered writes apply it once. With other servers, it
-    /// is sent only once.
+    /// Whether to repeat a write without a response. Servers with numbered writes apply it once.
+    /// With other servers, it is sent only once.
     pub exactly_once: bool,
     /// Whether to repeat a call if the only endpoint responds that it cannot reach a majority.
     pub waits_for_majority: bool,
-    /// TLS options. With them, endpoints without a scheme mean `https://`. Without them, `https://` endpoints are
-    /// verified with the system's authorities.
+    /// TLS options. With them, endpoints without a scheme mean `https://`. Without them, `https://`
+    /// endpoints are verified with the system's authorities.
     pub tls: Option<TlsOptions>,
     /// The user to log in with, if access control is enabled.
     pub user: Option<User>,
@@ -74,12 +75,17 @@ impl Config {
     }
 }
 
-/// The interval of pings on a connection with open calls. etcd disconnects clients that ping more often than every 5 s.
+/// The interval of pings on a connection with open calls. etcd disconnects clients that ping more
+/// often than every 5 s.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Parses an endpoint. `scheme` is for those without one.
-pub(crate) fn endpoint(text: &str, scheme: &str, connect_timeout: Duration) -> Result<Endpoint, Error> {
+pub(crate) fn endpoint(
+    text: &str,
+    scheme: &str,
+    connect_timeout: Duration,
+) -> Result<Endpoint, Error> {
     let bad = || Error::BadEndpoint { endpoint: text.to_owned() };
     // A channel opens a Unix socket by itself only without TLS.
     let text = quorate_tls::socket_url(text).filter(|url| url.starts_with("https")).unwrap_or(text);
@@ -101,7 +107,8 @@ mod tests {
     use std::time::Duration;
 
     fn check(text: &str, expect: Option<&str>) {
-        let found = super::endpoint(text, "http", Duration::from_secs(1)).ok().map(|e| e.uri().to_string());
+        let found =
+            super::endpoint(text, "http", Duration::from_secs(1)).ok().map(|e| e.uri().to_string());
         assert_eq!(found.as_deref(), expect, "{text}");
     }
 

@@ -21,7 +21,8 @@ pub enum Error {
         /// The name of the setting.
         name: &'static str,
     },
-    /// No endpoint responded before the deadline. **Nothing was changed**: the call only reads, or it was never sent.
+    /// No endpoint responded before the deadline. **Nothing was changed**: the call only reads, or
+    /// it was never sent.
     #[error("{call}: no endpoint responded: {}", reason(source))]
     Unavailable {
         call: &'static str,
@@ -29,8 +30,8 @@ pub enum Error {
         #[source]
         source: Status,
     },
-    /// A write was sent, but its response was lost. **It may or may not have been applied**, or may still be. Read
-    /// before you write again, or make the write conditional.
+    /// A write was sent, but its response was lost. **It may or may not have been applied**, or may
+    /// still be. Read before you write again, or make the write conditional.
     #[error(
         "{call}: the request was sent, but the response was lost; it may or may not have been applied: {}",
         reason(source)
@@ -109,7 +110,11 @@ fn reason(status: &Status) -> String {
     let reason = deepest.map_or_else(|| status.message().to_owned(), ToString::to_string);
     // Another protocol, or HTTP/2 without TLS on a port with TLS.
     let is_foreign = reason.ends_with("frame with invalid size");
-    if is_foreign { format!("{reason}: is this an etcd port, and does it use TLS?") } else { reason }
+    if is_foreign {
+        format!("{reason}: is this an etcd port, and does it use TLS?")
+    } else {
+        reason
+    }
 }
 
 /// How far an attempt got.
@@ -123,8 +128,8 @@ pub(crate) enum Delivery {
     Refused,
 }
 
-/// Classifies a failed attempt. The code is not sufficient, because the transport also creates codes. A status from the
-/// server has no source; one from the transport has.
+/// Classifies a failed attempt. The code is not sufficient, because the transport also creates
+/// codes. A status from the server has no source; one from the transport has.
 pub(crate) fn delivery(status: &Status) -> Delivery {
     let mut cause = status.source();
     if cause.is_some() {
@@ -167,8 +172,7 @@ mod tests {
     #[test]
     fn only_what_the_server_says_is_a_refusal() {
         check(&Status::unavailable("etcdserver: request timed out"), Delivery::NoResponse);
-        let cut_off =
-            "etcdserver: no leader: this member cannot reach a majority, so nothing was done; use another";
+        let cut_off = "etcdserver: no leader: this member cannot reach a majority, so nothing was done; use another";
         check(&Status::unavailable(cut_off), Delivery::NeverSent);
         check(&Status::unknown("raft proposal dropped"), Delivery::NoResponse);
         check(&Status::unknown("etcdserver: too many requests"), Delivery::Refused);
@@ -176,7 +180,10 @@ mod tests {
             &Status::out_of_range("etcdserver: mvcc: required revision has been compacted"),
             Delivery::Refused,
         );
-        check(&Status::resource_exhausted("etcdserver: mvcc: database space exceeded"), Delivery::Refused);
+        check(
+            &Status::resource_exhausted("etcdserver: mvcc: database space exceeded"),
+            Delivery::Refused,
+        );
     }
 
     #[test]

@@ -35,7 +35,11 @@ struct Refusal {
 }
 
 /// Makes a call and parses its response.
-pub(crate) async fn call<R: DeserializeOwned>(core: &Core, call: Rpc, message: Message) -> Result<R, Error> {
+pub(crate) async fn call<R: DeserializeOwned>(
+    core: &Core,
+    call: Rpc,
+    message: Message,
+) -> Result<R, Error> {
     let response = exchange(core, call, message).await?;
     serde_json::from_slice(&response).map_err(|wrong| {
         let source = Status::data_loss(format!("the response is invalid: {wrong}"));
@@ -59,10 +63,14 @@ async fn send(
     let (metadata, _, message) = request.into_parts();
     let mut request = http::Request::new(Body::new(Full::new(message.body)));
     *request.method_mut() = message.method;
-    *request.uri_mut() =
-        message.path.parse().map_err(|_| Status::invalid_argument("the name is not valid in a path"))?;
+    *request.uri_mut() = message
+        .path
+        .parse()
+        .map_err(|_| Status::invalid_argument("the name is not valid in a path"))?;
     *request.headers_mut() = metadata.into_headers();
-    request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    request
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     // The session of other calls belongs to another keyspace.
     request.headers_mut().remove(SESSION_HEADER);
     if let Some(session) = &message.session {
@@ -71,7 +79,9 @@ async fn send(
     std::future::poll_fn(|context| channel.poll_ready(context)).await.map_err(broken)?;
     let response = channel.call(request).await.map_err(broken)?;
     let status = response.status();
-    if let Some((session, token)) = message.session.as_ref().zip(response.headers().get(SESSION_HEADER)) {
+    if let Some((session, token)) =
+        message.session.as_ref().zip(response.headers().get(SESSION_HEADER))
+    {
         locked(session).clone_from(token);
     }
     let body = Limited::new(response.into_body(), RESPONSE_LEN_MAX_BYTES).collect().await;
@@ -80,13 +90,14 @@ async fn send(
     if status.is_success() || status == StatusCode::TOO_MANY_REQUESTS {
         return Ok(Response::new(body));
     }
-    let reason =
-        serde_json::from_slice(&body).map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.detail);
+    let reason = serde_json::from_slice(&body)
+        .map_or_else(|_| status.to_string(), |refusal: Refusal| refusal.detail);
     Err(match status.as_u16() {
         401 => Status::unauthenticated(reason),
         403 => Status::permission_denied(reason),
         404 => Status::not_found(reason),
-        // Nothing was done, so a read is repeated on another endpoint. The caller decides about writes.
+        // Nothing was done, so a read is repeated on another endpoint. The caller decides about
+        // writes.
         503 if writes => Status::failed_precondition(reason),
         503 => Status::unavailable(reason),
         500.. => Status::deadline_exceeded(reason),

@@ -6,8 +6,8 @@ use bytes::Bytes;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys {
     pub key: Bytes,
-    /// Empty: only `key`. A single zero byte: all keys from `key` on. Otherwise, the end of the range, which is
-    /// excluded.
+    /// Empty: only `key`. A single zero byte: all keys from `key` on. Otherwise, the end of the
+    /// range, which is excluded.
     pub range_end: Bytes,
 }
 

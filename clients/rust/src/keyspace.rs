@@ -1,4 +1,5 @@
-//! Keys of a keyspace with Redis data. Causal and eventual keyspaces can only be used in this way or by Redis clients.
+//! Keys of a keyspace with Redis data. Causal and eventual keyspaces can only be used in this way
+//! or by Redis clients.
 
 use crate::Error;
 use crate::call::{Core, Rpc};
@@ -18,8 +19,8 @@ const NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-');
 
 /// A keyspace with `data = "redis"`.
 ///
-/// It is a session: whichever node responds, a read is never older than what this value and its clones have already
-/// seen or written.
+/// It is a session: whichever node responds, a read is never older than what this value and its
+/// clones have already seen or written.
 #[derive(Clone)]
 pub struct Keyspace {
     core: Arc<Core>,
@@ -51,17 +52,20 @@ impl Keyspace {
     pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Bytes>, Error> {
         let call = Rpc::read("get a key");
         let name = call.name;
-        let found: Found = match self.send_request(call, Method::GET, key.as_ref(), Bytes::new()).await {
-            Err(Error::Refused { source, .. })
-                if source.code() == Code::NotFound && source.message() == "no such key" =>
-            {
-                return Ok(None);
-            }
-            found => found?,
-        };
+        let found: Found =
+            match self.send_request(call, Method::GET, key.as_ref(), Bytes::new()).await {
+                Err(Error::Refused { source, .. })
+                    if source.code() == Code::NotFound && source.message() == "no such key" =>
+                {
+                    return Ok(None);
+                }
+                found => found?,
+            };
         let decoded = found.value_base64.map(|text| STANDARD.decode(text)).transpose();
-        let invalid =
-            |_| Error::Unavailable { call: name, source: Status::data_loss("the response is invalid") };
+        let invalid = |_| Error::Unavailable {
+            call: name,
+            source: Status::data_loss("the response is invalid"),
+        };
         Ok(decoded.map_err(invalid)?.map(Bytes::from).or_else(|| found.value.map(Bytes::from)))
     }
 
@@ -71,7 +75,9 @@ impl Keyspace {
     /// If the call fails.
     pub async fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Bytes>) -> Result<(), Error> {
         let call = Rpc::write_once("put a key");
-        self.send_request::<serde_json::Value>(call, Method::PUT, key.as_ref(), value.into()).await.map(drop)
+        self.send_request::<serde_json::Value>(call, Method::PUT, key.as_ref(), value.into())
+            .await
+            .map(drop)
     }
 
     /// Deletes a key. Returns whether it existed.
@@ -80,7 +86,8 @@ impl Keyspace {
     /// If the call fails.
     pub async fn delete(&self, key: impl AsRef<[u8]>) -> Result<bool, Error> {
         let call = Rpc::write_once("delete a key");
-        let Deleted { deleted } = self.send_request(call, Method::DELETE, key.as_ref(), Bytes::new()).await?;
+        let Deleted { deleted } =
+            self.send_request(call, Method::DELETE, key.as_ref(), Bytes::new()).await?;
         Ok(deleted > 0)
     }
 
@@ -93,7 +100,11 @@ impl Keyspace {
     ) -> Result<R, Error> {
         let name = percent_encode(self.name.as_bytes(), NAME);
         let path = format!("/v1/keyspaces/{name}/keys/{}", percent_encode(key, NON_ALPHANUMERIC));
-        json::call(&self.core, call, Message { method, path, body, session: Some(self.session.clone()) })
-            .await
+        json::call(
+            &self.core,
+            call,
+            Message { method, path, body, session: Some(self.session.clone()) },
+        )
+        .await
     }
 }

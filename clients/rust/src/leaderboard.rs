@@ -54,8 +54,8 @@ pub struct Rules {
     /// The number of past seasons that can still be read.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep: Option<u16>,
-    /// The number of shards among which the players are distributed, in a keyspace with shards; `None` for 16. A
-    /// leaderboard with a tag in its name, such as `{weekly}`, is in one shard.
+    /// The number of shards among which the players are distributed, in a keyspace with shards;
+    /// `None` for 16. A leaderboard with a tag in its name, such as `{weekly}`, is in one shard.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
 }
@@ -116,7 +116,8 @@ impl Leaderboard {
         Leaderboard { database, ..self }
     }
 
-    /// The same leaderboard in another season: 0 is the current one, −1 the previous one. Only for reads.
+    /// The same leaderboard in another season: 0 is the current one, −1 the previous one. Only for
+    /// reads.
     #[must_use]
     pub fn in_season(self, season: i32) -> Leaderboard {
         Leaderboard { season, ..self }
@@ -129,12 +130,18 @@ impl Leaderboard {
     pub async fn declare(&self, rules: &Rules) -> Result<(), Error> {
         let body = serde_json::to_vec(rules).expect("rules have a text");
         // Creating it twice has no effect.
-        self.send_request::<serde_json::Value>(Rpc::read("declare a leaderboard"), Method::PUT, "", body)
-            .await
-            .map(drop)
+        self.send_request::<serde_json::Value>(
+            Rpc::read("declare a leaderboard"),
+            Method::PUT,
+            "",
+            body,
+        )
+        .await
+        .map(drop)
     }
 
-    /// Adds scores, and returns the resulting ones. If a player occurs twice, only the last score counts.
+    /// Adds scores, and returns the resulting ones. If a player occurs twice, only the last score
+    /// counts.
     ///
     /// # Errors
     /// If the call fails, or a score is not a number.
@@ -170,7 +177,10 @@ impl Leaderboard {
     /// # Errors
     /// If the call fails.
     pub async fn around(&self, player: &str, count: u64) -> Result<Option<Vec<Ranked>>, Error> {
-        found(self.get("neighbours", &format!("{}/around?count={count}", self.of_player(player))).await)
+        found(
+            self.get("neighbours", &format!("{}/around?count={count}", self.of_player(player)))
+                .await,
+        )
     }
 
     /// The estimated rank of a score. It is fast, because the node usually has a cached histogram.
@@ -187,8 +197,9 @@ impl Leaderboard {
     /// If the call fails.
     pub async fn remove(&self, player: &str) -> Result<bool, Error> {
         let path = self.of_player(player);
-        let response: BTreeMap<String, u64> =
-            self.send_request(Rpc::write_once("remove a player"), Method::DELETE, &path, Vec::new()).await?;
+        let response: BTreeMap<String, u64> = self
+            .send_request(Rpc::write_once("remove a player"), Method::DELETE, &path, Vec::new())
+            .await?;
         Ok(response.into_values().any(|count| count > 0))
     }
 
@@ -223,7 +234,12 @@ impl Leaderboard {
         if self.season != 0 && method == Method::GET {
             write!(path, "&season={}", self.season).expect("a String takes everything");
         }
-        json::call(&self.core, call, Message { method, path, body: Bytes::from(body), session: None }).await
+        json::call(
+            &self.core,
+            call,
+            Message { method, path, body: Bytes::from(body), session: None },
+        )
+        .await
     }
 }
 

@@ -1,9 +1,10 @@
 //! Keeping a lease alive.
 //!
-//! **Problem.** A holder must notice that its lease has expired before other clients do. **Idea.** Renew it three times
-//! within each TTL, and count the TTL from *before* the renewal was sent, so that it ends here first. **Invariant.**
-//! [`KeepAlive::run`] continues only while the lease is certainly alive. **Source.** Gray and Cheriton, "Leases"
-//! (1989): the holder's clock starts before the grantor's.
+//! **Problem.** A holder must notice that its lease has expired before other clients do. **Idea.**
+//! Renew it three times within each TTL, and count the TTL from *before* the renewal was sent, so
+//! that it ends here first. **Invariant.** [`KeepAlive::run`] continues only while the lease is
+//! certainly alive. **Source.** Gray and Cheriton, "Leases" (1989): the holder's clock starts
+//! before the grantor's.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +23,8 @@ use crate::{Error, pb};
 const MAX_UNSENT_RENEWALS: usize = 1;
 const RENEWALS_PER_LIFETIME: u32 = 3;
 /// The pauses before a renewal without a response is repeated.
-const PAUSES: Backoff = Backoff { first: Duration::from_millis(50), max: Duration::from_millis(200) };
+const PAUSES: Backoff =
+    Backoff { first: Duration::from_millis(50), max: Duration::from_millis(200) };
 
 /// Renews one lease, on one stream as long as that works.
 pub struct KeepAlive {
@@ -45,8 +47,8 @@ impl KeepAlive {
     /// Renews the lease once, and returns its new TTL in seconds.
     ///
     /// # Errors
-    /// [`Error::LeaseGone`] if it is too late; [`Error::Unavailable`] if there was no response. It may or may not have
-    /// been renewed then.
+    /// [`Error::LeaseGone`] if it is too late; [`Error::Unavailable`] if there was no response. It
+    /// may or may not have been renewed then.
     pub async fn renew(&mut self) -> Result<i64, Error> {
         let limit = self.core.timeout();
         // The stream is kept only after a complete exchange. An abandoned renewal drops it.
@@ -81,13 +83,16 @@ impl KeepAlive {
     ///
     /// # Errors
     /// Always returns [`Error::LeaseGone`], when the lease has expired or may have expired.
-    pub async fn run(&mut self, mut renewed: impl FnMut(i64)) -> Result<std::convert::Infallible, Error> {
+    pub async fn run(
+        &mut self,
+        mut renewed: impl FnMut(i64),
+    ) -> Result<std::convert::Infallible, Error> {
         let mut alive_until: Option<Instant> = None;
         let mut failures: u32 = 0;
         loop {
             let begun = Instant::now();
-            let max_wait =
-                alive_until.map_or(self.core.timeout(), |until| until.saturating_duration_since(begun));
+            let max_wait = alive_until
+                .map_or(self.core.timeout(), |until| until.saturating_duration_since(begun));
             match timeout(max_wait, self.renew()).await {
                 Ok(Ok(ttl_s)) => {
                     renewed(ttl_s);
@@ -96,7 +101,9 @@ impl KeepAlive {
                     failures = 0;
                     sleep(lifetime / RENEWALS_PER_LIFETIME).await;
                 }
-                Ok(Err(error @ Error::Unavailable { .. })) if alive_until.is_none() => return Err(error),
+                Ok(Err(error @ Error::Unavailable { .. })) if alive_until.is_none() => {
+                    return Err(error);
+                }
                 Ok(Err(Error::Unavailable { .. })) => {
                     failures += 1;
                     sleep(pause(PAUSES, failures)).await;
@@ -107,8 +114,8 @@ impl KeepAlive {
         }
     }
 
-    /// Opens a stream together with the first renewal, because a server may accept a stream only with its first
-    /// message.
+    /// Opens a stream together with the first renewal, because a server may accept a stream only
+    /// with its first message.
     async fn open(&self) -> Result<Stream, Error> {
         let (endpoint, channel) = self.core.stream_channel().await?;
         let (requests, receiver) = mpsc::channel(MAX_UNSENT_RENEWALS);
@@ -117,7 +124,8 @@ impl KeepAlive {
             .expect("the channel is new and has capacity");
         let mut request = Request::new(ReceiverStream::new(receiver));
         self.core.add_headers(request.metadata_mut());
-        let opened = timeout(self.core.timeout(), LeaseClient::new(channel).lease_keep_alive(request)).await;
+        let opened =
+            timeout(self.core.timeout(), LeaseClient::new(channel).lease_keep_alive(request)).await;
         let status = match opened {
             Ok(Ok(response)) => {
                 return Ok(Stream { endpoint, requests, responses: response.into_inner() });

@@ -1,10 +1,11 @@
 //! A client for any etcd v3 endpoint.
 //!
-//! **Problem.** A failed call can have three outcomes that a program must treat differently: nothing happened, the
-//! cluster rejected it, or the outcome is unknown. Most clients use one error for all of them, and repeat writes that
-//! were already applied. **Idea.** Each kind of [`Error`] has exactly one of these meanings. Reads continue with the
-//! next endpoint until their deadline. A write is sent again only if it was certainly never sent, or if the cluster
-//! recognizes it by its number. **Invariant.** No write is applied twice because of this crate. **Source.** etcd's
+//! **Problem.** A failed call can have three outcomes that a program must treat differently:
+//! nothing happened, the cluster rejected it, or the outcome is unknown. Most clients use one error
+//! for all of them, and repeat writes that were already applied. **Idea.** Each kind of [`Error`]
+//! has exactly one of these meanings. Reads continue with the next endpoint until their deadline. A
+//! write is sent again only if it was certainly never sent, or if the cluster recognizes it by its
+//! number. **Invariant.** No write is applied twice because of this crate. **Source.** etcd's
 //! client design notes; gRPC's transparent retries ("the request never left the client").
 //!
 //! ```no_run

@@ -1,11 +1,13 @@
 //! Locks whose holder can prove that it still holds them.
 //!
-//! **Problem.** A process that holds a lock can be paused until its lease has expired. Then it continues to write,
-//! while another one holds the lock. **Idea.** Writes need the guard of the lock. Writes to the cluster are
-//! transactions with the condition that the guard's key still exists. Other receivers get the fencing token.
+//! **Problem.** A process that holds a lock can be paused until its lease has expired. Then it
+//! continues to write, while another one holds the lock. **Idea.** Writes need the guard of the
+//! lock. Writes to the cluster are transactions with the condition that the guard's key still
+//! exists. Other receivers get the fencing token.
 //! **Invariant.** The cluster rejects each write of a guard that has lost its lock.
 //!
-//! **Source.** The queue of keys is the one of etcd's package `concurrency`, so clients of both exclude each other.
+//! **Source.** The queue of keys is the one of etcd's package `concurrency`, so clients of both
+//! exclude each other.
 
 use crate::mvccpb::KeyValue;
 use crate::mvccpb::event::EventType;
@@ -46,13 +48,18 @@ impl Drop for Lease {
 }
 
 impl Guard {
-    pub(crate) async fn acquire(client: &Client, name: &str, ttl: Duration) -> Result<Guard, Error> {
+    pub(crate) async fn acquire(
+        client: &Client,
+        name: &str,
+        ttl: Duration,
+    ) -> Result<Guard, Error> {
         let ttl_s = i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX).max(1);
         let id = client.lease_grant(ttl_s, 0).await?.id;
         let (sender, alive) = watch::channel(());
         let mut renewals = client.keep_alive(id);
         let task = tokio::spawn(async move {
-            // While the first renewals fail, the lease may still be alive; the queue's key shows whether it is.
+            // While the first renewals fail, the lease may still be alive; the queue's key shows
+            // whether it is.
             while let Err(Error::Unavailable { .. }) = renewals.run(|_| ()).await {}
             drop(sender);
         });
@@ -70,7 +77,8 @@ impl Guard {
         Ok(guard)
     }
 
-    /// The key just before this one in the queue and the revision of this read, or `None` if this is the first one.
+    /// The key just before this one in the queue and the revision of this read, or `None` if this
+    /// is the first one.
     async fn predecessor(&self) -> Result<Option<(KeyValue, i64)>, Error> {
         let Keys { key, range_end } = Keys::prefix(format!("{}/", self.name));
         let before = pb::RangeRequest {
@@ -101,13 +109,18 @@ impl Guard {
         Error::LockLost { name: self.name.clone() }
     }
 
-    /// The token for a receiver outside of the cluster, which must refuse tokens that are lower than the highest one it
-    /// has seen. It has to check this in the same step as the write.
+    /// The token for a receiver outside of the cluster, which must refuse tokens that are lower
+    /// than the highest one it has seen. It has to check this in the same step as the write.
     ///
     /// # Errors
-    /// [`Error::LockLost`] if this process already knows it. Otherwise it may still be lost before the write arrives.
+    /// [`Error::LockLost`] if this process already knows it. Otherwise it may still be lost before
+    /// the write arrives.
     pub fn token(&self) -> Result<&FenceToken, Error> {
-        if self.lease.alive.has_changed().is_err() { Err(self.lost_error()) } else { Ok(&self.token) }
+        if self.lease.alive.has_changed().is_err() {
+            Err(self.lost_error())
+        } else {
+            Ok(&self.token)
+        }
     }
 
     /// Returns when the lock is lost, or may be lost.
@@ -118,15 +131,17 @@ impl Guard {
     /// Executes a transaction while the lock is held.
     ///
     /// # Errors
-    /// [`Error::LockLost`] if it is not held anymore, and all errors of [`Client::txn`]. The conditions of the
-    /// transaction itself can also fail; then the response says so.
+    /// [`Error::LockLost`] if it is not held anymore, and all errors of [`Client::txn`]. The
+    /// conditions of the transaction itself can also fail; then the response says so.
     pub async fn txn(&self, txn: Txn) -> Result<pb::TxnResponse, Error> {
         let mut response = self.client.txn(self.guarded(Txn::new().then(txn.into()))).await?;
         if !response.succeeded {
             return Err(self.lost_error());
         }
         match response.responses.pop().and_then(|op| op.response) {
-            Some(Response::ResponseTxn(inner)) => Ok(pb::TxnResponse { header: response.header, ..inner }),
+            Some(Response::ResponseTxn(inner)) => {
+                Ok(pb::TxnResponse { header: response.header, ..inner })
+            }
             _ => Ok(response),
         }
     }
@@ -159,7 +174,9 @@ async fn enqueue(client: &Client, key: &Bytes, lease: i64) -> Result<i64, Error>
     let response = loop {
         match client.txn(txn.clone()).await {
             // If the key exists then, it is the one of the first attempt.
-            Err(Error::OutcomeUnknown { .. } | Error::ResponseLost { .. }) if attempts < ATTEMPTS_MAX => {
+            Err(Error::OutcomeUnknown { .. } | Error::ResponseLost { .. })
+                if attempts < ATTEMPTS_MAX =>
+            {
                 attempts += 1;
             }
             response => break response?,
@@ -175,9 +192,11 @@ async fn enqueue(client: &Client, key: &Bytes, lease: i64) -> Result<i64, Error>
     })
 }
 
-/// Waits until a key is deleted, which existed at the revision `seen`. Its own revision may be compacted by now.
+/// Waits until a key is deleted, which existed at the revision `seen`. Its own revision may be
+/// compacted by now.
 async fn wait_for_end(client: &Client, key: KeyValue, seen: i64) -> Result<(), Error> {
-    let options = WatchOptions { start_revision: seen + 1, without_puts: true, ..Default::default() };
+    let options =
+        WatchOptions { start_revision: seen + 1, without_puts: true, ..Default::default() };
     let mut watcher = client.watch(key.key, options);
     loop {
         match watcher.next().await {

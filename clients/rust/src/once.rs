@@ -1,7 +1,8 @@
-//! Writes that can be repeated safely: they are numbered within a session of the cluster, and each number is applied
-//! once.
+//! Writes that can be repeated safely: they are numbered within a session of the cluster, and each
+//! number is applied once.
 //!
-//! **Invariant:** each number belongs to a single write, and is acknowledged only when it will not be repeated.
+//! **Invariant:** each number belongs to a single write, and is acknowledged only when it will not
+//! be repeated.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -129,7 +130,8 @@ impl Number<'_> {
         text.parse().expect("an id that came in a header, and digits")
     }
 
-    /// Whether this error text means that the session has expired. The next number then belongs to a new session.
+    /// Whether this error text means that the session has expired. The next number then belongs to
+    /// a new session.
     pub(crate) fn session_is_gone(&self, message: &str) -> bool {
         let is_gone = message.contains(NO_SESSION);
         if is_gone {

@@ -21,7 +21,11 @@ pub struct Counted {
 }
 
 /// Counts a request that is described by `entries`, pairs of a key and a value.
-pub(crate) async fn count(core: &Core, domain: &str, entries: &[(&str, &str)]) -> Result<Counted, Error> {
+pub(crate) async fn count(
+    core: &Core,
+    domain: &str,
+    entries: &[(&str, &str)],
+) -> Result<Counted, Error> {
     let escaped = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
     let mut path = format!("/v1/limits/{}", escaped(domain));
     for (key, value) in entries {

@@ -1,4 +1,5 @@
-//! Any etcd v3 endpoint as the store behind sagas, and behind other programs that need transactions and leases.
+//! Any etcd v3 endpoint as the store behind sagas, and behind other programs that need transactions
+//! and leases.
 
 use crate::{Client, Compare, Error, Keys, Op, Txn, pb};
 use quorate_proto::mvccpb::KeyValue;
@@ -87,12 +88,21 @@ impl RecordStore for Client {
                 serializable: freshness == Freshness::Local,
                 ..Default::default()
             };
-            Ok(self.range(request).await.map_err(failure)?.kvs.into_iter().filter_map(entry).collect())
+            Ok(self
+                .range(request)
+                .await
+                .map_err(failure)?
+                .kvs
+                .into_iter()
+                .filter_map(entry)
+                .collect())
         })
     }
 
     fn get<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<Option<Entry>, RecordStoreError>> {
-        Box::pin(async move { Ok(Client::get(self, key.to_owned()).await.map_err(failure)?.and_then(entry)) })
+        Box::pin(async move {
+            Ok(Client::get(self, key.to_owned()).await.map_err(failure)?.and_then(entry))
+        })
     }
 
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
@@ -100,9 +110,13 @@ impl RecordStore for Client {
             let Commit { conditions, writes } = commit;
             let mut txn = Txn::new();
             for Condition { key, revision } in &conditions {
-                let read =
-                    pb::RangeRequest { key: key.clone().into(), keys_only: true, ..Default::default() };
-                txn = txn.when(Compare::mod_revision(key.clone()).eq(*revision)).or_else(read.into());
+                let read = pb::RangeRequest {
+                    key: key.clone().into(),
+                    keys_only: true,
+                    ..Default::default()
+                };
+                txn =
+                    txn.when(Compare::mod_revision(key.clone()).eq(*revision)).or_else(read.into());
             }
             txn = writes.into_iter().fold(txn, |txn, write| txn.then(operation(write)));
             let response = self.txn(txn).await.map_err(failure)?;

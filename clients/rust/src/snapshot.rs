@@ -1,8 +1,9 @@
 //! Streams a backup from one server, and verifies it.
 //!
-//! **Problem.** A truncated or damaged backup must not look complete. **Idea.** The last message is the SHA-256 of all
-//! previous ones. It is verified here, and kept, because etcd's tools expect it at the end of the file. **Invariant.**
-//! If [`SnapshotStream::next`] returns the end of the stream, the backup is complete.
+//! **Problem.** A truncated or damaged backup must not look complete. **Idea.** The last message is
+//! the SHA-256 of all previous ones. It is verified here, and kept, because etcd's tools expect it
+//! at the end of the file. **Invariant.** If [`SnapshotStream::next`] returns the end of the
+//! stream, the backup is complete.
 
 use std::time::Duration;
 
@@ -76,7 +77,14 @@ impl SnapshotStream {
     fn of(responses: Streaming<pb::SnapshotResponse>) -> Self {
         let sum = Sha256::new();
         let held = Bytes::new();
-        SnapshotStream { responses, sum, held, received_len_bytes: 0, left_len_bytes: 0, is_over: false }
+        SnapshotStream {
+            responses,
+            sum,
+            held,
+            received_len_bytes: 0,
+            left_len_bytes: 0,
+            is_over: false,
+        }
     }
 
     /// The number of received bytes, and the number of remaining bytes according to the server.
@@ -85,15 +93,17 @@ impl SnapshotStream {
         (self.received_len_bytes, self.left_len_bytes)
     }
 
-    /// The next chunk of the file, including the checksum at its end. `None` after the last chunk, if the checksum is
-    /// correct.
+    /// The next chunk of the file, including the checksum at its end. `None` after the last chunk,
+    /// if the checksum is correct.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the stream ended early or the data is damaged. Discard the received data then.
+    /// [`Error::Unavailable`] if the stream ended early or the data is damaged. Discard the
+    /// received data then.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         while !self.is_over {
             let message = timeout(PAUSE_MAX, self.responses.message()).await;
-            let message = message.map_err(|_| failed(Status::deadline_exceeded("the stream has stalled")))?;
+            let message =
+                message.map_err(|_| failed(Status::deadline_exceeded("the stream has stalled")))?;
             let Some(message) = message.map_err(failed)? else {
                 self.is_over = true;
                 self.check()?;
@@ -111,7 +121,8 @@ impl SnapshotStream {
     }
 
     fn check(&self) -> Result<(), Error> {
-        let is_whole = self.held.len() == SUM_LEN_BYTES && self.sum.clone().finalize()[..] == self.held[..];
+        let is_whole =
+            self.held.len() == SUM_LEN_BYTES && self.sum.clone().finalize()[..] == self.held[..];
         let what = "the received data is damaged or incomplete: its checksum is wrong";
         if is_whole { Ok(()) } else { Err(failed(Status::data_loss(what))) }
     }

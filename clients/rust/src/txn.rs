@@ -132,7 +132,11 @@ impl Compare {
 
     /// The revision that created the key; 0 if it does not exist.
     pub fn create_revision(keys: impl Into<Keys>) -> Subject<i64> {
-        Subject { keys: keys.into(), target: CompareTarget::Create, wrap: TargetUnion::CreateRevision }
+        Subject {
+            keys: keys.into(),
+            target: CompareTarget::Create,
+            wrap: TargetUnion::CreateRevision,
+        }
     }
 
     /// The revision that last changed the key; 0 if it does not exist.
@@ -180,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_transaction_reads_only_if_both_branches_and_all_nested_ones_do() {
-        let read = Txn::new().when(Compare::version("k").eq(1)).then(Op::get("k")).or_else(Op::get("l"));
+        let read =
+            Txn::new().when(Compare::version("k").eq(1)).then(Op::get("k")).or_else(Op::get("l"));
         assert!(read.only_reads());
         assert!(!read.clone().or_else(Op::put("k", "v")).only_reads());
         let nested = Txn::new().then(Op::delete("k"));

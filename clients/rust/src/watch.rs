@@ -1,9 +1,10 @@
 //! A watch that reconnects automatically.
 //!
-//! **Problem.** A watch stream breaks whenever a server restarts. A client that then starts a new watch misses the
-//! changes in between. **Idea.** The watcher remembers the next revision to deliver. After a failure, it requests
-//! everything from there on from the next endpoint. **Invariant.** Each event is delivered exactly once and in order,
-//! or the watch ends with an error. **Source.** etcd's watch guarantees: ordered, unique, reliable, atomic, resumable,
+//! **Problem.** A watch stream breaks whenever a server restarts. A client that then starts a new
+//! watch misses the changes in between. **Idea.** The watcher remembers the next revision to
+//! deliver. After a failure, it requests everything from there on from the next endpoint.
+//! **Invariant.** Each event is delivered exactly once and in order, or the watch ends with an
+//! error. **Source.** etcd's watch guarantees: ordered, unique, reliable, atomic, resumable,
 //! bookmarkable.
 
 use std::sync::Arc;
@@ -41,7 +42,8 @@ pub struct WatchOptions {
 /// Events, or the progress of a watch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Update {
-    /// The current revision when this was sent. If `events` is empty, all changes up to this revision were delivered.
+    /// The current revision when this was sent. If `events` is empty, all changes up to this
+    /// revision were delivered.
     pub revision: i64,
     /// The events, in order. All events of a revision are in one update.
     pub events: Vec<Event>,
@@ -70,14 +72,22 @@ struct Connection {
 impl Watcher {
     pub(crate) fn new(core: Arc<Core>, keys: Keys, options: WatchOptions) -> Self {
         let next_revision = options.start_revision;
-        Watcher { core, keys, options, next_revision, connection: None, failures: 0, has_new_login: false }
+        Watcher {
+            core,
+            keys,
+            options,
+            next_revision,
+            connection: None,
+            failures: 0,
+            has_new_login: false,
+        }
     }
 
     /// Waits for the next update, and reconnects as often as necessary. This is cancel-safe.
     ///
     /// # Errors
-    /// If the server ends the watch permanently, because the requested revision has been compacted or the watch is not
-    /// allowed.
+    /// If the server ends the watch permanently, because the requested revision has been compacted
+    /// or the watch is not allowed.
     pub async fn next(&mut self) -> Result<Update, Error> {
         loop {
             let connection = self.connected().await?;
@@ -97,7 +107,8 @@ impl Watcher {
         }
     }
 
-    /// Requests the progress of the watch. The response is an empty [`Update`], unless there are events.
+    /// Requests the progress of the watch. The response is an empty [`Update`], unless there are
+    /// events.
     ///
     /// # Errors
     /// As [`Watcher::next`], while connecting.
@@ -136,14 +147,16 @@ impl Watcher {
             }
             return Ok(None);
         }
-        // While a watch is catching up, the header's revision can be ahead of the events. Only an empty response
-        // guarantees progress.
-        let delivered = response.events.last().and_then(|event| event.kv.as_ref()).map(|kv| kv.mod_revision);
+        // While a watch is catching up, the header's revision can be ahead of the events. Only an
+        // empty response guarantees progress.
+        let delivered =
+            response.events.last().and_then(|event| event.kv.as_ref()).map(|kv| kv.mod_revision);
         self.next_revision = self.next_revision.max(delivered.unwrap_or(revision) + 1);
         Ok(Some(Update { revision, events: response.events }))
     }
 
-    /// A watch lasts longer than a token. If the server has rejected that, the next connection gets a new one.
+    /// A watch lasts longer than a token. If the server has rejected that, the next connection gets
+    /// a new one.
     fn logs_in_again(&mut self, status: &Status) -> bool {
         if self.has_new_login || !self.core.token_was_rejected(status) {
             return false;
@@ -175,12 +188,14 @@ impl Watcher {
                 opened => opened?,
             };
             let (requests, receiver) = mpsc::channel(MAX_UNSENT_REQUESTS);
-            let create =
-                pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(self.create_request())) };
+            let create = pb::WatchRequest {
+                request_union: Some(RequestUnion::CreateRequest(self.create_request())),
+            };
             requests.try_send(create).expect("the channel is new and has capacity");
             let mut request = Request::new(ReceiverStream::new(receiver));
             self.core.add_headers(request.metadata_mut());
-            // Without this, a member that lost its leader would send nothing instead of ending the stream.
+            // Without this, a member that lost its leader would send nothing instead of ending the
+            // stream.
             request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
             let mut client = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
             match timeout(self.core.timeout(), client.watch(request)).await {

@@ -1,4 +1,5 @@
-//! The client against servers that fail in every way that matters: what is sent again, and what is never.
+//! The client against servers that fail in every way that matters: what is sent again, and what is
+//! never.
 
 mod fake;
 
@@ -33,7 +34,8 @@ async fn a_read_moves_on_to_an_endpoint_that_responds() {
 
 #[tokio::test]
 async fn a_write_moves_on_only_from_where_it_was_never_sent() {
-    let sick = Fake::start([Behavior::Fail(Status::unavailable("etcdserver: request timed out"))]).await;
+    let sick =
+        Fake::start([Behavior::Fail(Status::unavailable("etcdserver: request timed out"))]).await;
     let well = Fake::start([Behavior::Ok]).await;
     let nobody = closed();
     let endpoints = [&*nobody, &sick.address, &well.address];
@@ -63,8 +65,10 @@ async fn a_write_whose_connection_breaks_is_of_unknown_outcome() {
 #[tokio::test]
 async fn with_nobody_there_nothing_was_changed() {
     let client = client(&[&closed()], Duration::from_millis(500));
-    for error in [client.get("k").await.expect_err("closed"), client.put("k", "v").await.expect_err("closed")]
-    {
+    for error in [
+        client.get("k").await.expect_err("closed"),
+        client.put("k", "v").await.expect_err("closed"),
+    ] {
         assert!(matches!(error, Error::Unavailable { .. }), "{error}");
     }
 }
@@ -119,7 +123,8 @@ async fn a_watch_goes_on_where_it_broke_off() {
     let progress = pb::WatchResponse { header: fake::header(9), ..Default::default() };
     let first = Fake::start([Behavior::Watch(vec![created(4), event(5), event(6)])]).await;
     let second = Fake::start([Behavior::Watch(vec![created(8), event(7), progress])]).await;
-    let compacted = pb::WatchResponse { compact_revision: 20, canceled: true, ..Default::default() };
+    let compacted =
+        pb::WatchResponse { compact_revision: 20, canceled: true, ..Default::default() };
     first.then(Behavior::Watch(vec![created(30), compacted]));
     let client = client(&[&first.address, &second.address], TIMEOUT);
     let mut watcher = client.watch("k", WatchOptions::default());
@@ -134,8 +139,11 @@ async fn a_watch_goes_on_where_it_broke_off() {
 
 #[tokio::test]
 async fn a_watch_that_broke_before_its_first_event_misses_nothing() {
-    let server =
-        Fake::start([Behavior::Watch(vec![created(4)]), Behavior::Watch(vec![created(9), event(5)])]).await;
+    let server = Fake::start([
+        Behavior::Watch(vec![created(4)]),
+        Behavior::Watch(vec![created(9), event(5)]),
+    ])
+    .await;
     let mut watcher = client(&[&server.address], TIMEOUT).watch("k", WatchOptions::default());
     assert_eq!(watcher.next().await.expect("the watch goes on").revision, 5);
     assert_eq!(server.watch_starts(), [0, 5]);

@@ -1,4 +1,5 @@
-//! `quorate demo commit`: what happens to databases if the coordinator of their transaction is lost.
+//! `quorate demo commit`: what happens to databases if the coordinator of their transaction is
+//! lost.
 
 use quorate_command::failure::Failure;
 use quorate_command::output::print_json;
@@ -7,9 +8,10 @@ use serde_json::json;
 
 /// See why the coordinator of a distributed transaction needs a replicated store
 ///
-/// Simulates a transaction over three databases. Its coordinator is lost at different moments, and returns a minute
-/// later. If nobody else knows the decision, the databases keep their locks until then. If the decision is in a
-/// cluster, `quorate service transaction sweep` finishes the transaction after a few seconds.
+/// Simulates a transaction over three databases. Its coordinator is lost at different moments, and
+/// returns a minute later. If nobody else knows the decision, the databases keep their locks until
+/// then. If the decision is in a cluster, `quorate service transaction sweep` finishes the
+/// transaction after a few seconds.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Example:
   quorate demo commit")]
@@ -40,13 +42,16 @@ impl Args {
         );
         for found in blocking() {
             println!("{}", found.moment);
-            for (name, time) in [("textbook", found.textbook), ("with a cluster", found.replicated)] {
+            for (name, time) in [("textbook", found.textbook), ("with a cluster", found.replicated)]
+            {
                 let seconds = time.as_secs_f64();
                 let bar = "█".repeat((seconds / 60.0 * WIDTH).round().max(1.0) as usize);
                 println!("  {name:<16}{bar} {seconds:.1} s");
             }
         }
-        println!("\nA cluster keeps the decision, so another process can finish without the coordinator.");
+        println!(
+            "\nA cluster keeps the decision, so another process can finish without the coordinator."
+        );
         Ok(())
     }
 }

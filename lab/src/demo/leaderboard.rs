@@ -1,4 +1,5 @@
-//! `quorate demo leaderboard`: a game's scores on three nodes, one of which is killed halfway through.
+//! `quorate demo leaderboard`: a game's scores on three nodes, one of which is killed halfway
+//! through.
 
 mod chart;
 mod clients;
@@ -32,9 +33,10 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Keep a game's leaderboard on three nodes, and kill the leader
 ///
-/// Starts a temporary cluster and puts all players on one leaderboard. Clients raise scores at a steady rate, while
-/// others read ranks and the top hundred. Halfway through, the leader's process is killed. At the end, the demo reads
-/// the whole leaderboard and checks that no acknowledged score was lost and that every rank is exact.
+/// Starts a temporary cluster and puts all players on one leaderboard. Clients raise scores at a
+/// steady rate, while others read ranks and the top hundred. Halfway through, the leader's process
+/// is killed. At the end, the demo reads the whole leaderboard and checks that no acknowledged
+/// score was lost and that every rank is exact.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate demo leaderboard
@@ -56,8 +58,8 @@ pub(super) struct Args {
     /// Do not kill a node
     #[arg(long)]
     no_kill: bool,
-    /// A TOML file with `[[keyspace]]` declarations, which can declare the keyspace `redis`; see `quorate keyspace
-    /// explain --help`
+    /// A TOML file with `[[keyspace]]` declarations, which can declare the keyspace `redis`; see
+    /// `quorate keyspace explain --help`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
     /// SVG file for a chart of latency over time
@@ -95,10 +97,15 @@ impl Args {
             declarations: self.config.clone(),
             ..ChildrenConfig::temporary(dir.path(), &NODES, slowdown)?
         };
-        eprintln!("starting {} nodes, with logs in {} …", NODES.len(), dir.path().join(LOG_DIR).display());
+        eprintln!(
+            "starting {} nodes, with logs in {} …",
+            NODES.len(),
+            dir.path().join(LOG_DIR).display()
+        );
         let with_logs = |failure| keep_logs(dir.path(), failure);
         let children = Children::start(&config).await.map_err(with_logs)?;
-        let nodes: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
+        let nodes: Vec<SocketAddr> =
+            config.redis.iter().filter_map(|address| address.parse().ok()).collect();
         let players = self.players as usize;
         let is_over = AtomicBool::new(false);
         let is_stopped = AtomicBool::new(false);
@@ -170,7 +177,8 @@ impl Args {
         Ok(played)
     }
 
-    /// Prints the progress each second, and kills the leader halfway through. Returns the leader's position.
+    /// Prints the progress each second, and kills the leader halfway through. Returns the leader's
+    /// position.
     async fn watch(
         &self,
         game: &Arc<Game>,
@@ -243,7 +251,10 @@ impl Args {
         );
         println!("  {all}");
         println!("  longest time without any update: {} ms", played.gap.as_millis());
-        println!("No acknowledged score was lost, and all {} ranks are exact.", grouped(self.players.into()));
+        println!(
+            "No acknowledged score was lost, and all {} ranks are exact.",
+            grouped(self.players.into())
+        );
         println!("{} shows a chart of latency over time.", self.chart.display());
         if let Some(notice) = lowered_rate(per_second, self.rate, "updates per second") {
             eprintln!("{notice}");
@@ -288,6 +299,8 @@ async fn all(tasks: Vec<GameState>) -> Result<Vec<Share>, Failure> {
 }
 
 /// The result of a task.
-pub(super) fn ended<T>(outcome: Result<Result<T, String>, tokio::task::JoinError>) -> Result<T, Failure> {
+pub(super) fn ended<T>(
+    outcome: Result<Result<T, String>, tokio::task::JoinError>,
+) -> Result<T, Failure> {
     outcome.map_err(|error| Failure::new(error.to_string()))?.map_err(Failure::new)
 }

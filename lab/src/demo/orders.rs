@@ -1,4 +1,5 @@
-//! `quorate demo orders`: orders over several services, of which some fail, while a node of the cluster is killed.
+//! `quorate demo orders`: orders over several services, of which some fail, while a node of the
+//! cluster is killed.
 
 mod mails;
 mod page;
@@ -36,19 +37,20 @@ const FAULTS: [(u32, Fault); 5] = [
     (75, Fault::NodeKilled),
 ];
 
-/// If it takes longer to place and approve an order, the cluster is overloaded, and new customers stay away. The faults
-/// of the services do not change that time.
+/// If it takes longer to place and approve an order, the cluster is overloaded, and new customers
+/// stay away. The faults of the services do not change that time.
 const CHECKOUT_TIME: Duration = Duration::from_millis(100);
 /// The lowest limit on concurrent customers.
 const CUSTOMERS_MIN: usize = 4;
 
 /// Take orders over several services, and lose none halfway
 ///
-/// Starts a temporary cluster and five small HTTP services. Each order reserves goods and books a courier at the same
-/// time, waits until the customer approves, charges a card and is confirmed. Two seconds later, the saga publishes a
-/// request for a mail to a stream, and an event answers it. Meanwhile, the payment service becomes slow and loses
-/// responses, the inventory is down for a while, and a node that drives orders is killed. An operator repairs orders
-/// that are stuck. At the end, the demo compares every order with the books of the services: it is either confirmed or
+/// Starts a temporary cluster and five small HTTP services. Each order reserves goods and books a
+/// courier at the same time, waits until the customer approves, charges a card and is confirmed.
+/// Two seconds later, the saga publishes a request for a mail to a stream, and an event answers it.
+/// Meanwhile, the payment service becomes slow and loses responses, the inventory is down for a
+/// while, and a node that drives orders is killed. An operator repairs orders that are stuck. At
+/// the end, the demo compares every order with the books of the services: it is either confirmed or
 /// completely undone.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
@@ -66,8 +68,9 @@ pub(super) struct Args {
     /// How long customers place orders
     #[arg(long, value_name = "TIME", default_value = "20s", value_parser = duration)]
     duration: Duration,
-    /// Instead of the other troubles, the payment service responds with status 500 to this share of the orders. It is
-    /// repaired only after all others have ended. Compare their times with those for 0
+    /// Instead of the other troubles, the payment service responds with status 500 to this share of
+    /// the orders. It is repaired only after all others have ended. Compare their times with those
+    /// for 0
     #[arg(long, value_name = "PERCENT", conflicts_with = "in_flight", value_parser = clap::value_parser!(u32).range(0..=40))]
     bad_orders: Option<u32>,
     /// Measure the throughput instead: keep this number of orders in flight, without any trouble
@@ -76,8 +79,9 @@ pub(super) struct Args {
     /// Number of nodes, for the throughput. With one, there is only one copy of the data
     #[arg(long, value_name = "N", requires = "in_flight", default_value = "3", value_parser = clap::value_parser!(u8).range(1..=3))]
     nodes: u8,
-    /// Let the services use this PostgreSQL database instead of their memory. The demo replaces the schemas
-    /// quorate_demo_inventory, quorate_demo_courier, quorate_demo_payment, quorate_demo_orders and quorate_demo_mailer
+    /// Let the services use this PostgreSQL database instead of their memory. The demo replaces the
+    /// schemas quorate_demo_inventory, quorate_demo_courier, quorate_demo_payment,
+    /// quorate_demo_orders and quorate_demo_mailer
     #[arg(long, value_name = "URL")]
     postgres: Option<Config>,
     /// Write a page that shows what happened to each order
@@ -124,9 +128,17 @@ impl Args {
         let children = Children::start(&config).await.map_err(with_logs)?;
         if let Some(in_flight) = self.in_flight {
             let urls = config.members.iter().flat_map(|member| member.client_urls.iter().cloned());
-            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), None).await.map_err(with_logs)?;
-            let outcome =
-                throughput::measure(&shop, &children.pids, in_flight.into(), self.duration, self.json).await;
+            let shop = Shop::open(urls.collect(), self.postgres.as_ref(), None)
+                .await
+                .map_err(with_logs)?;
+            let outcome = throughput::measure(
+                &shop,
+                &children.pids,
+                in_flight.into(),
+                self.duration,
+                self.json,
+            )
+            .await;
             children.stop().await;
             return outcome.map_err(with_logs);
         }
@@ -154,7 +166,12 @@ impl Args {
         orders as f64 * 60.0 / self.duration.as_secs_f64()
     }
 
-    async fn play(&self, nodes: Vec<String>, redis: String, children: &Children) -> Result<Ended, Failure> {
+    async fn play(
+        &self,
+        nodes: Vec<String>,
+        redis: String,
+        children: &Children,
+    ) -> Result<Ended, Failure> {
         let mut shop = Shop::open(nodes, self.postgres.as_ref(), Some(&redis)).await?;
         let started = Instant::now();
         let interval = Duration::from_secs(60) / self.per_minute;
@@ -188,7 +205,9 @@ impl Args {
                 }
             }
             let percent = started.elapsed().as_millis() * 100 / self.duration.as_millis().max(1);
-            while let Some((_, fault)) = faults.next_if(|(begins, _)| percent >= u128::from(*begins)) {
+            while let Some((_, fault)) =
+                faults.next_if(|(begins, _)| percent >= u128::from(*begins))
+            {
                 eprintln!("        {}", fault.describe());
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 caused.push((now.as_millis() as u64, fault.describe()));
@@ -207,13 +226,19 @@ impl Args {
     }
 
     /// Waits until all orders have ended. Also returns how many an operator has repaired meanwhile.
-    async fn finish(&self, shop: &Shop, count: u32) -> Result<(BTreeMap<String, Saga>, u64), Failure> {
+    async fn finish(
+        &self,
+        shop: &Shop,
+        count: u32,
+    ) -> Result<(BTreeMap<String, Saga>, u64), Failure> {
         let all: Vec<u32> = (0..count).collect();
         let good: Vec<u32> = (0..count).filter(|number| self.is_good((*number).into())).collect();
         let ended = async {
             if good.len() < all.len() {
                 shop.ended(&good).await?;
-                eprintln!("        all good orders have ended; the payment service works for the others now");
+                eprintln!(
+                    "        all good orders have ended; the payment service works for the others now"
+                );
                 shop.set_bad_orders(0);
             }
             shop.ended(&all).await
@@ -246,8 +271,9 @@ impl Args {
     fn report(&self, ended: &Ended) -> Result<(), Failure> {
         let Ended { sagas, books, repaired, placed, .. } = ended;
         if let Some(path) = &self.html {
-            std::fs::write(path, page::page(ended))
-                .map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
+            std::fs::write(path, page::page(ended)).map_err(|error| {
+                Failure::new(format!("cannot write {}: {error}", path.display()))
+            })?;
             eprintln!("        {} shows every order", path.display());
         }
         let confirmed = sagas.values().filter(|saga| saga.status == Status::Completed).count();
@@ -287,7 +313,10 @@ impl Args {
         );
         println!("Nobody was charged twice, or without a reservation.");
         match self.bad_orders {
-            None => println!("  {} orders were taken over from the killed node", grouped(taken_over as u64)),
+            None => println!(
+                "  {} orders were taken over from the killed node",
+                grouped(taken_over as u64)
+            ),
             Some(percent) => {
                 println!(
                     "  beside {percent} % bad orders, a good one took: p50 {} ms, p99 {} ms",
@@ -307,7 +336,11 @@ impl Args {
             "  until an order was accepted:      p50 {} ms, p99 {} ms, longest {longest_ms} ms",
             waited[0], waited[1]
         );
-        println!("  until it was confirmed or undone: p50 {} ms, p99 {} ms", total[0], grouped(total[1]));
+        println!(
+            "  until it was confirmed or undone: p50 {} ms, p99 {} ms",
+            total[0],
+            grouped(total[1])
+        );
         Ok(())
     }
 }
@@ -315,7 +348,8 @@ impl Args {
 fn print_books(services: &[(&str, &services::Books)]) {
     println!("\n{:<11}{:>9}{:>10}{:>8}{:>8}", "service", "requests", "repeated", "done", "undone");
     for (name, books) in services {
-        let numbers = [books.requests, books.repeated, books.done.len() as u64, books.undone.len() as u64];
+        let numbers =
+            [books.requests, books.repeated, books.done.len() as u64, books.undone.len() as u64];
         let [requests, repeated, done, undone] = numbers.map(grouped);
         println!("{name:<11}{requests:>9}{repeated:>10}{done:>8}{undone:>8}");
     }
@@ -333,7 +367,8 @@ fn print_example(sagas: &BTreeMap<String, Saga>) {
 
 /// How long it took until the order was confirmed or undone. The mail comes later.
 fn took_ms(saga: &Saga) -> u64 {
-    let confirmed = saga.steps.iter().find(|step| step.name == "confirm").and_then(|step| step.ended_at_ms);
+    let confirmed =
+        saga.steps.iter().find(|step| step.name == "confirm").and_then(|step| step.ended_at_ms);
     let ended_at_ms = confirmed.or(saga.ended_at_ms).unwrap_or_default();
     ended_at_ms.saturating_sub(saga.created_at_ms)
 }

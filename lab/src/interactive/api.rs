@@ -38,7 +38,8 @@ const SESSION: &str = "quorate-session";
 
 type Body = UnsyncBoxBody<Bytes, Infallible>;
 
-/// A request of the tour to a node. The page cannot send it itself, because the node has another address.
+/// A request of the tour to a node. The page cannot send it itself, because the node has another
+/// address.
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
 struct NodeRequest {
@@ -52,7 +53,8 @@ struct NodeRequest {
 }
 
 pub(super) async fn serve(listener: TcpListener, lab: Arc<Lab>) {
-    quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| respond(lab.clone(), request)).await;
+    quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |request| respond(lab.clone(), request))
+        .await;
 }
 
 async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
@@ -67,11 +69,15 @@ async fn respond(lab: Arc<Lab>, request: Request) -> Response<Body> {
             Ok(received) => json_response(StatusCode::OK, &received),
             Err(error) => json_error(ErrorCode::InvalidRequest, &error),
         },
-        (&Method::POST, path) if path.starts_with(shop::PATH) => shop::respond(path, request.body()),
-        (&Method::POST, path) if path.starts_with(GROWTH) => match grow(&lab, &path[GROWTH.len()..]).await {
-            Ok(health) => json_response(StatusCode::OK, &health),
-            Err(error) => json_error(ErrorCode::Unavailable, &error.to_string()),
-        },
+        (&Method::POST, path) if path.starts_with(shop::PATH) => {
+            shop::respond(path, request.body())
+        }
+        (&Method::POST, path) if path.starts_with(GROWTH) => {
+            match grow(&lab, &path[GROWTH.len()..]).await {
+                Ok(health) => json_response(StatusCode::OK, &health),
+                Err(error) => json_error(ErrorCode::Unavailable, &error.to_string()),
+            }
+        }
         (&Method::GET, "lab/placements") => json_response(StatusCode::OK, &placements::compare()),
         (&Method::GET, "lab/verdict") => {
             let is_bad = lab.state.hold().screen.verdict.is_bad();
@@ -159,7 +165,9 @@ async fn act(lab: &Arc<Lab>, action: &[u8]) -> Result<(), String> {
     let action: Action = serde_json::from_slice(action).map_err(|error| error.to_string())?;
     lab.state.hold().actions.add(action.clone());
     match action {
-        Action::Link { between: [one, other], cut } => lab.set_link([exists(one)?, exists(other)?], cut),
+        Action::Link { between: [one, other], cut } => {
+            lab.set_link([exists(one)?, exists(other)?], cut)
+        }
         Action::Delay { ms } => lab.set_round_trip(Duration::from_millis(ms)),
         Action::Pause { node } => lab.signal(exists(node)?, Signal::Pause),
         Action::Resume { node } => lab.signal(exists(node)?, Signal::Resume),
@@ -172,9 +180,12 @@ async fn act(lab: &Arc<Lab>, action: &[u8]) -> Result<(), String> {
         }
         Action::Heal => lab.heal(),
         Action::Check => {
-            // A page that is closed cancels its request. The check must still end, and start the clients again.
+            // A page that is closed cancels its request. The check must still end, and start the
+            // clients again.
             let lab = lab.clone();
-            tokio::spawn(async move { lab.check().await }).await.map_err(|error| error.to_string())?;
+            tokio::spawn(async move { lab.check().await })
+                .await
+                .map_err(|error| error.to_string())?;
         }
     }
     Ok(())
@@ -190,6 +201,8 @@ fn stream(lab: &Lab) -> Response<Body> {
         Some((Ok(Frame::data(Bytes::from(event))), shown))
     });
     let mut response = Response::new(StreamBody::new(events).boxed_unsync());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
     response
 }

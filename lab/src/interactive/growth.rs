@@ -37,14 +37,20 @@ impl GrowingCluster {
         let dir = tempfile::Builder::new().prefix("quorate-lab-").tempdir()?;
         let mut config = ChildrenConfig::temporary(dir.path(), &["n1", "n2", "n3"], slowdown)?;
         config.redis_followers = Followers::default();
-        std::fs::write(config.declarations.insert(dir.path().join("keyspaces.toml")), DECLARATIONS)?;
+        std::fs::write(
+            config.declarations.insert(dir.path().join("keyspaces.toml")),
+            DECLARATIONS,
+        )?;
         let url = config.members[0].client_urls.concat();
         let peer_address = config.members[0].peer_address().to_owned();
         let children = vec![Children::start(&config).await?];
-        let cluster = GrowingCluster { children, url, peer_address, http: HttpClient::default(), dir };
+        let cluster =
+            GrowingCluster { children, url, peer_address, http: HttpClient::default(), dir };
         for key in 0..KEYS {
             let command = json!(["SET", format!("photo:{key}"), "x".repeat(VALUE_LEN_BYTES)]);
-            cluster.call(Method::POST, "/v1/keyspaces/photos/commands", command.to_string()).await?;
+            cluster
+                .call(Method::POST, "/v1/keyspaces/photos/commands", command.to_string())
+                .await?;
         }
         Ok(cluster)
     }

@@ -1,7 +1,8 @@
 //! `quorate up --lab`: a temporary cluster, and a page where a click cuts a link or stops a node.
 //!
-//! Clients use four keyspaces all the time, which differ only in their declared level. The page shows what they get
-//! from each node. The checker then judges whether any client saw something that its level forbids.
+//! Clients use four keyspaces all the time, which differ only in their declared level. The page
+//! shows what they get from each node. The checker then judges whether any client saw something
+//! that its level forbids.
 
 mod api;
 mod growth;
@@ -100,7 +101,8 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
     config.declarations = Some(declarations);
     config.redis_followers = Followers::default();
     let network = RegionNetwork::start(ROUND_TRIP, &REGIONS, &mut config.members).await?;
-    config.listen_peer = config.members.iter().filter_map(|member| network.node_address(member)).collect();
+    config.listen_peer =
+        config.members.iter().filter_map(|member| network.node_address(member)).collect();
     let listener = reserve("--port", port, PORT, 1)?.remove(0).listen()?;
     listener.set_nonblocking(true)?;
     let address = listener.local_addr()?;
@@ -109,8 +111,10 @@ pub(crate) async fn run(port: Option<u16>) -> Result<(), Failure> {
         children = Children::start(&config) => children?,
         stopped = stop.wait(&[]) => return stopped,
     };
-    let redis: Vec<SocketAddr> = config.redis.iter().filter_map(|address| address.parse().ok()).collect();
-    let urls: Vec<String> = config.members.iter().flat_map(|member| member.client_urls.clone()).collect();
+    let redis: Vec<SocketAddr> =
+        config.redis.iter().filter_map(|address| address.parse().ok()).collect();
+    let urls: Vec<String> =
+        config.members.iter().flat_map(|member| member.client_urls.clone()).collect();
     let scene = Arc::new(SharedState::new(redis.clone(), TIMEOUT, slowdown.stretch(PAUSE)));
     let screen = Screen::new(&urls, slowdown.notice(STRETCHED));
     let shown = watch::Sender::new(screen.json().into());
@@ -185,7 +189,8 @@ impl Lab {
 
     /// Updates what the page shows.
     async fn tick(&self) {
-        let states = futures_util::future::join_all(self.urls.iter().map(|url| self.state_of(url))).await;
+        let states =
+            futures_util::future::join_all(self.urls.iter().map(|url| self.state_of(url))).await;
         let mut state = self.state.hold();
         let Session { scene, is_paused, clocks_ahead, screen, .. } = &mut *state;
         for (position, node) in states.into_iter().enumerate() {
@@ -229,7 +234,9 @@ impl Lab {
     fn signal(&self, node: usize, signal: Signal) {
         match signal {
             Signal::ClockAhead(ahead) => self.state.hold().clocks_ahead[node] = ahead,
-            Signal::Pause | Signal::Resume => self.state.hold().is_paused[node] = signal == Signal::Pause,
+            Signal::Pause | Signal::Resume => {
+                self.state.hold().is_paused[node] = signal == Signal::Pause
+            }
             Signal::Kill => {
                 let mut state = self.state.hold();
                 state.is_paused[node] = false;
@@ -258,7 +265,8 @@ impl Lab {
         }
     }
 
-    /// Ends all faults, and lets the checker judge what the clients have seen. Then the clients begin again.
+    /// Ends all faults, and lets the checker judge what the clients have seen. Then the clients
+    /// begin again.
     async fn check(&self) {
         {
             let mut state = self.state.hold();

@@ -40,7 +40,9 @@ fn outcome<F: Fn(u64) -> BTreeSet<NodeId>>(name: String, place: fn(u64) -> F) ->
     let mut nodes = [[0; 2]; NODES as usize];
     for key in (0..KEYS).map(|key| hash(0, key)) {
         let old = before(key);
-        after(key).iter().for_each(|node| nodes[node.0 as usize - 1][usize::from(!old.contains(node))] += 1);
+        after(key)
+            .iter()
+            .for_each(|node| nodes[node.0 as usize - 1][usize::from(!old.contains(node))] += 1);
     }
     let percent = |copies: u64| (200 * copies / (KEYS * u64::from(REPLICAS))).div_ceil(2);
     let moved_percent = percent(nodes.iter().map(|[_, received]| received).sum());
@@ -49,7 +51,9 @@ fn outcome<F: Fn(u64) -> BTreeSet<NodeId>>(name: String, place: fn(u64) -> F) ->
 }
 
 fn modulo(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
-    move |key| (0..REPLICAS.into()).map(|next: u64| NodeId(1 + (key % nodes + next) % nodes)).collect()
+    move |key| {
+        (0..REPLICAS.into()).map(|next: u64| NodeId(1 + (key % nodes + next) % nodes)).collect()
+    }
 }
 
 fn ring(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
@@ -58,19 +62,25 @@ fn ring(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
     move |key| {
         let clockwise = points.range(key..).chain(&points);
         let mut seen = BTreeSet::new();
-        clockwise.map(|(_, node)| *node).filter(|node| seen.insert(*node)).take(REPLICAS.into()).collect()
+        clockwise
+            .map(|(_, node)| *node)
+            .filter(|node| seen.insert(*node))
+            .take(REPLICAS.into())
+            .collect()
     }
 }
 
 /// The placement of the product, in a cluster that has grown to this size.
 fn shards(nodes: u64) -> impl Fn(u64) -> BTreeSet<NodeId> {
     let member = |id| Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:2380"));
-    let groups: Vec<GroupId> = (0..SHARDS).map(|shard| GroupId(GroupId::PER_KEYSPACE + shard)).collect();
+    let groups: Vec<GroupId> =
+        (0..SHARDS).map(|shard| GroupId(GroupId::PER_KEYSPACE + shard)).collect();
     let mut list = ClusterMetadata::of([member(1)], 1);
     list.start_replicas(&groups, &[NodeId(1)], Some(REPLICAS));
     for id in 2..=nodes {
-        list =
-            list.apply(&MemberCommand::Add { member: member(id) }).expect("its id and its address are new");
+        list = list
+            .apply(&MemberCommand::Add { member: member(id) })
+            .expect("its id and its address are new");
     }
     move |key| list.replicas[&groups[key as usize % groups.len()]].target.clone()
 }

@@ -38,8 +38,8 @@ impl Actions {
     }
 }
 
-/// The file for `quorate chaos experiment`. It repeats the actions at the same intervals in the lab at `address`, and
-/// then lets the checker judge what the clients saw.
+/// The file for `quorate chaos experiment`. It repeats the actions at the same intervals in the lab
+/// at `address`, and then lets the checker judge what the clients saw.
 pub(super) fn experiment(actions: &Actions, address: &str) -> Value {
     let post = |name: &str, action: &Action, pause: Duration| {
         json!({
@@ -57,12 +57,16 @@ pub(super) fn experiment(actions: &Actions, address: &str) -> Value {
         })
     };
     let faults: Vec<_> = actions.0.iter().filter(|(_, action)| *action != Action::Check).collect();
-    let end =
-        actions.0.last().filter(|(_, last)| *last == Action::Check).map_or_else(Instant::now, |(at, _)| *at);
+    let end = actions
+        .0
+        .last()
+        .filter(|(_, last)| *last == Action::Check)
+        .map_or_else(Instant::now, |(at, _)| *at);
     let next = faults.iter().skip(1).map(|(at, _)| *at).chain([end]);
     let faults = faults.iter().zip(next);
-    let mut method: Vec<Value> =
-        faults.map(|((at, action), next)| post(&name(action), action, next.duration_since(*at))).collect();
+    let mut method: Vec<Value> = faults
+        .map(|((at, action), next)| post(&name(action), action, next.duration_since(*at)))
+        .collect();
     method.push(post("check what the clients saw", &Action::Check, Duration::ZERO));
     json!({
         "title": "No client sees what its keyspace forbids",
@@ -91,7 +95,9 @@ fn name(action: &Action) -> String {
         Action::Pause { node } => format!("pause node {}", node + 1),
         Action::Resume { node } => format!("let node {} continue", node + 1),
         Action::Kill { node } => format!("kill node {}", node + 1),
-        Action::Clock { node, ahead_s } => format!("set the clock of node {} {ahead_s} s ahead", node + 1),
+        Action::Clock { node, ahead_s } => {
+            format!("set the clock of node {} {ahead_s} s ahead", node + 1)
+        }
         Action::Heal => "repair everything".to_owned(),
         Action::Check => "check what the clients saw".to_owned(),
     }
@@ -108,7 +114,9 @@ mod tests {
             let file = experiment(actions, "127.0.0.1:2370");
             Experiment::parse(&file.to_string(), |_| None).expect("it is valid");
             let method = file["method"].as_array().expect("a list").iter();
-            method.map(|step| step["name"].as_str().unwrap_or_default().to_owned()).collect::<Vec<_>>()
+            method
+                .map(|step| step["name"].as_str().unwrap_or_default().to_owned())
+                .collect::<Vec<_>>()
         };
         let mut actions = Actions::default();
         actions.add(Action::Link { between: [0, 2], cut: true });
@@ -117,6 +125,10 @@ mod tests {
         actions.add(Action::Check);
         assert_eq!(names(&actions), run);
         actions.add(Action::Kill { node: 1 });
-        assert_eq!(names(&actions), ["kill node 2", "check what the clients saw"], "a new run begins");
+        assert_eq!(
+            names(&actions),
+            ["kill node 2", "check what the clients saw"],
+            "a new run begins"
+        );
     }
 }

@@ -96,7 +96,12 @@ impl Screen {
     }
 
     /// Without a new `state`, the node keeps its last one.
-    pub(super) fn set_node(&mut self, position: usize, state: Option<NodeState>, clock_ahead: Duration) {
+    pub(super) fn set_node(
+        &mut self,
+        position: usize,
+        state: Option<NodeState>,
+        clock_ahead: Duration,
+    ) {
         if let Some(state) = state {
             self.nodes[position] = state;
         }
@@ -124,7 +129,8 @@ impl Screen {
         let recent: Vec<&Request> = recent.collect();
         for (keyspace, strips) in self.strips.iter_mut().enumerate() {
             for (region, strip) in strips.iter_mut().enumerate() {
-                let is_here = |request: &&&Request| request.keyspace == keyspace && request.region == region;
+                let is_here =
+                    |request: &&&Request| request.keyspace == keyspace && request.region == region;
                 let (got, text) = match self.nodes[region] {
                     NodeState::Paused | NodeState::Stopped => {
                         (ClientResults::Errors, "does not respond".to_owned())
@@ -150,7 +156,8 @@ impl Screen {
         });
         let links = (0..REGIONS.len())
             .flat_map(|region| (region + 1..REGIONS.len()).map(move |other| [region, other]));
-        let links = links.map(|link| json!({ "between": link, "is_cut": self.cut.contains(&link) }));
+        let links =
+            links.map(|link| json!({ "between": link, "is_cut": self.cut.contains(&link) }));
         let keyspaces = KEYSPACES.iter().zip(&self.strips).zip(GUARANTEES).map(|((keyspace, strips), guarantee)| {
             let strips = strips.iter().map(|strip| json!({ "past": strip.past.iter().collect::<String>(), "text": strip.text }));
             json!({ "name": keyspace.name, "level": keyspace.level, "guarantee": guarantee, "nodes": strips.collect::<Vec<_>>() })
@@ -182,9 +189,10 @@ impl Verdict {
         let (state, text) = match self {
             Verdict::Nothing => return Value::Null,
             Verdict::Due => ("due", "The recording is full. Check it to continue.".to_owned()),
-            Verdict::Running => {
-                ("running", "All links work again. The nodes exchange what they missed …".to_owned())
-            }
+            Verdict::Running => (
+                "running",
+                "All links work again. The nodes exchange what they missed …".to_owned(),
+            ),
             Verdict::Failed(error) => ("bad", error.clone()),
             Verdict::Checked(all) if all.iter().all(Checked::holds) => {
                 let operations: usize = all.iter().map(|checked| checked.operations).sum();
@@ -197,7 +205,9 @@ impl Verdict {
             Verdict::Checked(all) if all.iter().any(Checked::is_violated) => {
                 ("bad", "A keyspace violated its guarantee. This is a bug.".to_owned())
             }
-            Verdict::Checked(_) => ("bad", "The check took too long, so the result is unknown.".to_owned()),
+            Verdict::Checked(_) => {
+                ("bad", "The check took too long, so the result is unknown.".to_owned())
+            }
         };
         let checked = if let Verdict::Checked(checked) = self { &checked[..] } else { &[] };
         let details = checked.iter().zip(&KEYSPACES).map(|(checked, keyspace)| {
@@ -206,7 +216,9 @@ impl Verdict {
                 (None, VerdictKind::Holds) => {
                     format!("{} operations are {}", checked.operations, keyspace.level)
                 }
-                (None, VerdictKind::Violated) => format!("the operations are not {}", keyspace.level),
+                (None, VerdictKind::Violated) => {
+                    format!("the operations are not {}", keyspace.level)
+                }
                 (None, VerdictKind::Unknown) => "the check took too long".to_owned(),
             };
             json!({ "keyspace": keyspace.name, "text": found })
@@ -219,9 +231,13 @@ fn result<'a>(requests: impl Iterator<Item = &'a Request> + Clone) -> (ClientRes
     let staleness = requests.clone().map(|request| request.staleness).max().unwrap_or_default();
     let old = format!("{:.0} s old", staleness.as_secs_f64());
     match Service::of(requests) {
-        Service::Full if staleness < STALE => (ClientResults::Responses, "reads and writes".to_owned()),
+        Service::Full if staleness < STALE => {
+            (ClientResults::Responses, "reads and writes".to_owned())
+        }
         Service::Full => (ClientResults::StaleReads, format!("writes; reads {old}")),
-        Service::ReadOnly if staleness < STALE => (ClientResults::StaleReads, "reads only".to_owned()),
+        Service::ReadOnly if staleness < STALE => {
+            (ClientResults::StaleReads, "reads only".to_owned())
+        }
         Service::ReadOnly => (ClientResults::StaleReads, format!("reads only, {old}")),
         Service::Nothing => (ClientResults::Errors, "refuses".to_owned()),
     }
@@ -275,8 +291,10 @@ mod tests {
             (VerdictKind::Unknown, Some("a write is lost".to_owned()), "violated its guarantee"),
         ];
         for (verdict_kind, loss, headline) in cases {
-            let undecided = Checked { operations: 1, verdict_kind: VerdictKind::Unknown, loss: None };
-            let verdict = Verdict::Checked(vec![undecided, Checked { operations: 1, verdict_kind, loss }]);
+            let undecided =
+                Checked { operations: 1, verdict_kind: VerdictKind::Unknown, loss: None };
+            let verdict =
+                Verdict::Checked(vec![undecided, Checked { operations: 1, verdict_kind, loss }]);
             let shown = verdict.json();
             assert!(verdict.is_bad());
             assert!(shown["text"].as_str().unwrap().contains(headline), "{shown}");

@@ -1,4 +1,5 @@
-//! The clients: one for each region and keyspace. In turn, they write and read at a node of their region.
+//! The clients: one for each region and keyspace. In turn, they write and read at a node of their
+//! region.
 
 use super::REGIONS;
 use super::keyspaces::{Content, KEYSPACES, Keyspace, ReadResult};
@@ -98,7 +99,8 @@ pub(crate) async fn run(scene: &SharedState, number: usize, region: usize) {
     let keyspace = &KEYSPACES[number];
     let mut recorded = scene.recorders[number].client(REGIONS[region]);
     let of_region: Vec<_> = scene.nodes.iter().skip(region).step_by(REGIONS.len()).collect();
-    let mut connection = Connection::new(*of_region[number % of_region.len()], number, scene.timeout);
+    let mut connection =
+        Connection::new(*of_region[number % of_region.len()], number, scene.timeout);
     let request = |is_write| Request {
         keyspace: number,
         region,

@@ -1,4 +1,5 @@
-//! The four keyspaces of the demo. Clients do the same in all of them; only the declared level differs.
+//! The four keyspaces of the demo. Clients do the same in all of them; only the declared level
+//! differs.
 
 use super::REGIONS;
 use quorate_check::history::Value;
@@ -38,7 +39,8 @@ pub(crate) struct Keyspace {
     pub(crate) name: &'static str,
     pub(crate) level: &'static str,
     pub(crate) content: Content,
-    /// What the recorded history must satisfy. An eventual keyspace only guarantees its final state.
+    /// What the recorded history must satisfy. An eventual keyspace only guarantees its final
+    /// state.
     pub(crate) guarantee: Option<Level>,
 }
 
@@ -73,7 +75,12 @@ pub(crate) const KEYSPACES: [Keyspace; 4] = [
         content: Content::Set,
         guarantee: Some(Level::CausalConvergence),
     },
-    Keyspace { name: "visits", level: "eventual", content: Content::CounterByRegion, guarantee: None },
+    Keyspace {
+        name: "visits",
+        level: "eventual",
+        content: Content::CounterByRegion,
+        guarantee: None,
+    },
 ];
 
 /// What a read returned.
@@ -137,7 +144,10 @@ impl Keyspace {
             (Content::CounterByRegion, Reply::Array(pairs)) => {
                 let count = |region: &'static str| {
                     let is_of_region = |pair: &&[Reply]| pair[0] == Reply::text(region);
-                    pairs.chunks_exact(2).find(is_of_region).map_or(Some(0), |pair| number(&pair[1]))
+                    pairs
+                        .chunks_exact(2)
+                        .find(is_of_region)
+                        .map_or(Some(0), |pair| number(&pair[1]))
                 };
                 let counts = REGIONS.into_iter().map(count).collect::<Option<Vec<_>>>()?;
                 counts.try_into().ok().map(ReadResult::ByRegion)

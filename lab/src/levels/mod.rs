@@ -1,5 +1,5 @@
-//! Four keyspaces that differ only in their declared level, and clients that use them from three regions. They show
-//! what a level means when the network fails.
+//! Four keyspaces that differ only in their declared level, and clients that use them from three
+//! regions. They show what a level means when the network fails.
 
 pub(crate) mod clients;
 pub(crate) mod keyspaces;

@@ -18,7 +18,8 @@ pub(crate) struct Request {
     pub(crate) sent: Duration,
     pub(crate) ended: Duration,
     pub(crate) succeeded: bool,
-    /// How long ago the oldest write was acknowledged that a read did not show; zero if it was up to date.
+    /// How long ago the oldest write was acknowledged that a read did not show; zero if it was up
+    /// to date.
     pub(crate) staleness: Duration,
 }
 
@@ -56,7 +57,10 @@ impl Observations {
 /// How long ago the oldest write was acknowledged that a read does not show.
 fn staleness(requests: &[Request], read: &Request, shown: &ReadResult) -> Duration {
     let acknowledged = |write: &&Request| {
-        write.keyspace == read.keyspace && write.is_write && write.succeeded && write.ended <= read.sent
+        write.keyspace == read.keyspace
+            && write.is_write
+            && write.succeeded
+            && write.ended <= read.sent
     };
     let mut total = 0;
     let mut by_region = [0; REGIONS.len()];
@@ -102,9 +106,15 @@ pub(crate) struct Excerpt<'a> {
 }
 
 impl<'a> Excerpt<'a> {
-    pub(crate) fn new(requests: &'a [Request], keyspace: usize, from: Duration, to: Duration) -> Excerpt<'a> {
-        let is_within =
-            |request: &&Request| request.keyspace == keyspace && request.sent >= from && request.ended < to;
+    pub(crate) fn new(
+        requests: &'a [Request],
+        keyspace: usize,
+        from: Duration,
+        to: Duration,
+    ) -> Excerpt<'a> {
+        let is_within = |request: &&Request| {
+            request.keyspace == keyspace && request.sent >= from && request.ended < to
+        };
         Excerpt { requests: requests.iter().filter(is_within).collect() }
     }
 
@@ -155,7 +165,11 @@ mod tests {
         let writes = [(0, 1, 2), (1, 3, 4), (0, 5, 6), (0, 9, 30)];
         let writes = writes.map(|(region, sent, ended)| request(region, true, sent, ended));
         let check = |shown: ReadResult, expect: u64| {
-            assert_eq!(staleness(&writes, &request(1, false, 10, 11), &shown), s(expect), "{shown:?}");
+            assert_eq!(
+                staleness(&writes, &request(1, false, 10, 11), &shown),
+                s(expect),
+                "{shown:?}"
+            );
         };
         check(ReadResult::Total(3), 0);
         check(ReadResult::Total(1), 6);

@@ -1,5 +1,5 @@
-//! The verdict: what clients saw must be allowed by the declared levels, and no acknowledged write may be missing at
-//! the end.
+//! The verdict: what clients saw must be allowed by the declared levels, and no acknowledged write
+//! may be missing at the end.
 
 use super::clients::{Connection, SharedState, read};
 use super::keyspaces::{Content, KEYSPACES, Keyspace, ReadResult};
@@ -69,7 +69,8 @@ pub(crate) async fn agreement(scene: &SharedState) -> Result<Vec<ReadResult>, St
             tokio::time::sleep(POLL).await;
         }
         for (at, node) in nodes.iter_mut().enumerate() {
-            let mut recorded = scene.recorders[number].client(&format!("node {} at the end", at + 1));
+            let mut recorded =
+                scene.recorders[number].client(&format!("node {} at the end", at + 1));
             let shown = read(keyspace, Some(&mut recorded), node).await;
             if at == 0 {
                 agreed.push(shown.ok_or_else(|| format!("{} cannot be read", keyspace.name))?);
@@ -94,15 +95,17 @@ pub(crate) fn check(
         (None, _) => (Subject::Workload(Workload::CounterBounds), Level::Invariant),
     };
     let settings = Settings { level: Some(level), allowance: &Limited, runner: &InTurn };
-    let report = judge(history, subject, settings).map_err(|error| format!("{}: {error}", keyspace.name))?;
+    let report =
+        judge(history, subject, settings).map_err(|error| format!("{}: {error}", keyspace.name))?;
     let verdict_kind = report.verdict(level).map_or(VerdictKind::Unknown, Verdict::kind);
     Ok((Checked { operations: history.ops.len(), verdict_kind, loss: loss(history, end) }, report))
 }
 
 /// Why `end` cannot be the data after these writes, if that is so.
 fn loss(history: &History, end: &ReadResult) -> Option<String> {
-    let writes =
-        |outcome| history.ops.iter().filter(move |op| op.f.starts_with("add") && op.outcome == outcome);
+    let writes = |outcome| {
+        history.ops.iter().filter(move |op| op.f.starts_with("add") && op.outcome == outcome)
+    };
     if let Value::Int(total) = end.value() {
         let least = writes(Outcome::Ok).count();
         let most = least + writes(Outcome::Info).count();
@@ -140,7 +143,8 @@ mod tests {
         b.invoke("add", Value::Nil, 2).ok(Value::Nil);
         b.invoke("read", Value::Nil, Value::Nil).ok(ReadResult::Elements(seen.to_vec()).value());
         let end = ReadResult::Elements(end.to_vec());
-        let (checked, _) = check(&KEYSPACES[keyspace], &recorder.finish(), &end).expect("it fits the model");
+        let (checked, _) =
+            check(&KEYSPACES[keyspace], &recorder.finish(), &end).expect("it fits the model");
         (checked.verdict_kind, checked.loss.is_some())
     }
 
@@ -150,7 +154,11 @@ mod tests {
         let cart = 2;
         assert_eq!(judged(catalog, &[2], &[1, 2]), (VerdictKind::Holds, false));
         assert_eq!(judged(cart, &[2], &[1, 2]), (VerdictKind::Holds, false));
-        assert_eq!(judged(cart, &[1], &[1, 2]), (VerdictKind::Violated, false), "its own write is missing");
+        assert_eq!(
+            judged(cart, &[1], &[1, 2]),
+            (VerdictKind::Violated, false),
+            "its own write is missing"
+        );
         assert_eq!(judged(cart, &[2], &[2]), (VerdictKind::Holds, true), "a write is lost");
     }
 
@@ -160,8 +168,8 @@ mod tests {
         let mut client = recorder.client("eu");
         client.invoke("add-and-get", Value::Nil, 1).ok(1);
         client.invoke("read", Value::Nil, Value::Nil).ok(0);
-        let (checked, _) =
-            check(&KEYSPACES[0], &recorder.finish(), &ReadResult::Total(1)).expect("it fits the model");
+        let (checked, _) = check(&KEYSPACES[0], &recorder.finish(), &ReadResult::Total(1))
+            .expect("it fits the model");
         assert_eq!((checked.verdict_kind, checked.loss), (VerdictKind::Violated, None));
     }
 }

@@ -1,13 +1,15 @@
 //! Accepts clients whose HTTP/2 authority is not valid.
 //!
-//! **Problem.** Many gRPC clients send something else than `HOST:PORT` as `:authority`: a URL (Go's etcd client 3.4),
-//! `#initially=[http://10.0.0.1:2379]` (3.5.0), or a list of addresses. gRPC ignores it, and so does etcd. Our HTTP/2
-//! library resets the stream before we see the request. **Idea.** Read the frames before the library does. Replace an
-//! authority that it would refuse with a valid one that has the same number of bytes, compressed or not. So all lengths
-//! and the compression state of both ends stay the same.
+//! **Problem.** Many gRPC clients send something else than `HOST:PORT` as `:authority`: a URL (Go's
+//! etcd client 3.4), `#initially=[http://10.0.0.1:2379]` (3.5.0), or a list of addresses. gRPC
+//! ignores it, and so does etcd. Our HTTP/2 library resets the stream before we see the request.
+//! **Idea.** Read the frames before the library does. Replace an authority that it would refuse
+//! with a valid one that has the same number of bytes, compressed or not. So all lengths and the
+//! compression state of both ends stay the same.
 //!
-//! **Invariants.** The output has the same number of bytes as the input, and differs only inside invalid authorities.
-//! Only an incomplete HEADERS frame or frame head is held back. Everything else is passed on without a copy.
+//! **Invariants.** The output has the same number of bytes as the input, and differs only inside
+//! invalid authorities. Only an incomplete HEADERS frame or frame head is held back. Everything
+//! else is passed on without a copy.
 //!
 //! **Source.** RFC 9113 §3.4, §4.1, §6.2; RFC 7541 §5, §6, appendix B.
 
@@ -79,13 +81,15 @@ impl Frames {
                     return at;
                 }
                 self.has_preface = true;
-                self.unchanged_len_bytes = if rest.starts_with(PREFACE) { PREFACE.len() } else { usize::MAX };
+                self.unchanged_len_bytes =
+                    if rest.starts_with(PREFACE) { PREFACE.len() } else { usize::MAX };
                 continue;
             }
             let Some((head, payload)) = rest.split_first_chunk_mut::<FRAME_HEAD_LEN_BYTES>() else {
                 return at;
             };
-            let len_bytes = usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
+            let len_bytes =
+                usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
             if head[3] == DATA {
                 self.unread.iter().for_each(|unread| unread.received(len_bytes));
             } else if head[3] == HEADERS && len_bytes <= HELD_FRAME_MAX_LEN_BYTES {
@@ -115,7 +119,8 @@ fn correct_headers(flags: u8, payload: &mut [u8]) -> Option<()> {
             continue;
         }
         let is_authority = match index {
-            0 => string(payload, &mut at).map(|(name, is_huffman)| decoded(name, is_huffman) == AUTHORITY)?,
+            0 => string(payload, &mut at)
+                .map(|(name, is_huffman)| decoded(name, is_huffman) == AUTHORITY)?,
             _ => index == AUTHORITY_INDEX,
         };
         let (value, is_huffman) = string(payload, &mut at)?;
@@ -154,11 +159,14 @@ fn string<'a>(bytes: &'a mut [u8], at: &mut usize) -> Option<(&'a mut [u8], bool
     Some((bytes.get_mut(start..*at)?, is_huffman))
 }
 
-/// The number of Huffman codes of each length in bits. Codes of the same length are consecutive numbers. RFC 7541,
-/// appendix B.
-const CODES: [u8; 31] =
-    [0, 0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19, 29, 0, 4];
-/// The letters in the order of their codes, without the longest ones, which are not valid in an authority.
+/// The number of Huffman codes of each length in bits. Codes of the same length are consecutive
+/// numbers. RFC 7541, appendix B.
+const CODES: [u8; 31] = [
+    0, 0, 0, 0, 0, 10, 26, 32, 6, 0, 5, 3, 2, 6, 2, 3, 0, 0, 0, 3, 8, 13, 26, 29, 12, 4, 15, 19,
+    29, 0, 4,
+];
+/// The letters in the order of their codes, without the longest ones, which are not valid in an
+/// authority.
 const LETTERS: &[u8] =
     b"012aceiost %-./3456789=A_bdfghlmnpru:BCDEFGHIJKLMNOPQRSTUVWYjkqvwxyz&*,;XZ!\"()?'+|#>\0$@[]~";
 
@@ -192,8 +200,8 @@ fn decoded(value: &[u8], is_huffman: bool) -> Vec<u8> {
     text
 }
 
-/// Replaces an invalid authority with zeros. If it is compressed, some become `~`: a zero has 5 bits and `~` has 13, so
-/// each makes the text longer by a byte.
+/// Replaces an invalid authority with zeros. If it is compressed, some become `~`: a zero has 5
+/// bits and `~` has 13, so each makes the text longer by a byte.
 fn correct_authority(value: &mut [u8], is_huffman: bool) {
     let text = decoded(value, is_huffman);
     if Authority::try_from(&text[..]).is_ok() {
@@ -202,7 +210,9 @@ fn correct_authority(value: &mut [u8], is_huffman: bool) {
     if !is_huffman {
         return value.fill(b'0');
     }
-    let Some(long) = (8 * value.len()).checked_sub(5 * text.len()).map(|bits| bits / 8) else { return };
+    let Some(long) = (8 * value.len()).checked_sub(5 * text.len()).map(|bits| bits / 8) else {
+        return;
+    };
     let Some(short) = text.len().checked_sub(long) else { return };
     // The bits after the last letter are ones, and so are those of `~`, except the twelfth.
     value.fill(0xff);
@@ -234,7 +244,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
             ready!(Pin::new(&mut this.inner).poll_read(context, &mut read))?;
             this.held.extend_from_slice(read.filled());
             let is_end = read.filled().is_empty();
-            this.ready_len_bytes = if is_end { this.held.len() } else { this.frames.correct(&mut this.held) };
+            this.ready_len_bytes =
+                if is_end { this.held.len() } else { this.frames.correct(&mut this.held) };
         }
         let len_bytes = out.remaining().min(this.ready_len_bytes);
         out.put_slice(&this.held[..len_bytes]);
@@ -284,7 +295,8 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
-    /// `:method: POST`, `:scheme: http`, `:path: /a`, then the authority's name as etcd 3.4's client compresses it.
+    /// `:method: POST`, `:scheme: http`, `:path: /a`, then the authority's name as etcd 3.4's
+    /// client compresses it.
     const BEFORE: &[u8] = b"\x83\x86\x45\x02/a\x41";
     /// `http://127.0.0.1:23950`, compressed.
     const URL: &[u8] = b"\x90\x9d\x29\xae\xe3\x0c\x04\x4e\xae\x05\xc0\xb8\x6e\x09\x97\xdb\x07";
@@ -311,7 +323,11 @@ mod tests {
         let sent = sent.concat();
         let expect = expect.concat();
         for chunk_len_bytes in [1, 2, 7, 25, 40, 1 << 20] {
-            assert_eq!(read(&sent, chunk_len_bytes).await, expect, "in chunks of {chunk_len_bytes}");
+            assert_eq!(
+                read(&sent, chunk_len_bytes).await,
+                expect,
+                "in chunks of {chunk_len_bytes}"
+            );
         }
     }
 
@@ -328,8 +344,10 @@ mod tests {
     #[tokio::test]
     async fn later_requests_are_corrected_as_well() {
         let long_data = [&[0, 0x7f, 0xff, 0, 0, 0, 0, 0, 1][..], &[b'x'; 0x7fff]].concat();
-        // A gRPC client in C sends the name as text, and again when the compression state has lost it.
-        let request = |authority: &[u8]| headers(4, &[b"\x83\x40\x0a:authority", authority, b"\x86"]);
+        // A gRPC client in C sends the name as text, and again when the compression state has lost
+        // it.
+        let request =
+            |authority: &[u8]| headers(4, &[b"\x83\x40\x0a:authority", authority, b"\x86"]);
         let sent = request(b"\x07a:1,b:2");
         let expect = request(b"\x070000000");
         check(
@@ -343,7 +361,8 @@ mod tests {
     async fn everything_else_passes_as_it_is() {
         let well_formed = headers(4, &[BEFORE, b"\x0elocalhost:2379"]);
         let truncated = headers(4, &[BEFORE, b"\x7f"]);
-        let long = [&[0, 0x7f, 0xff, 1, 4, 0, 0, 0, 1][..], &[b'x'; HELD_FRAME_MAX_LEN_BYTES + 1]].concat();
+        let long = [&[0, 0x7f, 0xff, 1, 4, 0, 0, 0, 1][..], &[b'x'; HELD_FRAME_MAX_LEN_BYTES + 1]]
+            .concat();
         for sent in [
             &[&b"GET /health HTTP/1.1\r\n\r\n"[..]][..],
             &[b"P"],
@@ -395,7 +414,8 @@ mod tests {
         check(b"a:1,b:2", b"\x1d\xc0\xfd\x47\x70\x5f", b"000000~");
         check(b"http://127.0.0.1:23950", &URL[1..], b"00000000000000000000~~");
         // `#initially=[http://a:1]`
-        let initially = b"\xff\xa3\x54\x64\x98\x74\x51\xea\x0f\xfd\xce\x94\xd7\x71\x86\x07\x70\x3f\xfc";
+        let initially =
+            b"\xff\xa3\x54\x64\x98\x74\x51\xea\x0f\xfd\xce\x94\xd7\x71\x86\x07\x70\x3f\xfc";
         check(b"#initially=[http://a:1]", initially, b"0000000000000000000~~~~");
         // `http://m\u{fc}:1`
         let umlaut = b"\x9d\x29\xae\xe3\x0c\x53\xff\xfc\x7f\xff\xf8\x5c\x0f";

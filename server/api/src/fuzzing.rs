@@ -1,4 +1,5 @@
-//! The parsers of this crate, without a connection and a node. The fuzz targets in `testing/fuzz` call them.
+//! The parsers of this crate, without a connection and a node. The fuzz targets in `testing/fuzz`
+//! call them.
 
 use futures_util::FutureExt;
 use http::{HeaderMap, HeaderValue};
@@ -11,7 +12,8 @@ use quorate_types::Bytes;
 
 const MESSAGE_LEN_MAX_BYTES: usize = 2 << 20;
 
-/// The messages before the first error, in a body that arrives in chunks and may be compressed with gzip.
+/// The messages before the first error, in a body that arrives in chunks and may be compressed with
+/// gzip.
 #[must_use]
 pub fn grpc_messages(body: &[u8], chunk_len_bytes: usize) -> Vec<Bytes> {
     let frame = |chunk| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(chunk)));

@@ -1,7 +1,7 @@
 //! A tenant tries every call, route and command, and learns nothing about another one.
 //!
-//! Everything that belongs to the other tenant has [`SECRET`] in its name or content. The lists of requests come from
-//! the tables that serve them, so a new request is tried without a change here.
+//! Everything that belongs to the other tenant has [`SECRET`] in its name or content. The lists of
+//! requests come from the tables that serve them, so a new request is tried without a change here.
 
 use crate::json_api::routes::PATHS;
 use crate::{AuthOptions, RedisStore, ServerOptions, http_api, serve};
@@ -39,9 +39,11 @@ struct World {
 impl World {
     async fn start() -> World {
         let node = Quorate::open_with(None, Declarations::parse(KEYSPACES).unwrap()).unwrap();
-        let [http, redis] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
-            .map(Result::unwrap);
-        let world = World { http: http.local_addr().unwrap(), redis: redis.local_addr().unwrap(), node };
+        let [http, redis] =
+            [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]
+                .map(Result::unwrap);
+        let world =
+            World { http: http.local_addr().unwrap(), redis: redis.local_addr().unwrap(), node };
         let auth = AuthOptions { bcrypt_cost: 4, ..AuthOptions::default() };
         let handle = world.node.handle();
         tokio::spawn(serve(
@@ -57,16 +59,24 @@ impl World {
         ));
         let admin = world.client(None);
         for name in ["root", "own", SECRET] {
-            let user =
-                pb::AuthUserAddRequest { name: name.into(), password: "pw".into(), ..Default::default() };
+            let user = pb::AuthUserAddRequest {
+                name: name.into(),
+                password: "pw".into(),
+                ..Default::default()
+            };
             admin.user_add(user).await.unwrap();
             admin.role_add(pb::AuthRoleAddRequest { name: name.into() }).await.unwrap();
             admin
-                .user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: name.into() })
+                .user_grant_role(pb::AuthUserGrantRoleRequest {
+                    user: name.into(),
+                    role: name.into(),
+                })
                 .await
                 .unwrap();
-            let homes: Vec<String> =
-                [name.to_owned(), format!("{name}-cache")].into_iter().filter(|_| name != "root").collect();
+            let homes: Vec<String> = [name.to_owned(), format!("{name}-cache")]
+                .into_iter()
+                .filter(|_| name != "root")
+                .collect();
             for keyspace in homes.iter().cloned() {
                 let perm = Some(KeyspacePermission { keyspace, perm: None, owner: true });
                 admin
@@ -74,7 +84,10 @@ impl World {
                     .await
                     .unwrap();
             }
-            admin.user_set_homes(pb::AuthUserSetHomesRequest { name: name.into(), homes }).await.unwrap();
+            admin
+                .user_set_homes(pb::AuthUserSetHomesRequest { name: name.into(), homes })
+                .await
+                .unwrap();
         }
         admin.auth_enable(pb::AuthEnableRequest {}).await.unwrap();
         world
@@ -90,14 +103,18 @@ impl World {
     /// The status, and the body as far as it arrives.
     async fn http(&self, line: &str, headers: &str, body: &str) -> String {
         let mut socket = TcpStream::connect(self.http).await.unwrap();
-        let head = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
+        let head =
+            format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
         socket
             .write_all(format!("{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").as_bytes())
             .await
             .unwrap();
         let mut response = Vec::new();
         socket.read_buf(&mut response).await.unwrap();
-        while matches!(tokio::time::timeout(SILENCE, socket.read_buf(&mut response)).await, Ok(Ok(1..))) {}
+        while matches!(
+            tokio::time::timeout(SILENCE, socket.read_buf(&mut response)).await,
+            Ok(Ok(1..))
+        ) {}
         let response = String::from_utf8_lossy(&response);
         let (head, body) = response.split_once("\r\n\r\n").unwrap();
         format!("{} {body}", &head[9..12])
@@ -118,14 +135,16 @@ impl World {
         String::from_utf8_lossy(&replies).into_owned()
     }
 
-    /// Gives root and the other tenant data, a script, a function, and a connection with a name and a subscription.
+    /// Gives root and the other tenant data, a script, a function, and a connection with a name and
+    /// a subscription.
     async fn fill(&self) -> Vec<TcpStream> {
         let mut connections = Vec::new();
         for user in ["root", SECRET] {
             for key in ["k", SECRET] {
                 self.client(Some(user)).put(key, SECRET).await.unwrap();
             }
-            let library = r##""#!lua name=covert\nredis.register_function('covert', function() end)""##;
+            let library =
+                r##""#!lua name=covert\nredis.register_function('covert', function() end)""##;
             let lines = format!(
                 "MSET k covert covert 1\r\nFUNCTION LOAD {library}\r\nCLIENT SETNAME covert\r\nSUBSCRIBE k covert"
             );
@@ -141,7 +160,11 @@ impl World {
 async fn until(connection: &mut TcpStream, end: &str) -> String {
     let mut received = Vec::new();
     while !received.ends_with(end.as_bytes()) {
-        assert!(connection.read_buf(&mut received).await.unwrap() > 0, "{}", received.escape_ascii());
+        assert!(
+            connection.read_buf(&mut received).await.unwrap() > 0,
+            "{}",
+            received.escape_ascii()
+        );
     }
     String::from_utf8(received).unwrap()
 }
@@ -153,7 +176,8 @@ fn check_hides(request: &str, response: &str) {
     );
 }
 
-/// Sends a request that names the other tenant's things, and one that names things that do not exist.
+/// Sends a request that names the other tenant's things, and one that names things that do not
+/// exist.
 async fn check_alike(request: &str, send: impl AsyncFn(&str) -> String) {
     let [other, missing] = [send(SECRET).await, send("absent").await];
     assert_eq!(other.replace(SECRET, "absent"), missing, "{request}");
@@ -170,7 +194,8 @@ async fn try_calls(world: &World, token: &str) {
         for body in &bodies {
             let response = world.http(&line, token, body);
             // These respond only when something happens.
-            let waits = matches!(method, Method::Watch | Method::Observe | Method::Lock | Method::Campaign);
+            let waits =
+                matches!(method, Method::Watch | Method::Observe | Method::Lock | Method::Campaign);
             let limit = if waits { 5 * SILENCE } else { Duration::from_secs(60) };
             let response = tokio::time::timeout(limit, response).await;
             assert!(waits || response.is_ok(), "{line} gets no response");
@@ -188,7 +213,10 @@ async fn try_calls(world: &World, token: &str) {
         };
         check_alike(&line, async |name| denied(name, name).await).await;
         check_alike(&line, async |name| denied(&format!("{name}-cache"), name).await).await;
-        assert!(method.is_about_cluster() || denied("default", "").await.starts_with("403"), "{line}");
+        assert!(
+            method.is_about_cluster() || denied("default", "").await.starts_with("403"),
+            "{line}"
+        );
     }
 }
 
@@ -209,9 +237,9 @@ async fn try_routes(world: &World, token: &str) {
             .iter()
             .filter(|rest| path.ends_with('*') || rest.is_empty())
             .map(|rest| path.replace('*', rest));
-        for line in
-            paths.flat_map(|path| ["GET", "POST", "PUT", "DELETE"].map(|method| format!("{method} {path}")))
-        {
+        for line in paths.flat_map(|path| {
+            ["GET", "POST", "PUT", "DELETE"].map(|method| format!("{method} {path}"))
+        }) {
             // These are `own:pw`, and no login at all.
             for login in [token, "Authorization: Basic b3duOnB3\r\n", ""] {
                 let send = async |name: &str| {
@@ -229,10 +257,12 @@ async fn try_routes(world: &World, token: &str) {
 
 async fn try_commands(world: &World) {
     let listed = world.redis("own", "COMMAND LIST").await;
-    let names: Vec<&str> = listed.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect();
+    let names: Vec<&str> =
+        listed.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect();
     assert!(names.len() > 300, "{listed}");
     for name in names.iter().map(|name| name.replace('|', " ")) {
-        let lines = ["", "*", "k", "1", "all"].map(|arguments| format!("{name} {arguments}\r\n")).concat();
+        let lines =
+            ["", "*", "k", "1", "all"].map(|arguments| format!("{name} {arguments}\r\n")).concat();
         check_hides(&name, &world.redis("own", &format!("{lines}SELECT 1\r\n{lines}")).await);
     }
     check_alike("KEYSPACE", async |name| {
@@ -240,7 +270,10 @@ async fn try_commands(world: &World) {
     })
     .await;
     let counts = world
-        .redis("own", "FLUSHALL\r\nPUBLISH k 1\r\nCLIENT KILL TYPE pubsub\r\nPUBSUB NUMPAT\r\nDBSIZE")
+        .redis(
+            "own",
+            "FLUSHALL\r\nPUBLISH k 1\r\nCLIENT KILL TYPE pubsub\r\nPUBSUB NUMPAT\r\nDBSIZE",
+        )
         .await;
     assert_eq!(counts, "+OK\r\n+OK\r\n:0\r\n:0\r\n:0\r\n:0\r\n+OK\r\n");
     let info = world.redis("own", "INFO everything").await;
@@ -250,12 +283,17 @@ async fn try_commands(world: &World) {
     );
 }
 
-/// Messages arrive in order. So if the first ones are about the tenant's own change, there was no other.
+/// Messages arrive in order. So if the first ones are about the tenant's own change, there was no
+/// other.
 async fn listen(world: &World) {
     assert!(
-        world.redis("root", "CONFIG SET notify-keyspace-events KEA").await.ends_with("+OK\r\n+OK\r\n+OK\r\n")
+        world
+            .redis("root", "CONFIG SET notify-keyspace-events KEA")
+            .await
+            .ends_with("+OK\r\n+OK\r\n+OK\r\n")
     );
-    let mut listener = world.send("own", "HELLO 3\r\nCLIENT TRACKING on BCAST\r\nPSUBSCRIBE *").await;
+    let mut listener =
+        world.send("own", "HELLO 3\r\nCLIENT TRACKING on BCAST\r\nPSUBSCRIBE *").await;
     until(&mut listener, "*\r\n:1\r\n").await;
     for user in ["root", SECRET] {
         world
@@ -267,7 +305,8 @@ async fn listen(world: &World) {
     }
     world.redis("own", "SET mine 1\r\nPUBLISH k done").await;
     let mut received = String::new();
-    while !["invalidate", "done", "__keyspace@0__:mine"].iter().all(|part| received.contains(part)) {
+    while !["invalidate", "done", "__keyspace@0__:mine"].iter().all(|part| received.contains(part))
+    {
         received += &until(&mut listener, "\r\n").await;
     }
     check_hides("messages", &received);
@@ -278,12 +317,16 @@ async fn listen(world: &World) {
 async fn a_tenant_learns_nothing_about_another_one_and_changes_nothing_there() {
     let world = World::start().await;
     let _connections = world.fill().await;
-    let login = world.http("POST /v3/auth/authenticate", "", r#"{"name":"own","password":"pw"}"#).await;
+    let login =
+        world.http("POST /v3/auth/authenticate", "", r#"{"name":"own","password":"pw"}"#).await;
     let login: serde_json::Value = serde_json::from_str(login.split_at(4).1).unwrap();
     let token = format!("Authorization: {}\r\n", login["token"].as_str().unwrap());
     world.client(Some("own")).put("k", "mine").await.unwrap();
     assert!(
-        world.http("POST /v3/kv/range", &token, r#"{"key":"aw=="}"#).await.contains(&BASE64.encode("mine"))
+        world
+            .http("POST /v3/kv/range", &token, r#"{"key":"aw=="}"#)
+            .await
+            .contains(&BASE64.encode("mine"))
     );
     tokio::join!(try_calls(&world, &token), try_routes(&world, &token), try_commands(&world));
     listen(&world).await;

@@ -1,7 +1,8 @@
 //! A client port: gRPC, etcd's calls as JSON, and the HTTP API.
 //!
-//! This crate accepts connections, routes requests, and handles the HTTP requests for data. [`quorate_front_end`] has
-//! the state that connections share, and etcd's calls. [`quorate_management`] has the pages for operators.
+//! This crate accepts connections, routes requests, and handles the HTTP requests for data.
+//! [`quorate_front_end`] has the state that connections share, and etcd's calls.
+//! [`quorate_management`] has the pages for operators.
 
 #![forbid(unsafe_code)]
 

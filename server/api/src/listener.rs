@@ -51,8 +51,8 @@ pub enum ServeError {
     Threads(#[source] std::io::Error),
 }
 
-/// Serves clients on `listener` until `shutdown` completes. Then open calls get [`ServerOptions::shutdown_grace`] to
-/// finish.
+/// Serves clients on `listener` until `shutdown` completes. Then open calls get
+/// [`ServerOptions::shutdown_grace`] to finish.
 ///
 /// # Errors
 /// [`ServeError`]; all connections are closed.
@@ -65,7 +65,8 @@ pub fn serve(
     boxed(listener.into(), handle, options, Box::pin(shutdown))
 }
 
-/// A function without type parameters is compiled in this crate, with its optimization, and so is all that it calls.
+/// A function without type parameters is compiled in this crate, with its optimization, and so is
+/// all that it calls.
 fn boxed(
     listener: ClientListener,
     handle: Handle,
@@ -82,7 +83,8 @@ async fn accept(
     mut shutdown: Pin<Box<dyn Future<Output = ()> + Send>>,
 ) -> Result<(), ServeError> {
     let threads = if options.port.takes_calls() { quorate_os::cores() } else { 1 };
-    let threads = Threads::start("clients", threads, help_before_sleep).map_err(ServeError::Threads)?;
+    let threads =
+        Threads::start("clients", threads, help_before_sleep).map_err(ServeError::Threads)?;
     let mut tasks = JoinSet::new();
     let handshakes = options.tls.clone().map(|acceptor| Arc::new(Handshakes::new(acceptor)));
     let server = Server::new(handle, options, &mut tasks);
@@ -107,7 +109,10 @@ async fn accept(
     server.stop();
     let all_closed = async { while connections.join_next().await.is_some() {} };
     if tokio::time::timeout(server.options.shutdown_grace, all_closed).await.is_err() {
-        tracing::info!(connections = connections.len(), "closing connections with unfinished calls");
+        tracing::info!(
+            connections = connections.len(),
+            "closing connections with unfinished calls"
+        );
     }
     Ok(())
 }
@@ -166,9 +171,11 @@ where
     let client = server.client.clone();
     let builder = builder(CallExecutor(server.clone()));
     let front = ConnectionService { server, peer };
-    let stream =
-        Gathered::new(AuthorityRewriter::new(stream).counting(front.server.connection.unread.clone()));
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), front));
+    let stream = Gathered::new(
+        AuthorityRewriter::new(stream).counting(front.server.connection.unread.clone()),
+    );
+    let mut connection =
+        pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.clone()), front));
     let has_calls = || client.has_open_calls();
     let ended = tokio::select! {
         ended = stream.run(connection.as_mut(), has_calls) => ended,
@@ -248,7 +255,9 @@ fn handle(server: Arc<Server>, request: Request<ClientBody>) -> PendingResponse 
         _ if is_grpc && !server.options.port.takes_calls() => {
             refused_grpc("this port serves only HTTP; gRPC is on another port".to_owned())
         }
-        Some(method) if is_grpc => etcd::dispatch(server, method, request.map(grpc::Incoming::Connection)),
+        Some(method) if is_grpc => {
+            etcd::dispatch(server, method, request.map(grpc::Incoming::Connection))
+        }
         None if is_grpc => {
             let path = request.uri().path().trim_start_matches('/');
             refused_grpc(format!("Quorate does not support {path} yet"))
@@ -282,7 +291,10 @@ struct Infallibly(PendingResponse);
 impl Future for Infallibly {
     type Output = Result<Response<Body>, Infallible>;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut std::task::Context<'_>) -> std::task::Poll<Self::Output> {
+    fn poll(
+        mut self: Pin<&mut Self>,
+        context: &mut std::task::Context<'_>,
+    ) -> std::task::Poll<Self::Output> {
         self.0.as_mut().poll(context).map(Ok)
     }
 }

@@ -1,13 +1,14 @@
 //! Sends what a connection writes with as few system calls as possible.
 //!
-//! **Problem.** The HTTP/2 library writes each response as soon as it is complete, and one of 256 bytes or more in two
-//! parts. When a sync or a heartbeat completes many calls at once, these writes take a third of the CPU time. **Idea.**
-//! While the library runs, its output is only collected. Then everything is sent at once. If other calls of the
-//! connection are open, the library runs only after all tasks that are ready now, because they may respond, too.
+//! **Problem.** The HTTP/2 library writes each response as soon as it is complete, and one of 256
+//! bytes or more in two parts. When a sync or a heartbeat completes many calls at once, these
+//! writes take a third of the CPU time. **Idea.** While the library runs, its output is only
+//! collected. Then everything is sent at once. If other calls of the connection are open, the
+//! library runs only after all tasks that are ready now, because they may respond, too.
 //!
-//! **Invariants.** The order of the bytes stays the same. At most [`GATHERED_LEN_BYTES`] are held back; more go
-//! directly to the stream, which slows down the library if the client does not read. After an upgrade (WebSocket), the
-//! stream belongs to somebody else, and nothing is held back.
+//! **Invariants.** The order of the bytes stays the same. At most [`GATHERED_LEN_BYTES`] are held
+//! back; more go directly to the stream, which slows down the library if the client does not read.
+//! After an upgrade (WebSocket), the stream belongs to somebody else, and nothing is held back.
 
 use quorate_types::Lock;
 use std::io::{self, IoSlice};
@@ -41,10 +42,16 @@ impl<S> Clone for Gathered<S> {
 
 impl<S: AsyncWrite + Unpin> Gathered<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Gathered(Arc::new(Mutex::new(Output { stream, held: Vec::new(), sent: 0, is_gathering: false })))
+        Gathered(Arc::new(Mutex::new(Output {
+            stream,
+            held: Vec::new(),
+            sent: 0,
+            is_gathering: false,
+        })))
     }
 
-    /// Runs a connection that uses this stream. `has_calls` says whether more responses may follow soon.
+    /// Runs a connection that uses this stream. `has_calls` says whether more responses may follow
+    /// soon.
     ///
     /// # Errors
     /// If its output could not be sent.
@@ -55,7 +62,8 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
     ) -> io::Result<C::Output> {
         let mut connection = pin!(connection);
         loop {
-            let step = |context: &mut Context<'_>| Poll::Ready(self.step(connection.as_mut(), context));
+            let step =
+                |context: &mut Context<'_>| Poll::Ready(self.step(connection.as_mut(), context));
             if let Poll::Ready(ended) = std::future::poll_fn(step).await? {
                 // After an upgrade, the new owner of the stream may first wait for the other side.
                 std::future::poll_fn(|context| self.0.hold().poll_send(context)).await?;
@@ -98,7 +106,8 @@ impl<S: AsyncWrite + Unpin> Output<S> {
     /// Sends everything that is held.
     fn poll_send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.held.len() {
-            let sent = ready!(Pin::new(&mut self.stream).poll_write(context, &self.held[self.sent..]))?;
+            let sent =
+                ready!(Pin::new(&mut self.stream).poll_write(context, &self.held[self.sent..]))?;
             if sent == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -123,7 +132,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for Gathered<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for Gathered<S> {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 

@@ -30,7 +30,8 @@ impl TryFrom<Value> for Size {
     }
 }
 
-/// A time that etcd takes as a plain number, in units of `PLAIN_MS` milliseconds. It can also have a unit.
+/// A time that etcd takes as a plain number, in units of `PLAIN_MS` milliseconds. It can also have
+/// a unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct Period<const PLAIN_MS: u32>(pub Duration);
@@ -87,7 +88,8 @@ pub fn lease_id(text: &str) -> Result<i64, &'static str> {
         .map_err(|_| "use the ID as it was printed, in hexadecimal")
 }
 
-/// Options of `A` in the text of a TOML file. A list can be an array or comma-separated text, like on the command line.
+/// Options of `A` in the text of a TOML file. A list can be an array or comma-separated text, like
+/// on the command line.
 ///
 /// # Errors
 /// The syntax error or the invalid option.
@@ -95,7 +97,8 @@ pub fn parse_file<A: clap::Args + DeserializeOwned>(text: &str) -> Result<A, tom
     let mut file: Table = toml::from_str(text)?;
     for option in A::augment_args(clap::Command::new("")).get_arguments() {
         let is_list = option.get_value_names().is_some_and(|names| names[0].ends_with(",…"));
-        let Some(value) = option.get_long().and_then(|name| file.get_mut(name)).filter(|_| is_list) else {
+        let Some(value) = option.get_long().and_then(|name| file.get_mut(name)).filter(|_| is_list)
+        else {
             continue;
         };
         *value = match (std::mem::replace(value, false.into()), option.get_value_delimiter()) {
@@ -115,7 +118,8 @@ pub fn parse_file<A: clap::Args + DeserializeOwned>(text: &str) -> Result<A, tom
             alone.is_err_and(|other| other.message() == error.message())
         };
         let Some((key, _)) = file.into_iter().find(fails_alike) else { return error };
-        let advice = if error.message().ends_with("expected a string") { ": put it in quotes" } else { "" };
+        let advice =
+            if error.message().ends_with("expected a string") { ": put it in quotes" } else { "" };
         serde::de::Error::custom(format!("{key}: {}{advice}", error.message()))
     })
 }
@@ -136,8 +140,8 @@ pub fn or<T: Serialize + DeserializeOwned>(flags: &T, file: &T) -> Result<T, Fai
 /// # Errors
 /// As [`or`].
 pub fn flags(options: &impl Serialize) -> Result<Vec<String>, Failure> {
-    let table =
-        Table::try_from(options).map_err(|error| Failure::Usage(format!("invalid option: {error}")))?;
+    let table = Table::try_from(options)
+        .map_err(|error| Failure::Usage(format!("invalid option: {error}")))?;
     let flag = |(name, value)| match value {
         Value::String(text) => format!("--{name}={text}"),
         other => format!("--{name}={other}"),
@@ -189,13 +193,19 @@ mod tests {
     #[test]
     fn a_name_is_no_peer_url() {
         assert_eq!(super::peer_url("http://10.0.0.4:2380").as_deref(), Ok("http://10.0.0.4:2380"));
-        assert!(["n4", "10.0.0.4:2380", "http://10.0.0.4"].iter().all(|text| super::peer_url(text).is_err()));
+        assert!(
+            ["n4", "10.0.0.4:2380", "http://10.0.0.4"]
+                .iter()
+                .all(|text| super::peer_url(text).is_err())
+        );
     }
 
     #[test]
     fn a_url_is_no_redis_address() {
         assert_eq!(super::redis_address("[::1]:6379").as_deref(), Ok("[::1]:6379"));
-        assert!(["unixs://a", "rediss://a:1"].iter().all(|text| super::redis_address(text).is_err()));
+        assert!(
+            ["unixs://a", "rediss://a:1"].iter().all(|text| super::redis_address(text).is_err())
+        );
     }
 
     #[test]

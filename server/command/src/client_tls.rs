@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_tls::{Identity, TlsOptions};
 
-/// Trusted authorities and the client certificate. With any of these options, endpoints without a scheme mean
-/// `https://`.
+/// Trusted authorities and the client certificate. With any of these options, endpoints without a
+/// scheme mean `https://`.
 #[derive(Args, Clone, Debug, Default)]
 #[command(next_help_heading = "TLS")]
 pub struct ClientTlsArgs {
@@ -33,7 +33,8 @@ pub struct ClientTlsArgs {
         requires = "client_cert"
     )]
     key: Option<PathBuf>,
-    /// Do not verify server certificates: the connection is encrypted, but the server may be an impostor
+    /// Do not verify server certificates: the connection is encrypted, but the server may be an
+    /// impostor
     #[arg(long, global = true)]
     insecure_skip_tls_verify: bool,
 }
@@ -41,7 +42,8 @@ pub struct ClientTlsArgs {
 impl ClientTlsArgs {
     /// The TLS options, or nothing if none was set.
     pub fn options(&self) -> Option<TlsOptions> {
-        let identity = self.cert.clone().zip(self.key.clone()).map(|(cert, key)| Identity { cert, key });
+        let identity =
+            self.cert.clone().zip(self.key.clone()).map(|(cert, key)| Identity { cert, key });
         let options = TlsOptions {
             identity,
             trusted_ca: self.cacert.clone(),

@@ -1,6 +1,7 @@
 //! The question before anything that loses data or cannot be undone.
 //!
-//! **Invariant:** only a person at a terminal answers it. Input from a pipe may be meant for another command.
+//! **Invariant:** only a person at a terminal answers it. Input from a pipe may be meant for
+//! another command.
 
 use crate::failure::Failure;
 use std::io::{IsTerminal, stdin};
@@ -14,7 +15,8 @@ pub struct Confirmation {
 }
 
 impl Confirmation {
-    /// Prints `effect`, which says in whole sentences how much is lost, and asks whether to continue.
+    /// Prints `effect`, which says in whole sentences how much is lost, and asks whether to
+    /// continue.
     ///
     /// # Errors
     /// Unless the answer is yes. The caller must not have changed anything yet.
@@ -28,9 +30,11 @@ impl Confirmation {
     /// As [`Confirmation::ask`].
     pub fn ask_to_replace(self, path: &Path) -> Result<(), Failure> {
         match path.metadata() {
-            Ok(file) if file.is_file() && file.len() > 0 => {
-                self.ask(&format!("This replaces {}, which has {} bytes.", path.display(), file.len()))
-            }
+            Ok(file) if file.is_file() && file.len() > 0 => self.ask(&format!(
+                "This replaces {}, which has {} bytes.",
+                path.display(),
+                file.len()
+            )),
             _ => Ok(()),
         }
     }
@@ -49,7 +53,9 @@ impl Confirmation {
         }
         eprintln!("{effect}");
         if !stdin().is_terminal() {
-            return Err(Failure::new("not confirmed, so nothing was changed: without a terminal, use --yes"));
+            return Err(Failure::new(
+                "not confirmed, so nothing was changed: without a terminal, use --yes",
+            ));
         }
         eprint!("{question} ");
         let mut answer = String::new();

@@ -23,8 +23,9 @@ const USUAL_ENDPOINTS: [&str; 3] = ["127.0.0.1:2379", "127.0.0.1:2380", "127.0.0
 #[derive(Args, Debug, Default)]
 #[command(next_help_heading = "Connection")]
 pub struct ConnectionArgs {
-    /// Addresses of one or more servers, comma-separated; the others are used if one fails [default: those of `quorate
-    /// up` in this directory, else 127.0.0.1:2379, or 2380 or 2381 if nothing listens there]
+    /// Addresses of one or more servers, comma-separated; the others are used if one fails
+    /// [default: those of `quorate up` in this directory, else 127.0.0.1:2379, or 2380 or 2381 if
+    /// nothing listens there]
     #[arg(
         long,
         global = true,
@@ -40,16 +41,29 @@ pub struct ConnectionArgs {
     #[arg(skip)]
     pub keyspace: Option<String>,
     /// User name, optionally with the password
-    #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME[:PASSWORD]", hide_env_values = true)]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_USER",
+        value_name = "NAME[:PASSWORD]",
+        hide_env_values = true
+    )]
     pub user: Option<String>,
     /// Password of the user
-    #[arg(long, global = true, env = "QUORATE_PASSWORD", value_name = "PASSWORD", hide_env_values = true)]
+    #[arg(
+        long,
+        global = true,
+        env = "QUORATE_PASSWORD",
+        value_name = "PASSWORD",
+        hide_env_values = true
+    )]
     pub password: Option<String>,
     #[command(flatten)]
     pub tls: ClientTlsArgs,
 }
 
-// A command that connects, in a group where others do not. A doc comment would replace its description.
+// A command that connects, in a group where others do not. A doc comment would replace its
+// description.
 #[derive(Args, Debug)]
 pub struct Connected<A: Args> {
     /// Print JSON instead of text
@@ -67,9 +81,13 @@ pub struct InKeyspace(ConnectionArgs);
 
 impl Args for InKeyspace {
     fn augment_args(command: Command) -> Command {
+        let flag = Arg::new("keyspace")
+            .long("keyspace")
+            .global(true)
+            .env("QUORATE_KEYSPACE")
+            .value_name("NAME");
         let flag =
-            Arg::new("keyspace").long("keyspace").global(true).env("QUORATE_KEYSPACE").value_name("NAME");
-        let flag = flag.help("The keyspace to use [default: the user's home, or the default keyspace]");
+            flag.help("The keyspace to use [default: the user's home, or the default keyspace]");
         ConnectionArgs::augment_args(command.arg(flag.help_heading(None)))
     }
 
@@ -171,8 +189,8 @@ pub fn login(user: &str, password: Option<&str>) -> Result<User, Failure> {
     Ok(User { name: name.to_owned(), password: password.to_owned() })
 }
 
-/// The URL of a path at an endpoint. Without a scheme, the endpoint uses HTTPS if there are TLS options. The URL
-/// for a Unix socket needs a client from `HttpClient::for_endpoint`.
+/// The URL of a path at an endpoint. Without a scheme, the endpoint uses HTTPS if there are TLS
+/// options. The URL for a Unix socket needs a client from `HttpClient::for_endpoint`.
 pub fn url(endpoint: &str, path: &str, has_tls: bool) -> String {
     let endpoint = quorate_tls::socket_url(endpoint).unwrap_or(endpoint);
     let scheme = match endpoint.contains("://") {

@@ -1,4 +1,5 @@
-//! Errors of commands: one line that says what happened and what to do, and an exit code for scripts.
+//! Errors of commands: one line that says what happened and what to do, and an exit code for
+//! scripts.
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -63,13 +64,17 @@ impl Failure {
     fn exit_code(&self) -> u8 {
         match self {
             Failure::Usage(_)
-            | Failure::Client(Error::NoEndpoint | Error::BadEndpoint { .. } | Error::BadHeader { .. })
+            | Failure::Client(
+                Error::NoEndpoint | Error::BadEndpoint { .. } | Error::BadHeader { .. },
+            )
             | Failure::Bench(BenchError::BadEndpoint { .. }) => 2,
             Failure::BadInput(_)
             | Failure::Unreachable(_)
             | Failure::Client(Error::Unavailable { .. })
             | Failure::Bench(BenchError::Unreachable { .. }) => 3,
-            Failure::NoSuchKey(_) | Failure::NoSuchLease(_) | Failure::Client(Error::LeaseGone { .. }) => 5,
+            Failure::NoSuchKey(_)
+            | Failure::NoSuchLease(_)
+            | Failure::Client(Error::LeaseGone { .. }) => 5,
             Failure::Client(
                 Error::Tls(_)
                 | Error::Refused { .. }
@@ -81,7 +86,8 @@ impl Failure {
             | Failure::Stopped(_)
             | Failure::File { .. }
             | Failure::Stdio(_) => 1,
-            // The other codes say that nothing was changed, so no error of the client gets one by default.
+            // The other codes say that nothing was changed, so no error of the client gets one by
+            // default.
             Failure::Client(_) | Failure::OutcomeUnknown(_) => 4,
         }
     }

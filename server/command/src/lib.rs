@@ -1,5 +1,5 @@
-//! Code that all commands of the binary share: errors with exit codes, parsers for flags, options for connections and
-//! logs, and output.
+//! Code that all commands of the binary share: errors with exit codes, parsers for flags, options
+//! for connections and logs, and output.
 
 #![forbid(unsafe_code)]
 
@@ -20,7 +20,8 @@ pub const SLOW_BUILD: Option<&str> = if cfg!(debug_assertions) {
     None
 };
 
-/// This program as the user has called it, for commands to paste. After `cargo run`, `quorate` is not in the path.
+/// This program as the user has called it, for commands to paste. After `cargo run`, `quorate` is
+/// not in the path.
 #[must_use]
 pub fn program() -> String {
     std::env::args_os()

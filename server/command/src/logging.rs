@@ -22,11 +22,12 @@ pub struct LogArgs {
     /// Format of log lines [default: text]
     #[arg(long, value_name = "text|json", value_parser = ["text", "json"])]
     log_format: Option<String>,
-    /// Log level: error, warn, info, debug or trace, or a level for each module, such as warn,quorate_driver=debug
-    /// [default: $QUORATE_LOG]
+    /// Log level: error, warn, info, debug or trace, or a level for each module, such as
+    /// warn,quorate_driver=debug [default: $QUORATE_LOG]
     #[arg(long, value_name = "LEVEL")]
     log_level: Option<String>,
-    /// Where to write log lines: stderr, stdout, or files to append to; comma-separated [default: stderr]
+    /// Where to write log lines: stderr, stdout, or files to append to; comma-separated [default:
+    /// stderr]
     #[arg(long, value_name = "OUTPUT,…")]
     log_output: Option<String>,
 }
@@ -43,11 +44,12 @@ impl LogArgs {
     /// A [`Failure`] if an option is invalid or a file cannot be opened.
     pub fn start(&self, usual: &str) -> Result<(), Failure> {
         let levels: Targets = match &self.log_level {
-            Some(levels) => {
-                levels.parse().map_err(|error| Failure::Usage(format!("--log-level {levels:?}: {error}")))?
-            }
+            Some(levels) => levels
+                .parse()
+                .map_err(|error| Failure::Usage(format!("--log-level {levels:?}: {error}")))?,
             None => {
-                let requested = std::env::var(LOG_VARIABLE).ok().and_then(|levels| levels.parse().ok());
+                let requested =
+                    std::env::var(LOG_VARIABLE).ok().and_then(|levels| levels.parse().ok());
                 requested.unwrap_or_else(|| usual.parse().expect("a level"))
             }
         };
@@ -56,10 +58,13 @@ impl LogArgs {
         let lines = tracing_subscriber::fmt::layer().with_writer(outputs);
         let lines = match self.log_format.as_deref() {
             None | Some("text") => lines.with_ansi(is_seen).boxed(),
-            // One object for each line, with the fields beside the message, as log collectors expect.
+            // One object for each line, with the fields beside the message, as log collectors
+            // expect.
             Some("json") => lines.json().flatten_event(true).with_ansi(false).boxed(),
             Some(other) => {
-                return Err(Failure::Usage(format!("--log-format: {other:?} must be text or json")));
+                return Err(Failure::Usage(format!(
+                    "--log-format: {other:?} must be text or json"
+                )));
             }
         };
         tracing_subscriber::registry().with(lines.with_filter(levels)).init();
@@ -86,7 +91,9 @@ impl Outputs {
             "stdout" => Ok(Output::Stdout),
             path => match File::options().create(true).append(true).open(path) {
                 Ok(file) => Ok(Output::File(Arc::new(file))),
-                Err(error) => Err(Failure::new(format!("--log-output: cannot write to {path}: {error}"))),
+                Err(error) => {
+                    Err(Failure::new(format!("--log-output: cannot write to {path}: {error}")))
+                }
             },
         };
         Ok(Outputs(text.split(',').map(|name| open(name.trim())).collect::<Result<_, _>>()?))

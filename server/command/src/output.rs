@@ -33,7 +33,8 @@ pub fn grouped(number: u64) -> String {
 
 /// Prints aligned columns. Those without any text are left out.
 pub fn print_columns<const N: usize>(rows: &[[String; N]]) {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let width =
+        |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let widths: [usize; N] = std::array::from_fn(width);
     for row in rows {
         let cells = row.iter().zip(widths).filter(|(_, width)| *width > 0);
@@ -42,15 +43,15 @@ pub fn print_columns<const N: usize>(rows: &[[String; N]]) {
     }
 }
 
-/// A progress line on standard error, with a template of `indicatif`. It is shown only on a terminal, and cleared when
-/// it is dropped.
+/// A progress line on standard error, with a template of `indicatif`. It is shown only on a
+/// terminal, and cleared when it is dropped.
 pub fn progress_line(template: &'static str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).expect("templates are constants");
     ProgressBar::no_length().with_style(style.progress_chars("#."))
 }
 
-/// Ends the process when its output cannot be written, where `println!` would panic. It is no error if the reader has
-/// stopped early, like `head`.
+/// Ends the process when its output cannot be written, where `println!` would panic. It is no error
+/// if the reader has stopped early, like `head`.
 pub fn end_with_reader() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

@@ -1,15 +1,18 @@
 //! The gate of gRPC calls. `gate` describes those of all protocols.
 //!
-//! Only `authorize` creates an `Rpc`, and it looks the method up in one table (`access::rights`). Methods that are not
-//! in the table need the root role. Permissions for keys are decided by `kv::rights` in two places that no handler can
-//! bypass: on the view that a read uses, and when a write is applied.
+//! Only `authorize` creates an `Rpc`, and it looks the method up in one table (`access::rights`).
+//! Methods that are not in the table need the root role. Permissions for keys are decided by
+//! `kv::rights` in two places that no handler can bypass: on the view that a read uses, and when a
+//! write is applied.
 //!
-//! Without a majority, a password or the token of a new login shows the status of the cluster. For any other call, a
-//! majority must confirm its user first.
+//! Without a majority, a password or the token of a new login shows the status of the cluster. For
+//! any other call, a majority must confirm its user first.
 //!
-//! A call uses the keyspace in its metadata, or else the home of its user, or else the default keyspace.
+//! A call uses the keyspace in its metadata, or else the home of its user, or else the default
+//! keyspace.
 //!
-//! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory CVE-2026-33413.
+//! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory
+//! CVE-2026-33413.
 
 use crate::access::{Principal, Proof, Right, rights, scope};
 use crate::blame::declare;
@@ -26,7 +29,8 @@ use quorate_node::declaration::DEFAULT_KEYSPACE;
 use std::sync::Arc;
 use tonic::Status;
 
-/// Reads a call's metadata, and authenticates and admits its client. `exchange` gets the client even if it is refused.
+/// Reads a call's metadata, and authenticates and admits its client. `exchange` gets the client
+/// even if it is refused.
 ///
 /// # Errors
 /// The status for the client, for example if it may not call `method`.
@@ -64,13 +68,19 @@ async fn authenticate(
     users: &mut Arc<View>,
 ) -> Result<Principal, Status> {
     // The member that issued the token may know newer users and roles than this one.
-    let hint = credentials::token(&request.headers).and_then(|token| call.server.tokens.revision_hint(token));
+    let hint = credentials::token(&request.headers)
+        .and_then(|token| call.server.tokens.revision_hint(token));
     let known = users.auth().revision() + u64::from(users.auth().is_enabled());
     if hint.is_some_and(|hint| hint >= known) {
         *users = Box::pin(call.newest_view()).await?;
     }
-    let principal =
-        credentials::authenticate(&call.server, users.auth(), &request.headers, &request.extensions).await?;
+    let principal = credentials::authenticate(
+        &call.server,
+        users.auth(),
+        &request.headers,
+        &request.extensions,
+    )
+    .await?;
     let may_be_outdated = match principal.proof {
         Proof::Unconfirmed(_) => true,
         // Rate limits stay available in a partition.
@@ -84,11 +94,19 @@ async fn authenticate(
 }
 
 /// Selects the keyspace of the call, if the client has the right for the method there.
-async fn admit(call: &mut Rpc, method: Method, headers: &HeaderMap, users: &View) -> Result<(), Status> {
+async fn admit(
+    call: &mut Rpc,
+    method: Method,
+    headers: &HeaderMap,
+    users: &View,
+) -> Result<(), Status> {
     let user = call.principal.user(users.auth());
     call.is_tenant = user.is_some_and(User::is_tenant);
     let named = headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()));
-    if method == Method::Watch && named.is_none() && matches!(call.principal.proof, Proof::InvalidToken) {
+    if method == Method::Watch
+        && named.is_none()
+        && matches!(call.principal.proof, Proof::InvalidToken)
+    {
         // As in etcd, each watcher of this stream is refused. Clients then log in again.
         return Ok(());
     }
@@ -128,7 +146,8 @@ async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
         let keyspaces = call.server.keyspaces();
         user.homes.iter().find(|name| keyspaces.contains_key(*name)).map(String::as_str)
     };
-    if find().is_none() && user.homes.iter().any(|name| call.server.handle.keyspace(name).is_none()) {
+    if find().is_none() && user.homes.iter().any(|name| call.server.handle.keyspace(name).is_none())
+    {
         sync_catalog(call).await?;
     }
     find().ok_or_else(|| {

@@ -1,7 +1,7 @@
 //! Which requests the [audit log](quorate_driver::AuditLog) records, and what it says about them.
 //!
-//! **Invariant:** an event contains names only. The error of a Redis command can repeat a value, so only its code is
-//! recorded.
+//! **Invariant:** an event contains names only. The error of a Redis command can repeat a value, so
+//! only its code is recorded.
 
 use quorate_driver::{AuditEvent, AuditKind, Handle, audit_name};
 use quorate_kv::{Access, AuthCommand, Command, KeyRange, Operation, TxnRequest};
@@ -12,7 +12,8 @@ use quorate_resp::Reply;
 
 pub const OK: &str = "ok";
 
-/// A request in progress. It is recorded when this is dropped, so a client cannot avoid that by disconnecting.
+/// A request in progress. It is recorded when this is dropped, so a client cannot avoid that by
+/// disconnecting.
 pub struct Pending {
     handle: Handle,
     event: Option<(AuditKind, AuditEvent)>,
@@ -40,7 +41,10 @@ impl Drop for Pending {
 }
 
 /// The kind and the targets of an etcd write, if it is recorded in a keyspace with this setting.
-pub(crate) fn of_write(command: &Command, setting: Option<Audit>) -> Option<(AuditKind, Vec<String>)> {
+pub(crate) fn of_write(
+    command: &Command,
+    setting: Option<Audit>,
+) -> Option<(AuditKind, Vec<String>)> {
     let mut changes = Changes { setting, targets: Vec::new(), is_flush: false };
     match command {
         Command::Auth(change) => return Some((AuditKind::Change, of_auth(change))),
@@ -49,7 +53,9 @@ pub(crate) fn of_write(command: &Command, setting: Option<Audit>) -> Option<(Aud
         Command::Put(put) => changes.put(&put.key),
         Command::Delete(delete) => changes.delete(&delete.range),
         Command::Txn(txn) => changes.txn(txn),
-        Command::LeaseRevoke { id } => changes.targets.extend(setting.map(|_| format!("lease {:x}", id.0))),
+        Command::LeaseRevoke { id } => {
+            changes.targets.extend(setting.map(|_| format!("lease {:x}", id.0)))
+        }
         Command::Compact { revision } => {
             changes.targets.extend(setting.map(|_| format!("revision {revision}")));
         }
@@ -104,7 +110,8 @@ fn of_range(range: &KeyRange) -> String {
 fn of_auth(change: &AuthCommand) -> Vec<String> {
     let named = |kind: &str, name: &String| format!("{kind} {}", audit_name(name.as_bytes()));
     let keys = |role, keyspace: &String, range| {
-        let keyspace = Some(keyspace).filter(|name| !name.is_empty()).map(|name| named("keyspace", name));
+        let keyspace =
+            Some(keyspace).filter(|name| !name.is_empty()).map(|name| named("keyspace", name));
         [named("role", role), of_range(range)].into_iter().chain(keyspace)
     };
     match change {
@@ -113,13 +120,16 @@ fn of_auth(change: &AuthCommand) -> Vec<String> {
         | AuthCommand::UserDelete { name }
         | AuthCommand::UserSetAcl { name, .. }
         | AuthCommand::UserChangePassword { name, .. } => vec![named("user", name)],
-        AuthCommand::UserSetHomes { name, homes } => {
-            [named("user", name)].into_iter().chain(homes.iter().map(|home| named("home", home))).collect()
-        }
+        AuthCommand::UserSetHomes { name, homes } => [named("user", name)]
+            .into_iter()
+            .chain(homes.iter().map(|home| named("home", home)))
+            .collect(),
         AuthCommand::UserGrantRole { user, role } | AuthCommand::UserRevokeRole { user, role } => {
             vec![named("user", user), named("role", role)]
         }
-        AuthCommand::RoleAdd { name } | AuthCommand::RoleDelete { name } => vec![named("role", name)],
+        AuthCommand::RoleAdd { name } | AuthCommand::RoleDelete { name } => {
+            vec![named("role", name)]
+        }
         AuthCommand::RoleGrantPermission { role, permission } => {
             let access = match permission.access {
                 Access::Read => "read",
@@ -129,7 +139,9 @@ fn of_auth(change: &AuthCommand) -> Vec<String> {
             };
             keys(role, &permission.keyspace, &permission.range).chain([access.to_owned()]).collect()
         }
-        AuthCommand::RoleRevokePermission { role, keyspace, range } => keys(role, keyspace, range).collect(),
+        AuthCommand::RoleRevokePermission { role, keyspace, range } => {
+            keys(role, keyspace, range).collect()
+        }
     }
 }
 
@@ -137,18 +149,21 @@ fn of_members(change: &MemberCommand) -> Vec<String> {
     let (id, urls) = match change {
         MemberCommand::Add { member } => (member.id, &member.peer_urls[..]),
         MemberCommand::Update { id, peer_urls } => (*id, &peer_urls[..]),
-        MemberCommand::Remove { id } | MemberCommand::Abandon { id } | MemberCommand::Promote { id } => {
-            (*id, &[][..])
-        }
+        MemberCommand::Remove { id }
+        | MemberCommand::Abandon { id }
+        | MemberCommand::Promote { id } => (*id, &[][..]),
         _ => return Vec::new(),
     };
     let without_login = |url: &String| url.rsplit('@').next().unwrap_or_default().to_owned();
     [format!("member {id}")].into_iter().chain(urls.iter().map(without_login)).collect()
 }
 
-/// The kind of a Redis data command, if it is recorded in a keyspace with this setting. A script counts as a delete,
-/// because nobody knows what it will do.
-pub(crate) fn of_command(command: &quorate_redis_data::Command, setting: Option<Audit>) -> Option<AuditKind> {
+/// The kind of a Redis data command, if it is recorded in a keyspace with this setting. A script
+/// counts as a delete, because nobody knows what it will do.
+pub(crate) fn of_command(
+    command: &quorate_redis_data::Command,
+    setting: Option<Audit>,
+) -> Option<AuditKind> {
     let spec = command.spec();
     let is = |name: &str| {
         command.arguments().get(1).is_some_and(|first| first.eq_ignore_ascii_case(name.as_bytes()))

@@ -1,7 +1,7 @@
 //! Why a client got an error, for each protocol.
 //!
-//! **Invariant:** an error counts against the health of the cluster, unless it is declared to be the client's fault.
-//! No match on a type has a default. An unknown Redis error is unexpected.
+//! **Invariant:** an error counts against the health of the cluster, unless it is declared to be
+//! the client's fault. No match on a type has a default. An unknown Redis error is unexpected.
 
 use quorate_http::ErrorCode;
 use quorate_node::RefusalCause::{self, *};
@@ -121,13 +121,15 @@ pub(crate) fn of_failure(failure: CommandFailure) -> RefusalCause {
     }
 }
 
-/// The cause of an error reply of a shard, and a text without data of clients. A script can return any error.
+/// The cause of an error reply of a shard, and a text without data of clients. A script can return
+/// any error.
 pub(crate) fn of_reply(error: &str, is_of_script: bool) -> (RefusalCause, &str) {
     let error = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
     let code = error.split(' ').next().unwrap_or_default();
     let [memory, disk] = [ResourceLimit::Memory, ResourceLimit::Disk].map(ResourceLimit::reason);
     match code {
-        // A script can forge these, so they are at most a warning. A full node has a finding of its own.
+        // A script can forge these, so they are at most a warning. A full node has a finding of its
+        // own.
         _ if is_of_script && error.starts_with(memory) => (Quota, memory),
         _ if is_of_script && error.starts_with(disk) => (Quota, disk),
         _ if error.starts_with(memory) => (Memory, memory),
@@ -153,7 +155,10 @@ mod tests {
         assert_eq!(of_reply("NEWCODE it has failed", false), (Internal, "NEWCODE it has failed"));
         assert_eq!(of_reply("NEWCODE secret", true), (Client, "an error of a script"));
         assert_eq!(of_reply(ResourceLimit::Memory.reason(), false).0, Memory);
-        assert_eq!(of_reply(&format!("NOGROUP {}", ResourceLimit::Memory.reason()), false).0, Client);
+        assert_eq!(
+            of_reply(&format!("NOGROUP {}", ResourceLimit::Memory.reason()), false).0,
+            Client
+        );
         assert_eq!(of_status(&Status::internal("new")), Internal);
         assert_eq!(of_status(&declare(Client, Status::internal("bad message"))), Client);
     }

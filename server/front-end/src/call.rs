@@ -1,10 +1,11 @@
 //! The options of a gRPC call: its keyspace, consistency level, timeout and session.
 //!
-//! The metadata `quorate-keyspace` selects the keyspace, except for members and users, which belong to the cluster.
-//! With `quorate-consistency`, a call can use a weaker level than the keyspace declares, but not a stronger one. This
-//! node serves a read that is not linearizable from its current state. In a session (`quorate-session`), the read is
-//! never older than what the session has already seen. With `quorate-max-staleness-ms`, it misses no write that was
-//! acknowledged earlier than that.
+//! The metadata `quorate-keyspace` selects the keyspace, except for members and users, which belong
+//! to the cluster. With `quorate-consistency`, a call can use a weaker level than the keyspace
+//! declares, but not a stronger one. This node serves a read that is not linearizable from its
+//! current state. In a session (`quorate-session`), the read is never older than what the session
+//! has already seen. With `quorate-max-staleness-ms`, it misses no write that was acknowledged
+//! earlier than that.
 
 use crate::access::{self, Principal, Proof, Right, rights};
 use crate::audit;
@@ -24,11 +25,12 @@ use crate::staleness;
 use http::{HeaderMap, HeaderValue};
 use prost::Message;
 use quorate_driver::{
-    AuditEvent, AuditKind, Freshness, Keyspace, RequestFailure, RequestOptions, counted_if, is_counted,
+    AuditEvent, AuditKind, Freshness, Keyspace, RequestFailure, RequestOptions, counted_if,
+    is_counted,
 };
 use quorate_kv::{
-    Auth, By, Command, Cost, Envelope, KeyRange, Need, Operation, Outcome, ReadError, Refusal, Scope,
-    SessionWrite, TxnRequest, View, deleted_len_bytes, growth_len_bytes,
+    Auth, By, Command, Cost, Envelope, KeyRange, Need, Operation, Outcome, ReadError, Refusal,
+    Scope, SessionWrite, TxnRequest, View, deleted_len_bytes, growth_len_bytes,
 };
 use quorate_node::RefusalCause;
 use quorate_node::WriteResult;
@@ -44,9 +46,11 @@ const CONSISTENCY: &str = "quorate-consistency";
 const HAS_LEADER: &str = "hasleader";
 const API_VERSION: &str = "client-api-version";
 
-/// The first reservation of a write for the pairs in its response, in addition to the length of the request.
+/// The first reservation of a write for the pairs in its response, in addition to the length of the
+/// request.
 const FIRST_RESPONSE_LEN_BYTES: u64 = 16 << 10;
-/// The first reservation of a write for its changes. It needs no budget, because writes are applied one at a time.
+/// The first reservation of a write for its changes. It needs no budget, because writes are applied
+/// one at a time.
 const FIRST_WRITTEN_LEN_BYTES: u64 = 4 << 20;
 /// How often a write is measured, if its data keeps growing.
 const MEASUREMENTS_MAX: usize = 3;
@@ -54,14 +58,16 @@ const MEASUREMENTS_MAX: usize = 3;
 pub(crate) struct Rpc {
     pub server: Arc<Server>,
     pub served: Arc<Served>,
-    /// The selected keyspace, if it has Redis data. Only snapshots support that; `served` is the default keyspace then.
+    /// The selected keyspace, if it has Redis data. Only snapshots support that; `served` is the
+    /// default keyspace then.
     pub(crate) redis_keyspace: Option<Keyspace>,
     /// The timeout, and whether to wait for a leader.
     pub options: RequestOptions,
     pub principal: Principal,
     /// Whether that user sees only its own keyspaces.
     pub is_tenant: bool,
-    /// The node undoes a write of this call. That needs no permission, because the user may have lost it.
+    /// The node undoes a write of this call. That needs no permission, because the user may have
+    /// lost it.
     pub is_cleaning_up: bool,
     method: Method,
     /// The length of the request; 0 for a stream.
@@ -95,7 +101,8 @@ pub(crate) struct WriteOutcome {
 }
 
 impl Rpc {
-    /// Reads a call's metadata. The user and the keyspace are not known yet: only `admission` may create calls.
+    /// Reads a call's metadata. The user and the keyspace are not known yet: only `admission` may
+    /// create calls.
     pub fn read(
         server: Arc<Server>,
         method: Method,
@@ -103,14 +110,18 @@ impl Rpc {
         principal: Principal,
     ) -> Result<Self, Status> {
         let served = server.default_keyspace().clone();
-        if headers.get(API_VERSION).is_some_and(|version| str::from_utf8(version.as_bytes()).is_err()) {
+        if headers
+            .get(API_VERSION)
+            .is_some_and(|version| str::from_utf8(version.as_bytes()).is_err())
+        {
             return Err(error::invalid_api_version());
         }
         let require_leader = headers.get(HAS_LEADER).is_some_and(|value| value == "true");
         let session = headers
             .get(session::HEADER)
             .map(|token| Seen::decode(token.as_bytes(), server.handle.cluster_id()));
-        let session = session.transpose().map_err(|bad| Status::invalid_argument(bad.to_string()))?;
+        let session =
+            session.transpose().map_err(|bad| Status::invalid_argument(bad.to_string()))?;
         let max_staleness = staleness::requested(headers).map_err(Status::invalid_argument)?;
         let numbered = headers.get(numbered::HEADER).map(|value| {
             Numbered::parse(value.as_bytes()).ok_or_else(|| {
@@ -122,9 +133,12 @@ impl Rpc {
         });
         let numbered = numbered.transpose()?;
         let options = RequestOptions { timeout: timeout(headers), require_leader, trace: None };
-        let member_option = method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
-        let is_for_valkey = method == Method::Snapshot && headers.contains_key("quorate-for-valkey");
-        let skipped = (method == Method::Snapshot).then(|| headers.get("quorate-skip-shards")?.to_str().ok());
+        let member_option =
+            method.is_about_cluster().then(|| headers.get(member_option::HEADER)).flatten();
+        let is_for_valkey =
+            method == Method::Snapshot && headers.contains_key("quorate-for-valkey");
+        let skipped =
+            (method == Method::Snapshot).then(|| headers.get("quorate-skip-shards")?.to_str().ok());
         let skipped = skipped.flatten().into_iter().flat_map(|numbers| numbers.split(','));
 
         let started = Instant::now();
@@ -164,7 +178,9 @@ impl Rpc {
             Some(_) => Err(Status::failed_precondition(format!(
                 "keyspace {name:?} contains Redis data: use the Redis protocol, or HTTP (/v1/keyspaces/NAME/keys/KEY)"
             ))),
-            None if self.is_tenant => Err(Status::not_found(format!("there is no keyspace {name:?}"))),
+            None if self.is_tenant => {
+                Err(Status::not_found(format!("there is no keyspace {name:?}")))
+            }
             None => {
                 let declarations = self.server.handle.declarations();
                 let declared: Vec<&str> =
@@ -224,13 +240,18 @@ impl Rpc {
         self.server.handle.audit().record(AuditKind::Keyspace, event);
     }
 
-    /// Waits for a leader if the call needs one: this member may have just started, or an election is in progress.
+    /// Waits for a leader if the call needs one: this member may have just started, or an election
+    /// is in progress.
     pub(crate) async fn await_leader(&self) -> Result<(), Status> {
         if !self.options.require_leader || self.served.has_leader() {
             return Ok(());
         }
         let known = tokio::time::timeout(self.timeout(), self.served.leader_is_known()).await;
-        if known == Ok(true) { Ok(()) } else { Err(declare(RefusalCause::NoLeader, error::no_leader())) }
+        if known == Ok(true) {
+            Ok(())
+        } else {
+            Err(declare(RefusalCause::NoLeader, error::no_leader()))
+        }
     }
 
     /// Adds tracing to the call.
@@ -257,11 +278,11 @@ impl Rpc {
         Arc::ptr_eq(&self.served, self.server.default_keyspace())
     }
 
-    /// Checks the caller's permissions for a response that is made from `view`. Only the default keyspace has users, so
-    /// the others use this node's copy of it.
+    /// Checks the caller's permissions for a response that is made from `view`. Only the default
+    /// keyspace has users, so the others use this node's copy of it.
     pub fn permit(&self, view: &View, needs: &[Need<'_>]) -> Result<(), Status> {
-        let users =
-            (!self.is_of_default_keyspace()).then(|| self.server.default_keyspace().keyspace.local_view());
+        let users = (!self.is_of_default_keyspace())
+            .then(|| self.server.default_keyspace().keyspace.local_view());
         let auth = users.as_deref().unwrap_or(view).auth();
         let scope = Scope { keyspace: self.served.keyspace.name(), is_shared: users.is_none() };
         self.principal.permit(auth, view, scope, needs)
@@ -275,11 +296,15 @@ impl Rpc {
         }
     }
 
-    /// Completes when the user is deleted, has lost the right for the method, or may no longer read these keys. With
-    /// this status, clients connect again and learn the reason.
-    pub(crate) fn revoked(&self, reads: Option<KeyRange>) -> impl Future<Output = Status> + Send + use<> {
+    /// Completes when the user is deleted, has lost the right for the method, or may no longer read
+    /// these keys. With this status, clients connect again and learn the reason.
+    pub(crate) fn revoked(
+        &self,
+        reads: Option<KeyRange>,
+    ) -> impl Future<Output = Status> + Send + use<> {
         let right = rights::of(self.method);
-        let has_nothing_to_lose = right == Right::Open || matches!(self.principal.proof, Proof::InvalidToken);
+        let has_nothing_to_lose =
+            right == Right::Open || matches!(self.principal.proof, Proof::InvalidToken);
         let principal = self.principal.lasting();
         let keyspace = self.keyspace().clone();
         let handle = self.server.handle.clone();
@@ -289,7 +314,12 @@ impl Rpc {
             needs.extend(reads.as_ref().map(Need::Read));
             let is_refused = |auth: &Auth| {
                 principal
-                    .permit(auth, &default.local_view(), access::scope(&handle, keyspace.name()), &needs)
+                    .permit(
+                        auth,
+                        &default.local_view(),
+                        access::scope(&handle, keyspace.name()),
+                        &needs,
+                    )
                     .is_err()
             };
             if has_nothing_to_lose || default.users().wait_for(is_refused).await.is_err() {
@@ -299,7 +329,8 @@ impl Rpc {
         }
     }
 
-    /// Checks the permissions for a write. The default keyspace does that itself, when it applies the write.
+    /// Checks the permissions for a write. The default keyspace does that itself, when it applies
+    /// the write.
     async fn permit_write(&self, command: &Command) -> Result<(), Status> {
         if self.is_of_default_keyspace() || self.is_cleaning_up {
             return Ok(());
@@ -323,8 +354,8 @@ impl Rpc {
         self.principal.by(self.server.default_keyspace().keyspace.local_view().auth())
     }
 
-    /// Converts between the id of a write session in its keyspace and the one that clients see. After a deletion, a
-    /// client must not continue the session of another one.
+    /// Converts between the id of a write session in its keyspace and the one that clients see.
+    /// After a deletion, a client must not continue the session of another one.
     fn mapped(&self, session: SessionId) -> SessionId {
         SessionId(session.0 ^ u64::from(self.served.keyspace.id().keyspace().0) << 32)
     }
@@ -372,18 +403,20 @@ impl Rpc {
                 Some(SessionWrite { session: self.mapped(write.session), ..write })
             }
             Some(Numbered::Open | Numbered::Close(_)) => {
-                let text = format!("{}: open or close a session with a Status request", numbered::HEADER);
+                let text =
+                    format!("{}: open or close a session with a Status request", numbered::HEADER);
                 return Err(Status::invalid_argument(text));
             }
         };
-        let audited =
-            audit::of_write(&command, self.served.keyspace.declaration().audit).map(|(kind, targets)| {
+        let audited = audit::of_write(&command, self.served.keyspace.declaration().audit).map(
+            |(kind, targets)| {
                 Box::new(audit::Pending::new(
                     &self.server.handle,
                     kind,
                     AuditEvent { targets, ..self.audit_event() },
                 ))
-            });
+            },
+        );
         let key = self.principal.name().and_then(|_| first_key(&command).cloned());
         let mut done = self.propose(command, session).await;
         if let (Err(status), Some(key)) = (&mut done, key) {
@@ -421,7 +454,11 @@ impl Rpc {
         Ok(())
     }
 
-    async fn propose(&self, command: Command, session: Option<SessionWrite>) -> Result<WriteOutcome, Status> {
+    async fn propose(
+        &self,
+        command: Command,
+        session: Option<SessionWrite>,
+    ) -> Result<WriteOutcome, Status> {
         let start = self.begin_step();
         quorate_kv::validate(&command).map_err(error::refusal)?;
         self.permit_write(&command).await?;
@@ -443,7 +480,11 @@ impl Rpc {
     async fn send(&self, envelope: Envelope) -> Result<WriteResult, Status> {
         let len_bytes = (self.request_len_bytes + WRITE_OVERHEAD_LEN_BYTES) as u64;
         let _permit = self.memory_waiter().capacity(&self.server.writes, len_bytes).await?;
-        self.served.keyspace.execute(envelope, self.options).await.map_err(|error| self.write_failed(error))
+        self.served
+            .keyspace
+            .execute(envelope, self.options)
+            .await
+            .map_err(|error| self.write_failed(error))
     }
 
     fn write_failed(&self, failure: RequestFailure) -> Status {
@@ -451,13 +492,20 @@ impl Rpc {
         self.failed(failure)
     }
 
-    /// Proposes a write with a small reservation. If all replicas refuse it for that, it is measured, and proposed
-    /// again when this node has the memory. So only a user with the permissions can have it measured.
-    async fn execute_with_budget(&self, envelope: Envelope) -> Result<(WriteResult, Option<Permit>), Status> {
+    /// Proposes a write with a small reservation. If all replicas refuse it for that, it is
+    /// measured, and proposed again when this node has the memory. So only a user with the
+    /// permissions can have it measured.
+    async fn execute_with_budget(
+        &self,
+        envelope: Envelope,
+    ) -> Result<(WriteResult, Option<Permit>), Status> {
         let response_len_bytes = FIRST_RESPONSE_LEN_BYTES + self.request_len_bytes as u64;
-        let first = Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
+        let first =
+            Cost { response_len_bytes, written_len_bytes: FIRST_WRITTEN_LEN_BYTES, ..SMALL };
         let mut permit = match returns_pairs(&envelope.command) {
-            true => Some(self.memory_waiter().capacity(&self.server.responses, response_len_bytes).await?),
+            true => Some(
+                self.memory_waiter().capacity(&self.server.responses, response_len_bytes).await?,
+            ),
             false => None,
         };
         let mut response = self.send(Envelope { budget: Some(first), ..envelope.clone() }).await?;
@@ -480,13 +528,15 @@ impl Rpc {
             let max_cost = with_margin(self.memory_waiter().measure(measure).await?, first);
             let len_bytes = memory_len_bytes(max_cost) - FIRST_WRITTEN_LEN_BYTES;
             let larger = self.memory_waiter().capacity(&self.server.reads, len_bytes).await?;
-            (response, permit) =
-                self.send_large(Envelope { budget: Some(max_cost), ..envelope.clone() }, larger).await?;
+            (response, permit) = self
+                .send_large(Envelope { budget: Some(max_cost), ..envelope.clone() }, larger)
+                .await?;
         }
         Ok((response, permit))
     }
 
-    /// Proposes a write from a task of its own, which keeps the memory even if the client stops waiting.
+    /// Proposes a write from a task of its own, which keeps the memory even if the client stops
+    /// waiting.
     async fn send_large(
         &self,
         envelope: Envelope,
@@ -510,16 +560,21 @@ impl Rpc {
     }
 
     /// Responds as soon as there is memory for the response.
-    pub(crate) async fn respond(&self, reading: impl Reading<Output = Reply>) -> Result<Reply, Status> {
+    pub(crate) async fn respond(
+        &self,
+        reading: impl Reading<Output = Reply>,
+    ) -> Result<Reply, Status> {
         let (reply, permit) = self.memory_waiter().read(reading).await?;
         Ok(Reply { permit: Some(permit), ..reply })
     }
 
-    /// Rejects writes early, if the disk is almost full, or because of an alarm or the quota. The first one that
-    /// exceeds the quota raises the alarm.
+    /// Rejects writes early, if the disk is almost full, or because of an alarm or the quota. The
+    /// first one that exceeds the quota raises the alarm.
     async fn admit(&self, command: &Command, session: Option<SessionWrite>) -> Result<(), Status> {
         let view = self.served.keyspace.local_view();
-        let Some((cause, status)) = self.find_obstacle(&view, command).await? else { return Ok(()) };
+        let Some((cause, status)) = self.find_obstacle(&view, command).await? else {
+            return Ok(());
+        };
         // A repeated write changes nothing. It only gets the response to its first attempt.
         if let Some(write) = session
             && view.has_response(write).map_err(|source| error::tables(&source))?
@@ -535,7 +590,8 @@ impl Rpc {
         Err(declare(cause, status))
     }
 
-    /// Why this node does not accept a new write with this command, and the response for its client.
+    /// Why this node does not accept a new write with this command, and the response for its
+    /// client.
     async fn find_obstacle(
         &self,
         view: &View,
@@ -544,10 +600,13 @@ impl Rpc {
         if self.server.handle.disk_is_low() && growth_len_bytes(command) > 0 {
             return Ok(Some((RefusalCause::Disk, error::refusal(Refusal::NoSpace))));
         }
-        // Usually, the disk has enough space to delete everything, and nothing needs to be measured.
-        let may_exceed = |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
+        // Usually, the disk has enough space to delete everything, and nothing needs to be
+        // measured.
+        let may_exceed =
+            |limit: &u64| self.server.handle.disk_is_low() || view.live_len_bytes() > *limit;
         if let Some(limit) = self.server.handle.max_delete_len_bytes().filter(may_exceed) {
-            let deleted = deleted_len_bytes(view, command, limit).map_err(|source| error::tables(&source))?;
+            let deleted =
+                deleted_len_bytes(view, command, limit).map_err(|source| error::tables(&source))?;
             let Some(len_bytes) = deleted else {
                 return Ok(Some((RefusalCause::Disk, error::delete_too_large(limit))));
             };
@@ -555,12 +614,19 @@ impl Rpc {
                 return Ok(Some((RefusalCause::Disk, error::overloaded())));
             }
         }
-        let Err(refused) = self.served.keyspace.quota().admit(view, command) else { return Ok(None) };
-        let cause = if refused == Refusal::NoSpace { RefusalCause::Quota } else { RefusalCause::NodeFailed };
+        let Err(refused) = self.served.keyspace.quota().admit(view, command) else {
+            return Ok(None);
+        };
+        let cause = if refused == Refusal::NoSpace {
+            RefusalCause::Quota
+        } else {
+            RefusalCause::NodeFailed
+        };
         Ok(Some((cause, error::refusal(refused))))
     }
 
-    /// Waits until a disk that is almost full has space for a delete of this size. False after the call's timeout.
+    /// Waits until a disk that is almost full has space for a delete of this size. False after the
+    /// call's timeout.
     async fn wait_for_deletes(&self, len_bytes: u64) -> bool {
         let turn = async {
             while len_bytes > 0 && !self.server.handle.admit_delete(len_bytes) {
@@ -603,7 +669,9 @@ impl Rpc {
     /// The status of a request without an outcome.
     pub fn failed(&self, failure: RequestFailure) -> Status {
         let timed_out = matches!(failure, RequestFailure::TimedOut | RequestFailure::NotApplied);
-        if timed_out && self.options.timeout.is_some_and(|timeout| timeout <= self.started.elapsed()) {
+        if timed_out
+            && self.options.timeout.is_some_and(|timeout| timeout <= self.started.elapsed())
+        {
             return error::deadline_exceeded();
         }
         error::failure(failure, self.served.leadership.changed_since(self.started))
@@ -669,7 +737,9 @@ fn level(served: &Served, requested: Option<&HeaderValue>) -> Result<Level, Stat
     let Some(text) = requested else { return Ok(declared) };
     let Some(requested) = text.to_str().ok().and_then(Level::named) else {
         let names = Level::ALL.map(Level::name).join(", ");
-        return Err(Status::invalid_argument(format!("{CONSISTENCY}: {text:?} must be one of {names}")));
+        return Err(Status::invalid_argument(format!(
+            "{CONSISTENCY}: {text:?} must be one of {names}"
+        )));
     };
     if declared.allows_read_at(requested) {
         return Ok(requested);

@@ -1,9 +1,10 @@
 //! Limits for each client.
 //!
-//! **Problem.** The node's limits apply to all clients together, so a single one could use them up. **Idea.** A client
-//! is a connection or, with a named certificate, all connections with that name. Each client can have a limited number
-//! of open calls, streams and watchers, much lower than the node's limits. **Invariant.** A client's counts go down
-//! when a call, stream or watcher ends, however it ends.
+//! **Problem.** The node's limits apply to all clients together, so a single one could use them up.
+//! **Idea.** A client is a connection or, with a named certificate, all connections with that name.
+//! Each client can have a limited number of open calls, streams and watchers, much lower than the
+//! node's limits. **Invariant.** A client's counts go down when a call, stream or watcher ends,
+//! however it ends.
 
 use crate::options::ServerOptions;
 use crate::tls::PeerIdentity;
@@ -24,15 +25,18 @@ pub struct ClientId {
 impl ClientId {
     /// A client from 10.0.0.`address`, for tests.
     pub const fn at(address: u8, number: u64) -> Self {
-        ClientId { origin: Origin::Address(IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, address))), number }
+        ClientId {
+            origin: Origin::Address(IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, address))),
+            number,
+        }
     }
 }
 
 /// The source of a client. Unlike connections, a client cannot have many of these.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(crate) enum Origin {
-    /// An IP address. For IPv6, only the [`NETWORK`] bits are kept, because the owner of one address has the whole
-    /// network.
+    /// An IP address. For IPv6, only the [`NETWORK`] bits are kept, because the owner of one
+    /// address has the whole network.
     Address(IpAddr),
     /// A certificate with a name.
     Certificate(u64),
@@ -211,7 +215,10 @@ mod tests {
         let clients = Clients::new(&options);
         let client = clients.of(&PeerIdentity(None), HERE);
         let open = (client.open_call().expect("one"), client.open_call().expect("two"));
-        assert!(client.open_call().is_none() && clients.of(&PeerIdentity(None), HERE).open_call().is_some());
+        assert!(
+            client.open_call().is_none()
+                && clients.of(&PeerIdentity(None), HERE).open_call().is_some()
+        );
         drop(open.0);
         assert!(client.open_call().is_some());
         let stream = client.open_stream().expect("one");

@@ -1,9 +1,10 @@
 //! The idempotency keys of Redis commands over HTTP.
 //!
-//! **Problem.** A client that got no response repeats its `INCR`. The commands of a request can be in several shards,
-//! so no single log entry can hold both their effects and the key. **Idea.** The request claims its key in the default
-//! keyspace first, and saves its response there afterwards. If its node dies in between, nobody knows how far it came,
-//! and a repetition gets this as an error. **Invariant.** While a key is kept, at most one of its requests writes.
+//! **Problem.** A client that got no response repeats its `INCR`. The commands of a request can be
+//! in several shards, so no single log entry can hold both their effects and the key. **Idea.** The
+//! request claims its key in the default keyspace first, and saves its response there afterwards.
+//! If its node dies in between, nobody knows how far it came, and a repetition gets this as an
+//! error. **Invariant.** While a key is kept, at most one of its requests writes.
 
 use crate::record_store::NodeRecordStore;
 use crate::session;
@@ -17,15 +18,15 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The keys of the records start with this. They contain Redis data, so they are not below `idempotency/`, which
-/// services may read.
+/// The keys of the records start with this. They contain Redis data, so they are not below
+/// `idempotency/`, which services may read.
 pub const RECORDS: &str = "idempotency-commands/";
 /// A longer response is not saved.
 const SAVED_LEN_MAX_BYTES: usize = 64 << 10;
 /// About the size of a record without its response.
 const RECORD_LEN_BYTES: usize = 400;
-/// How much a user who may not write the records can save through one node in a [`PERIOD`]. Without a limit, any
-/// tenant could fill the default keyspace.
+/// How much a user who may not write the records can save through one node in a [`PERIOD`]. Without
+/// a limit, any tenant could fill the default keyspace.
 const QUOTA_LEN_BYTES: usize = 32 << 20;
 const PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 /// Requests with a key continue without their client, so connections do not limit their number.
@@ -72,7 +73,8 @@ impl Usage {
 impl CommandKeys {
     pub fn new(handle: &Handle) -> CommandKeys {
         CommandKeys {
-            keys: Keys::new(Arc::new(NodeRecordStore::new(handle.default_keyspace()))).with_prefix(RECORDS),
+            keys: Keys::new(Arc::new(NodeRecordStore::new(handle.default_keyspace())))
+                .with_prefix(RECORDS),
             running: Arc::new(Semaphore::new(RUNNING_MAX)),
             usage: Mutex::new(Usage { since: Instant::now(), len_bytes: BTreeMap::new() }),
         }
@@ -111,19 +113,23 @@ impl CommandKeys {
             }
             Ok(Begun::Repeated(saved)) => {
                 let mut response = saved.to_http().map(|_| saved.bytes());
-                response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));
+                response
+                    .headers_mut()
+                    .insert("idempotent-replayed", HeaderValue::from_static("true"));
                 response
             }
             Ok(Begun::InProgress) => Problem::InProgress.buffered(),
             Ok(Begun::Mismatch) => Problem::Mismatch.buffered(),
             Err(error) => {
-                let text = format!("the idempotency key cannot be checked, and nothing was done: {error}");
+                let text =
+                    format!("the idempotency key cannot be checked, and nothing was done: {error}");
                 json_error(ErrorCode::Unavailable, &text)
             }
         })
     }
 
-    /// Saves the response of a request that may have written. Without a response, the key is free again.
+    /// Saves the response of a request that may have written. Without a response, the key is free
+    /// again.
     pub async fn end(&self, request: &Keyed, attempt: &Attempt, response: Option<&Response>) {
         let saved = response.map(saved);
         if let Some(saved) = &saved {
@@ -139,7 +145,10 @@ impl CommandKeys {
             }
             tokio::time::sleep(SAVE_PAUSE).await;
         }
-        tracing::warn!(keyspace = request.keyspace, "cannot save the response for an idempotency key");
+        tracing::warn!(
+            keyspace = request.keyspace,
+            "cannot save the response for an idempotency key"
+        );
     }
 }
 
@@ -155,8 +164,11 @@ fn saved(response: &Response) -> Saved {
     if response.status().is_server_error() || response.body().len() > SAVED_LEN_MAX_BYTES {
         return saved(&lost());
     }
-    let text = |name: &str| Some((name.to_owned(), response.headers().get(name)?.to_str().ok()?.to_owned()));
-    let headers = [header::CONTENT_TYPE.as_str(), session::HEADER].into_iter().filter_map(text).collect();
+    let text = |name: &str| {
+        Some((name.to_owned(), response.headers().get(name)?.to_str().ok()?.to_owned()))
+    };
+    let headers =
+        [header::CONTENT_TYPE.as_str(), session::HEADER].into_iter().filter_map(text).collect();
     Saved::new(response.status().as_u16(), headers, response.body())
 }
 

@@ -1,12 +1,12 @@
 //! Limits the number of client connections.
 //!
-//! Each connection uses a file descriptor, like the log, the tables and the connections to other members. A process
-//! without a free descriptor can neither write nor accept connections. So all ports of a process share one limit, which
-//! is lower than the limit on open files. Further connections are closed immediately, so that their clients can try
-//! another member.
+//! Each connection uses a file descriptor, like the log, the tables and the connections to other
+//! members. A process without a free descriptor can neither write nor accept connections. So all
+//! ports of a process share one limit, which is lower than the limit on open files. Further
+//! connections are closed immediately, so that their clients can try another member.
 //!
-//! Responses that a client does not read remain in memory. Its connection is closed when others need the memory
-//! (`budget`).
+//! Responses that a client does not read remain in memory. Its connection is closed when others
+//! need the memory (`budget`).
 
 use crate::flag::Flag;
 use crate::slow_log::Limit;
@@ -48,7 +48,8 @@ pub struct Connection {
     pub holder: Arc<Holder>,
     pub unread: Arc<UnreadInput>,
     pub(crate) responses: PendingResponses,
-    /// The number of login attempts that have not succeeded, for [`Claim`](crate::passwords::Claim).
+    /// The number of login attempts that have not succeeded, for
+    /// [`Claim`](crate::passwords::Claim).
     pub(crate) login_attempts: AtomicU64,
     pub(crate) permits: Mutex<ConnectionPermits>,
 }
@@ -75,24 +76,28 @@ impl Connections {
         }))
     }
 
-    /// The connections of all ports that have not sent a byte yet. They may use half of the limit. Beyond that, the
-    /// oldest one is closed, so that active clients can connect.
+    /// The connections of all ports that have not sent a byte yet. They may use half of the limit.
+    /// Beyond that, the oldest one is closed, so that active clients can connect.
     pub fn silent(&self) -> Arc<Incomplete> {
         self.0.silent.clone()
     }
 
-    /// Adds a connection. `None` if there are too many and all have logged in, which is logged and counted.
+    /// Adds a connection. `None` if there are too many and all have logged in, which is logged and
+    /// counted.
     pub fn enter(&self, accounts: &Arc<Accounts>, needs_login: bool) -> Option<Connection> {
         let shared = &self.0;
         let more = |open| (open < shared.max).then_some(open + 1);
         let has_room = shared.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok();
         // A connection that is closed counts for another moment.
-        if has_room || self.open() < shared.max + CLOSING_MAX && accounts.close_stranger(PortKind::Http) {
+        if has_room
+            || self.open() < shared.max + CLOSING_MAX && accounts.close_stranger(PortKind::Http)
+        {
             shared.open.fetch_add(usize::from(!has_room), Ordering::Relaxed);
             let shared = shared.clone();
             let stalled = watch::Sender::new(false);
             let closed = stalled.clone();
-            let holder = accounts.open(PortKind::Http, needs_login, move || _ = closed.send_replace(true));
+            let holder =
+                accounts.open(PortKind::Http, needs_login, move || _ = closed.send_replace(true));
             return Some(Connection {
                 shared,
                 stalled,
@@ -188,9 +193,14 @@ mod tests {
     #[test]
     fn a_closed_connection_frees_its_slot() {
         let connections = Connections::new(2);
-        let permits =
-            [connections.enter(&Accounts::new(0), false), connections.enter(&Accounts::new(0), false)];
-        assert!(permits.iter().all(Option::is_some) && connections.enter(&Accounts::new(0), false).is_none());
+        let permits = [
+            connections.enter(&Accounts::new(0), false),
+            connections.enter(&Accounts::new(0), false),
+        ];
+        assert!(
+            permits.iter().all(Option::is_some)
+                && connections.enter(&Accounts::new(0), false).is_none()
+        );
         assert_eq!((connections.open(), connections.refused()), (2, 1));
         drop(permits);
         assert!(connections.enter(&Accounts::new(0), false).is_some());

@@ -1,7 +1,7 @@
 //! The served methods, with counters of their results.
 //!
-//! Counting is a relaxed addition, without locks or lookups. The ports of a node share their counters, so all of them
-//! show the same metrics.
+//! Counting is a relaxed addition, without locks or lookups. The ports of a node share their
+//! counters, so all of them show the same metrics.
 
 use quorate_types::Histogram;
 use std::fmt;
@@ -47,8 +47,8 @@ macro_rules! methods {
 }
 
 impl Method {
-    /// Whether the call is about members or users, which the default keyspace holds. Clients log in with the metadata
-    /// of their other calls, so it can name any keyspace.
+    /// Whether the call is about members or users, which the default keyspace holds. Clients log in
+    /// with the metadata of their other calls, so it can name any keyspace.
     pub fn is_about_cluster(self) -> bool {
         ["etcdserverpb.Cluster", "etcdserverpb.Auth"].contains(&self.service())
     }
@@ -57,7 +57,9 @@ impl Method {
     pub fn kind(self) -> &'static str {
         match self {
             Method::Watch | Method::LeaseKeepAlive => "bidi_stream",
-            Method::RangeStream | Method::Snapshot | Method::Observe | Method::HealthWatch => "server_stream",
+            Method::RangeStream | Method::Snapshot | Method::Observe | Method::HealthWatch => {
+                "server_stream"
+            }
             _ => "unary",
         }
     }
@@ -145,7 +147,9 @@ impl Default for Counters {
     fn default() -> Self {
         Counters {
             started: std::array::from_fn(|_| AtomicU64::new(0)),
-            durations: std::array::from_fn(|_| Histogram::new(Duration::from_millis(1), DURATION_BOUNDS)),
+            durations: std::array::from_fn(|_| {
+                Histogram::new(Duration::from_millis(1), DURATION_BOUNDS)
+            }),
             handled: std::array::from_fn(|_| std::array::from_fn(|_| AtomicU64::new(0))),
             received_len_bytes: AtomicU64::new(0),
             sent_len_bytes: AtomicU64::new(0),
@@ -200,8 +204,8 @@ impl Counters {
         self.watchers.fetch_add(change, Ordering::Relaxed);
     }
 
-    /// The number of calls for each method and code. Zeros are left out, except for success: dashboards subtract it
-    /// from the started calls.
+    /// The number of calls for each method and code. Zeros are left out, except for success:
+    /// dashboards subtract it from the started calls.
     pub fn all_handled(&self) -> impl Iterator<Item = (Method, Code, u64)> + '_ {
         Method::ALL.iter().zip(&self.handled).flat_map(|(method, codes)| {
             codes.iter().enumerate().filter_map(|(code, count)| {
@@ -213,7 +217,10 @@ impl Counters {
 
     /// Bytes received and sent.
     pub fn traffic_len_bytes(&self) -> (u64, u64) {
-        (self.received_len_bytes.load(Ordering::Relaxed), self.sent_len_bytes.load(Ordering::Relaxed))
+        (
+            self.received_len_bytes.load(Ordering::Relaxed),
+            self.sent_len_bytes.load(Ordering::Relaxed),
+        )
     }
 
     /// The number of open watch streams and of watchers.
@@ -235,7 +242,10 @@ mod tests {
     #[test]
     fn every_method_is_found_by_its_path() {
         for method in Method::ALL {
-            assert_eq!(Method::of(&format!("/{}/{}", method.service(), method.name())), Some(*method));
+            assert_eq!(
+                Method::of(&format!("/{}/{}", method.service(), method.name())),
+                Some(*method)
+            );
         }
         assert_eq!(Method::of("/etcdserverpb.KV/Get"), None);
         assert_eq!(Method::of(""), None);
@@ -250,8 +260,18 @@ mod tests {
         counters.handled(Method::Put, Code::Ok, took);
         counters.handled(Method::HealthWatch, Code::Unauthenticated, took);
         let all: Vec<_> = counters.all_handled().filter(|(_, _, count)| *count > 0).collect();
-        assert_eq!(all, [(Method::Put, Code::Ok, 2), (Method::HealthWatch, Code::Unauthenticated, 1)]);
-        assert_eq!(counters.all_handled().count(), Method::ALL.len() + 1, "with the successes of all");
-        assert_eq!((counters.calls(Method::Put), counters.durations(Method::Put).counted().count), (1, 2));
+        assert_eq!(
+            all,
+            [(Method::Put, Code::Ok, 2), (Method::HealthWatch, Code::Unauthenticated, 1)]
+        );
+        assert_eq!(
+            counters.all_handled().count(),
+            Method::ALL.len() + 1,
+            "with the successes of all"
+        );
+        assert_eq!(
+            (counters.calls(Method::Put), counters.durations(Method::Put).counted().count),
+            (1, 2)
+        );
     }
 }

@@ -1,7 +1,8 @@
 //! Authenticates a gRPC call or an HTTP request.
 //!
-//! The client sends a token, or a name and a password (`Authorization: Basic`). Without either, it is the common name
-//! of its certificate, if certificates are required. The JSON API of etcd does not pass a certificate on.
+//! The client sends a token, or a name and a password (`Authorization: Basic`). Without either, it
+//! is the common name of its certificate, if certificates are required. The JSON API of etcd does
+//! not pass a certificate on.
 
 use crate::access::{Identity, Principal, Proof};
 use crate::passwords::PASSWORD_TIMEOUT;
@@ -15,8 +16,7 @@ use quorate_redis_server::Owner;
 use std::time::SystemTime;
 use tonic::Status;
 
-pub(crate) const LOGIN_REQUIRED: &str =
-    "authentication is required: send a token, or a name and a password, in the header Authorization";
+pub(crate) const LOGIN_REQUIRED: &str = "authentication is required: send a token, or a name and a password, in the header Authorization";
 const TOKEN: &str = "token";
 const BEARER: &str = "Bearer ";
 const BASIC: &str = "Basic ";

@@ -39,11 +39,17 @@ pub fn refusal(refusal: Refusal) -> Status {
                 status(Code::ResourceExhausted, "mvcc: database space exceeded"),
             );
         }
-        Refusal::TooManyAlarms => (Code::ResourceExhausted, "too many alarms are raised: disarm some first"),
+        Refusal::TooManyAlarms => {
+            (Code::ResourceExhausted, "too many alarms are raised: disarm some first")
+        }
         Refusal::Corrupt => (Code::DataLoss, "corrupt cluster"),
         Refusal::Members(refusal) => return declare(RefusalCause::Client, member_refusal(refusal)),
-        Refusal::Compacted { .. } => (Code::OutOfRange, "mvcc: required revision has been compacted"),
-        Refusal::FutureRevision => (Code::OutOfRange, "mvcc: required revision is a future revision"),
+        Refusal::Compacted { .. } => {
+            (Code::OutOfRange, "mvcc: required revision has been compacted")
+        }
+        Refusal::FutureRevision => {
+            (Code::OutOfRange, "mvcc: required revision is a future revision")
+        }
         Refusal::LeaseTtlTooLarge => (Code::OutOfRange, "too large lease TTL"),
         Refusal::LeaseNotFound => (Code::NotFound, "requested lease not found"),
         Refusal::LeaseExists => (Code::FailedPrecondition, "lease already exists"),
@@ -65,10 +71,14 @@ pub fn refusal(refusal: Refusal) -> Status {
         Refusal::RoleExists => (Code::FailedPrecondition, "role name already exists"),
         Refusal::RoleNotFound => (Code::FailedPrecondition, "role name not found"),
         Refusal::RoleNotGranted => (Code::FailedPrecondition, "role is not granted to the user"),
-        Refusal::PermissionNotGranted => (Code::FailedPrecondition, "permission is not granted to the role"),
+        Refusal::PermissionNotGranted => {
+            (Code::FailedPrecondition, "permission is not granted to the role")
+        }
         Refusal::RootUserMissing => (Code::FailedPrecondition, "root user does not exist"),
         Refusal::RootRoleMissing => (Code::FailedPrecondition, "root user does not have root role"),
-        Refusal::NotForSessions => (Code::InvalidArgument, "a write session does not support this call"),
+        Refusal::NotForSessions => {
+            (Code::InvalidArgument, "a write session does not support this call")
+        }
     };
     status(code, text)
 }
@@ -80,9 +90,13 @@ fn member_refusal(refusal: MemberRefusal) -> Status {
         MemberRefusal::IdExists => (Code::FailedPrecondition, "member ID already exist"),
         MemberRefusal::PeerUrlExists => (Code::FailedPrecondition, "Peer URLs already exists"),
         MemberRefusal::InvalidPeerUrls => return bad_member_urls(),
-        MemberRefusal::TooManyLearners => (Code::FailedPrecondition, "too many learner members in cluster"),
+        MemberRefusal::TooManyLearners => {
+            (Code::FailedPrecondition, "too many learner members in cluster")
+        }
         MemberRefusal::TooManyMembers => (Code::ResourceExhausted, "too many members in cluster"),
-        MemberRefusal::NotALearner => (Code::FailedPrecondition, "can only promote a learner member"),
+        MemberRefusal::NotALearner => {
+            (Code::FailedPrecondition, "can only promote a learner member")
+        }
         MemberRefusal::LastVoter => return not_enough_started(),
         MemberRefusal::LastReplica => return last_replica(),
         MemberRefusal::CatalogChanged => (Code::Aborted, "the catalog has changed: try again"),
@@ -91,7 +105,8 @@ fn member_refusal(refusal: MemberRefusal) -> Status {
     status(code, text)
 }
 
-/// The status of a repeated numbered write that was applied before, but whose response was too large to keep.
+/// The status of a repeated numbered write that was applied before, but whose response was too
+/// large to keep.
 pub(crate) fn response_not_kept(revision: Revision) -> Status {
     let text = format!(
         "the write was done before; its response was too large to keep; the store was at revision {revision} then"
@@ -115,18 +130,25 @@ fn failure_status(failure: RequestFailure, leader_changed: bool) -> Status {
         RequestFailure::TimedOut | RequestFailure::NotApplied if leader_changed => {
             (Code::Unavailable, "request timed out, possibly due to previous leader failure")
         }
-        RequestFailure::TimedOut | RequestFailure::NotApplied => (Code::Unavailable, "request timed out"),
-        RequestFailure::Loading => (Code::Unavailable, "this member is new and still copies the data"),
+        RequestFailure::TimedOut | RequestFailure::NotApplied => {
+            (Code::Unavailable, "request timed out")
+        }
+        RequestFailure::Loading => {
+            (Code::Unavailable, "this member is new and still copies the data")
+        }
         RequestFailure::Overloaded => return overloaded(),
         RequestFailure::DiskFailed => {
             (Code::Unavailable, "this member's disk failed or is full, so it accepts no writes")
         }
         // Other members can serve the request.
-        RequestFailure::Corrupt => {
-            (Code::Unavailable, "this member's data differs from the leader's, so it serves nothing")
-        }
+        RequestFailure::Corrupt => (
+            Code::Unavailable,
+            "this member's data differs from the leader's, so it serves nothing",
+        ),
         // The next attempt finds the keyspace that has the name now, or learns that there is none.
-        RequestFailure::NoKeyspace => (Code::Unavailable, "the keyspace was deleted, so nothing was done"),
+        RequestFailure::NoKeyspace => {
+            (Code::Unavailable, "the keyspace was deleted, so nothing was done")
+        }
         RequestFailure::ReadOnly => {
             (Code::FailedPrecondition, "the keyspace is read-only, so nothing was done")
         }
@@ -182,9 +204,12 @@ pub(crate) fn needs_too_much_memory(limit_len_bytes: u64) -> Status {
 }
 
 pub(crate) fn defragment_failed(source: &TableError) -> Status {
-    let text =
-        "the disk has no space to defragment, and nothing is lost: free a few megabytes, then try again";
-    if matches!(source, TableError::Full) { status(Code::ResourceExhausted, text) } else { tables(source) }
+    let text = "the disk has no space to defragment, and nothing is lost: free a few megabytes, then try again";
+    if matches!(source, TableError::Full) {
+        status(Code::ResourceExhausted, text)
+    } else {
+        tables(source)
+    }
 }
 
 /// No leader is known, and the client does not want to wait.
@@ -212,7 +237,8 @@ pub(crate) fn invalid_api_version() -> Status {
     status(Code::InvalidArgument, "invalid client api version")
 }
 
-/// A comparison has an unknown target or result. etcd has no text for it, because it treats the comparison as true.
+/// A comparison has an unknown target or result. etcd has no text for it, because it treats the
+/// comparison as true.
 pub(crate) fn invalid_compare() -> Status {
     status(Code::InvalidArgument, "invalid compare option")
 }
@@ -233,8 +259,10 @@ pub(crate) fn bad_member_urls() -> Status {
 
 /// Without this member, too few would be left for a quorum.
 pub(crate) fn not_enough_started() -> Status {
-    let mut refusal =
-        status(Code::FailedPrecondition, "re-configuration failed due to not enough started members");
+    let mut refusal = status(
+        Code::FailedPrecondition,
+        "re-configuration failed due to not enough started members",
+    );
     // The text must stay that of etcd, so the advice is in a header.
     let advice = "too few of the remaining members are connected to form a majority, so writes would stop. Restart a \
                   member first, or add a new one";
@@ -259,7 +287,10 @@ pub(crate) fn last_replica() -> Status {
 
 /// A learner must catch up before it gets a vote.
 pub(crate) fn learner_not_ready() -> Status {
-    status(Code::FailedPrecondition, "can only promote a learner member which is in sync with leader")
+    status(
+        Code::FailedPrecondition,
+        "can only promote a learner member which is in sync with leader",
+    )
 }
 
 /// A member without a peer address cannot have other members.
@@ -296,8 +327,8 @@ pub(crate) fn permission_not_given() -> Status {
     status(Code::InvalidArgument, "permission not given")
 }
 
-/// The client has not read its watch for a long time. With this code, it knows that it can continue from what it has
-/// seen.
+/// The client has not read its watch for a long time. With this code, it knows that it can continue
+/// from what it has seen.
 pub(crate) fn watch_not_read() -> Status {
     status(Code::Unavailable, "the client did not read its watch in time")
 }
@@ -327,17 +358,37 @@ mod tests {
     #[test]
     fn refusals_have_etcds_texts() {
         let compacted = Refusal::Compacted { at: Revision(5) };
-        check(&refusal(Refusal::EmptyKey), Code::InvalidArgument, "etcdserver: key is not provided");
+        check(
+            &refusal(Refusal::EmptyKey),
+            Code::InvalidArgument,
+            "etcdserver: key is not provided",
+        );
         check(
             &refusal(compacted),
             Code::OutOfRange,
             "etcdserver: mvcc: required revision has been compacted",
         );
-        check(&refusal(Refusal::LeaseNotFound), Code::NotFound, "etcdserver: requested lease not found");
-        check(&refusal(Refusal::LeaseExists), Code::FailedPrecondition, "etcdserver: lease already exists");
-        check(&refusal(Refusal::TooLarge), Code::InvalidArgument, "etcdserver: request is too large");
+        check(
+            &refusal(Refusal::LeaseNotFound),
+            Code::NotFound,
+            "etcdserver: requested lease not found",
+        );
+        check(
+            &refusal(Refusal::LeaseExists),
+            Code::FailedPrecondition,
+            "etcdserver: lease already exists",
+        );
+        check(
+            &refusal(Refusal::TooLarge),
+            Code::InvalidArgument,
+            "etcdserver: request is too large",
+        );
         let future = ReadError::Refused(Refusal::FutureRevision);
-        check(&read(&future), Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision");
+        check(
+            &read(&future),
+            Code::OutOfRange,
+            "etcdserver: mvcc: required revision is a future revision",
+        );
     }
 
     #[test]
@@ -346,7 +397,11 @@ mod tests {
         check(&timed_out, Code::Unavailable, "etcdserver: request timed out");
         let text = "etcdserver: request timed out, possibly due to previous leader failure";
         check(&failure(RequestFailure::TimedOut, true), Code::Unavailable, text);
-        check(&failure(RequestFailure::Stopped, false), Code::Unavailable, "etcdserver: server stopped");
+        check(
+            &failure(RequestFailure::Stopped, false),
+            Code::Unavailable,
+            "etcdserver: server stopped",
+        );
         check(&failure(RequestFailure::NoLeader, true), Code::Unavailable, "etcdserver: no leader");
         check(
             &failure(RequestFailure::Overloaded, false),

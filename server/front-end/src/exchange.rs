@@ -1,7 +1,7 @@
 //! Counts how a gRPC call ends, also if its client gives up.
 //!
-//! **Invariant:** only the call of an admitted client counts, and only the time after its request has arrived. So
-//! neither a stranger nor a slow sender can cause a finding.
+//! **Invariant:** only the call of an admitted client counts, and only the time after its request
+//! has arrived. So neither a stranger nor a slow sender can cause a finding.
 
 use crate::access::Principal;
 use crate::counters::Method;
@@ -32,7 +32,14 @@ pub(crate) struct Exchange {
 impl Exchange {
     pub fn new(server: Arc<Server>, method: Method, now: Instant) -> Exchange {
         let principal = credentials::stranger(&server);
-        Exchange { server, method, principal, keyspace: None, first_key: None, waits_since: Some(now) }
+        Exchange {
+            server,
+            method,
+            principal,
+            keyspace: None,
+            first_key: None,
+            waits_since: Some(now),
+        }
     }
 
     /// `None` for a call that waits for its turn, which says nothing about the node.
@@ -74,13 +81,20 @@ impl Exchange {
             took
         };
         let cause = match blame::of_status(status) {
-            _ if self.waits_since.is_none() && blame::declared(status).is_none() => RefusalCause::Client,
-            RefusalCause::Timeout if waited.is_none_or(|waited| waited < TIMEOUT_MIN) => RefusalCause::Client,
+            _ if self.waits_since.is_none() && blame::declared(status).is_none() => {
+                RefusalCause::Client
+            }
+            RefusalCause::Timeout if waited.is_none_or(|waited| waited < TIMEOUT_MIN) => {
+                RefusalCause::Client
+            }
             cause => cause,
         };
         // The message of a client's own error can contain its data.
-        let error =
-            if cause == RefusalCause::Client { &format!("{:?}", status.code()) } else { status.message() };
+        let error = if cause == RefusalCause::Client {
+            &format!("{:?}", status.code())
+        } else {
+            status.message()
+        };
         keyspace.count_errors(self.method.name(), cause, 1, error);
         self.note_if_slow(&keyspace, took, 0);
     }
@@ -88,7 +102,8 @@ impl Exchange {
     fn note_if_slow(&self, keyspace: &Keyspace, took: Option<Duration>, len_bytes: usize) {
         let Some(took) = took.filter(|took| *took >= self.server.options.slow_call) else { return };
         let key = self.first_key.as_ref().and_then(|key| key.get()).map(|key| &key[..]);
-        let ended = Ended { command: self.method.name(), key, took, executed: Duration::ZERO, len_bytes };
+        let ended =
+            Ended { command: self.method.name(), key, took, executed: Duration::ZERO, len_bytes };
         slow_log::record(&self.server.handle, self.requester(keyspace), &ended);
     }
 }

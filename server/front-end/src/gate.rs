@@ -1,9 +1,10 @@
 //! The gate: no handler runs before its client is authenticated and has the declared right.
 //!
-//! **Problem:** a handler that checks credentials itself can forget to, or accept other ones than its neighbor.
+//! **Problem:** a handler that checks credentials itself can forget to, or accept other ones than
+//! its neighbor.
 //!
-//! **Idea:** credentials become a [`Principal`] once. A handler reaches the node only through a value that contains
-//! one:
+//! **Idea:** credentials become a [`Principal`] once. A handler reaches the node only through a
+//! value that contains one:
 //!
 //! | protocol | the value | where rights are declared |
 //! |---|---|---|
@@ -39,7 +40,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::OnceCell;
 
-/// An HTTP request before the gate. All connections share one router, so this is an extension of the request.
+/// An HTTP request before the gate. All connections share one router, so this is an extension of
+/// the request.
 #[derive(Clone)]
 pub struct Arrival {
     server: Arc<Server>,
@@ -88,17 +90,20 @@ impl Arrival {
             return Ok(Caller { principal: credentials::stranger(&server), server });
         }
         let users = server.default_keyspace().keyspace.local_view();
-        let authenticate =
-            || credentials::authenticate(&server, users.auth(), &request.headers, &request.extensions);
+        let authenticate = || {
+            credentials::authenticate(&server, users.auth(), &request.headers, &request.extensions)
+        };
         let principal = self.principal.get_or_try_init(authenticate).await;
-        let principal =
-            principal.map_err(|_| refusal(ErrorCode::Overloaded, "too many logins wait: try again"))?.clone();
+        let principal = principal
+            .map_err(|_| refusal(ErrorCode::Overloaded, "too many logins wait: try again"))?
+            .clone();
         let caller = Caller { server, principal };
         if right == Right::Root {
             caller.check(Right::User)?;
             if let Err(failure) = caller.server.handle.sync_catalog().await {
-                let text =
-                    format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
+                let text = format!(
+                    "this node cannot get the newest catalog, and nothing was changed: {failure}"
+                );
                 return Err(refusal(ErrorCode::Unavailable, &text));
             }
         }
@@ -109,8 +114,8 @@ impl Arrival {
         self.keyspace.get_or_init(|| keyspace.clone());
     }
 
-    /// Counts the response to a user. `took` is `None` if it may have waited on purpose. Redis commands are counted by
-    /// their session, so only unexpected errors count outside of services.
+    /// Counts the response to a user. `took` is `None` if it may have waited on purpose. Redis
+    /// commands are counted by their session, so only unexpected errors count outside of services.
     pub fn count(
         &self,
         command: &'static str,
@@ -137,8 +142,13 @@ impl Arrival {
             None => {}
         }
         if let Some(took) = took.filter(|took| *took >= self.server.options.slow_call) {
-            let ended =
-                Ended { command, key: Some(path.as_bytes()), took, executed: Duration::ZERO, len_bytes: 0 };
+            let ended = Ended {
+                command,
+                key: Some(path.as_bytes()),
+                took,
+                executed: Duration::ZERO,
+                len_bytes: 0,
+            };
             slow_log::record(handle, requester(), &ended);
         }
     }
@@ -156,7 +166,8 @@ impl Caller {
     /// # Errors
     /// The refusal.
     pub fn check(&self, right: Right) -> Result<(), Page> {
-        let denied = |text| Err(refusal(ErrorCode::PermissionDenied, &format!("permission denied: {text}")));
+        let denied =
+            |text| Err(refusal(ErrorCode::PermissionDenied, &format!("permission denied: {text}")));
         match right {
             Right::Open => Ok(()),
             Right::Observer => self.as_observer().check(Right::User),
@@ -169,7 +180,9 @@ impl Caller {
             Right::Root | Right::LocalRoot if !self.is_root() => {
                 denied("only a user with the role root can do this")
             }
-            _ if !self.may(DEFAULT_KEYSPACE, right.needs()) => denied("the user may not use this keyspace"),
+            _ if !self.may(DEFAULT_KEYSPACE, right.needs()) => {
+                denied("the user may not use this keyspace")
+            }
             _ => Ok(()),
         }
     }
@@ -194,14 +207,18 @@ impl Caller {
         }
     }
 
-    /// Whether it has these permissions in a keyspace. While access control is disabled, everybody has them.
+    /// Whether it has these permissions in a keyspace. While access control is disabled, everybody
+    /// has them.
     #[must_use]
     pub fn may(&self, keyspace: &str, needs: &[Need<'_>]) -> bool {
         let users = self.server.default_keyspace().keyspace.local_view();
-        self.principal.permit(users.auth(), &users, scope(&self.server.handle, keyspace), needs).is_ok()
+        self.principal
+            .permit(users.auth(), &users, scope(&self.server.handle, keyspace), needs)
+            .is_ok()
     }
 
-    /// Whether it has the root role. Without a leader, a password may be out of date, and does not count.
+    /// Whether it has the root role. Without a leader, a password may be out of date, and does not
+    /// count.
     #[must_use]
     pub fn is_root(&self) -> bool {
         let may_be_outdated = matches!(self.principal.proof, Proof::Password(_))
@@ -262,14 +279,18 @@ where
 }
 
 /// A route for `GET` and `HEAD` that needs a `right`.
-pub fn page<F>(right: Right, handler: impl Fn(Caller, Parts) -> F + Send + Sync + 'static) -> MethodRouter
+pub fn page<F>(
+    right: Right,
+    handler: impl Fn(Caller, Parts) -> F + Send + Sync + 'static,
+) -> MethodRouter
 where
     F: Future<Output = Page> + Send + 'static,
 {
     boxed_page(right, Arc::new(move |caller, request| Box::pin(handler(caller, request))))
 }
 
-type PageHandler = Arc<dyn Fn(Caller, Parts) -> Pin<Box<dyn Future<Output = Page> + Send>> + Send + Sync>;
+type PageHandler =
+    Arc<dyn Fn(Caller, Parts) -> Pin<Box<dyn Future<Output = Page> + Send>> + Send + Sync>;
 
 fn boxed_page(right: Right, handler: PageHandler) -> MethodRouter {
     let respond = async move |request: Parts| match pass(&request, right).await {

@@ -1,7 +1,8 @@
 //! The keyspace in which the services of an HTTP request keep their records.
 //!
-//! As for a gRPC call, it is the one in the header `quorate-keyspace`, or else the user's home, or else the default
-//! keyspace. So the sagas, idempotency keys, limits and locks of a team have their own names, and count for its quota.
+//! As for a gRPC call, it is the one in the header `quorate-keyspace`, or else the user's home, or
+//! else the default keyspace. So the sagas, idempotency keys, limits and locks of a team have their
+//! own names, and count for its quota.
 
 use crate::access::Principal;
 use crate::call::KEYSPACE;
@@ -18,8 +19,10 @@ use std::sync::Arc;
 /// New work leaves this share of a quota free, so that running sagas and attempts can end: a tenth.
 const RESERVE_SHARE: u64 = 10;
 
-/// The counters are in the Redis keyspace of the client, so those of another home would not be the team's.
-pub const FOREIGN_LIMIT: &str = "a user can count requests only under the limits of its own home keyspace";
+/// The counters are in the Redis keyspace of the client, so those of another home would not be the
+/// team's.
+pub const FOREIGN_LIMIT: &str =
+    "a user can count requests only under the limits of its own home keyspace";
 
 /// An authenticated client in a keyspace with etcd keys that it may use.
 #[derive(Clone)]
@@ -46,11 +49,14 @@ impl Home {
     /// Selects the keyspace of a request, and counts the request for its quotas.
     ///
     /// # Errors
-    /// The response, if the client may not use the keyspace, or is over a quota. Nothing was changed.
+    /// The response, if the client may not use the keyspace, or is over a quota. Nothing was
+    /// changed.
     pub async fn enter(caller: Caller, request: &Parts) -> Result<Home, Response> {
         let server = caller.server.clone();
-        let named =
-            request.headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
+        let named = request
+            .headers
+            .get(KEYSPACE)
+            .map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned());
         // This comes first, so that the response is the same whether or not the keyspace exists.
         if named.as_ref().is_some_and(|name| !caller.may(name, &[Need::Admitted])) {
             return Err(json_error(
@@ -70,13 +76,18 @@ impl Home {
         let text = "the keyspace does not exist, or has Redis data. Sagas, idempotency keys, rate limits and locks need etcd keys: \
                     `quorate user show` lists the homes of a user, and `quorate keyspace list` the keyspaces";
         let served = find().ok_or_else(|| json_error(ErrorCode::KeyspaceNotFound, text))?;
-        request.extensions.get().into_iter().for_each(|arrival: &Arrival| arrival.enter(&served.keyspace));
+        request
+            .extensions
+            .get()
+            .into_iter()
+            .for_each(|arrival: &Arrival| arrival.enter(&served.keyspace));
         let admitted = served.keyspace.admit(&mut server.connection.permits.hold(), 1);
         if let Err(quota) = admitted {
             Box::pin(served.keyspace.pace_refusal(1)).await;
             return Err(json_error(ErrorCode::QuotaExceeded, &quota.to_string()));
         }
-        let is_own = own_keyspace(&server, &caller.principal).as_deref() == Some(served.keyspace.name());
+        let is_own =
+            own_keyspace(&server, &caller.principal).as_deref() == Some(served.keyspace.name());
         Ok(Home { server, served, caller, is_own })
     }
 
@@ -102,7 +113,8 @@ impl Home {
         let view = keyspace.local_view();
         let quota_bytes = keyspace.quota().len_bytes;
         let needed_bytes = view.used_len_bytes() + len_bytes as u64 + quota_bytes / RESERVE_SHARE;
-        let is_full = (quota_bytes > 0 && needed_bytes > quota_bytes) || view.has_alarm(AlarmKind::NoSpace);
+        let is_full =
+            (quota_bytes > 0 && needed_bytes > quota_bytes) || view.has_alarm(AlarmKind::NoSpace);
         if !is_full {
             return Ok(());
         }

@@ -17,7 +17,8 @@ pub const CAPACITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client may take to send a request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The body of a request. Call it only after the client was authorized, because its memory is reserved.
+/// The body of a request. Call it only after the client was authorized, because its memory is
+/// reserved.
 ///
 /// # Errors
 /// The response, if the body has more than `limit` bytes, or does not arrive in time.
@@ -33,7 +34,8 @@ pub async fn body_of(
     })
 }
 
-/// Waits until there is memory for parsing a body, which needs `parsed_len_bytes`. The returned body keeps it.
+/// Waits until there is memory for parsing a body, which needs `parsed_len_bytes`. The returned
+/// body keeps it.
 ///
 /// # Errors
 /// The response, if it needs too much, or does not get it in time.

@@ -1,11 +1,13 @@
 //! Turns on access control when a node starts, before it serves a client.
 //!
-//! **Problem.** With etcd's commands, a client turns on access control, so a new cluster is open until then. **Idea.**
-//! The node itself creates the user `root` and enables access control. Each step has no effect if it was done before.
-//! So all members can do this at the same time, and after a crash.
+//! **Problem.** With etcd's commands, a client turns on access control, so a new cluster is open
+//! until then. **Idea.** The node itself creates the user `root` and enables access control. Each
+//! step has no effect if it was done before. So all members can do this at the same time, and after
+//! a crash.
 //! **Invariant.** An existing `root` keeps its password.
 //!
-//! Until then, requests wait at the [`StartBarrier`]. Only the initial password shows what the node is waiting for.
+//! Until then, requests wait at the [`StartBarrier`]. Only the initial password shows what the node
+//! is waiting for.
 
 use crate::credentials::{LOGIN_REQUIRED, name_and_password};
 use crate::etcd::auth::draw_secret;
@@ -71,7 +73,8 @@ impl StartBarrier {
         path: &str,
         headers: &HeaderMap,
     ) -> Result<(), (ErrorCode, &'static str)> {
-        let closed = (ErrorCode::Unavailable, "this node serves no client until access control is on");
+        let closed =
+            (ErrorCode::Unavailable, "this node serves no client until access control is on");
         let _permit = self.waiting.try_acquire().map_err(|_| closed)?;
         if STATUS_PAGES.contains(&path) {
             if self.is_root(server, headers).await {
@@ -93,7 +96,11 @@ impl StartBarrier {
     async fn is_root(&self, server: &Server, headers: &HeaderMap) -> bool {
         let Some((name, password)) = name_and_password(headers) else { return false };
         let hash = (name == ROOT).then(|| self.password_hash.clone());
-        server.passwords.matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT).await.unwrap_or(false)
+        server
+            .passwords
+            .matches(server.claim(&name), password, hash, PASSWORD_TIMEOUT)
+            .await
+            .unwrap_or(false)
     }
 }
 
@@ -106,7 +113,8 @@ impl InitialRoot {
         if !(1..=PASSWORD_LEN_MAX_BYTES).contains(&password.len()) || password.contains('\n') {
             return Err(InitialRootError::Invalid);
         }
-        let hash = bcrypt::hash(password, bcrypt_cost).map_err(|_| InitialRootError::NoRandomNumbers)?;
+        let hash =
+            bcrypt::hash(password, bcrypt_cost).map_err(|_| InitialRootError::NoRandomNumbers)?;
         let secret = draw_secret().map_err(|_| InitialRootError::NoRandomNumbers)?;
         let is_open = watch::Sender::new(false);
         let waiting = Semaphore::new(WAITING_MAX);
@@ -116,14 +124,15 @@ impl InitialRoot {
         })
     }
 
-    /// The barrier for [`ServerOptions`](crate::ServerOptions). [`InitialRoot::enable_access_control`] opens it.
+    /// The barrier for [`ServerOptions`](crate::ServerOptions).
+    /// [`InitialRoot::enable_access_control`] opens it.
     #[must_use]
     pub fn barrier(&self) -> Arc<StartBarrier> {
         self.barrier.clone()
     }
 
-    /// Returns when access control is on in this node's copy of `users`, the default keyspace. Requests are checked
-    /// against that copy.
+    /// Returns when access control is on in this node's copy of `users`, the default keyspace.
+    /// Requests are checked against that copy.
     pub async fn enable_access_control(self, users: Keyspace) {
         without_client(self.enable(&users)).await;
         self.barrier.is_open.send_replace(true);

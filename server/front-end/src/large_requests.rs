@@ -1,25 +1,32 @@
 //! Gives requests their memory before they read or change many pairs.
 //!
-//! **Problem.** The size of a response is known only after the read, and most requests are small. **Idea.** Each
-//! request runs with a reservation, and `kv` stops it before it exceeds that. The first reservation is small. A request
-//! that needs more is measured on a separate thread, waits for that much of the budget for large reads, and runs again.
-//! **Invariant.** A reservation is returned only when the work for it has ended, even if the client has left.
+//! **Problem.** The size of a response is known only after the read, and most requests are small.
+//! **Idea.** Each request runs with a reservation, and `kv` stops it before it exceeds that. The
+//! first reservation is small. A request that needs more is measured on a separate thread, waits
+//! for that much of the budget for large reads, and runs again.
+//! **Invariant.** A reservation is returned only when the work for it has ended, even if the client
+//! has left.
 
 use crate::blame::declare;
 use crate::budget::{Budget, Permit, UNKNOWN_LEN_BYTES};
 use crate::error;
 use crate::grpc::Status;
 use crate::server::Server;
-use quorate_kv::{Cost, PAIR_LEN_BYTES, RangeRequest, RangeResponse, ReadError, Refusal, SortTarget, View};
+use quorate_kv::{
+    Cost, PAIR_LEN_BYTES, RangeRequest, RangeResponse, ReadError, Refusal, SortTarget, View,
+};
 use quorate_node::RefusalCause;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// A read of at most this number of rows is probably small.
 pub(crate) const SMALL_ROWS: u64 = 1000;
-/// The most that a read needs if it runs on the thread of its connection. One pair fits, by default.
-pub(crate) const SMALL: Cost = Cost { response_len_bytes: 2 << 20, written_len_bytes: 0, steps: 1 << 15 };
-/// The memory of a response relative to its key-value pairs: they are kept and copied into the message.
+/// The most that a read needs if it runs on the thread of its connection. One pair fits, by
+/// default.
+pub(crate) const SMALL: Cost =
+    Cost { response_len_bytes: 2 << 20, written_len_bytes: 0, steps: 1 << 15 };
+/// The memory of a response relative to its key-value pairs: they are kept and copied into the
+/// message.
 const COPIES: u64 = 2;
 /// The least memory for work on a separate thread. It limits the number of these threads.
 const THREAD_LEN_BYTES: u64 = 4 << 20;
@@ -121,7 +128,9 @@ impl MemoryWaiter<'_> {
             match self.on_thread(memory_len_bytes(max_cost), move || run.run(max_cost)).await? {
                 (Ok(output), permit) => return Ok((output, permit)),
                 (Err(ReadFailure::Failed(status)), _) => return Err(status),
-                (Err(ReadFailure::NeedsLargerBudget), _) if is_measured => return Err(error::overloaded()),
+                (Err(ReadFailure::NeedsLargerBudget), _) if is_measured => {
+                    return Err(error::overloaded());
+                }
                 (Err(ReadFailure::NeedsLargerBudget), _) => {}
             }
         }
@@ -133,11 +142,16 @@ impl MemoryWaiter<'_> {
         measure: impl FnOnce(Cost) -> Result<Cost, ReadError> + Send + 'static,
     ) -> Result<Cost, Status> {
         let max_bytes = self.server.options.request_memory_max_bytes();
-        let limit =
-            Cost { response_len_bytes: max_bytes / COPIES, written_len_bytes: max_bytes, ..Cost::ANY };
+        let limit = Cost {
+            response_len_bytes: max_bytes / COPIES,
+            written_len_bytes: max_bytes,
+            ..Cost::ANY
+        };
         match self.on_thread(0, move || measure(limit)).await?.0.map_err(ReadFailure::from) {
             Ok(cost) if self.allows(cost) => Ok(cost),
-            Ok(_) | Err(ReadFailure::NeedsLargerBudget) => Err(error::needs_too_much_memory(max_bytes)),
+            Ok(_) | Err(ReadFailure::NeedsLargerBudget) => {
+                Err(error::needs_too_much_memory(max_bytes))
+            }
             Err(ReadFailure::Failed(status)) => Err(status),
         }
     }
@@ -184,28 +198,36 @@ where
         Ok((self.convert)(self.view.range_within(&self.request, max_cost)?)?)
     }
 
-    /// Assumes that the pairs are at most twice as large as the average. So most pages of a list are read only once.
+    /// Assumes that the pairs are at most twice as large as the average. So most pages of a list
+    /// are read only once.
     fn estimate(&self) -> Option<Cost> {
         let RangeReading { view, request, .. } = self;
         if request.range.is_one_key() {
             return None;
         }
-        let average = if request.keys_only { 0 } else { view.live_len_bytes() / view.key_count().max(1) };
+        let average =
+            if request.keys_only { 0 } else { view.live_len_bytes() / view.key_count().max(1) };
         let len_bytes = |rows: u64| rows.saturating_mul(average + PAIR_LEN_BYTES);
         let is_little = |rows| rows <= SMALL_ROWS && len_bytes(rows) <= UNKNOWN_LEN_BYTES as u64;
-        let limit = u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
+        let limit =
+            u64::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(u64::MAX);
         let stops_at_limit = request.sort_target == SortTarget::Key && !request.has_filter();
         // Reading the past also costs what has changed since, so it is never small.
         let is_now = request.revision <= 0;
         if is_now && (request.count_only || stops_at_limit && is_little(limit)) {
             return None;
         }
-        let count =
-            RangeRequest { range: request.range.clone(), count_only: true, ..RangeRequest::default() };
-        let rows =
-            view.range_within(&count, SMALL).map_or(view.key_count(), |found| found.count.unsigned_abs());
+        let count = RangeRequest {
+            range: request.range.clone(),
+            count_only: true,
+            ..RangeRequest::default()
+        };
+        let rows = view
+            .range_within(&count, SMALL)
+            .map_or(view.key_count(), |found| found.count.unsigned_abs());
         let returned = if request.count_only { 0 } else { rows.min(limit) };
-        let response_len_bytes = len_bytes(returned).saturating_mul(2).max(THREAD_LEN_BYTES / COPIES);
+        let response_len_bytes =
+            len_bytes(returned).saturating_mul(2).max(THREAD_LEN_BYTES / COPIES);
         (!is_now || !is_little(rows)).then_some(Cost { response_len_bytes, ..Cost::default() })
     }
 }
@@ -221,7 +243,9 @@ pub(crate) struct SizedReading<F> {
     pub read: F,
 }
 
-impl<T: Send + 'static, F: Fn() -> Result<T, Status> + Send + Sync + 'static> Reading for SizedReading<F> {
+impl<T: Send + 'static, F: Fn() -> Result<T, Status> + Send + Sync + 'static> Reading
+    for SizedReading<F>
+{
     type Output = T;
 
     fn measure(&self, _: Cost) -> Result<Cost, ReadError> {

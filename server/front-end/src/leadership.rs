@@ -1,4 +1,5 @@
-//! Observes the leaders of a group: how often they change, and whether there has been none for too long.
+//! Observes the leaders of a group: how often they change, and whether there has been none for too
+//! long.
 
 use crate::flag::Flag;
 use quorate_driver::Timing;
@@ -42,8 +43,8 @@ impl Leadership {
         last > 0 && u128::from(last) >= moment.as_micros()
     }
 
-    /// True when there has been no leader for three election timeouts; false when there is one again. After a start,
-    /// the first leader has as much time as a request.
+    /// True when there has been no leader for three election timeouts; false when there is one
+    /// again. After a start, the first leader has as much time as a request.
     pub(crate) fn leaderless(&self) -> Flag {
         Flag::of(&self.leaderless)
     }

@@ -1,13 +1,15 @@
-//! What the client ports of a node share: logins, budgets, etcd's v3 calls, and the sessions of Redis clients.
+//! What the client ports of a node share: logins, budgets, etcd's v3 calls, and the sessions of
+//! Redis clients.
 //!
-//! **Problem.** Clients in many languages expect exactly etcd's messages, error codes and texts, and most of a small
-//! request's cost is in this crate. **Idea.** Each call becomes one request to the node's
-//! [`Handle`](quorate_driver::Handle), and the outcome is converted back. Between HTTP/2 and the handle, there is only
-//! a small gRPC layer (`grpc`), which passes keys and values on without copying them.
+//! **Problem.** Clients in many languages expect exactly etcd's messages, error codes and texts,
+//! and most of a small request's cost is in this crate. **Idea.** Each call becomes one request to
+//! the node's [`Handle`](quorate_driver::Handle), and the outcome is converted back. Between HTTP/2
+//! and the handle, there is only a small gRPC layer (`grpc`), which passes keys and values on
+//! without copying them.
 //!
-//! **Invariants.** Nothing is decided here that replicas must agree on. A write with an unknown outcome returns
-//! `Unavailable` or `DeadlineExceeded`, never a code that means "not done". Every queue that clients can fill is
-//! bounded.
+//! **Invariants.** Nothing is decided here that replicas must agree on. A write with an unknown
+//! outcome returns `Unavailable` or `DeadlineExceeded`, never a code that means "not done". Every
+//! queue that clients can fill is bounded.
 //!
 //! **Source.** etcd's API reference and the behavior of etcd 3.6. Modules name their deviations.
 

@@ -1,5 +1,5 @@
-//! Rate limits for requests of other services. The rules are etcd keys. The leader of the client's Redis keyspace
-//! counts with `CL.THROTTLE`, in keys that it neither flushes nor evicts.
+//! Rate limits for requests of other services. The rules are etcd keys. The leader of the client's
+//! Redis keyspace counts with `CL.THROTTLE`, in keys that it neither flushes nor evicts.
 
 use crate::options::PARSED_LEN_MAX_BYTES;
 use crate::redis::RedisSession;
@@ -44,7 +44,8 @@ fn parse(text: &[u8]) -> Result<Rules, String> {
     if parsed_document_len_bytes(text) > PARSED_LEN_MAX_BYTES {
         return Err("they are too large".to_owned());
     }
-    Rules::parse(str::from_utf8(text).map_err(|error| error.to_string())?).map_err(|error| error.to_string())
+    Rules::parse(str::from_utf8(text).map_err(|error| error.to_string())?)
+        .map_err(|error| error.to_string())
 }
 
 impl NodeLimits {
@@ -62,14 +63,15 @@ impl NodeLimits {
             rules.remove(domain);
             return None;
         };
-        if let Some(known) = rules.get(domain).filter(|known| known.revision == found.mod_revision) {
+        if let Some(known) = rules.get(domain).filter(|known| known.revision == found.mod_revision)
+        {
             return known.rules.clone();
         }
         if rules.values().map(|known| known.len_bytes).sum::<usize>() > KEPT_LEN_MAX_BYTES {
             rules.clear();
         }
-        let parsed =
-            parse(&found.value).inspect_err(|error| tracing::warn!(domain, error, "cannot read limits"));
+        let parsed = parse(&found.value)
+            .inspect_err(|error| tracing::warn!(domain, error, "cannot read limits"));
         let revision = found.mod_revision;
         let len_bytes = found.value.len().max(DOMAIN_LEN_BYTES);
         let parsed = parsed.ok().map(Arc::new);
@@ -77,9 +79,9 @@ impl NodeLimits {
         parsed
     }
 
-    /// Counts a request under the limits that apply to its demands, or under none. The caller has checked that the
-    /// client may write their [keys](quorate_limits::driver::counter_key). `members` is the number of nodes that
-    /// borrow tokens.
+    /// Counts a request under the limits that apply to its demands, or under none. The caller has
+    /// checked that the client may write their [keys](quorate_limits::driver::counter_key).
+    /// `members` is the number of nodes that borrow tokens.
     pub async fn check(
         &self,
         memory: &Memory,
@@ -99,7 +101,8 @@ impl NodeLimits {
 struct Leader<'a> {
     session: &'a mut RedisSession,
     memory: &'a Memory,
-    /// The keyspace with the rules. Teams can share a Redis keyspace, and still have their own counters.
+    /// The keyspace with the rules. Teams can share a Redis keyspace, and still have their own
+    /// counters.
     keyspace: &'a str,
 }
 
@@ -110,12 +113,12 @@ impl Counter for Leader<'_> {
         let key = format!("{SERVICE_KEY_PREFIX}{}:{key}", self.keyspace);
         let mut args = vec![Bytes::from_static(b"cl.throttle"), key.into()];
         // The command counts in nanoseconds.
-        let numbers = [numbers[0], numbers[1].min(period_s * 1_000_000_000), period_s, tokens.into()];
+        let numbers =
+            [numbers[0], numbers[1].min(period_s * 1_000_000_000), period_s, tokens.into()];
         args.extend(numbers.map(|number| number.to_string().into()));
         let database = self.session.first_database();
         if self.session.is_tenant() && !self.session.has_database(database) {
-            let reason =
-                "ERR rate limits are counted in a home keyspace with Redis data, and this user has none";
+            let reason = "ERR rate limits are counted in a home keyspace with Redis data, and this user has none";
             return Err(Uncounted { reason: reason.to_owned(), is_unavailable: false });
         }
         let numbers = match self.session.run(self.memory, args, database).await {

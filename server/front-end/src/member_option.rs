@@ -1,4 +1,5 @@
-//! The metadata `quorate-member`: options of the Cluster service that etcd's messages have no fields for.
+//! The metadata `quorate-member`: options of the Cluster service that etcd's messages have no
+//! fields for.
 
 pub const HEADER: &str = "quorate-member";
 

@@ -52,13 +52,24 @@ mod tests {
 
     #[test]
     fn headers_are_read_or_refused() {
-        let check = |text: &str, expect| assert_eq!(Numbered::parse(text.as_bytes()), expect, "{text}");
+        let check =
+            |text: &str, expect| assert_eq!(Numbered::parse(text.as_bytes()), expect, "{text}");
         check("open", Some(Numbered::Open));
         check("1f/close", Some(Numbered::Close(SessionId(0x1f))));
         let write = SessionWrite { session: SessionId(0x1f), sequence: 7, acknowledged: 6 };
         check("1f/7/6", Some(Numbered::Write(write)));
-        for bad in ["", "1f", "1f/7", "1f/7/6/5", "x/7/6", "1f/-7/6", "1f/7/", "Open", "close", "1f/close/6"]
-        {
+        for bad in [
+            "",
+            "1f",
+            "1f/7",
+            "1f/7/6/5",
+            "x/7/6",
+            "1f/-7/6",
+            "1f/7/",
+            "Open",
+            "close",
+            "1f/close/6",
+        ] {
             check(bad, None);
         }
         assert_eq!(Numbered::parse(b"\xff"), None);

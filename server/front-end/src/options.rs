@@ -11,8 +11,9 @@ use quorate_tls::Acceptor;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The etcd release whose behavior the front end provides, in `Status` and at `/version`. Clients enable features
-/// depending on it: Kubernetes requests progress on watch streams only from 3.5.13 on.
+/// The etcd release whose behavior the front end provides, in `Status` and at `/version`. Clients
+/// enable features depending on it: Kubernetes requests progress on watch streams only from 3.5.13
+/// on.
 pub const COMPATIBILITY_VERSION: &str = "3.6.14";
 /// The etcd release for the cluster and the storage, which have no patch version.
 pub const COMPATIBILITY_LEVEL: &str = "3.6.0";
@@ -21,10 +22,12 @@ pub const COMPATIBILITY_LEVEL: &str = "3.6.0";
 const RECEIVE_SLACK_LEN_BYTES: usize = 512 << 10;
 /// The maximum memory of a client's JSON or TOML when it is parsed.
 pub(crate) const PARSED_LEN_MAX_BYTES: usize = 64 << 20;
-/// The bounds of the memory for one etcd request. No client accepts a response above 2 GiB, which needs twice that.
+/// The bounds of the memory for one etcd request. No client accepts a response above 2 GiB, which
+/// needs twice that.
 const REQUEST_MEMORY_BYTES: (u64, u64) = (128 << 20, 4 << 30);
 const BUDGET_MIN_BYTES: usize = 16 << 20;
-/// A metrics port has its own limit, so that monitoring works even if clients use all other connections.
+/// A metrics port has its own limit, so that monitoring works even if clients use all other
+/// connections.
 const METRICS_CONNECTIONS_MAX: usize = 64;
 
 /// The cost of a write besides its own bytes, mostly time. So small writes count as well.
@@ -69,17 +72,20 @@ pub struct ServerOptions {
     pub max_request_len_bytes: usize,
     /// The maximum number of comparisons, and of operations in each branch of a transaction.
     pub txn_operations_max: usize,
-    /// The memory for responses to large reads, until their clients have read them. Further reads wait.
+    /// The memory for responses to large reads, until their clients have read them. Further reads
+    /// wait.
     pub read_budget_len_bytes: usize,
-    /// The memory for all other responses, and as much each for the messages of streams and for large responses of
-    /// services.
+    /// The memory for all other responses, and as much each for the messages of streams and for
+    /// large responses of services.
     pub response_budget_len_bytes: usize,
-    /// The memory for requests that do not arrive at once, until they have their response, and as much for requests
-    /// that are large when they are decoded. Further ones wait.
+    /// The memory for requests that do not arrive at once, until they have their response, and as
+    /// much for requests that are large when they are decoded. Further ones wait.
     pub request_budget_len_bytes: usize,
-    /// The memory for writes in progress, with [`WRITE_OVERHEAD_LEN_BYTES`] added to each. Further writes wait.
+    /// The memory for writes in progress, with [`WRITE_OVERHEAD_LEN_BYTES`] added to each. Further
+    /// writes wait.
     pub write_budget_len_bytes: usize,
-    /// The limit on client connections, which the ports of a process share, except for metrics ports.
+    /// The limit on client connections, which the ports of a process share, except for metrics
+    /// ports.
     pub connections: Connections,
     /// The limit for ports that only serve metrics, so that they stay reachable.
     pub metrics_connections: Connections,
@@ -89,13 +95,15 @@ pub struct ServerOptions {
     pub monitor: Arc<Monitor>,
     /// A watch stream ends if its client does not read for this time while events wait.
     pub watch_read_timeout: Duration,
-    /// The maximum number of open calls of a client. Further ones are rejected with "too many requests".
+    /// The maximum number of open calls of a client. Further ones are rejected with "too many
+    /// requests".
     pub client_calls_max: usize,
     /// The maximum number of open streams of a client.
     pub client_streams_max: usize,
     /// The maximum number of watchers of a client.
     pub client_watchers_max: usize,
-    /// The memory limit of the process. Beyond it, leaderboard commands that need more memory are rejected.
+    /// The memory limit of the process. Beyond it, leaderboard commands that need more memory are
+    /// rejected.
     pub memory: Memory,
     /// Drives the sagas of the node. Its ports share it; without it, the HTTP API has none.
     pub sagas: Option<Sagas>,
@@ -106,14 +114,16 @@ pub struct ServerOptions {
     pub slow_call: Duration,
     /// With it, the port only accepts TLS; without it, plain text.
     pub tls: Option<Acceptor>,
-    /// The acceptors with the node's certificates, each with the name of its port: `clients` or `peers`.
+    /// The acceptors with the node's certificates, each with the name of its port: `clients` or
+    /// `peers`.
     pub certificates: Vec<(&'static str, Acceptor)>,
     /// The origins of web pages that may use the HTTP API; `*` means all. By default, none.
     pub cors: Option<Vec<String>>,
     /// Whether this port serves the console.
     pub console: bool,
-    /// The host names that HTTP clients without TLS may use for this node; `*` means all. By default, all, but
-    /// clients on the same machine can read data only with `localhost` or an address.
+    /// The host names that HTTP clients without TLS may use for this node; `*` means all. By
+    /// default, all, but clients on the same machine can read data only with `localhost` or an
+    /// address.
     pub host_whitelist: Option<Vec<String>>,
     /// How users are authenticated, if access control is enabled.
     pub auth: AuthOptions,
@@ -161,7 +171,8 @@ impl Default for ServerOptions {
 impl ServerOptions {
     /// Sets the memory limit, and reduces the budgets on a small node.
     pub fn set_memory(&mut self, memory: Memory) {
-        let max_bytes = usize::try_from(memory.max()).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
+        let max_bytes =
+            usize::try_from(memory.max()).ok().filter(|max| *max > 0).unwrap_or(usize::MAX);
         let budgets = [
             (&mut self.read_budget_len_bytes, 4),
             (&mut self.response_budget_len_bytes, 16),
@@ -182,10 +193,13 @@ impl ServerOptions {
         }
     }
 
-    /// The most memory that one etcd request may need on this node: a third of the memory limit, within bounds.
+    /// The most memory that one etcd request may need on this node: a third of the memory limit,
+    /// within bounds.
     pub(crate) fn request_memory_max_bytes(&self) -> u64 {
         let (least, most) = REQUEST_MEMORY_BYTES;
-        Some(self.memory.max()).filter(|max| *max > 0).map_or(most, |max| (max / 3).clamp(least, most))
+        Some(self.memory.max())
+            .filter(|max| *max > 0)
+            .map_or(most, |max| (max / 3).clamp(least, most))
     }
 
     /// The maximum size of a message.

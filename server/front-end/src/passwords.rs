@@ -1,15 +1,17 @@
 //! Passwords, which are expensive to check, so that guessing them is expensive, too.
 //!
-//! **Problem.** A client that sends wrong passwords must not delay other calls or correct logins, not even those from
-//! its own address. **Idea.** Passwords are hashed on threads for blocking work, [`HASHING`] at a time. Addresses take
-//! turns, and so do the queues of an address. Each user name has two queues: one for the first attempt of a connection,
-//! and one for connections with an attempt that has not succeeded. A name without a user waits as long as others, but
-//! uses no thread that others wait for. So guesses for thousands of names delay nobody. A password that was right from
-//! an address needs no turn there again, on any port.
+//! **Problem.** A client that sends wrong passwords must not delay other calls or correct logins,
+//! not even those from its own address. **Idea.** Passwords are hashed on threads for blocking
+//! work, [`HASHING`] at a time. Addresses take turns, and so do the queues of an address. Each user
+//! name has two queues: one for the first attempt of a connection, and one for connections with an
+//! attempt that has not succeeded. A name without a user waits as long as others, but uses no
+//! thread that others wait for. So guesses for thousands of names delay nobody. A password that was
+//! right from an address needs no turn there again, on any port.
 //!
-//! **Invariants.** No request overtakes another one in its queue. A name without a user takes as long as a wrong
-//! password. Passwords are neither logged nor stored. The cache has an HMAC of the address, the password and its bcrypt
-//! hash, with a random key of this process. So a new password invalidates the old one.
+//! **Invariants.** No request overtakes another one in its queue. A name without a user takes as
+//! long as a wrong password. Passwords are neither logged nor stored. The cache has an HMAC of the
+//! address, the password and its bcrypt hash, with a random key of this process. So a new password
+//! invalidates the old one.
 
 use crate::access::{Identity, Principal, Proof};
 use crate::budget::{Budget, Permit};
@@ -119,13 +121,15 @@ impl Passwords {
         let turn = turn.map_err(|_| error::overloaded())?;
         let copy = password.clone();
         let hashed = work(turn, move || bcrypt::hash(copy.as_bytes(), cost)).await?;
-        let hashed = hashed
-            .map_err(|failure| Status::internal(format!("the password cannot be hashed: {failure}")))?;
+        let hashed = hashed.map_err(|failure| {
+            Status::internal(format!("the password cannot be hashed: {failure}"))
+        })?;
         self.cache.remember(self.cache.digest(address, &password, hashed.as_bytes()), true);
         Ok(hashed.into())
     }
 
-    /// Checks whether `password` matches the hash. Without a hash, there is no such user, or it has no password.
+    /// Checks whether `password` matches the hash. Without a hash, there is no such user, or it has
+    /// no password.
     ///
     /// # Errors
     /// If the member is overloaded.
@@ -143,7 +147,11 @@ impl Passwords {
         // No hash begins with a zero.
         let digest = match &hash {
             Some(hash) => self.cache.digest(claim.address, &password, hash),
-            None => self.cache.digest(claim.address, &password, &[b"\0", claim.user.as_bytes()].concat()),
+            None => self.cache.digest(
+                claim.address,
+                &password,
+                &[b"\0", claim.user.as_bytes()].concat(),
+            ),
         };
         let is_right = match self.cache.recall(&digest) {
             Some(is_right) => is_right,
@@ -187,7 +195,10 @@ impl Passwords {
         work(turn, move || {
             let start = Instant::now();
             let is_right = verify(&password, hash.as_deref(), cost);
-            took_ns.store(u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
+            took_ns.store(
+                u64::try_from(start.elapsed().as_nanos()).unwrap_or(u64::MAX),
+                Ordering::Relaxed,
+            );
             cache.remember(digest, is_right);
             is_right
         })
@@ -219,10 +230,14 @@ impl Passwords {
 impl Cache {
     fn new() -> Cache {
         let key = hmac::Key::generate(hmac::HMAC_SHA256, &ring::rand::SystemRandom::new());
-        Cache { key: key.expect("the operating system provides random numbers"), checked: Mutex::default() }
+        Cache {
+            key: key.expect("the operating system provides random numbers"),
+            checked: Mutex::default(),
+        }
     }
 
-    /// It includes the address, because a client can try passwords against the cache without waiting for turns.
+    /// It includes the address, because a client can try passwords against the cache without
+    /// waiting for turns.
     fn digest(&self, address: IpAddr, password: &str, hash: &[u8]) -> Digest {
         let mut context = hmac::Context::with_key(&self.key);
         context.update(&match address {
@@ -265,7 +280,8 @@ fn verify(password: &str, hash: Option<&[u8]>, cost: u32) -> bool {
     bcrypt::verify(password.as_bytes(), str::from_utf8(hash).unwrap_or_default()).unwrap_or(false)
 }
 
-/// Runs the work on a thread for blocking work. It keeps the turn until the work is done, even if its call has ended.
+/// Runs the work on a thread for blocking work. It keeps the turn until the work is done, even if
+/// its call has ended.
 async fn work<T: Send + 'static>(
     turn: Permit,
     work: impl FnOnce() -> T + Send + 'static,
@@ -296,7 +312,8 @@ impl Principal {
     ) -> Result<Principal, Status> {
         let Claim { user: name, address, .. } = claim;
         let user = auth.user(name);
-        let hash = user.filter(|user| !user.is_disabled()).and_then(|user| user.password_hash.clone());
+        let hash =
+            user.filter(|user| !user.is_disabled()).and_then(|user| user.password_hash.clone());
         let proof = match passwords.matches(claim, password, hash, timeout).await? {
             true => Proof::Password(Identity::of(auth, name)),
             false => Proof::WrongPassword(user.map(|_| name.to_owned())),
@@ -325,7 +342,13 @@ mod tests {
     }
 
     /// An attempt from this address, on a connection with `failed` failed attempts.
-    async fn attempt(all: &Passwords, user: String, failed: u64, text: String, hash: Option<&Bytes>) -> bool {
+    async fn attempt(
+        all: &Passwords,
+        user: String,
+        failed: u64,
+        text: String,
+        hash: Option<&Bytes>,
+    ) -> bool {
         let claim = Claim { user: &user, address: HERE, attempts: &AtomicU64::new(failed) };
         all.matches(claim, text, hash.cloned(), TIMEOUT).await.unwrap()
     }
@@ -343,7 +366,9 @@ mod tests {
     async fn a_password_matches_its_own_hash_only() {
         let (passwords, hash) = passwords().await;
         assert!(is_hash(&hash) && !is_hash(b"secret"));
-        for (password, expect) in [("secret", true), ("Secret", false), ("", false), ("secret", true)] {
+        for (password, expect) in
+            [("secret", true), ("Secret", false), ("", false), ("secret", true)]
+        {
             assert_eq!(login(&passwords, password, &hash).await, expect);
         }
         let other = passwords.hash("other".into(), HERE, TIMEOUT).await.unwrap();
@@ -356,7 +381,11 @@ mod tests {
     async fn a_password_needs_no_turn_where_it_was_right_before() {
         let (passwords, hash) = passwords().await;
         let busy = occupy(&passwords);
-        assert_eq!(login(&passwords, "secret", &hash).now_or_never(), None, "it is known only elsewhere");
+        assert_eq!(
+            login(&passwords, "secret", &hash).now_or_never(),
+            None,
+            "it is known only elsewhere"
+        );
         drop(busy);
         assert!(login(&passwords, "secret", &hash).await);
         let _busy = occupy(&passwords);
@@ -364,23 +393,32 @@ mod tests {
         let attempts = AtomicU64::new(0);
         let claim = Claim { user: "ann", address: ELSEWHERE, attempts: &attempts };
         assert!(
-            passwords.matches(claim, "secret".into(), Some(hash), TIMEOUT).now_or_never().unwrap().unwrap()
+            passwords
+                .matches(claim, "secret".into(), Some(hash), TIMEOUT)
+                .now_or_never()
+                .unwrap()
+                .unwrap()
         );
         assert_eq!(attempts.into_inner(), 0, "the attempt has succeeded");
     }
 
-    /// The guesses make no progress after they have arrived, so a login behind one of them would wait for ever.
+    /// The guesses make no progress after they have arrived, so a login behind one of them would
+    /// wait for ever.
     #[tokio::test]
     async fn a_login_overtakes_guesses_for_other_users_and_those_of_connections_that_have_failed() {
         for (user, failed) in [("bob", 0), ("ann", 1)] {
             let (passwords, hash) = passwords().await;
             let busy = occupy(&passwords);
-            let guess =
-                |number: usize| attempt(&passwords, user.into(), failed, number.to_string(), Some(&hash));
+            let guess = |number: usize| {
+                attempt(&passwords, user.into(), failed, number.to_string(), Some(&hash))
+            };
             let mut guesses: Vec<_> = (0..=GUESSES).map(guess).map(Box::pin).collect();
             let mut login = Box::pin(login(&passwords, "secret", &hash));
             let (earlier, later) = guesses.split_at_mut(GUESSES / 2);
-            assert!(select_all(earlier).now_or_never().is_none() && (&mut login).now_or_never().is_none());
+            assert!(
+                select_all(earlier).now_or_never().is_none()
+                    && (&mut login).now_or_never().is_none()
+            );
             assert!(select_all(later).now_or_never().is_none());
             drop(busy);
             assert!(login.await);
@@ -392,8 +430,12 @@ mod tests {
         let (passwords, hash) = passwords().await;
         let busy = occupy(&passwords);
         let mut first = Box::pin(login(&passwords, "secret", &hash));
-        let mut guesses: Vec<_> = ["a", "b"].map(|guess| Box::pin(login(&passwords, guess, &hash))).into();
-        assert!((&mut first).now_or_never().is_none() && select_all(&mut guesses).now_or_never().is_none());
+        let mut guesses: Vec<_> =
+            ["a", "b"].map(|guess| Box::pin(login(&passwords, guess, &hash))).into();
+        assert!(
+            (&mut first).now_or_never().is_none()
+                && select_all(&mut guesses).now_or_never().is_none()
+        );
         drop(busy);
         assert!(first.await);
     }
@@ -405,7 +447,8 @@ mod tests {
         passwords.took_ns.store(took.as_secs() * 1_000_000_000, Ordering::Relaxed);
         let busy = occupy(&passwords);
         let start = tokio::time::Instant::now();
-        let guess = |number: usize| attempt(&passwords, number.to_string(), 0, "guess".into(), None);
+        let guess =
+            |number: usize| attempt(&passwords, number.to_string(), 0, "guess".into(), None);
         let mut guesses: Vec<_> = (0..GUESSES).map(guess).map(Box::pin).collect();
         assert!(select_all(&mut guesses).now_or_never().is_none());
         drop(busy);

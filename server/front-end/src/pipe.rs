@@ -1,6 +1,7 @@
 //! Passes a file from the thread that writes it to the task that sends it.
 //!
-//! **Invariant:** only a few chunks are in memory. The writer waits for the client, and fails when that has left.
+//! **Invariant:** only a few chunks are in memory. The writer waits for the client, and fails when
+//! that has left.
 
 use quorate_types::Bytes;
 use std::io::{self, Write};

@@ -3,8 +3,9 @@
 use crate::error;
 use quorate_driver::{Freshness, Keyspace, RequestOptions, counted_if, without_client};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, Envelope, KeyRange, KeyValue,
-    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, Refusal, TxnRequest,
+    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, Envelope, KeyRange,
+    KeyValue, Operation, OperationResponse, Outcome, PutRequest, RangeRequest, ReadError, Refusal,
+    TxnRequest,
 };
 use quorate_record_store::{
     self as record_store, Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write,
@@ -17,8 +18,8 @@ const COMMIT_LEN_MAX_BYTES: usize = 3 << 19;
 /// The maximum size of the entries of a scan, unless there is only one.
 const PAGE_LEN_MAX_BYTES: u64 = 4 << 20;
 
-/// A record store in a keyspace with etcd keys. Its scans and leases do not count as load: an idle node needs
-/// them, too.
+/// A record store in a keyspace with etcd keys. Its scans and leases do not count as load: an idle
+/// node needs them, too.
 pub struct NodeRecordStore {
     keyspace: Keyspace,
 }
@@ -31,7 +32,8 @@ impl NodeRecordStore {
     /// Executes a command for the node itself, which needs no permission.
     async fn execute(&self, command: Command) -> Result<(Revision, Outcome), RecordStoreError> {
         quorate_kv::validate(&command).map_err(refused)?;
-        let done = self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await;
+        let done =
+            self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await;
         let response = done.map_err(failure)?;
         let outcome = response.outcome.map_err(refused)?;
         Ok((response.revision, outcome))
@@ -46,7 +48,8 @@ impl NodeRecordStore {
             record_store::Freshness::Linearizable => Freshness::Linearizable,
             record_store::Freshness::Local => Freshness::Local,
         };
-        let view = self.keyspace.view(freshness, RequestOptions::default()).await.map_err(failure)?;
+        let view =
+            self.keyspace.view(freshness, RequestOptions::default()).await.map_err(failure)?;
         loop {
             let response_len_bytes = if request.limit > 1 { PAGE_LEN_MAX_BYTES } else { u64::MAX };
             match view.range_within(&request, Cost { response_len_bytes, ..Cost::ANY }) {
@@ -55,7 +58,9 @@ impl NodeRecordStore {
                     request.limit = (request.limit / 8).max(1);
                 }
                 Err(error) => {
-                    return Err(RecordStoreError::Refused(error::read(&error).message().to_owned()));
+                    return Err(RecordStoreError::Refused(
+                        error::read(&error).message().to_owned(),
+                    ));
                 }
             }
         }
@@ -72,8 +77,11 @@ fn failure(failure: RequestFailure) -> RecordStoreError {
 fn refused(refusal: Refusal) -> RecordStoreError {
     let text = error::refusal(refusal).message().to_owned();
     match refusal {
-        // The next attempt has another lease, there can be space again, and replicas can be repaired.
-        Refusal::LeaseNotFound | Refusal::NoSpace | Refusal::Corrupt => RecordStoreError::Unavailable(text),
+        // The next attempt has another lease, there can be space again, and replicas can be
+        // repaired.
+        Refusal::LeaseNotFound | Refusal::NoSpace | Refusal::Corrupt => {
+            RecordStoreError::Unavailable(text)
+        }
         _ => RecordStoreError::Refused(text),
     }
 }
@@ -110,7 +118,9 @@ fn operation(write: Write) -> Operation {
             lease: lease.map(LeaseId),
             ..PutRequest::default()
         }),
-        Write::Delete { key } => Operation::Delete(DeleteRequest { range: range_of(&key), prev_kv: false }),
+        Write::Delete { key } => {
+            Operation::Delete(DeleteRequest { range: range_of(&key), prev_kv: false })
+        }
     }
 }
 
@@ -138,8 +148,11 @@ impl RecordStore for NodeRecordStore {
                 range.key = [after.as_bytes(), &[0]].concat().into();
             }
             let limit = i64::try_from(limit).unwrap_or(i64::MAX);
-            counted_if(false, self.range(RangeRequest { range, limit, ..RangeRequest::default() }, freshness))
-                .await
+            counted_if(
+                false,
+                self.range(RangeRequest { range, limit, ..RangeRequest::default() }, freshness),
+            )
+            .await
         })
     }
 
@@ -166,7 +179,9 @@ impl RecordStore for NodeRecordStore {
                 failure: conditions.iter().map(read).collect(),
             };
             let (revision, outcome) = self.execute(Command::Txn(request)).await?;
-            let Outcome::Txn(response) = outcome else { unreachable!("a transaction has its own outcome") };
+            let Outcome::Txn(response) = outcome else {
+                unreachable!("a transaction has its own outcome")
+            };
             match response.succeeded {
                 true => Ok(Committed::At(revision.0)),
                 false => Ok(Committed::Conflict(conflicts(&conditions, &response.responses))),
@@ -176,8 +191,8 @@ impl RecordStore for NodeRecordStore {
 
     fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
         Box::pin(async move {
-            let random =
-                getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
+            let random = getrandom::u64()
+                .map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
             let id = LeaseId(((random >> 1) as i64).max(1));
             let ttl_s = i64::try_from(lifetime.as_secs()).unwrap_or(i64::MAX);
             without_client(self.execute(Command::LeaseGrant { id, ttl_s })).await?;
@@ -188,7 +203,8 @@ impl RecordStore for NodeRecordStore {
     fn renew(&self, lease: i64) -> BoxFuture<'_, Result<bool, RecordStoreError>> {
         Box::pin(async move {
             let (_, outcome) =
-                without_client(self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] })).await?;
+                without_client(self.execute(Command::LeaseRenew { ids: vec![LeaseId(lease)] }))
+                    .await?;
             Ok(
                 matches!(outcome, Outcome::LeaseRenewed { ttls_s } if ttls_s.first().copied().flatten().is_some()),
             )

@@ -1,9 +1,9 @@
 //! Combines lease renewals.
 //!
-//! **Problem.** Each client renews its leases every few seconds, and each renewal is a log entry. **Idea.** Renewals
-//! that arrive while an entry is being written share the next one. If an entry takes long, the next one starts without
-//! waiting for it. **Invariant.** [`QUEUE_LEN`] bounds the waiting renewals. Each one gets its response only when its
-//! entry was applied.
+//! **Problem.** Each client renews its leases every few seconds, and each renewal is a log entry.
+//! **Idea.** Renewals that arrive while an entry is being written share the next one. If an entry
+//! takes long, the next one starts without waiting for it. **Invariant.** [`QUEUE_LEN`] bounds the
+//! waiting renewals. Each one gets its response only when its entry was applied.
 
 use quorate_driver::{Keyspace, RequestFailure, RequestOptions};
 use quorate_kv::{Command, Envelope, Outcome};
@@ -37,7 +37,8 @@ impl Renewals {
         (Renewals { queue }, gather(keyspace, renewals))
     }
 
-    /// Renews leases. Returns the TTL of each in seconds, in order, and `None` for those that do not exist.
+    /// Renews leases. Returns the TTL of each in seconds, in order, and `None` for those that do
+    /// not exist.
     pub(crate) async fn renew(&self, ids: Vec<LeaseId>) -> Renewed {
         let (response, receiver) = oneshot::channel();
         self.queue.try_send(Renewal { ids, response }).map_err(|_| RequestFailure::Overloaded)?;
@@ -56,18 +57,22 @@ async fn gather(keyspace: Keyspace, mut renewals: mpsc::Receiver<Renewal>) {
             gathered.push(next);
         }
         // If it takes longer, it continues in parallel.
-        let _ = tokio::time::timeout(TIMEOUT, tokio::spawn(renew(keyspace.clone(), gathered))).await;
+        let _ =
+            tokio::time::timeout(TIMEOUT, tokio::spawn(renew(keyspace.clone(), gathered))).await;
     }
 }
 
 async fn renew(keyspace: Keyspace, gathered: Vec<Renewal>) {
     let ids = gathered.iter().flat_map(|renewal| &renewal.ids).copied().collect();
-    // The renewals come from many users, who are all authorized, so the node proposes them in its own name.
+    // The renewals come from many users, who are all authorized, so the node proposes them in its
+    // own name.
     let renewals = Envelope::by_node(Command::LeaseRenew { ids });
     let response = keyspace.execute(renewals, RequestOptions::default()).await;
     let mut ttls_s = match response.map(|response| response.outcome) {
         Ok(Ok(Outcome::LeaseRenewed { ttls_s })) => Ok(ttls_s.into_iter()),
-        Ok(other) => unreachable!("a renewal is never refused and has its own outcome, not {other:?}"),
+        Ok(other) => {
+            unreachable!("a renewal is never refused and has its own outcome, not {other:?}")
+        }
         Err(error) => Err(error),
     };
     for renewal in gathered {

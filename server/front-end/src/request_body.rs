@@ -1,8 +1,8 @@
 //! The body of an HTTP request, which is received even if nobody reads it.
 //!
-//! **Problem.** Many clients send a whole request over HTTP/1 before they read the response. If the node refuses the
-//! request and closes the connection, they do not see why. **Idea.** The response is sent at once, and the rest of the
-//! body is received and discarded meanwhile, within limits.
+//! **Problem.** Many clients send a whole request over HTTP/1 before they read the response. If the
+//! node refuses the request and closes the connection, they do not see why. **Idea.** The response
+//! is sent at once, and the rest of the body is received and discarded meanwhile, within limits.
 
 use crate::budget::{Inbox, Permit, SHORT_LEN_BYTES};
 use crate::unread_input::ClientBody;
@@ -41,19 +41,22 @@ impl RequestBody {
     }
 }
 
-/// The memory for a request's body, and where to get more. It is an extension of the request, because axum hides the
-/// type of the body.
+/// The memory for a request's body, and where to get more. It is an extension of the request,
+/// because axum hides the type of the body.
 pub struct Reservation {
     inbox: Inbox,
     permit: Permit,
 }
 
 impl Reservation {
-    /// Waits for the memory of a body with at most this length. If its length is unknown, it is short at first.
+    /// Waits for the memory of a body with at most this length. If its length is unknown, it is
+    /// short at first.
     pub async fn make(request: &mut Request<RequestBody>, inbox: Inbox, len_max_bytes: usize) {
         if !request.is_end_stream() {
-            let known =
-                request.size_hint().upper().map(|len_bytes| usize::try_from(len_bytes).unwrap_or(usize::MAX));
+            let known = request
+                .size_hint()
+                .upper()
+                .map(|len_bytes| usize::try_from(len_bytes).unwrap_or(usize::MAX));
             let permit = inbox.receive(known.unwrap_or(SHORT_LEN_BYTES).min(len_max_bytes)).await;
             request.extensions_mut().insert(Arc::new(Reservation { inbox, permit }));
         }
@@ -118,8 +121,10 @@ impl Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
-        let rest =
-            self.body.take().filter(|body| self.is_sent && !self.is_held_back && !body.is_end_stream());
+        let rest = self
+            .body
+            .take()
+            .filter(|body| self.is_sent && !self.is_held_back && !body.is_end_stream());
         if let (Some(mut body), Ok(runtime)) = (rest, Handle::try_current()) {
             runtime.spawn(timeout(DISCARD_TIMEOUT, async move {
                 let mut len_bytes = 0;

@@ -1,7 +1,7 @@
 //! A call's part of its trace: the server span, and the steps in the front end.
 //!
-//! If the client sends a `traceparent`, the span continues its trace. Of the other calls, the node's tracer samples
-//! some.
+//! If the client sends a `traceparent`, the span continues its trace. Of the other calls, the
+//! node's tracer samples some.
 
 use crate::counters::Method;
 use http::HeaderMap;

@@ -30,7 +30,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 const CONTENT_TYPE: HeaderValue = HeaderValue::from_static("application/grpc");
-/// Decoding many operations of a longer transaction would delay the other connections of the thread.
+/// Decoding many operations of a longer transaction would delay the other connections of the
+/// thread.
 const TXN_DECODED_AT_ONCE_LEN_BYTES: usize = 64 << 10;
 /// A transaction with up to this number of operations needs no budget.
 const FREE_OPERATIONS: usize = 16;
@@ -101,7 +102,8 @@ async fn exchange(
             }
             len_bytes = bytes.len();
             let _charge = charge_message(&server, len_bytes)?;
-            exchange.waits_since = Some(if messages.has_waited() { Instant::now() } else { started });
+            exchange.waits_since =
+                Some(if messages.has_waited() { Instant::now() } else { started });
             call.request_len_bytes = len_bytes;
             server.counters.received(messages.received_len_bytes());
             if let Some((steps, start)) = begun {
@@ -134,7 +136,10 @@ async fn exchange(
     }
 }
 
-fn with_write_session(mut response: Response<Body>, id: Option<http::HeaderValue>) -> Response<Body> {
+fn with_write_session(
+    mut response: Response<Body>,
+    id: Option<http::HeaderValue>,
+) -> Response<Body> {
     if let Some(id) = id {
         response.headers_mut().insert(numbered::HEADER, id);
     }
@@ -145,7 +150,8 @@ fn charged(server: &Server, open: Option<Open>, request: &Request<Incoming>) -> 
     Some(open?.with(server.charge_request(request.headers())?))
 }
 
-/// A long message has a part of a budget. A short one may have been much shorter before it was unpacked.
+/// A long message has a part of a budget. A short one may have been much shorter before it was
+/// unpacked.
 fn charge_message(server: &Server, len_bytes: usize) -> Result<Option<Charge>, Status> {
     let refusal = || crate::blame::declare(quorate_node::RefusalCause::Quota, error::overloaded());
     let charge = || server.connection.holder.try_charge(2 * len_bytes).ok_or_else(refusal);
@@ -156,7 +162,13 @@ fn is_long_txn(request: &Bytes) -> bool {
     request.len() > TXN_DECODED_AT_ONCE_LEN_BYTES || operation_count(request) > FREE_OPERATIONS
 }
 
-fn audit_denial(server: &Server, principal: &Principal, method: Method, request: &Parts, status: &Status) {
+fn audit_denial(
+    server: &Server,
+    principal: &Principal,
+    method: Method,
+    request: &Parts,
+    status: &Status,
+) {
     if error::is_denial(status) {
         server.handle.audit().record(AuditKind::Refusal, || AuditEvent {
             outcome: status.message().to_owned(),
@@ -179,8 +191,10 @@ async fn handle_long_txn(call: Rpc, bytes: Bytes, handle: Handler) -> Result<Rep
     if operations > OPERATIONS_MAX {
         return Err(error::refusal(Refusal::TooManyOperations));
     }
-    let permit =
-        call.memory_waiter().capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES).await?;
+    let permit = call
+        .memory_waiter()
+        .capacity(&call.server.decoded, operations as u64 * OPERATION_LEN_BYTES)
+        .await?;
     let (handling, _permit) = run(is_long, move || (handle(call, bytes), permit)).await?;
     handling.await
 }
@@ -193,10 +207,13 @@ async fn run<T: Send + 'static>(
     if !is_long {
         return Ok(work());
     }
-    tokio::task::spawn_blocking(work).await.map_err(|_| Status::internal("the request cannot be decoded"))
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|_| Status::internal("the request cannot be decoded"))
 }
 
-/// Handles a call with a stream of responses, and possibly of requests. `handler` starts a task for it.
+/// Handles a call with a stream of responses, and possibly of requests. `handler` starts a task for
+/// it.
 pub(crate) async fn streaming<F, R>(
     server: Arc<Server>,
     method: Method,

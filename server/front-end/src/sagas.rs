@@ -1,8 +1,11 @@
-//! The sagas of a node: one driver for the default keyspace, and one for each home keyspace that has any.
+//! The sagas of a node: one driver for the default keyspace, and one for each home keyspace that
+//! has any.
 //!
-//! Each driver has its own thread, breakers and limits, so the sagas of one team do not wait for those of another.
+//! Each driver has its own thread, breakers and limits, so the sagas of one team do not wait for
+//! those of another.
 //!
-//! **Invariant.** No other keyspace has a driver. So the sagas in a copy or a restored keyspace call nobody.
+//! **Invariant.** No other keyspace has a driver. So the sagas in a copy or a restored keyspace
+//! call nobody.
 
 use crate::record_store::NodeRecordStore;
 use quorate_driver::{Handle, Keyspace};
@@ -23,7 +26,8 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 /// In the data directory. Other keyspaces than the default one add their names.
 const CRASH_FILE: &str = "saga-crashes";
 
-/// The sagas of a node. Clones share everything. When the last one is dropped, the node stops driving.
+/// The sagas of a node. Clones share everything. When the last one is dropped, the node stops
+/// driving.
 #[derive(Clone)]
 pub struct Sagas(Arc<Drivers>);
 
@@ -35,15 +39,16 @@ struct Drivers {
     by_keyspace: Mutex<BTreeMap<String, (Tenure, Driver)>>,
 }
 
-/// The id of a keyspace, and how often it has returned after a deletion. It may have missed what happened to
-/// the copies of its sagas, so it counts as another store.
+/// The id of a keyspace, and how often it has returned after a deletion. It may have missed what
+/// happened to the copies of its sagas, so it counts as another store.
 type Tenure = (GroupId, u32);
 
 fn tenure_of(keyspace: &Keyspace) -> Tenure {
     (keyspace.id(), keyspace.declaration().gate.returns)
 }
 
-/// Starts to drive a node's sagas. They may call `hosts`, with the secrets in the file `credentials`.
+/// Starts to drive a node's sagas. They may call `hosts`, with the secrets in the file
+/// `credentials`.
 ///
 /// # Errors
 /// If that file is invalid, or the operating system has no more threads or files.
@@ -52,8 +57,12 @@ pub fn start_sagas(
     hosts: Vec<HostPattern>,
     credentials: Option<PathBuf>,
 ) -> io::Result<Sagas> {
-    let drivers =
-        Arc::new(Drivers { handle: handle.clone(), hosts, credentials, by_keyspace: Mutex::default() });
+    let drivers = Arc::new(Drivers {
+        handle: handle.clone(),
+        hosts,
+        credentials,
+        by_keyspace: Mutex::default(),
+    });
     drivers.get_or_start(&handle.default_keyspace())?;
     let searched = Arc::downgrade(&drivers);
     thread::Builder::new().name("saga-homes".to_owned()).spawn(move || follow_homes(&searched))?;
@@ -65,8 +74,9 @@ fn follow_homes(drivers: &Weak<Drivers>) {
         thread::sleep(SEARCH_INTERVAL);
         let Some(drivers) = drivers.upgrade() else { return };
         let homes = drivers.homes();
-        let is_current =
-            |name: &String, tenure| homes.iter().any(|home| home.name() == name && tenure_of(home) == tenure);
+        let is_current = |name: &String, tenure| {
+            homes.iter().any(|home| home.name() == name && tenure_of(home) == tenure)
+        };
         drivers.by_keyspace.hold().retain(|name, (tenure, _)| is_current(name, *tenure));
         for home in homes.iter().filter(|home| has_sagas(home)) {
             if let Err(error) = drivers.get_or_start(home) {
@@ -107,13 +117,17 @@ impl Drivers {
         }
         let users = self.handle.default_keyspace();
         let has_users = Arc::new(move || users.local_view().auth().is_enabled());
-        let crash_file =
-            if name == DEFAULT_KEYSPACE { CRASH_FILE.to_owned() } else { format!("{CRASH_FILE}-{name}") };
+        let crash_file = if name == DEFAULT_KEYSPACE {
+            CRASH_FILE.to_owned()
+        } else {
+            format!("{CRASH_FILE}-{name}")
+        };
 
         let mut cluster =
             Cluster { id: format!("{:016x}", self.handle.cluster_id().0), default_keyspace: None };
         if name != DEFAULT_KEYSPACE {
-            cluster.default_keyspace = Some(Arc::new(NodeRecordStore::new(self.handle.default_keyspace())));
+            cluster.default_keyspace =
+                Some(Arc::new(NodeRecordStore::new(self.handle.default_keyspace())));
         }
 
         let options = Options {
@@ -133,7 +147,8 @@ impl Drivers {
 }
 
 impl Sagas {
-    /// The driver for a keyspace. `None` if that is neither the default keyspace nor the home of a user.
+    /// The driver for a keyspace. `None` if that is neither the default keyspace nor the home of a
+    /// user.
     ///
     /// # Errors
     /// As [`start_sagas`].
@@ -148,7 +163,12 @@ impl Sagas {
     /// The drivers that run, with the names of their keyspaces.
     #[must_use]
     pub fn all(&self) -> Vec<(String, Driver)> {
-        self.0.by_keyspace.hold().iter().map(|(name, (_, driver))| (name.clone(), driver.clone())).collect()
+        self.0
+            .by_keyspace
+            .hold()
+            .iter()
+            .map(|(name, (_, driver))| (name.clone(), driver.clone()))
+            .collect()
     }
 }
 

@@ -174,7 +174,11 @@ impl Server {
 
     /// This server for a connection from an address.
     pub fn at(&self, address: &ClientAddress) -> Arc<Self> {
-        Arc::new(Server { address: address.ip(), client_address: Some(address.clone()), ..self.clone() })
+        Arc::new(Server {
+            address: address.ip(),
+            client_address: Some(address.clone()),
+            ..self.clone()
+        })
     }
 
     /// This server for the client of a new connection.
@@ -183,7 +187,8 @@ impl Server {
         Arc::new(Server { client, connection: Arc::new(connection), ..self.clone() })
     }
 
-    /// The client as budgets see it. The connections of a user share one part, whichever addresses they have.
+    /// The client as budgets see it. The connections of a user share one part, whichever addresses
+    /// they have.
     #[must_use]
     pub fn client_id(&self) -> ClientId {
         let origin = self.connection.holder.user_id().map_or(self.client.id.origin, Origin::User);
@@ -193,8 +198,10 @@ impl Server {
     /// Counts the memory of an open request or stream. `None` if its client has too many.
     #[must_use]
     pub fn charge_request(&self, headers: &HeaderMap) -> Option<Charge> {
-        let header_bytes: usize =
-            headers.iter().map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len()).sum();
+        let header_bytes: usize = headers
+            .iter()
+            .map(|(name, value)| HEADER_BYTES + name.as_str().len() + value.len())
+            .sum();
         self.connection.holder.try_charge(REQUEST_BYTES + header_bytes)
     }
 
@@ -213,7 +220,11 @@ impl Server {
         &self,
         task: F,
     ) -> impl Future<Output = ()> + use<F> {
-        run_fairly(self.connection.holder.clone(), quorate_driver::help_before_sleep, Box::pin(task))
+        run_fairly(
+            self.connection.holder.clone(),
+            quorate_driver::help_before_sleep,
+            Box::pin(task),
+        )
     }
 
     /// The memory of requests and unread responses, by purpose.
@@ -264,11 +275,14 @@ impl Server {
         if known.0 != generation {
             let served = |keyspace: Keyspace| {
                 let name = keyspace.name().to_owned();
-                let kept = known
-                    .1
-                    .get(&name)
-                    .filter(|served| served.keyspace.id() == keyspace.id() && !served.keyspace.is_retired());
-                (name, kept.cloned().unwrap_or_else(|| Arc::new(Served::new(keyspace, self.handle.timing()))))
+                let kept = known.1.get(&name).filter(|served| {
+                    served.keyspace.id() == keyspace.id() && !served.keyspace.is_retired()
+                });
+                (
+                    name,
+                    kept.cloned()
+                        .unwrap_or_else(|| Arc::new(Served::new(keyspace, self.handle.timing()))),
+                )
             };
             let all = self
                 .handle
@@ -306,8 +320,10 @@ impl Served {
         tokio::spawn(gathering);
         let following = leadership.clone();
         let seen = status.clone();
-        let observer = tokio::spawn(async move { following.follow(seen, &timing).await }).abort_handle();
-        let idempotency = quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(keyspace.clone())));
+        let observer =
+            tokio::spawn(async move { following.follow(seen, &timing).await }).abort_handle();
+        let idempotency =
+            quorate_idempotency::Keys::new(Arc::new(NodeRecordStore::new(keyspace.clone())));
         let limits = NodeLimits::new(keyspace.clone());
         Served {
             keyspace,
@@ -321,8 +337,8 @@ impl Served {
         }
     }
 
-    /// Raises an alarm and waits until it is active, unless another call is doing this. If it fails, the next rejected
-    /// write tries again.
+    /// Raises an alarm and waits until it is active, unless another call is doing this. If it
+    /// fails, the next rejected write tries again.
     pub(crate) async fn raise_once(&self, alarm: Command, options: RequestOptions) {
         if self.is_raising.swap(true, Ordering::Acquire) {
             return;

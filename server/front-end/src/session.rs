@@ -1,8 +1,9 @@
 //! Session tokens, which guarantee that a client never sees older data than it has already seen.
 //!
-//! A token contains what its client has seen of each keyspace: a log index, or the updates if there is no leader. A
-//! request with this token waits until its node has them. So read-your-writes, monotonic reads, monotonic writes and
-//! writes-follow-reads hold on all nodes, over gRPC, HTTP and the Redis protocol. The format is private:
+//! A token contains what its client has seen of each keyspace: a log index, or the updates if there
+//! is no leader. A request with this token waits until its node has them. So read-your-writes,
+//! monotonic reads, monotonic writes and writes-follow-reads hold on all nodes, over gRPC, HTTP and
+//! the Redis protocol. The format is private:
 //!
 //! ```text
 //! base64url( cluster varint | count, (keyspace id | kind u8 | seen)* | crc32c of all before u32 LE )
@@ -36,7 +37,8 @@ pub enum BadToken {
     OtherCluster,
 }
 
-/// What a client has seen of each keyspace, by id. A position means nothing in the keyspace that gets the name next.
+/// What a client has seen of each keyspace, by id. A position means nothing in the keyspace that
+/// gets the name next.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Seen {
     /// For keyspaces with a leader.
@@ -52,12 +54,13 @@ impl Seen {
             return Ok(Seen::default());
         }
         let bytes = BASE64.decode(token).map_err(|_| BadToken::Malformed)?;
-        let (bytes, checksum) = bytes.split_last_chunk::<CHECKSUM_LEN_BYTES>().ok_or(BadToken::Malformed)?;
+        let (bytes, checksum) =
+            bytes.split_last_chunk::<CHECKSUM_LEN_BYTES>().ok_or(BadToken::Malformed)?;
         if crc32c::crc32c(bytes) != u32::from_le_bytes(*checksum) {
             return Err(BadToken::Malformed);
         }
-        let (of_cluster, seen) =
-            Seen::read(Reader::new(Bytes::copy_from_slice(bytes))).map_err(|_| BadToken::Malformed)?;
+        let (of_cluster, seen) = Seen::read(Reader::new(Bytes::copy_from_slice(bytes)))
+            .map_err(|_| BadToken::Malformed)?;
         if of_cluster == cluster.0 { Ok(seen) } else { Err(BadToken::OtherCluster) }
     }
 

@@ -7,10 +7,12 @@ use std::time::{Duration, Instant};
 
 /// A client that takes longer to read a message of its watch stream is slow.
 pub(crate) const SLOW_READER: Duration = Duration::from_secs(1);
-/// Minimum time between two warnings of the same kind. The next one contains the number of suppressed ones.
+/// Minimum time between two warnings of the same kind. The next one contains the number of
+/// suppressed ones.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// For requests that have waited, requests that were slow themselves, and readers. A process has one log.
+/// For requests that have waited, requests that were slow themselves, and readers. A process has
+/// one log.
 static WAITS: LazyLock<Limit> = LazyLock::new(|| Limit::new(Instant::now()));
 static EXECUTIONS: LazyLock<Limit> = LazyLock::new(|| Limit::new(Instant::now()));
 static READERS: LazyLock<Limit> = LazyLock::new(|| Limit::new(Instant::now()));

@@ -1,10 +1,10 @@
 //! Charges what HTTP/2 has received for the requests of a user, and no handler has read yet.
 //!
-//! **Problem:** the library buffers up to a window for each connection, and does not say how much. Any handler that
-//! waits leaves it there.
+//! **Problem:** the library buffers up to a window for each connection, and does not say how much.
+//! Any handler that waits leaves it there.
 //!
-//! **Idea:** count the data frames that arrive, and what the bodies return. Data that arrives for an ended request is
-//! discarded unseen. It counts until the connection has no request.
+//! **Idea:** count the data frames that arrive, and what the bodies return. Data that arrives for
+//! an ended request is discarded unseen. It counts until the connection has no request.
 
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -61,7 +61,8 @@ impl UnreadInput {
         change(&mut counts);
         let len_bytes = counts.len_bytes.min(CONNECTION_WINDOW_LEN_BYTES as usize);
         // No handler waits for a stranger.
-        if len_bytes.abs_diff(counts.charge.len_bytes()) >= STEP_LEN_BYTES && self.holder.user_id().is_some()
+        if len_bytes.abs_diff(counts.charge.len_bytes()) >= STEP_LEN_BYTES
+            && self.holder.user_id().is_some()
         {
             counts.charge.set(len_bytes);
         }
@@ -86,7 +87,8 @@ impl Body for ClientBody {
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(data) = frame.data_ref()
         {
-            self.unread.change(|counts| counts.len_bytes = counts.len_bytes.saturating_sub(data.len()));
+            self.unread
+                .change(|counts| counts.len_bytes = counts.len_bytes.saturating_sub(data.len()));
         }
         polled
     }
@@ -106,7 +108,8 @@ impl Drop for ClientBody {
         let mut context = Context::from_waker(Waker::noop());
         while self.unread.counts.hold().len_bytes > 0
             && matches!(Pin::new(&mut *self).poll_frame(&mut context), Poll::Ready(Some(Ok(_))))
-        {}
+        {
+        }
         self.unread.change(|counts| {
             counts.bodies -= 1;
             if counts.bodies == 0 {

@@ -10,8 +10,9 @@ use crate::text::{counted, list};
 use crate::tolerance::tolerance;
 use std::cmp::Reverse;
 
-/// The health of a cluster, from the statuses of any of its nodes. The newest status of each node counts. `unreached`
-/// has the client endpoints that the caller has tried in vain; a node passes none.
+/// The health of a cluster, from the statuses of any of its nodes. The newest status of each node
+/// counts. `unreached` has the client endpoints that the caller has tried in vain; a node passes
+/// none.
 #[must_use]
 pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
     let Some(cluster) = Cluster::new(statuses, unreached) else {
@@ -19,8 +20,10 @@ pub fn assess(statuses: &[NodeStatus], unreached: &[Unreached]) -> Health {
     };
     let keyspaces = Keyspace::all(&cluster);
     let findings = sorted_findings(&cluster, &keyspaces);
-    let nodes = cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
-    let keyspaces = keyspaces.iter().map(|keyspace| of_keyspace(&cluster, keyspace, &findings)).collect();
+    let nodes =
+        cluster.members.values().map(|member| of_node(member, &keyspaces, &findings)).collect();
+    let keyspaces =
+        keyspaces.iter().map(|keyspace| of_keyspace(&cluster, keyspace, &findings)).collect();
     Health {
         events: crate::events::merged(&cluster),
         ..summarized(cluster.unix_s, nested(&cluster, findings), nodes, keyspaces)
@@ -42,18 +45,21 @@ fn sorted_findings(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Fin
     findings
 }
 
-/// Moves what follows from missing nodes below their finding. `findings` has causes before their consequences.
+/// Moves what follows from missing nodes below their finding. `findings` has causes before their
+/// consequences.
 fn nested(cluster: &Cluster<'_>, findings: Vec<Finding>) -> Vec<Finding> {
     let mut roots: Vec<Finding> = Vec::new();
     for finding in findings {
         let causes = |root: &&mut Finding| {
-            if cluster.statuses.len() == 1 && (root.kind, finding.kind) == (Kind::NodeDown, Kind::NodeCutOff)
+            if cluster.statuses.len() == 1
+                && (root.kind, finding.kind) == (Kind::NodeDown, Kind::NodeCutOff)
             {
                 // The only node that reports cannot tell these apart.
                 return true;
             }
             let is_alone = root.kind == Kind::NodeCutOff && cluster.statuses.len() == 1;
-            let stops = |name: &String| is_alone || root.kind == Kind::NodeDown && root.is_noticed_in(name);
+            let stops =
+                |name: &String| is_alone || root.kind == Kind::NodeDown && root.is_noticed_in(name);
             let lacks_nodes = matches!(finding.kind, Kind::NoLeader | Kind::TooFewReplicas)
                 && finding.severity == Severity::Critical;
             root.severity == Severity::Critical
@@ -71,8 +77,9 @@ fn nested(cluster: &Cluster<'_>, findings: Vec<Finding>) -> Vec<Finding> {
 /// When the first node saw a finding by itself.
 fn onset(cluster: &Cluster<'_>, finding: &Finding) -> Option<u64> {
     let all = cluster.statuses.iter().flat_map(|(_, status)| &status.onsets);
-    let same =
-        all.filter(|onset| onset.kind == finding.kind.name() && onset.subject.overlaps(&finding.subject));
+    let same = all.filter(|onset| {
+        onset.kind == finding.kind.name() && onset.subject.overlaps(&finding.subject)
+    });
     same.map(|onset| onset.unix_s).min()
 }
 
@@ -86,7 +93,9 @@ fn summarized(
         findings.iter().filter(|finding| finding.severity > Severity::Note).collect();
     // A missing node alone does not show that clients get errors.
     let stops_writes = |finding: &Finding| {
-        finding.kind == Kind::NodeDown && !finding.affects.is_empty() && rules::means_errors(finding)
+        finding.kind == Kind::NodeDown
+            && !finding.affects.is_empty()
+            && rules::means_errors(finding)
     };
     let said = |first: &Finding| match stops_writes(first) {
         true => format!("Requests to {} fail. {}", list(&first.affects), first.problem),
@@ -96,7 +105,9 @@ fn summarized(
         [] => "Everything works.".to_owned(),
         [only] => said(only),
         [first, _] => format!("{} There is 1 more problem.", said(first)),
-        [first, ..] => format!("{} There are {}.", said(first), counted(problems.len() - 1, "more problem")),
+        [first, ..] => {
+            format!("{} There are {}.", said(first), counted(problems.len() - 1, "more problem"))
+        }
     };
     let severity = problems.first().map(|finding| finding.severity);
     Health { unix_s, severity, summary, findings, nodes, keyspaces, events: Vec::new() }
@@ -107,7 +118,9 @@ fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]
     let is_about = |finding: &&Finding| {
         let is_of_many = finding.kind == Kind::NodeDown && finding.subject.node.is_none();
         is_of_many && member.state == NodeState::Down
-            || [&finding.subject.node, &finding.subject.peer].iter().any(|node| node.as_deref() == Some(name))
+            || [&finding.subject.node, &finding.subject.peer]
+                .iter()
+                .any(|node| node.as_deref() == Some(name))
     };
     let shards = keyspaces.iter().flat_map(|keyspace| &keyspace.shards);
     let lag = shards.filter_map(|shard| shard.behind.get(name)).map(|behind| behind.lag).sum();
@@ -123,11 +136,16 @@ fn of_node(member: &Member<'_>, keyspaces: &[Keyspace<'_>], findings: &[Finding]
     }
 }
 
-fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Finding]) -> KeyspaceHealth {
+fn of_keyspace(
+    cluster: &Cluster<'_>,
+    keyspace: &Keyspace<'_>,
+    findings: &[Finding],
+) -> KeyspaceHealth {
     let own = || findings.iter().filter(|finding| finding.is_noticed_in(keyspace.name));
     let severity = own().map(|finding| finding.severity).max();
     let refusing: Vec<&Finding> = own().filter(|finding| rules::means_errors(finding)).collect();
-    let shards: Vec<ShardHealth> = keyspace.shards.iter().map(|shard| of_shard(cluster, shard)).collect();
+    let shards: Vec<ShardHealth> =
+        keyspace.shards.iter().map(|shard| of_shard(cluster, shard)).collect();
     KeyspaceHealth {
         name: keyspace.name.to_owned(),
         level: keyspace.declaration.level,
@@ -149,7 +167,8 @@ fn of_keyspace(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Findi
 /// What clients get. The last finding is the consequence, which describes that best.
 fn impact(refusing: &[&Finding]) -> Option<String> {
     let (last, others) = refusing.split_last()?;
-    let alike = others.iter().filter(|other| other.kind == last.kind && other.impact != last.impact);
+    let alike =
+        others.iter().filter(|other| other.kind == last.kind && other.impact != last.impact);
     Some(match list(alike.filter_map(|other| other.subject.node.as_ref())) {
         nodes if nodes.is_empty() => last.impact.clone(),
         nodes => format!("{} The same holds for {nodes}.", last.impact),

@@ -1,7 +1,8 @@
 //! The members of the cluster and their states, from the statuses that have arrived.
 //!
-//! **Invariant:** a missing status proves nothing. A member is down only if the others do not hear it. So the status of
-//! a single node gives the findings that this node can see by itself, and no wrong ones.
+//! **Invariant:** a missing status proves nothing. A member is down only if the others do not hear
+//! it. So the status of a single node gives the findings that this node can see by itself, and no
+//! wrong ones.
 
 use crate::health::NodeState;
 use crate::status::{MemberStatus, NodeStatus};
@@ -53,16 +54,18 @@ pub struct Member<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// `None` without a status. Uses the newest list of members, and ignores nodes that are not in it.
+    /// `None` without a status. Uses the newest list of members, and ignores nodes that are not in
+    /// it.
     pub fn new(all: &'a [NodeStatus], unreached: &'a [Unreached]) -> Option<Cluster<'a>> {
         let newest = all.iter().max_by_key(|status| {
-            let shard = status.keyspace(DEFAULT_KEYSPACE).and_then(|default| default.shards.first());
+            let shard =
+                status.keyspace(DEFAULT_KEYSPACE).and_then(|default| default.shards.first());
             shard.and_then(|shard| shard.replica.as_ref()).map(|replica| replica.applied_index)
         })?;
         let status_of = |member: &'a MemberStatus| {
-            let own = all
-                .iter()
-                .filter(|status| status.node_id == member.id && status.cluster_id == newest.cluster_id);
+            let own = all.iter().filter(|status| {
+                status.node_id == member.id && status.cluster_id == newest.cluster_id
+            });
             Some((&*member.name, own.max_by_key(|status| (status.unix_s, status.uptime_ms))?))
         };
         let mut statuses: Vec<_> = newest.members.iter().filter_map(status_of).collect();
@@ -70,7 +73,8 @@ impl<'a> Cluster<'a> {
             statuses.push((&newest.name, newest));
         }
         statuses.sort_by_key(|(name, _)| *name);
-        let member = |listed: &'a MemberStatus| (&*listed.name, Member::new(listed, &statuses, unreached));
+        let member =
+            |listed: &'a MemberStatus| (&*listed.name, Member::new(listed, &statuses, unreached));
         let members: BTreeMap<_, _> = newest.members.iter().map(member).collect();
         let unix_s = statuses.iter().map(|(_, status)| status.unix_s).max()?;
         Some(Cluster { unix_s, statuses, members, unreached })
@@ -95,9 +99,11 @@ impl<'a> Cluster<'a> {
         self.statuses.iter().any(|(_, status)| !status.awaited_members.is_empty())
     }
 
-    /// Whether a member has started a moment ago. Without its status, the others know when they last missed it.
+    /// Whether a member has started a moment ago. Without its status, the others know when they
+    /// last missed it.
     pub fn is_starting(&self, name: &str) -> bool {
-        let has_missed = |status: &NodeStatus| status.absent_members.iter().any(|absent| absent == name);
+        let has_missed =
+            |status: &NodeStatus| status.absent_members.iter().any(|absent| absent == name);
         match self.members.get(name).and_then(|member| member.status) {
             Some(own) => own.uptime_ms < STARTING_MS,
             None => self.statuses.iter().any(|(_, status)| has_missed(status)),
@@ -121,7 +127,8 @@ impl<'a> Member<'a> {
         let view = |observer: &'a NodeStatus| {
             Some((observer, observer.members.iter().find(|member| member.id == listed.id)?))
         };
-        let views: Vec<_> = all().filter(|other| other.node_id != listed.id).filter_map(view).collect();
+        let views: Vec<_> =
+            all().filter(|other| other.node_id != listed.id).filter_map(view).collect();
         // A node that has started later only knows a lower bound.
         let heard = views
             .iter()
@@ -134,9 +141,12 @@ impl<'a> Member<'a> {
         let shut_down_ms = shut_down_ms.filter(|ms| *ms <= silent_ms.saturating_add(SHUTDOWN_MS));
         let unreached = unreached.iter().find(|unreached| unreached.is_of(listed));
         let down_ms = if unreached.is_some() { UNREACHED_DOWN_MS } else { DOWN_MS };
-        let reaches_majority = |other: &NodeStatus| other.uptime_ms >= BROKEN_MS && !is_cut_off(other);
+        let reaches_majority =
+            |other: &NodeStatus| other.uptime_ms >= BROKEN_MS && !is_cut_off(other);
         let state = match status {
-            _ if all().any(|other| other.awaited_members.contains(&listed.name)) => NodeState::NeverStarted,
+            _ if all().any(|other| other.awaited_members.contains(&listed.name)) => {
+                NodeState::NeverStarted
+            }
             _ if all().any(|other| !other.awaited_members.is_empty()) => NodeState::Up,
             Some(own) if own.failure.is_some() => NodeState::Failed,
             Some(own) if shut_down_ms.is_some_and(|ms| ms < own.uptime_ms) => NodeState::Restarting,
@@ -168,7 +178,8 @@ pub fn is_cut_off(status: &NodeStatus) -> bool {
 
 /// How long a node has heard none of at least two other members, if that is long enough to count.
 pub fn alone_ms(status: &NodeStatus) -> Option<u64> {
-    let others = || status.members.iter().filter(|member| member.id != status.node_id && member.has_started);
+    let others =
+        || status.members.iter().filter(|member| member.id != status.node_id && member.has_started);
     let is_alone = others().count() >= 2 && others().all(|member| member.is_suspected);
     others().map(|member| member.silent_ms).min().filter(|ms| is_alone && *ms >= BROKEN_MS)
 }

@@ -1,6 +1,7 @@
 //! The timeline of the last day.
 //!
-//! **Invariant:** a node keeps at most [`OF_A_KIND_MAX`] events of each kind, so elections cannot push out a crash.
+//! **Invariant:** a node keeps at most [`OF_A_KIND_MAX`] events of each kind, so elections cannot
+//! push out a crash.
 
 use crate::cluster::Cluster;
 use crate::finding::Finding;
@@ -16,7 +17,8 @@ const SAME_S: u64 = 15;
 /// Adds the newest event of a node.
 pub fn add(events: &mut Vec<Event>, new: Event) {
     events.retain(|event| event.unix_s.saturating_add(EVENTS_KEPT_S) >= new.unix_s);
-    let same_kind: Vec<usize> = (0..events.len()).filter(|at| events[*at].kind == new.kind).collect();
+    let same_kind: Vec<usize> =
+        (0..events.len()).filter(|at| events[*at].kind == new.kind).collect();
     if same_kind.len() >= OF_A_KIND_MAX {
         events.remove(same_kind[0]);
     }
@@ -25,7 +27,8 @@ pub fn add(events: &mut Vec<Event>, new: Event) {
 
 pub fn of_finding(unix_s: u64, kind: EventKind, finding: &Finding) -> Event {
     let of = &finding.subject;
-    let subject = [&of.node, &of.peer, &of.keyspace, &of.region].into_iter().flatten().map(String::as_str);
+    let subject =
+        [&of.node, &of.peer, &of.keyspace, &of.region].into_iter().flatten().map(String::as_str);
     let topic = std::iter::once(finding.kind.name()).chain(subject).collect::<Vec<_>>().join(" ");
     let text = if kind == EventKind::Problem {
         finding.problem.clone()
@@ -41,8 +44,9 @@ pub fn merged(cluster: &Cluster<'_>) -> Vec<Event> {
         .statuses
         .iter()
         .flat_map(|(node, status)| status.events.iter().map(move |event| (*node, event)));
-    let mut all: Vec<_> =
-        all.filter(|(_, event)| event.unix_s.saturating_add(EVENTS_KEPT_S) >= cluster.unix_s).collect();
+    let mut all: Vec<_> = all
+        .filter(|(_, event)| event.unix_s.saturating_add(EVENTS_KEPT_S) >= cluster.unix_s)
+        .collect();
     all.sort_by_key(|(_, event)| event.unix_s);
     let mut last_shown: BTreeMap<_, (&str, u64)> = BTreeMap::new();
     let mut events = Vec::new();

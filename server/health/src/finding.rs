@@ -87,8 +87,11 @@ quorate_types::named! {
     }
 }
 
-/// What a finding is about. Nodes are named as in [`MemberStatus::name`](crate::status::MemberStatus::name).
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, JsonSchema)]
+/// What a finding is about. Nodes are named as in
+/// [`MemberStatus::name`](crate::status::MemberStatus::name).
+#[derive(
+    Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Subject {
     /// For a link: the sender. `None` if the finding is about no node, or about several.
     pub node: Option<String>,
@@ -124,11 +127,14 @@ pub struct Finding {
 }
 
 impl Subject {
-    /// Whether both can describe the same thing. A node that sees only a part of a finding names a narrower subject.
+    /// Whether both can describe the same thing. A node that sees only a part of a finding names a
+    /// narrower subject.
     pub(crate) fn overlaps(&self, other: &Subject) -> bool {
-        let [own, other] =
-            [self, other].map(|subject| [&subject.node, &subject.peer, &subject.keyspace, &subject.region]);
-        own.iter().zip(&other).all(|(left, right)| left.is_none() || right.is_none() || left == right)
+        let [own, other] = [self, other]
+            .map(|subject| [&subject.node, &subject.peer, &subject.keyspace, &subject.region]);
+        own.iter()
+            .zip(&other)
+            .all(|(left, right)| left.is_none() || right.is_none() || left == right)
     }
 }
 

@@ -61,8 +61,8 @@ pub struct NodeHealth {
     pub severity: Option<Severity>,
     /// Whether its status has arrived.
     pub responds: bool,
-    /// The log entries or updates that it lacks, over the shards that it keeps. Those of the last seconds do not count.
-    /// `None` if it is not up.
+    /// The log entries or updates that it lacks, over the shards that it keeps. Those of the last
+    /// seconds do not count. `None` if it is not up.
     pub lag: Option<u64>,
 }
 
@@ -80,7 +80,8 @@ pub struct KeyspaceHealth {
     /// Each key counts once, however many replicas it has.
     pub keys: u64,
     pub len_bytes: u64,
-    /// The shards that are missing in `keys` and `len_bytes`, because no node that keeps them has sent its status.
+    /// The shards that are missing in `keys` and `len_bytes`, because no node that keeps them has
+    /// sent its status.
     pub uncounted_shards: Vec<u32>,
     pub requests_per_s: u64,
     /// One entry if the keyspace is not sharded.
@@ -93,7 +94,8 @@ pub struct KeyspaceHealth {
 /// What a keyspace can still lose while all of its shards serve reads and writes.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Tolerance {
-    /// The number of further nodes, whichever they are. `None` if a shard accepts no writes already.
+    /// The number of further nodes, whichever they are. `None` if a shard accepts no writes
+    /// already.
     pub nodes: Option<u32>,
     /// The regions of which it can lose any one.
     pub regions: Vec<String>,

@@ -69,9 +69,14 @@ impl<'a> Keyspace<'a> {
 
     fn new(cluster: &Cluster<'a>, reports: Vec<(&'a str, &'a KeyspaceStatus)>) -> Keyspace<'a> {
         let (_, first) = reports[0];
-        // During a job, a name stands for two keyspaces. During a split, only some nodes know the new shard.
+        // During a job, a name stands for two keyspaces. During a split, only some nodes know the
+        // new shard.
         let layout = |keyspace: &KeyspaceStatus| {
-            (keyspace.declaration.shards, keyspace.level.has_leader(), keyspace.declaration.is_sharded())
+            (
+                keyspace.declaration.shards,
+                keyspace.level.has_leader(),
+                keyspace.declaration.is_sharded(),
+            )
         };
         let mut by_number: BTreeMap<u32, Vec<_>> = BTreeMap::new();
         for (node, report) in reports.iter().filter(|(_, report)| layout(report) == layout(first)) {
@@ -81,10 +86,12 @@ impl<'a> Keyspace<'a> {
                 .for_each(|shard| by_number.entry(shard.number).or_default().push((*node, shard)));
         }
         // A node that is cut off may not know that it is complete.
-        let splits = reports.iter().filter(|(node, _)| cluster.is_up(node)).map(|(_, report)| report.split);
+        let splits =
+            reports.iter().filter(|(node, _)| cluster.is_up(node)).map(|(_, report)| report.split);
         let split = splits.min_by_key(|split| split.map(|split| split.lasted_s)).flatten();
-        let shard =
-            |(number, reports): (u32, Vec<_>)| Shard::new(cluster, &first.declaration, number, &reports);
+        let shard = |(number, reports): (u32, Vec<_>)| {
+            Shard::new(cluster, &first.declaration, number, &reports)
+        };
         let shards = by_number.into_iter().map(shard).collect();
         Keyspace { name: &first.name, declaration: &first.declaration, reports, shards, split }
     }
@@ -123,7 +130,9 @@ impl<'a> Keyspace<'a> {
         match (shards, self.shards.len()) {
             (_, 1) => format!("The keyspace {}", self.name),
             ([one], _) => format!("Shard {one} of {}", self.name),
-            (_, all) => format!("In {} of its {all} shards, the keyspace {}", shards.len(), self.name),
+            (_, all) => {
+                format!("In {} of its {all} shards, the keyspace {}", shards.len(), self.name)
+            }
         }
     }
 }
@@ -136,15 +145,17 @@ impl<'a> Shard<'a> {
         reports: &Reports<'a>,
     ) -> Shard<'a> {
         let rank = |(node, report): &&(&str, &ShardStatus)| {
-            let position =
-                |replica: &ReplicaStatus| (replica.term, replica.is_leader(), replica.applied_index);
+            let position = |replica: &ReplicaStatus| {
+                (replica.term, replica.is_leader(), replica.applied_index)
+            };
             (
                 report.replica.as_ref().map(|replica| (cluster.is_up(node), position(replica))),
                 cluster.is_up(node),
             )
         };
         let (_, newest) = *reports.iter().max_by_key(rank).expect("a node has reported it");
-        // A node that has failed in one keyspace can still lead others. A removed one leads until it has handed over.
+        // A node that has failed in one keyspace can still lead others. A removed one leads until
+        // it has handed over.
         let can_lead = |name: &&str| {
             cluster
                 .members
@@ -154,9 +165,12 @@ impl<'a> Shard<'a> {
         let named = std::iter::once(newest).chain(witnesses(cluster, reports));
         let leader = named.filter_map(|report| report.leader.as_deref()).find(can_lead);
         let lacks_leader = declaration.level.has_leader() && leader.is_none();
-        let leaderless_s = lacks_leader.then(|| leaderless_s(cluster, reports)).filter(|s| *s >= NO_LEADER_S);
-        let sets = [&newest.voters, &newest.outgoing_voters].into_iter().filter(|nodes| !nodes.is_empty());
-        let quorums = sets.map(|nodes| Quorum { nodes, needed: needed(declaration, nodes.len()) }).collect();
+        let leaderless_s =
+            lacks_leader.then(|| leaderless_s(cluster, reports)).filter(|s| *s >= NO_LEADER_S);
+        let sets =
+            [&newest.voters, &newest.outgoing_voters].into_iter().filter(|nodes| !nodes.is_empty());
+        let quorums =
+            sets.map(|nodes| Quorum { nodes, needed: needed(declaration, nodes.len()) }).collect();
         let requests_per_s = reports.iter().map(|(_, report)| report.requests_per_s).sum();
         let mut shard = Shard {
             damage: reports
@@ -174,8 +188,9 @@ impl<'a> Shard<'a> {
         let replicas = reports.iter().filter_map(|(_, report)| report.replica.as_ref());
         let due_index = replicas.map(|replica| replica.earlier_index).max().unwrap_or(0);
         let up = shard.nodes().filter(|node| !lacks_leader && cluster.is_up(node));
-        shard.behind =
-            up.filter_map(|node| Some((node, shard.lag_of(cluster, node, due_index, reports)?))).collect();
+        shard.behind = up
+            .filter_map(|node| Some((node, shard.lag_of(cluster, node, due_index, reports)?)))
+            .collect();
         shard
     }
 
@@ -186,11 +201,14 @@ impl<'a> Shard<'a> {
         due_index: u64,
         reports: &Reports<'a>,
     ) -> Option<Behind<'a>> {
-        let own =
-            reports.iter().find(|(name, _)| *name == node).and_then(|(_, report)| report.replica.as_ref());
+        let own = reports
+            .iter()
+            .find(|(name, _)| *name == node)
+            .and_then(|(_, report)| report.replica.as_ref());
         let follower = self.followers().iter().find(|follower| follower.name == node);
         let known = follower.filter(|_| self.newest.leader_for_s >= FOLLOWERS_KNOWN_S);
-        let index = own.map(|replica| replica.applied_index).or(known.map(|follower| follower.index));
+        let index =
+            own.map(|replica| replica.applied_index).or(known.map(|follower| follower.index));
         let lag = index.map_or(0, |index| due_index.saturating_sub(index));
         let from_leader = follower.and_then(|follower| follower.catching_up.as_ref());
         let catching_up = from_leader.or(own.and_then(|replica| replica.catching_up.as_ref()));
@@ -206,8 +224,9 @@ impl<'a> Shard<'a> {
     /// The nodes that keep it, each once.
     pub fn nodes(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let ShardStatus { voters, outgoing_voters, learners, .. } = self.newest;
-        let leaving =
-            outgoing_voters.iter().filter(|node| !voters.contains(node) && !learners.contains(node));
+        let leaving = outgoing_voters
+            .iter()
+            .filter(|node| !voters.contains(node) && !learners.contains(node));
         voters.iter().chain(leaving).chain(learners).map(String::as_str)
     }
 
@@ -235,7 +254,8 @@ impl<'a> Shard<'a> {
 /// The reports whose leader counts. A node without a replica may remember an old one.
 fn witnesses<'a>(cluster: &Cluster<'_>, reports: &Reports<'a>) -> Vec<&'a ShardStatus> {
     let is_connected = |node: &str| cluster.state(node) != NodeState::CutOff;
-    let connected = || reports.iter().filter(|(node, _)| is_connected(node)).map(|(_, report)| *report);
+    let connected =
+        || reports.iter().filter(|(node, _)| is_connected(node)).map(|(_, report)| *report);
     let has_replica = connected().any(|report| report.replica.is_some());
     connected().filter(|report| report.replica.is_some() || !has_replica).collect()
 }

@@ -1,13 +1,16 @@
-//! The health model: what is wrong in a cluster, since when, which clients notice it, and what fixes it.
+//! The health model: what is wrong in a cluster, since when, which clients notice it, and what
+//! fixes it.
 //!
-//! **Problem:** tools that each draw their own conclusions contradict each other, and each misses other faults.
+//! **Problem:** tools that each draw their own conclusions contradict each other, and each misses
+//! other faults.
 //!
-//! **Idea:** each node reports facts in a [`NodeStatus`]. One pure function, [`assess`], turns the statuses of any
-//! number of nodes into [`Health`]. The console, `quorate status`, `quorate status --check`, the metrics and the alert
-//! rules only show it. A [`Tracker`] on each node adds the facts that need a memory: rates, and when findings began.
+//! **Idea:** each node reports facts in a [`NodeStatus`]. One pure function, [`assess`], turns the
+//! statuses of any number of nodes into [`Health`]. The console, `quorate status`,
+//! `quorate status --check`, the metrics and the alert rules only show it. A [`Tracker`] on each
+//! node adds the facts that need a memory: rates, and when findings began.
 //!
-//! **Invariant:** while a node refuses requests of clients, health has a finding above a note. The only exception is a
-//! short interruption by a restart or an election.
+//! **Invariant:** while a node refuses requests of clients, health has a finding above a note. The
+//! only exception is a short interruption by a restart or an election.
 
 #![forbid(unsafe_code)]
 

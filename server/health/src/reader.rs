@@ -1,8 +1,11 @@
 //! What a user may see of a status. Its health follows from what is left.
 //!
-//! **Invariant:** a tenant gets a new status with the fields that are listed here. So a new field is hidden by default.
+//! **Invariant:** a tenant gets a new status with the fields that are listed here. So a new field
+//! is hidden by default.
 
-use crate::status::{BackupStatus, DiskStatus, Event, EventKind, NodeStatus, RefusalCause, SlowRequest};
+use crate::status::{
+    BackupStatus, DiskStatus, Event, EventKind, NodeStatus, RefusalCause, SlowRequest,
+};
 use std::collections::BTreeSet;
 
 /// The user that requests a status.
@@ -25,12 +28,18 @@ impl Reader {
             Reader::Root => return status.clone(),
             Reader::Operator => status.clone(),
             Reader::Tenant { user, keyspaces } => {
-                let own =
-                    status.busiest_clients.iter().filter(|load| user.is_some() && load.client.user == *user);
-                NodeStatus { busiest_clients: own.cloned().collect(), ..of_keyspaces(status, keyspaces) }
+                let own = status
+                    .busiest_clients
+                    .iter()
+                    .filter(|load| user.is_some() && load.client.user == *user);
+                NodeStatus {
+                    busiest_clients: own.cloned().collect(),
+                    ..of_keyspaces(status, keyspaces)
+                }
             }
         };
-        let busiest = view.keyspaces.iter_mut().filter_map(|keyspace| keyspace.busiest_key.as_mut());
+        let busiest =
+            view.keyspaces.iter_mut().filter_map(|keyspace| keyspace.busiest_key.as_mut());
         busiest.for_each(|busiest| busiest.key = None);
         view.slow_requests =
             status.slow_requests.iter().filter_map(|request| self.slow_request(request)).collect();
@@ -58,16 +67,21 @@ impl Reader {
 
 fn of_keyspaces(status: &NodeStatus, names: &BTreeSet<String>) -> NodeStatus {
     // These texts can name any keyspace.
-    let hidden = |text: &Option<String>| text.as_ref().map(|_| "its operator can see why".to_owned());
-    let mut keyspaces: Vec<_> =
-        status.keyspaces.iter().filter(|keyspace| names.contains(&keyspace.name)).cloned().collect();
+    let hidden =
+        |text: &Option<String>| text.as_ref().map(|_| "its operator can see why".to_owned());
+    let mut keyspaces: Vec<_> = status
+        .keyspaces
+        .iter()
+        .filter(|keyspace| names.contains(&keyspace.name))
+        .cloned()
+        .collect();
     // A connection is refused before its keyspace is known.
     let mut refusals = status.keyspaces.iter().flat_map(|keyspace| &keyspace.refusals);
     let connections = refusals.find(|refusal| refusal.cause == RefusalCause::Connections);
     for keyspace in &mut keyspaces {
-        keyspace
-            .refusals
-            .retain(|refusal| !matches!(refusal.cause, RefusalCause::NoKeyspace | RefusalCause::Connections));
+        keyspace.refusals.retain(|refusal| {
+            !matches!(refusal.cause, RefusalCause::NoKeyspace | RefusalCause::Connections)
+        });
         keyspace.refusals.extend(connections.cloned());
     }
     let backup = |backup: &BackupStatus| BackupStatus {
@@ -106,7 +120,12 @@ fn of_keyspaces(status: &NodeStatus, names: &BTreeSet<String>) -> NodeStatus {
             sync_us: status.disk.sync_us,
             ..DiskStatus::default()
         },
-        sagas: status.sagas.iter().filter(|sagas| names.contains(&sagas.keyspace)).cloned().collect(),
+        sagas: status
+            .sagas
+            .iter()
+            .filter(|sagas| names.contains(&sagas.keyspace))
+            .cloned()
+            .collect(),
         last_backup_unix_s: status.last_backup_unix_s,
         backup: status.backup.as_ref().map(backup),
         onsets: onsets.cloned().collect(),

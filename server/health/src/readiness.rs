@@ -1,6 +1,7 @@
 //! Whether a node that has started has caught up, so that the next one may stop.
 //!
-//! **Invariant:** it waits only for shards that work on other nodes. A shard that is down everywhere is a finding.
+//! **Invariant:** it waits only for shards that work on other nodes. A shard that is down
+//! everywhere is a finding.
 
 use crate::cluster::SKEW_MS;
 use crate::status::{KeyspaceStatus, NodeStatus, ShardStatus};
@@ -8,7 +9,8 @@ use crate::status::{KeyspaceStatus, NodeStatus, ShardStatus};
 /// A busy leader always has some committed entries that it has not applied yet.
 const APPLYING_MAX: u64 = 64;
 
-/// The number of shards in which `own` lacks data, or cannot tell. The statuses of the `others` must not be newer.
+/// The number of shards in which `own` lacks data, or cannot tell. The statuses of the `others`
+/// must not be newer.
 #[must_use]
 pub fn lagging_shards(own: &NodeStatus, others: &[NodeStatus]) -> usize {
     let of_keyspace = |keyspace: &KeyspaceStatus| {
@@ -18,8 +20,18 @@ pub fn lagging_shards(own: &NodeStatus, others: &[NodeStatus]) -> usize {
     own.keyspaces.iter().map(of_keyspace).sum::<usize>().max(has_old_catalog.into())
 }
 
-fn lags(own: &NodeStatus, others: &[NodeStatus], keyspace: &KeyspaceStatus, shard: &ShardStatus) -> bool {
-    if !shard.voters.iter().chain(&shard.outgoing_voters).chain(&shard.learners).any(|name| *name == own.name)
+fn lags(
+    own: &NodeStatus,
+    others: &[NodeStatus],
+    keyspace: &KeyspaceStatus,
+    shard: &ShardStatus,
+) -> bool {
+    if !shard
+        .voters
+        .iter()
+        .chain(&shard.outgoing_voters)
+        .chain(&shard.learners)
+        .any(|name| *name == own.name)
     {
         return false;
     }

@@ -1,7 +1,7 @@
 //! What one node knows: facts without conclusions.
 //!
-//! Ids are hexadecimal strings. Nodes are named as in [`MemberStatus::name`]. "Recent" means the last ten seconds.
-//! Fields that another release does not send get their defaults.
+//! Ids are hexadecimal strings. Nodes are named as in [`MemberStatus::name`]. "Recent" means the
+//! last ten seconds. Fields that another release does not send get their defaults.
 
 use crate::finding::Subject;
 pub use quorate_node::RefusalCause;
@@ -28,7 +28,8 @@ pub struct NodeStatus {
     pub awaited_members: Vec<String>,
     /// How long it has known that it reaches no majority.
     pub cut_off_ms: Option<u64>,
-    /// The time since it was last cut off, or waited for initial members. `None` if that never happened.
+    /// The time since it was last cut off, or waited for initial members. `None` if that never
+    /// happened.
     pub rejoined_ms: Option<u64>,
     /// The members that were down or shut down at any time in the last 20 seconds.
     pub absent_members: Vec<String>,
@@ -97,7 +98,9 @@ pub struct SlowRequest {
 }
 
 /// A client in a keyspace.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(default)]
 pub struct ClientName {
     pub address: String,
@@ -156,7 +159,8 @@ pub struct JobStatus {
     pub note: Option<String>,
     /// Whether it waits for a decision.
     pub needs_operator: bool,
-    /// Whether it writes into a keyspace that serves clients, so that they see a part of its result.
+    /// Whether it writes into a keyspace that serves clients, so that they see a part of its
+    /// result.
     pub is_partial: bool,
     /// Whether it loads keys for a keyspace that serves clients.
     pub is_load: bool,
@@ -226,7 +230,8 @@ pub struct MemberStatus {
     pub needs_removal: bool,
     /// Only the leader of the default keyspace knows it.
     pub repair_withheld: Option<RepairWithheld>,
-    /// The time since its last message arrived directly, or since the start. 0 for the reporting node.
+    /// The time since its last message arrived directly, or since the start. 0 for the reporting
+    /// node.
     pub silent_ms: u64,
     /// The node that relays messages to it.
     pub via: Option<String>,
@@ -365,25 +370,29 @@ pub struct ShardStatus {
     pub replica: Option<ReplicaStatus>,
 }
 
-/// The copy of a shard on the reporting node. Without a leader, the indexes are the number of updates that it has.
+/// The copy of a shard on the reporting node. Without a leader, the indexes are the number of
+/// updates that it has.
 #[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ReplicaStatus {
-    /// `leader`, `follower`, `learner` or a state of an election. Without a leader, `replica` or `copying`.
+    /// `leader`, `follower`, `learner` or a state of an election. Without a leader, `replica` or
+    /// `copying`.
     pub role: String,
     pub term: u64,
     pub commit_index: u64,
     pub applied_index: u64,
     /// Up to here, it is known to have the same data as the leader.
     pub verified_index: u64,
-    /// The commit index of eight seconds ago. Statuses are taken at different moments, so lag is measured against this.
+    /// The commit index of eight seconds ago. Statuses are taken at different moments, so lag is
+    /// measured against this.
     pub earlier_index: u64,
     pub pending_requests: u64,
     pub keys: u64,
     pub len_bytes: u64,
     /// Whether it is a cache with keys that it may evict.
     pub can_evict: bool,
-    /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the halves are even.
+    /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the
+    /// halves are even.
     pub split_needs_bytes: u64,
     /// The last command since the start of the node that shards would have refused.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -441,7 +450,8 @@ pub struct RefusalStatus {
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct KeyLoad {
-    /// With escapes, and shortened if it is long. `None` if the [reader](crate::Reader) may not see it.
+    /// With escapes, and shortened if it is long. `None` if the [reader](crate::Reader) may not see
+    /// it.
     pub key: Option<String>,
     pub shard: u32,
     pub requests_per_s: u64,
@@ -571,16 +581,20 @@ pub struct KeyspaceBackup {
 pub struct Restorable {
     pub from_unix_s: u64,
     pub until_unix_s: u64,
-    /// The end of the last gap between them. Without a leader, there is one between any two snapshots.
+    /// The end of the last gap between them. Without a leader, there is one between any two
+    /// snapshots.
     pub gap_end_unix_s: Option<u64>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum ReplicaDamage {
     /// The last batch of the log is invalid. Usually, a power failure has interrupted it.
     LastBatch,
-    /// A file of the keyspace is damaged. The replica still serves what it can read, or has in memory.
+    /// A file of the keyspace is damaged. The replica still serves what it can read, or has in
+    /// memory.
     File,
     /// Acknowledged entries of the log are lost, or writes of a keyspace without a leader.
     Entries,
@@ -601,7 +615,8 @@ pub struct ScrubStatus {
     pub error: Option<String>,
     /// The last 16 findings, oldest first.
     pub damage: Vec<FoundDamage>,
-    /// The causal and eventual keyspaces in which damage has destroyed writes that no other replica has sent since.
+    /// The causal and eventual keyspaces in which damage has destroyed writes that no other replica
+    /// has sent since.
     pub missing_writes: Vec<String>,
 }
 

@@ -17,7 +17,8 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
             && !shard.behind.contains_key(node)
             && shard.damage.get(node) < Some(&crate::status::ReplicaDamage::File)
     };
-    let spare = keyspace.shards.iter().map(|shard| shard.spare(|node| counts(shard, node)).unwrap_or(0));
+    let spare =
+        keyspace.shards.iter().map(|shard| shard.spare(|node| counts(shard, node)).unwrap_or(0));
     let nodes = spare.min().unwrap_or(0) as u32;
     let survives = |lost: &[&str]| {
         let remains = |shard: &Shard<'_>, node: &str| {
@@ -39,10 +40,18 @@ pub fn tolerance(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Tolerance {
         _ if all.is_empty() => format!("{of_nodes}."),
         [] => format!("{of_nodes}. It cannot lose a region."),
         _ if regions.len() == all.len() => format!("{of_nodes}. It can lose any one region."),
-        lost if survives(lost) => format!("{of_nodes}. Of the regions, it can lose only {}.", list(lost)),
-        several => format!("{of_nodes}. Of the regions, it can lose only one of {}.", list(several)),
+        lost if survives(lost) => {
+            format!("{of_nodes}. Of the regions, it can lose only {}.", list(lost))
+        }
+        several => {
+            format!("{of_nodes}. Of the regions, it can lose only one of {}.", list(several))
+        }
     };
-    Tolerance { nodes: Some(nodes), regions: regions.into_iter().map(str::to_owned).collect(), summary }
+    Tolerance {
+        nodes: Some(nodes),
+        regions: regions.into_iter().map(str::to_owned).collect(),
+        summary,
+    }
 }
 
 /// The regions of the members. Empty unless there are several.

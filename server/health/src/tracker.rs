@@ -8,8 +8,8 @@ use crate::events;
 use crate::finding::{Finding, Kind, Severity};
 use crate::last_minute::LastMinute;
 use crate::status::{
-    ClientLoad, ClientName, Event, EventKind, KeyLoad, KeyspaceStatus, NodeStatus, Onset, RefusalCause,
-    RefusalStatus,
+    ClientLoad, ClientName, Event, EventKind, KeyLoad, KeyspaceStatus, NodeStatus, Onset,
+    RefusalCause, RefusalStatus,
 };
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -98,7 +98,8 @@ struct Observation {
 }
 
 impl Tracker {
-    /// The node `name` has started. `earlier` has the [events](Tracker::events) of its previous runs.
+    /// The node `name` has started. `earlier` has the [events](Tracker::events) of its previous
+    /// runs.
     pub fn start(&mut self, name: &str, unix_s: u64, has_crashed: bool, earlier: Vec<Event>) {
         let (kind, text) = match has_crashed {
             true => (EventKind::Crash, format!("{name} has started after a crash.")),
@@ -114,8 +115,8 @@ impl Tracker {
         &self.events
     }
 
-    /// Records the current state, and [completes](Tracker::complete) its status. Returns how the findings have changed
-    /// that this node can see by itself.
+    /// Records the current state, and [completes](Tracker::complete) its status. Returns how the
+    /// findings have changed that this node can see by itself.
     pub fn observe(&mut self, status: &mut NodeStatus, counters: Counters) -> Vec<Change> {
         self.record(status, counters);
         let is_restarting = status.uptime_ms < STARTING_MS || !self.absences.is_empty();
@@ -139,13 +140,15 @@ impl Tracker {
         let mut changes = Vec::new();
         for new in &mut findings {
             let old = self.findings.iter().find(|old| is_same(old, new));
-            new.since_unix_s = old.map_or(new.since_unix_s, |old| old.since_unix_s).or(Some(status.unix_s));
+            new.since_unix_s =
+                old.map_or(new.since_unix_s, |old| old.since_unix_s).or(Some(status.unix_s));
             if old.is_none_or(|old| old.severity < new.severity) {
                 changes.push(Change::Began(new.clone()));
             }
         }
         let old = std::mem::replace(&mut self.findings, findings);
-        let ended = old.into_iter().filter(|old| !self.findings.iter().any(|new| is_same(old, new)));
+        let ended =
+            old.into_iter().filter(|old| !self.findings.iter().any(|new| is_same(old, new)));
         changes.extend(ended.map(Change::Ended));
         self.add_events(status.unix_s, &changes);
         status.onsets = self.onsets();
@@ -188,7 +191,10 @@ impl Tracker {
 
     /// Fills in the fields of a status that depend on the past.
     pub fn complete(&self, status: &mut NodeStatus) {
-        let (Some(first), Some(last)) = (self.observations.front(), self.observations.back()) else { return };
+        let (Some(first), Some(last)) = (self.observations.front(), self.observations.back())
+        else {
+            return;
+        };
         status.disk.syncs = last.counters.syncs.saturating_sub(first.counters.syncs);
         status.disk.sync_us =
             last.counters.sync_us.saturating_sub(first.counters.sync_us) / status.disk.syncs.max(1);
@@ -199,13 +205,18 @@ impl Tracker {
         status.rejoined_ms = self.forming_ms.max(self.cut_off_ms).map(since);
         // Nodes send each other nothing until all initial members have started.
         if let Some(formed_ms) = self.forming_ms.map(since) {
-            status.members.iter_mut().for_each(|member| member.silent_ms = member.silent_ms.min(formed_ms));
+            status
+                .members
+                .iter_mut()
+                .for_each(|member| member.silent_ms = member.silent_ms.min(formed_ms));
             status.cut_off_ms = status.cut_off_ms.map(|ms| ms.min(formed_ms));
         }
         let period_ms = last.uptime_ms.saturating_sub(first.uptime_ms).max(1000);
-        let segments = last.counters.segments.saturating_sub(first.counters.segments).max(SEGMENTS_MIN);
-        status.retransmitted_permille =
-            1000 * last.counters.retransmitted.saturating_sub(first.counters.retransmitted) / segments;
+        let segments =
+            last.counters.segments.saturating_sub(first.counters.segments).max(SEGMENTS_MIN);
+        status.retransmitted_permille = 1000
+            * last.counters.retransmitted.saturating_sub(first.counters.retransmitted)
+            / segments;
         status.busiest_clients = self.busiest_clients(period_ms);
         // Jobs are facts of the catalog.
         status.events.retain(|event| event.kind == EventKind::Job);
@@ -219,21 +230,26 @@ impl Tracker {
         for keyspace in &mut status.keyspaces {
             if let Some(split) = &mut keyspace.split {
                 let since_ms = self.splits.get(&(keyspace.declaration.id.0, split.new_shard));
-                split.lasted_s =
-                    since_ms.map_or(0, |since_ms| status.uptime_ms.saturating_sub(*since_ms) / 1000);
+                split.lasted_s = since_ms
+                    .map_or(0, |since_ms| status.uptime_ms.saturating_sub(*since_ms) / 1000);
             }
             // It can be newer than the last observation.
             let Some(&at) = positions.get(&identity(keyspace)) else { continue };
             let [before, after] =
                 [first, last].map(|observation| &observation.counters.keyspaces[at].requests);
             for (number, shard) in keyspace.shards.iter_mut().enumerate() {
-                shard.requests_per_s = after[number].saturating_sub(before[number]) * 1000 / period_ms;
+                shard.requests_per_s =
+                    after[number].saturating_sub(before[number]) * 1000 / period_ms;
                 let (leader, since_ms) = &self.leaders[at][number];
-                let lasted_ms =
-                    if *leader == shard.leader { status.uptime_ms.saturating_sub(*since_ms) } else { 0 };
+                let lasted_ms = if *leader == shard.leader {
+                    status.uptime_ms.saturating_sub(*since_ms)
+                } else {
+                    0
+                };
                 shard.leader_for_s = lasted_ms / 1000;
                 if let Some(replica) = &mut shard.replica {
-                    replica.earlier_index = earlier.map_or(0, |earlier| earlier.commit_indexes[at][number]);
+                    replica.earlier_index =
+                        earlier.map_or(0, |earlier| earlier.commit_indexes[at][number]);
                 }
             }
             keyspace.refusals = self.refusals(at);
@@ -258,16 +274,20 @@ impl Tracker {
             keyspaces.iter().map(|keyspace| positions.get(keyspace).copied()).collect();
         for old in &mut self.observations {
             let moved = before.iter().zip(&counters.keyspaces).map(|(before, now)| match *before {
-                Some(at) => (take(&mut old.counters.keyspaces[at]), take(&mut old.commit_indexes[at])),
+                Some(at) => {
+                    (take(&mut old.counters.keyspaces[at]), take(&mut old.commit_indexes[at]))
+                }
                 None => {
-                    let start = KeyspaceCounters { requests: now.requests.clone(), ..Default::default() };
+                    let start =
+                        KeyspaceCounters { requests: now.requests.clone(), ..Default::default() };
                     (start, vec![0; now.requests.len()])
                 }
             });
             (old.counters.keyspaces, old.commit_indexes) = moved.unzip();
         }
         let mut leaders = take(&mut self.leaders);
-        let of_keyspace = |before: &Option<usize>| before.and_then(|at| leaders.get_mut(at).map(take));
+        let of_keyspace =
+            |before: &Option<usize>| before.and_then(|at| leaders.get_mut(at).map(take));
         self.leaders = before.iter().map(of_keyspace).map(Option::unwrap_or_default).collect();
         self.keyspaces = keyspaces;
     }
@@ -279,8 +299,9 @@ impl Tracker {
             .keyspaces
             .iter()
             .filter_map(|keyspace| Some((keyspace.declaration.id.0, keyspace.split?.new_shard)));
-        self.splits =
-            splits.map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms))).collect();
+        self.splits = splits
+            .map(|split| (split, self.splits.get(&split).copied().unwrap_or(uptime_ms)))
+            .collect();
         if counters.backups > self.observations.back().map_or(0, |last| last.counters.backups) {
             self.last_backup_unix_s = Some(status.unix_s);
         }
@@ -297,8 +318,10 @@ impl Tracker {
         self.leaders.resize_with(status.keyspaces.len(), Vec::new);
         for (known, keyspace) in self.leaders.iter_mut().zip(&status.keyspaces) {
             known.resize(keyspace.shards.len(), (None, uptime_ms));
-            for (known, shard) in
-                known.iter_mut().zip(&keyspace.shards).filter(|(known, shard)| known.0 != shard.leader)
+            for (known, shard) in known
+                .iter_mut()
+                .zip(&keyspace.shards)
+                .filter(|(known, shard)| known.0 != shard.leader)
             {
                 *known = (shard.leader.clone(), uptime_ms);
             }
@@ -344,7 +367,9 @@ impl Tracker {
 
     fn refusals(&self, keyspace: usize) -> Vec<RefusalStatus> {
         let mut by_cause = BTreeMap::new();
-        for (&cause, (count, error)) in self.counters_of(keyspace).flat_map(|counters| &counters.refusals) {
+        for (&cause, (count, error)) in
+            self.counters_of(keyspace).flat_map(|counters| &counters.refusals)
+        {
             let sum = by_cause.entry(cause).or_insert(RefusalStatus {
                 cause,
                 requests: 0,
@@ -366,7 +391,11 @@ impl Tracker {
         let samples: u64 = counts.values().sum();
         let ((shard, key), count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
         let all: u64 = status.shards.iter().map(|shard| shard.requests_per_s).sum();
-        Some(KeyLoad { key: Some(key.clone()), shard: *shard, requests_per_s: all * count / samples })
+        Some(KeyLoad {
+            key: Some(key.clone()),
+            shard: *shard,
+            requests_per_s: all * count / samples,
+        })
     }
 }
 

@@ -11,7 +11,9 @@ pub(super) async fn recent(caller: Caller, _: Parts) -> Page {
     let server = caller.server.clone();
     let page = monitor::blocking(&server, |server| match server.handle.audit().recent() {
         Ok(records) => json_response(StatusCode::OK, &records),
-        Err(error) => json_error(ErrorCode::Internal, &format!("cannot read the audit log: {error}")),
+        Err(error) => {
+            json_error(ErrorCode::Internal, &format!("cannot read the audit log: {error}"))
+        }
     });
     Page(page.await)
 }

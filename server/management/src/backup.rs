@@ -1,7 +1,8 @@
-//! `/v1/backup`: the settings of the continuous backup, and what `quorate backup` needs for a restore. Only for root.
+//! `/v1/backup`: the settings of the continuous backup, and what `quorate backup` needs for a
+//! restore. Only for root.
 //!
-//! That command reads the objects through a node, so it needs no access to the bucket. It restores them in its own
-//! memory, and sends the result to a job.
+//! That command reads the objects through a node, so it needs no access to the bucket. It restores
+//! them in its own memory, and sends the result to a job.
 
 use crate::request::{parse, unavailable};
 use axum::extract::Request;
@@ -87,7 +88,8 @@ pub struct BackupRequest {
     /// For how long a moment can be restored. By default, as before in this destination, or 7 days.
     #[schemars(range(min = KEEP_MIN_S, max = u32::MAX))]
     pub keep_s: Option<u32>,
-    /// The time between two snapshots of a keyspace without a leader. By default, as before, or an hour.
+    /// The time between two snapshots of a keyspace without a leader. By default, as before, or an
+    /// hour.
     #[schemars(range(min = 1, max = u32::MAX))]
     pub interval_s: Option<u32>,
     /// Changes nothing. The response has only the times that the destination has had so far, or 0.
@@ -101,7 +103,8 @@ pub struct BackupRequest {
 pub struct BackupInfo {
     /// `None` without a continuous backup. The two times then are 0.
     pub url: Option<String>,
-    /// The URL of the S3 server. `None` for a directory, or if each node takes it from its environment.
+    /// The URL of the S3 server. `None` for a directory, or if each node takes it from its
+    /// environment.
     pub endpoint: Option<String>,
     pub keep_s: u32,
     pub interval_s: u32,
@@ -141,21 +144,27 @@ pub(super) async fn respond(
 
 fn info(server: &Server) -> Response {
     let none = BackupInfo { unix_ms: server.handle.unix_ms(), ..BackupInfo::default() };
-    let info =
-        server.handle.backup_settings().map(|Settings { destination, keep_s, interval_s, .. }| BackupInfo {
+    let info = server.handle.backup_settings().map(
+        |Settings { destination, keep_s, interval_s, .. }| BackupInfo {
             url: Some(destination.url),
             endpoint: destination.endpoint,
             keep_s,
             interval_s,
             encrypted: destination.key.is_some(),
             ..none
-        });
+        },
+    );
     json_response(StatusCode::OK, &info.unwrap_or(none))
 }
 
-async fn enable(server: &Server, caller: &Caller, request: BackupRequest) -> Result<Response, Response> {
+async fn enable(
+    server: &Server,
+    caller: &Caller,
+    request: BackupRequest,
+) -> Result<Response, Response> {
     if server.handle.data_dir().is_none() {
-        let text = "a continuous backup needs nodes with data directories: use `quorate snapshot save`";
+        let text =
+            "a continuous backup needs nodes with data directories: use `quorate snapshot save`";
         return Err(json_error(ErrorCode::Conflict, text));
     }
     let before = Bucket::retention(&request.destination).await.map_err(|error| failed(&error))?;
@@ -166,7 +175,8 @@ async fn enable(server: &Server, caller: &Caller, request: BackupRequest) -> Res
     };
     check(server, &request.destination, retention)?;
     if request.dry_run {
-        let (keep_s, interval_s) = before.map_or((0, 0), |before| (before.keep_s, before.interval_s));
+        let (keep_s, interval_s) =
+            before.map_or((0, 0), |before| (before.keep_s, before.interval_s));
         return Ok(json_response(
             StatusCode::OK,
             &BackupInfo { keep_s, interval_s, ..BackupInfo::default() },
@@ -213,7 +223,8 @@ async fn claim(
         handle.cluster_id(),
         handle.default_keyspace().local_view().members().bootstrap_id
     );
-    let id = Bucket::claim(&destination, &cluster, retention).await.map_err(|error| failed(&error))?;
+    let id =
+        Bucket::claim(&destination, &cluster, retention).await.map_err(|error| failed(&error))?;
     let claimed = Bucket::open(&destination).await.map_err(|error| failed(&error))?;
     Ok(Settings {
         destination: Destination { old_keys: claimed.old_keys().to_vec(), ..destination },
@@ -225,12 +236,19 @@ async fn claim(
     })
 }
 
-async fn store(server: &Server, caller: &Caller, settings: Option<Settings>) -> Result<Response, Response> {
+async fn store(
+    server: &Server,
+    caller: &Caller,
+    settings: Option<Settings>,
+) -> Result<Response, Response> {
     let action = if settings.is_some() { "enable backup" } else { "disable backup" };
-    let targets = settings.iter().map(|settings| audit_name(settings.destination.url.as_bytes())).collect();
+    let targets =
+        settings.iter().map(|settings| audit_name(settings.destination.url.as_bytes())).collect();
     let event = caller.principal.audit_event(action);
-    let audited = audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
-    let stored = settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
+    let audited =
+        audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { targets, ..event });
+    let stored =
+        settings.map(|settings| serde_json::json!(settings).to_string()).unwrap_or_default();
     let default = server.handle.default_keyspace();
     let envelope = Envelope::by_node(Command::BackupSettings(stored.into()));
     let done = default.execute(envelope, RequestOptions::default()).await;
@@ -245,13 +263,16 @@ fn bucket(server: &Server) -> Result<Arc<Bucket>, Response> {
     let mut open = server.bucket.hold();
     let bucket = match open.take().filter(|(known, _)| *known == settings) {
         Some((_, bucket)) => bucket,
-        None => Arc::new(Bucket::new(&settings.destination, settings.id).map_err(|error| failed(&error))?),
+        None => Arc::new(
+            Bucket::new(&settings.destination, settings.id).map_err(|error| failed(&error))?,
+        ),
     };
     *open = Some((settings, bucket.clone()));
     Ok(bucket)
 }
 
-/// The body is an optional content. It is absent if the object is missing, and empty if it is damaged.
+/// The body is an optional content. It is absent if the object is missing, and empty if it is
+/// damaged.
 async fn object(server: &Server, caller: &Caller, name: &str) -> Result<Response, Response> {
     let content = match bucket(server)?.get(name).await {
         Err(ObjectError::Unreachable(text)) => return Err(json_error(ErrorCode::Conflict, &text)),
@@ -262,7 +283,11 @@ async fn object(server: &Server, caller: &Caller, name: &str) -> Result<Response
         let event = caller.principal.audit_event("read backup");
         let targets = vec![audit_name(name.as_bytes())];
         let outcome = "started".to_owned();
-        server.handle.audit().record(AuditKind::Keyspace, || AuditEvent { targets, outcome, ..event });
+        server.handle.audit().record(AuditKind::Keyspace, || AuditEvent {
+            targets,
+            outcome,
+            ..event
+        });
     }
     Ok(response(StatusCode::OK, BINARY, Bytes::from(content.encoded())))
 }

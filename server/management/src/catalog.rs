@@ -1,9 +1,9 @@
-//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `convert`, `copy`, `split`,
-//! `delete` and `undelete`.
+//! The catalog of keyspaces: `/v1/keyspaces`, `/v1/keyspaces/NAME`, and its `alter`, `convert`,
+//! `copy`, `split`, `delete` and `undelete`.
 //!
-//! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of them. A change
-//! responds with the state of its keyspace. The status is 202 as long as a member may still act as before a
-//! change that needs all of them.
+//! Only root may change the catalog. A tenant sees its own keyspaces, and every other user all of
+//! them. A change responds with the state of its keyspace. The status is 202 as long as a member
+//! may still act as before a change that needs all of them.
 
 pub(crate) mod routes;
 pub(crate) mod transfer;
@@ -22,8 +22,8 @@ use quorate_front_end::server::Server;
 use quorate_http::{ErrorCode, Response, Route, json_error, json_response};
 use quorate_membership::{ClusterMetadata, Usage};
 use quorate_node::declaration::{
-    Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level, Settings,
-    awaited_members,
+    Change, ChangeRefusal, DATABASES_MAX, Data, Declarations, Keyspace, KeyspaceState, Level,
+    Settings, awaited_members,
 };
 use routes::Action;
 use schemars::JsonSchema;
@@ -59,7 +59,8 @@ pub struct KeyspaceInfo {
     pub name: String,
     pub level: Level,
     pub data: Data,
-    /// The numbers with which Redis clients select it. Without any, they reach it by its name or as their home.
+    /// The numbers with which Redis clients select it. Without any, they reach it by its name or as
+    /// their home.
     pub databases: Vec<u16>,
     /// It changes when a job replaces the data, and is never used again.
     pub id: u32,
@@ -91,11 +92,13 @@ pub enum KeyspacePhase {
 
 impl KeyspaceList {
     fn of(list: &ClusterMetadata) -> Result<KeyspaceList, Response> {
-        let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| refused(&error.into()))?;
-        let behind = list.unconfirmed(list.catalog.version).map(|id| list.present[&id].name.clone());
+        let declarations =
+            Declarations::of_catalog(&list.catalog).map_err(|error| refused(&error.into()))?;
+        let behind =
+            list.unconfirmed(list.catalog.version).map(|id| list.present[&id].name.clone());
         let behind: Vec<String> = behind.collect();
-        let selected =
-            (0..DATABASES_MAX).filter_map(|number| Some((number, declarations.selected(number)?.id)));
+        let selected = (0..DATABASES_MAX)
+            .filter_map(|number| Some((number, declarations.selected(number)?.id)));
         let selected: Vec<_> = selected.collect();
         let describe = |keyspace: &Keyspace, state| {
             let (state, until_s) = match state {
@@ -201,7 +204,10 @@ pub(super) async fn respond(
         return list(server, &caller, query.has("fresh")).await;
     } else if action == Action::GetKeyspace {
         let list = fresh(server).await?.seen_by(&caller);
-        return Ok(Page(json_response(StatusCode::OK, list.named(name).map_err(|error| refused(&error))?)));
+        return Ok(Page(json_response(
+            StatusCode::OK,
+            list.named(name).map_err(|error| refused(&error))?,
+        )));
     }
     let list = KeyspaceList::of(server.handle.default_keyspace().local_view().members())?;
     let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
@@ -246,10 +252,15 @@ fn begin_audit(
 ) -> audit::Pending {
     let event = caller.principal.audit_event(&format!("{action} keyspace"));
     let keyspace = Some(audit_name(name.as_bytes()));
-    audit::Pending::new(&server.handle, AuditKind::Change, AuditEvent { keyspace, targets, ..event })
+    audit::Pending::new(
+        &server.handle,
+        AuditKind::Change,
+        AuditEvent { keyspace, targets, ..event },
+    )
 }
 
-/// The keyspace that a request means. With an id, a request that is late or repeated cannot change another one.
+/// The keyspace that a request means. With an id, a request that is late or repeated cannot change
+/// another one.
 #[derive(Clone, Copy)]
 struct Target<'a> {
     name: &'a str,
@@ -267,17 +278,23 @@ impl Target<'_> {
     }
 }
 
-async fn alter(server: &Server, target: Target<'_>, settings: &Settings) -> Result<KeyspaceInfo, Response> {
+async fn alter(
+    server: &Server,
+    target: Target<'_>,
+    settings: &Settings,
+) -> Result<KeyspaceInfo, Response> {
     // Whether the settings can be read does not depend on the old ones.
     let renamed = settings.applied_to(&Keyspace::plain(target.name, Data::Keys));
-    if renamed.map_err(|error| invalid(&format!("invalid settings: {error}")))?.name != target.name {
+    if renamed.map_err(|error| invalid(&format!("invalid settings: {error}")))?.name != target.name
+    {
         return Err(invalid(
             "`name` cannot be altered: `quorate keyspace copy` creates a keyspace with another one",
         ));
     }
     let change = |declarations: &Declarations| {
-        let keyspace =
-            settings.applied_to(target.find(declarations)?).map_err(|_| ChangeRefusal::Overtaken)?;
+        let keyspace = settings
+            .applied_to(target.find(declarations)?)
+            .map_err(|_| ChangeRefusal::Overtaken)?;
         Ok(Change::Alter { keyspace })
     };
     described(server, server.handle.change_keyspace(change).await)
@@ -302,7 +319,8 @@ async fn split(
     let shards = keyspace.shard_set();
     let list = server.handle.default_keyspace().local_view().members().clone();
     let size = |shard: &usize| {
-        let len_bytes = list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
+        let len_bytes =
+            list.usage.get(&keyspace.id.shard(*shard)).map_or(0, |usage| usage.len_bytes);
         (len_bytes.max(Usage::LEN_MIN_BYTES), shards.buckets(*shard).len(), Reverse(*shard))
     };
     let is_meant = |candidate: &usize| shard.is_none_or(|shard| *candidate == usize::from(shard));
@@ -320,7 +338,8 @@ async fn split(
         }));
     };
     if server.handle.disk_is_low() {
-        let text = "a disk of the cluster is almost full, so nothing was split: free space, and try again";
+        let text =
+            "a disk of the cluster is almost full, so nothing was split: free space, and try again";
         return Err(json_error(ErrorCode::OutOfSpace, text));
     }
     if let Some(limit) = keyspace.eviction().filter(|_| keyspace.may_split()) {
@@ -335,7 +354,8 @@ async fn split(
             return Err(json_error(ErrorCode::Conflict, &text));
         }
     }
-    let change = |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
+    let change =
+        |all: &Declarations| target.find(all).map(|_| Change::Split { name: name.into(), at });
     described(server, server.handle.change_keyspace(change).await)
 }
 
@@ -356,7 +376,8 @@ async fn split_needs_bytes(server: &Arc<Server>, keyspace: &Keyspace, parent: us
                 are_current &= has_all_splits && report.declaration.eviction().is_some();
             }
         }
-        // A report from before the last split describes other halves. During a split, the next one is refused anyway.
+        // A report from before the last split describes other halves. During a split, the next one
+        // is refused anyway.
         if are_current || keyspace.splitting.is_some() || Instant::now() >= deadline {
             return needed;
         }
@@ -380,13 +401,17 @@ async fn delete_keyspace(
 ) -> Result<KeyspaceInfo, Response> {
     let mut keep_s = keep_s.unwrap_or(KEEP_S);
     if keep_s > KEEP_MAX_S {
-        return Err(invalid("a deleted keyspace keeps its data for at most 30 days: choose a shorter time"));
+        return Err(invalid(
+            "a deleted keyspace keeps its data for at most 30 days: choose a shorter time",
+        ));
     }
-    let found = list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
+    let found =
+        list.iter().find(|keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id));
     let mut info = found.cloned().ok_or_else(|| refused(&not_found(name)))?;
     // A repeated request would reach an older keyspace with the same name.
     if info.state == KeyspacePhase::Deleted && keep_s == 0 && id.is_none() {
-        let text = format!("keyspace {name:?} is already deleted: to purge it, add ?id={}", info.id);
+        let text =
+            format!("keyspace {name:?} is already deleted: to purge it, add ?id={}", info.id);
         return Err(json_error(ErrorCode::Conflict, &text));
     }
     let target = Target { name, id: Some(info.id) };
@@ -397,8 +422,9 @@ async fn delete_keyspace(
     } else if was_serving {
         keep_s = keep_s.max(server.handle.backup_settings().map_or(0, |_| BACKUP_KEEP_S));
         let until_s = server.handle.unix_s() + keep_s;
-        let change =
-            |all: &Declarations| target.find(all).map(|_| Change::Delete { name: name.into(), until_s });
+        let change = |all: &Declarations| {
+            target.find(all).map(|_| Change::Delete { name: name.into(), until_s })
+        };
         let changed = server.handle.change_keyspace(change).await;
         info = current(server, changed)?.unwrap_or_else(|| purged(info));
     }
@@ -414,7 +440,13 @@ async fn delete_keyspace(
 
 /// A keyspace that has left the catalog, because no member serves it any more.
 fn purged(was: KeyspaceInfo) -> KeyspaceInfo {
-    KeyspaceInfo { state: KeyspacePhase::Purged, until_s: None, databases: vec![], awaited: vec![], ..was }
+    KeyspaceInfo {
+        state: KeyspacePhase::Purged,
+        until_s: None,
+        databases: vec![],
+        awaited: vec![],
+        ..was
+    }
 }
 
 #[derive(Deserialize)]
@@ -428,7 +460,8 @@ async fn undelete(
     UndeleteOptions {}: UndeleteOptions,
 ) -> Result<KeyspaceInfo, Response> {
     if list.keyspaces.iter().any(|keyspace| keyspace.name == name) {
-        let text = format!("keyspace {name:?} serves clients, so no deleted keyspace can get this name");
+        let text =
+            format!("keyspace {name:?} serves clients, so no deleted keyspace can get this name");
         return Err(json_error(ErrorCode::Conflict, &text));
     }
     let change = Change::Undelete { name: name.into(), id: id.map(quorate_types::GroupId) };
@@ -440,7 +473,10 @@ async fn fresh(server: &Server) -> Result<KeyspaceList, Response> {
 }
 
 /// The state of a keyspace after a change; `None` if it is gone.
-fn current(server: &Server, changed: Result<Changed, ChangeError>) -> Result<Option<KeyspaceInfo>, Response> {
+fn current(
+    server: &Server,
+    changed: Result<Changed, ChangeError>,
+) -> Result<Option<KeyspaceInfo>, Response> {
     let Changed { id, version, .. } = changed.map_err(|error| failed(&error))?;
     let view = server.handle.default_keyspace().local_view();
     if view.members().catalog.version < version {
@@ -449,7 +485,10 @@ fn current(server: &Server, changed: Result<Changed, ChangeError>) -> Result<Opt
     Ok(KeyspaceList::of(view.members())?.iter().find(|keyspace| keyspace.id == id.0).cloned())
 }
 
-fn described(server: &Server, changed: Result<Changed, ChangeError>) -> Result<KeyspaceInfo, Response> {
+fn described(
+    server: &Server,
+    changed: Result<Changed, ChangeError>,
+) -> Result<KeyspaceInfo, Response> {
     current(server, changed)?.ok_or_else(|| refused(&ChangeRefusal::Overtaken))
 }
 

@@ -83,13 +83,17 @@ async fn caught_up(server: &Arc<Server>) -> Result<(), Status> {
     Ok(())
 }
 
-/// Whether a keyspace has an alarm of this type. Only the default keyspace counts when it is full: the node still
-/// serves
-/// the others.
+/// Whether a keyspace has an alarm of this type. Only the default keyspace counts when it is full:
+/// the node still serves the others.
 fn has_alarm(server: &Server, kind: AlarmKind) -> bool {
-    let counts =
-        |served: &&Arc<Served>| kind != AlarmKind::NoSpace || Arc::ptr_eq(served, server.default_keyspace());
-    server.keyspaces().values().filter(counts).any(|served| served.keyspace.local_view().has_alarm(kind))
+    let counts = |served: &&Arc<Served>| {
+        kind != AlarmKind::NoSpace || Arc::ptr_eq(served, server.default_keyspace())
+    };
+    server
+        .keyspaces()
+        .values()
+        .filter(counts)
+        .any(|served| served.keyspace.local_view().has_alarm(kind))
 }
 
 /// The first active alarm that is not excluded.
@@ -113,14 +117,16 @@ async fn read(server: &Server, freshness: Freshness) -> Result<(), Status> {
     Ok(())
 }
 
-/// Whether shards with Redis data have had no quorum for some seconds. Like [`read`], it skips new keyspaces.
+/// Whether shards with Redis data have had no quorum for some seconds. Like [`read`], it skips new
+/// keyspaces.
 fn has_dead_shards(server: &Server) -> bool {
     let has_begun = |keyspace: Keyspace| {
         let has_applied = |shard: Keyspace| shard.status().borrow().applied > LogIndex(0);
         keyspace.data() == Data::Redis && keyspace.shards().any(has_applied)
     };
     server.options.monitor.has_finding(|finding| {
-        let keyspace = finding.subject.keyspace.as_ref().and_then(|name| server.handle.keyspace(name));
+        let keyspace =
+            finding.subject.keyspace.as_ref().and_then(|name| server.handle.keyspace(name));
         [Kind::NoLeader, Kind::TooFewReplicas].contains(&finding.kind)
             && finding.severity == Severity::Critical
             && keyspace.is_some_and(has_begun)
@@ -134,7 +140,8 @@ pub(super) async fn health(Caller { server, .. }: Caller, Parts { uri, .. }: Par
     let serializable = query.contains("serializable", "true");
     let reason = if let Some(reason) = alarm(server, query) {
         reason
-    } else if !serializable && (!server.default_keyspace().has_leader() || has_dead_shards(server)) {
+    } else if !serializable && (!server.default_keyspace().has_leader() || has_dead_shards(server))
+    {
         NO_LEADER.to_owned()
     } else {
         let freshness = if serializable { Freshness::Local } else { Freshness::Linearizable };

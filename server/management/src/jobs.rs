@@ -1,7 +1,8 @@
-//! The jobs of the cluster: `/v1/jobs`, `/v1/jobs/ID` with its `cancel` and `data`, `/v1/loads`, and
-//! `/v1/members/replace`.
+//! The jobs of the cluster: `/v1/jobs`, `/v1/jobs/ID` with its `cancel` and `data`, `/v1/loads`,
+//! and `/v1/members/replace`.
 //!
-//! Only root may start and cancel jobs. A tenant sees those of its own keyspaces, and every other user all of them.
+//! Only root may start and cancel jobs. A tenant sees those of its own keyspaces, and every other
+//! user all of them.
 
 mod load;
 mod replace;
@@ -17,8 +18,8 @@ use quorate_front_end::http_request::body_of;
 use quorate_front_end::page::Page;
 use quorate_front_end::server::Server;
 use quorate_http::{
-    Content, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error, json_of,
-    json_response,
+    Content, ErrorCode, Operation, Parameter, Response, Route, Routes, Topic, Values, json_error,
+    json_of, json_response,
 };
 use quorate_membership::{ClusterMetadata, Job, JobId, MergeMode, Phase, Task};
 use quorate_node::declaration::Keyspace;
@@ -50,7 +51,11 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
         (
             Action::ListJobs,
             Operation::new("GET", "/v1/jobs", "List the running and the recent jobs, newest first")
-                .parameters(&[Parameter::query("fresh", Values::Flag, "Ask a majority, not only this node")])
+                .parameters(&[Parameter::query(
+                    "fresh",
+                    Values::Flag,
+                    "Ask a majority, not only this node",
+                )])
                 .responses(&[(200, json_of::<JobList>())]),
         ),
         (
@@ -69,10 +74,18 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
         ),
         (
             Action::CancelJob,
-            Operation::new("POST", "/v1/jobs/{id}/cancel", "Undo a job that has not passed its commit point")
-                .parameters(&[ID])
-                .responses(&[(200, json_of::<JobInfo>())])
-                .errors(&[ErrorCode::JobNotFound, ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
+            Operation::new(
+                "POST",
+                "/v1/jobs/{id}/cancel",
+                "Undo a job that has not passed its commit point",
+            )
+            .parameters(&[ID])
+            .responses(&[(200, json_of::<JobInfo>())])
+            .errors(&[
+                ErrorCode::JobNotFound,
+                ErrorCode::Conflict,
+                ErrorCode::OutcomeUnknown,
+            ]),
         ),
         (
             Action::StartLoad,
@@ -95,12 +108,19 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
             .parameters(&[ID])
             .body(Content::Bytes, "")
             .responses(&[(200, Content::Bytes)])
-            .errors(&[ErrorCode::JobNotFound, ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
+            .errors(&[
+                ErrorCode::JobNotFound,
+                ErrorCode::Conflict,
+                ErrorCode::OutcomeUnknown,
+            ]),
         ),
         (
             Action::ReplaceMember,
             Operation::new("POST", "/v1/members/replace", "Start a job that replaces a member")
-                .body(json_of::<ReplaceRequest>(), r#"{"member": "n3", "peer_url": "http://10.0.0.4:2380"}"#)
+                .body(
+                    json_of::<ReplaceRequest>(),
+                    r#"{"member": "n3", "peer_url": "http://10.0.0.4:2380"}"#,
+                )
                 .responses(&[(202, json_of::<JobInfo>())])
                 .errors(&[ErrorCode::Conflict, ErrorCode::OutcomeUnknown]),
         ),
@@ -128,7 +148,8 @@ pub struct JobInfo {
     pub phase: JobPhase,
     /// Counts from 1.
     pub attempt: u32,
-    /// The keys of the source, and those of them that the current attempt has read, compared and left out.
+    /// The keys of the source, and those of them that the current attempt has read, compared and
+    /// left out.
     pub keys: u64,
     pub loaded: u64,
     pub compared: u64,
@@ -234,11 +255,14 @@ impl JobInfo {
 }
 
 fn describe(metadata: &ClusterMetadata, job: &Job) -> (JobKind, String) {
-    let line =
-        |declaration: &str| Keyspace::decode(declaration).map(|keyspace| keyspace.line()).unwrap_or_default();
+    let line = |declaration: &str| {
+        Keyspace::decode(declaration).map(|keyspace| keyspace.line()).unwrap_or_default()
+    };
     let name = |id: &NodeId| metadata.name_of(*id);
     match &job.task {
-        Task::Create { declaration } => (JobKind::Create, format!("create keyspace {}", line(declaration))),
+        Task::Create { declaration } => {
+            (JobKind::Create, format!("create keyspace {}", line(declaration)))
+        }
         Task::Copy { declaration, .. } => {
             let from = job.keyspaces.last().map_or("", String::as_str);
             (JobKind::Copy, format!("copy keyspace {from} to {}", line(declaration)))
@@ -256,9 +280,10 @@ fn describe(metadata: &ClusterMetadata, job: &Job) -> (JobKind, String) {
             let name = job.keyspaces.first().map_or("", String::as_str);
             (JobKind::Load, format!("{action} keyspace {name} from {}", load.source))
         }
-        Task::Replace { old, peer_urls, .. } => {
-            (JobKind::Replace, format!("replace member {} by one at {}", name(old), peer_urls.join(", ")))
-        }
+        Task::Replace { old, peer_urls, .. } => (
+            JobKind::Replace,
+            format!("replace member {} by one at {}", name(old), peer_urls.join(", ")),
+        ),
         Task::Recover { lost, .. } => {
             let lost: Vec<String> = lost.iter().map(name).collect();
             (JobKind::Recover, format!("recover from the loss of {}", lost.join(", ")))
@@ -294,15 +319,22 @@ pub(super) async fn respond(
         }
         Action::GetJob => {
             let wait_ms = arguments.query.value("wait_ms").map_or(Ok(0), str::parse::<u64>);
-            let wait_ms = wait_ms.ok().filter(|wait_ms| *wait_ms <= WAIT_MAX_MS).ok_or_else(|| {
-                json_error(ErrorCode::InvalidRequest, &format!("`wait_ms` must be from 0 to {WAIT_MAX_MS}"))
-            })?;
+            let wait_ms =
+                wait_ms.ok().filter(|wait_ms| *wait_ms <= WAIT_MAX_MS).ok_or_else(|| {
+                    json_error(
+                        ErrorCode::InvalidRequest,
+                        &format!("`wait_ms` must be from 0 to {WAIT_MAX_MS}"),
+                    )
+                })?;
             get(server, &caller, id?, Duration::from_millis(wait_ms)).await?
         }
         Action::CancelJob => cancel(server, &caller, id?).await?,
         Action::StartLoad => {
             let body = body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?;
-            return Ok(Page(json_response(StatusCode::ACCEPTED, &load::start(server, &caller, body).await?)));
+            return Ok(Page(json_response(
+                StatusCode::ACCEPTED,
+                &load::start(server, &caller, body).await?,
+            )));
         }
         Action::FeedLoad => {
             let body = body_of(&mut parts, body, quorate_redis_data::ENTRY_LEN_MAX_BYTES).await?;
@@ -319,14 +351,22 @@ pub(super) async fn respond(
 
 async fn list(server: &Server, caller: &Caller, is_fresh: bool) -> Result<Response, Response> {
     let handle = &server.handle;
-    let metadata =
-        if is_fresh { handle.sync_catalog().await.map_err(unavailable)? } else { handle.metadata() };
+    let metadata = if is_fresh {
+        handle.sync_catalog().await.map_err(unavailable)?
+    } else {
+        handle.metadata()
+    };
     let all = metadata.jobs.iter().rev().map(|(id, job)| JobInfo::of(&metadata, *id, job));
     let jobs = all.filter_map(|job| seen_by(caller, job)).collect();
     Ok(json_response(StatusCode::OK, &JobList { jobs }))
 }
 
-async fn get(server: &Server, caller: &Caller, id: JobId, wait: Duration) -> Result<JobInfo, Response> {
+async fn get(
+    server: &Server,
+    caller: &Caller,
+    id: JobId,
+    wait: Duration,
+) -> Result<JobInfo, Response> {
     let handle = &server.handle;
     // A node that is cut off would report the job as running for ever.
     let metadata = handle.sync_catalog().await.map_err(unavailable)?;
@@ -347,7 +387,11 @@ async fn cancel(server: &Server, caller: &Caller, id: JobId) -> Result<JobInfo, 
 }
 
 /// Starts a job, and records `event` in the audit log.
-pub(crate) async fn start(server: &Server, task: Task, event: AuditEvent) -> Result<JobInfo, Response> {
+pub(crate) async fn start(
+    server: &Server,
+    task: Task,
+    event: AuditEvent,
+) -> Result<JobInfo, Response> {
     let user = event.user.clone().unwrap_or_default();
     let audited = audit::Pending::new(&server.handle, AuditKind::Change, event);
     let started = server.handle.start_job(task, &user).await.map_err(|error| failed(&error));

@@ -1,7 +1,9 @@
-//! What a node serves to operators: health, status, metrics, the console, and changes of keyspaces and backups.
+//! What a node serves to operators: health, status, metrics, the console, and changes of keyspaces
+//! and backups.
 //!
-//! **Invariant.** No request for data passes through this crate, so a release build spends little time on it. An
-//! `async fn` is compiled in the crate that awaits it, so only boxed futures leave this one.
+//! **Invariant.** No request for data passes through this crate, so a release build spends little
+//! time on it. An `async fn` is compiled in the crate that awaits it, so only boxed futures leave
+//! this one.
 
 #![forbid(unsafe_code)]
 #![expect(clippy::result_large_err, reason = "an error is the response for the client")]
@@ -23,7 +25,9 @@ mod status;
 mod vars;
 
 pub use backup::{BackupInfo, BackupRequest};
-pub use catalog::transfer::{Conversion, ConvertRequest, CopyRequest, LIMITS_OF_SHARDS, MisfitInfo};
+pub use catalog::transfer::{
+    Conversion, ConvertRequest, CopyRequest, LIMITS_OF_SHARDS, MisfitInfo,
+};
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use jobs::{JobInfo, JobKind, JobList, JobPhase, LoadRequest, ReplaceRequest};
 pub use metrics::METRICS;

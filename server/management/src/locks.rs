@@ -1,5 +1,5 @@
-//! `GET /v1/locks`: the holder of each lock or the leader of each election, and the waiting clients.
-//! `docs/using/locks.md` describes them.
+//! `GET /v1/locks`: the holder of each lock or the leader of each election, and the waiting
+//! clients. `docs/using/locks.md` describes them.
 
 use http::StatusCode;
 use http::request::Parts;

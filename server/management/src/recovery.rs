@@ -1,5 +1,5 @@
-//! `/v1/recovery`: the plan of `quorate member recover`, and the start of its job. Only for root. [`Recovery::plan`]
-//! decides.
+//! `/v1/recovery`: the plan of `quorate member recover`, and the start of its job. Only for root.
+//! [`Recovery::plan`] decides.
 
 use crate::jobs::{self, JobInfo};
 use crate::request::parse;
@@ -94,7 +94,11 @@ pub struct OpenTransaction {
     pub keys: Vec<String>,
 }
 
-pub(super) async fn respond(caller: Caller, _: Route<Action>, request: Request) -> Result<Page, Page> {
+pub(super) async fn respond(
+    caller: Caller,
+    _: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
     let server = caller.server.clone();
     let server = &*server;
     let (mut parts, body) = request.into_parts();
@@ -108,7 +112,9 @@ pub(super) async fn respond(caller: Caller, _: Route<Action>, request: Request) 
     let reports = server.handle.recovery_reports(!request.execute).await;
     let groups = reports.iter().map(|(id, report)| (*id, report.groups.clone())).collect();
     let refusal = |obstacle| {
-        let text = server.handle.with_cluster(list.clone(), |cluster| describe_obstacle(cluster, obstacle));
+        let text = server
+            .handle
+            .with_cluster(list.clone(), |cluster| describe_obstacle(cluster, obstacle));
         json_error(ErrorCode::Conflict, &text)
     };
     let plan = recovery.plan(&list, &groups).map_err(refusal)?;
@@ -120,7 +126,8 @@ pub(super) async fn respond(caller: Caller, _: Route<Action>, request: Request) 
         shown.add_transactions(keyspace, &plan, &reports);
     }
     if request.execute {
-        let targets = recovery.lost.iter().map(|id| format!("member {}", list.name_of(*id))).collect();
+        let targets =
+            recovery.lost.iter().map(|id| format!("member {}", list.name_of(*id))).collect();
         let event = caller.principal.audit_event("recover");
         let task = Task::Recover { lost: recovery.lost, allows_empty: request.allow_empty };
         shown.job = Some(jobs::start(server, task, AuditEvent { targets, ..event }).await?);
@@ -133,12 +140,15 @@ fn resolve(list: &ClusterMetadata, names: &[String]) -> Result<BTreeSet<NodeId>,
     let mut ids = BTreeSet::new();
     for given in names {
         let find = |members: &BTreeMap<NodeId, Member>| {
-            let is_meant =
-                |id: &NodeId| list.name_of(*id) == *given || u64::from_str_radix(given, 16) == Ok(id.0);
-            Some(members.keys().copied().filter(is_meant).collect::<Vec<_>>()).filter(|ids| !ids.is_empty())
+            let is_meant = |id: &NodeId| {
+                list.name_of(*id) == *given || u64::from_str_radix(given, 16) == Ok(id.0)
+            };
+            Some(members.keys().copied().filter(is_meant).collect::<Vec<_>>())
+                .filter(|ids| !ids.is_empty())
         };
         let unknown = || {
-            let text = format!("no member has the name or id {given:?}: `quorate member list` shows them");
+            let text =
+                format!("no member has the name or id {given:?}: `quorate member list` shows them");
             json_error(ErrorCode::Conflict, &text)
         };
         ids.extend(find(&list.present).or_else(|| find(&list.removed)).ok_or_else(unknown)?);
@@ -155,11 +165,17 @@ impl RecoveryPlan {
         plan: &Plan,
         reports: &BTreeMap<NodeId, RecoveryReport>,
     ) {
-        let writes =
-            if keyspace.level == Level::Causal { 1 } else { keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM) };
+        let writes = if keyspace.level == Level::Causal {
+            1
+        } else {
+            keyspace.writes.unwrap_or(DEFAULT_WRITE_QUORUM)
+        };
         for group in keyspace.shards() {
-            let replicas =
-                list.replicas.get(&group).into_iter().flat_map(|placement| placement.replicas.current.keys());
+            let replicas = list
+                .replicas
+                .get(&group)
+                .into_iter()
+                .flat_map(|placement| placement.replicas.current.keys());
             let lost_replicas = replicas.filter(|id| lost.contains(id)).count();
             let (outcome, node) = match plan.shards.get(&group) {
                 Some(Verdict::Elects) => (ShardOutcome::Elects, None),
@@ -190,10 +206,11 @@ impl RecoveryPlan {
                 .is_some_and(|verdict| *verdict != Verdict::Elects)
         };
         for group in keyspace.shards() {
-            let lists = reports
-                .values()
-                .filter_map(|report| Some((report.groups.get(&group)?.last, report.prepared.get(&group)?)));
-            for prepared in lists.max_by_key(|(last, _)| *last).into_iter().flat_map(|(_, all)| all) {
+            let lists = reports.values().filter_map(|report| {
+                Some((report.groups.get(&group)?.last, report.prepared.get(&group)?))
+            });
+            for prepared in lists.max_by_key(|(last, _)| *last).into_iter().flat_map(|(_, all)| all)
+            {
                 let shard = group.0 - keyspace.id.0;
                 let coordinator = prepared.coordinator as u32;
                 if is_forced(shard) || is_forced(coordinator) {

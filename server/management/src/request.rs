@@ -11,7 +11,8 @@ use serde_json::{Map, Value};
 
 /// An empty body stands for an object without fields.
 pub(crate) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, Response> {
-    let json = serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
+    let json =
+        serde_json::from_slice::<Map<String, Value>>(if body.is_empty() { b"{}" } else { body });
     let parsed = json.and_then(|fields| serde_json::from_value(fields.into()));
     parsed.map_err(|error| invalid(&format!("invalid request: {error}")))
 }
@@ -45,7 +46,9 @@ pub(crate) fn refused(refusal: &ChangeRefusal) -> Response {
         | ChangeRefusal::Unconfirmed { .. }
         | ChangeRefusal::OnlyReplaced { .. }
         | ChangeRefusal::SameLineage { .. } => ErrorCode::Conflict,
-        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDeleted { .. } => ErrorCode::KeyspaceNotFound,
+        ChangeRefusal::NotFound { .. } | ChangeRefusal::NotDeleted { .. } => {
+            ErrorCode::KeyspaceNotFound
+        }
         ChangeRefusal::Unreadable(_) => ErrorCode::Unavailable,
         _ => ErrorCode::InvalidRequest,
     };
@@ -53,7 +56,8 @@ pub(crate) fn refused(refusal: &ChangeRefusal) -> Response {
 }
 
 pub(crate) fn unavailable(failure: RequestFailure) -> Response {
-    let text = format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
+    let text =
+        format!("this node cannot get the newest catalog, and nothing was changed: {failure}");
     json_error(ErrorCode::Unavailable, &text)
 }
 
@@ -81,8 +85,9 @@ pub(crate) fn check_no_heirs(server: &Server, name: &str) -> Result<(), Response
         .auth()
         .roles()
         .filter(|(_, role)| role.permissions.iter().any(|permission| permission.keyspace == name));
-    let heirs =
-        users.map(|(user, _)| format!("user {user}")).chain(roles.map(|(role, _)| format!("role {role}")));
+    let heirs = users
+        .map(|(user, _)| format!("user {user}"))
+        .chain(roles.map(|(role, _)| format!("role {role}")));
     let heirs = heirs.take(10).collect::<Vec<_>>().join(", ");
     if heirs.is_empty() {
         return Ok(());

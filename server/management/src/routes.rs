@@ -3,7 +3,9 @@
 mod pages;
 
 use crate::console::handlers as console;
-use crate::{audit_log, backup, catalog, health, jobs, locks, metrics, recovery, scrub, status, vars};
+use crate::{
+    audit_log, backup, catalog, health, jobs, locks, metrics, recovery, scrub, status, vars,
+};
 use axum::routing::MethodRouter;
 use http::StatusCode;
 use http::request::Parts;
@@ -29,10 +31,15 @@ pub fn sections() -> Vec<Section> {
 
 /// All routes. `description` returns the OpenAPI description of the node.
 pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
-    let pages =
-        pages::ROUTES.table.iter().map(|(action, operation)| (operation.path, page_of(*action, description)));
+    let pages = pages::ROUTES
+        .table
+        .iter()
+        .map(|(action, operation)| (operation.path, page_of(*action, description)));
     let others = [
-        ("/debug/vars", page(Right::Operator, async |Caller { server, .. }, _| json(vars::vars(&server)))),
+        (
+            "/debug/vars",
+            page(Right::Operator, async |Caller { server, .. }, _| json(vars::vars(&server))),
+        ),
         ("/health", page(Right::Open, health::health)),
         ("/livez", page(Right::Open, health::live)),
         ("/livez/", page(Right::Open, health::live)),
@@ -46,7 +53,8 @@ pub fn all(description: fn() -> Bytes) -> Vec<(String, MethodRouter)> {
         ("/console/", page(Right::Open, console::files)),
         ("/console/{*rest}", page(Right::Open, console::files)),
     ];
-    let mut all: Vec<_> = pages.chain(others).map(|(path, methods)| (path.to_owned(), methods)).collect();
+    let mut all: Vec<_> =
+        pages.chain(others).map(|(path, methods)| (path.to_owned(), methods)).collect();
     all.extend(routes(&catalog::ROUTES, catalog::right, catalog::respond));
     all.extend(routes(&backup::ROUTES, |_| Right::Root, backup::respond));
     all.extend(routes(&jobs::ROUTES, jobs::right, jobs::respond));

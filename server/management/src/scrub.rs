@@ -23,9 +23,13 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
     topic: Topic { name: "Disks", page: "operating/disks.md", errors: &[] },
     table: &[(
         Action::ScrubDisks,
-        Operation::new("POST", "/v1/scrub", "Check the data of members for damage, or get the progress")
-            .body(json_of::<ScrubRequest>(), r#"{"members": []}"#)
-            .responses(&[(200, json_of::<ScrubProgress>())]),
+        Operation::new(
+            "POST",
+            "/v1/scrub",
+            "Check the data of members for damage, or get the progress",
+        )
+        .body(json_of::<ScrubRequest>(), r#"{"members": []}"#)
+        .responses(&[(200, json_of::<ScrubProgress>())]),
     )],
 };
 
@@ -34,8 +38,8 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
 pub struct ScrubRequest {
     /// Names. Empty for all members.
     pub members: Vec<String>,
-    /// That of an earlier response, to follow its passes. Without it, new ones begin. A member that is done in its
-    /// first report has used this id before: begin again.
+    /// That of an earlier response, to follow its passes. Without it, new ones begin. A member that
+    /// is done in its first report has used this id before: begin again.
     pub id: Option<u64>,
 }
 
@@ -74,25 +78,35 @@ pub(crate) fn status(node: &quorate_driver::Handle, report: ScrubReport) -> Scru
     }
 }
 
-pub(crate) async fn respond(caller: Caller, _: Route<Action>, request: Request) -> Result<Page, Page> {
+pub(crate) async fn respond(
+    caller: Caller,
+    _: Route<Action>,
+    request: Request,
+) -> Result<Page, Page> {
     let server = caller.server.clone();
     let (mut parts, body) = request.into_parts();
     let wanted: ScrubRequest = parse(&body_of(&mut parts, body, REQUEST_LEN_MAX_BYTES).await?)?;
     let handle = &server.handle;
-    let is_named = |member: &Member| wanted.members.is_empty() || wanted.members.contains(&member.name);
+    let is_named =
+        |member: &Member| wanted.members.is_empty() || wanted.members.contains(&member.name);
     let metadata = handle.metadata();
     let mut members = handle.members();
-    members.retain(|member| member.has_started() && !metadata.is_replaced(member.id) && is_named(member));
+    members.retain(|member| {
+        member.has_started() && !metadata.is_replaced(member.id) && is_named(member)
+    });
     if let Some(unknown) =
         wanted.members.iter().find(|name| members.iter().all(|member| member.name != **name))
     {
         return Err(invalid(&format!("no member is called {unknown:?}")).into());
     }
-    // These reports are from before the request, so the first one of a member has only earlier findings.
+    // These reports are from before the request, so the first one of a member has only earlier
+    // findings.
     let mut reports = handle.recovery_reports(false).await;
-    let next_id = reports.values().map(|report| report.scrub.requested + 1).fold(handle.unix_s(), u64::max);
+    let next_id =
+        reports.values().map(|report| report.scrub.requested + 1).fold(handle.unix_s(), u64::max);
     let id = wanted.id.map_or(next_id, |id| id.min(next_id));
-    let responding = members.iter().map(|member| member.id).filter(|member| reports.contains_key(member));
+    let responding =
+        members.iter().map(|member| member.id).filter(|member| reports.contains_key(member));
     handle.request_scrub(&responding.collect(), id);
     let of_member = |member: Member| {
         let report = reports.remove(&member.id);

@@ -1,4 +1,5 @@
-//! `/v1/status`, `/v1/statuses`, `/v1/health` and `/v1/slow-requests`, as far as their reader may see them.
+//! `/v1/status`, `/v1/statuses`, `/v1/health` and `/v1/slow-requests`, as far as their reader may
+//! see them.
 
 use crate::monitor;
 use http::StatusCode;
@@ -50,5 +51,7 @@ pub(crate) struct SlowRequests {
 pub(super) async fn slow_requests(caller: Caller, _: Parts) -> Page {
     let reader = caller.reader();
     let all = monitor::slow_requests(&caller.server.handle, usize::MAX);
-    page(&SlowRequests { requests: all.iter().filter_map(|request| reader.slow_request(request)).collect() })
+    page(&SlowRequests {
+        requests: all.iter().filter_map(|request| reader.slow_request(request)).collect(),
+    })
 }

@@ -1,15 +1,17 @@
-//! What the clients of each user hold on a node: connections, and the memory of everything that outlives a request.
+//! What the clients of each user hold on a node: connections, and the memory of everything that
+//! outlives a request.
 //!
-//! **Problem:** a limit for each connection does not bound a client with many of them. With a limit for the node, one
-//! user can take everything.
+//! **Problem:** a limit for each connection does not bound a client with many of them. With a limit
+//! for the node, one user can take everything.
 //!
-//! **Idea:** each connection of any port is a [`Holder`], and belongs to the *account* of the user that has last logged
-//! in on it. If the accounts hold too much, the largest one loses its largest connection. Clients without a login
-//! share a small allowance of their own. An old connection of their busiest address is closed, because a login takes
-//! only a moment. The idle connections of users are limited when they log in, so no request competes with them.
+//! **Idea:** each connection of any port is a [`Holder`], and belongs to the *account* of the user
+//! that has last logged in on it. If the accounts hold too much, the largest one loses its largest
+//! connection. Clients without a login share a small allowance of their own. An old connection of
+//! their busiest address is closed, because a login takes only a moment. The idle connections of
+//! users are limited when they log in, so no request competes with them.
 //!
-//! **Invariant:** an account holds the sum of its open connections. No connection is closed because of a larger
-//! account.
+//! **Invariant:** an account holds the sum of its open connections. No connection is closed because
+//! of a larger account.
 //!
 //! Source: ADR 56.
 
@@ -22,13 +24,15 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// All accounts may hold the memory limit divided by this, within these bounds. The upper one applies without a limit.
+/// All accounts may hold the memory limit divided by this, within these bounds. The upper one
+/// applies without a limit.
 const USERS_SHARE: u64 = 4;
 const USERS_MIN_BYTES: usize = 16 << 20;
 const UNLIMITED_BYTES: usize = 1 << 30;
 /// Clients without a login may hold that amount divided by this.
 const STRANGERS_SHARE: usize = 4;
-/// One of their connections may hold their allowance divided by this. So it cannot push out all logins in progress.
+/// One of their connections may hold their allowance divided by this. So it cannot push out all
+/// logins in progress.
 const STRANGER_CONNECTION_SHARE: usize = 8;
 /// The memory of an idle connection, by the kind of port.
 const IDLE_BYTES: [usize; 2] = [24 << 10, 64 << 10];
@@ -122,23 +126,38 @@ impl Account {
 
     fn largest(&self) -> Option<Arc<Holder>> {
         // The last reference to a holder must not be dropped under the lock.
-        let all: Vec<_> =
-            self.holders.hold().iter().flat_map(BTreeMap::values).filter_map(Weak::upgrade).collect();
+        let all: Vec<_> = self
+            .holders
+            .hold()
+            .iter()
+            .flat_map(BTreeMap::values)
+            .filter_map(Weak::upgrade)
+            .collect();
         all.into_iter().max_by_key(|holder| holder.holding.hold().len_bytes)
     }
 
-    /// Among the oldest connections, the first one from the most frequent address. So a flood pushes out only itself.
+    /// Among the oldest connections, the first one from the most frequent address. So a flood
+    /// pushes out only itself.
     fn oldest(&self, kind: PortKind) -> Option<Arc<Holder>> {
-        let oldest: Vec<_> =
-            self.holders.hold()[kind as usize].values().filter_map(Weak::upgrade).take(OLDEST_MAX).collect();
+        let oldest: Vec<_> = self.holders.hold()[kind as usize]
+            .values()
+            .filter_map(Weak::upgrade)
+            .take(OLDEST_MAX)
+            .collect();
         let mut counts: BTreeMap<_, usize> = BTreeMap::new();
-        oldest.iter().for_each(|holder| *counts.entry(holder.address.get().copied()).or_default() += 1);
+        oldest
+            .iter()
+            .for_each(|holder| *counts.entry(holder.address.get().copied()).or_default() += 1);
         oldest.into_iter().rev().max_by_key(|holder| counts.get(&holder.address.get().copied()))
     }
 
     fn usage(&self) -> AccountUsage {
         let connections = self.holders.hold().iter().map(BTreeMap::len).sum();
-        AccountUsage { user: self.name.clone(), connections, held_bytes: self.held_bytes.load(Relaxed) }
+        AccountUsage {
+            user: self.name.clone(),
+            connections,
+            held_bytes: self.held_bytes.load(Relaxed),
+        }
     }
 }
 
@@ -161,8 +180,10 @@ impl Accounts {
 
     pub(crate) fn set_memory_limit(&self, memory_bytes: u64) {
         let share = usize::try_from(memory_bytes / USERS_SHARE).unwrap_or(usize::MAX);
-        self.max_bytes
-            .store(if memory_bytes == 0 { UNLIMITED_BYTES } else { share.max(USERS_MIN_BYTES) }, Relaxed);
+        self.max_bytes.store(
+            if memory_bytes == 0 { UNLIMITED_BYTES } else { share.max(USERS_MIN_BYTES) },
+            Relaxed,
+        );
     }
 
     /// What all users together may hold.
@@ -206,7 +227,8 @@ impl Accounts {
         holder
     }
 
-    /// Closes the oldest connection without a login, for a port that has too many. False if there is none.
+    /// Closes the oldest connection without a login, for a port that has too many. False if there
+    /// is none.
     pub fn close_stranger(&self, kind: PortKind) -> bool {
         self.strangers.oldest(kind).map(|oldest| oldest.evict()).is_some()
     }
@@ -219,14 +241,20 @@ impl Accounts {
         };
         let mut users = self.users.hold();
         if !users.contains_key(name) {
-            users.retain(|_, account| Arc::strong_count(account) > 1 || account.busy_time.is_active());
-            users.insert(name.to_owned(), Account::new(self.next_id.fetch_add(1, Relaxed), Some(name)));
+            users.retain(|_, account| {
+                Arc::strong_count(account) > 1 || account.busy_time.is_active()
+            });
+            users.insert(
+                name.to_owned(),
+                Account::new(self.next_id.fetch_add(1, Relaxed), Some(name)),
+            );
         }
         users[name].clone()
     }
 
     fn owner_of<'a>(&self, account: &'a Account) -> Owner<'a> {
-        let nameless = if account.id == self.strangers.id { Owner::Stranger } else { Owner::Anybody };
+        let nameless =
+            if account.id == self.strangers.id { Owner::Stranger } else { Owner::Anybody };
         account.name.as_deref().map_or(nameless, Owner::User)
     }
 
@@ -239,13 +267,19 @@ impl Accounts {
         }
     }
 
-    fn has_its_connections(&self, account: &Account, kind: PortKind, connections_max: usize) -> bool {
+    fn has_its_connections(
+        &self,
+        account: &Account,
+        kind: PortKind,
+        connections_max: usize,
+    ) -> bool {
         let own = account.holders.hold().each_ref().map(BTreeMap::len);
         let all = self.user_connections.each_ref().map(|count| count.load(Relaxed));
         let memory = |counts: [usize; 2]| {
             counts.iter().zip(IDLE_BYTES).map(|(count, each)| count * each).sum::<usize>()
         };
-        let has_share = |own: usize, all: usize, max: usize| own >= max.saturating_sub(all).saturating_mul(3);
+        let has_share =
+            |own: usize, all: usize, max: usize| own >= max.saturating_sub(all).saturating_mul(3);
         own[kind as usize] > 0
             && (has_share(own[kind as usize], all[kind as usize], connections_max)
                 || has_share(memory(own), memory(all), self.max_bytes()))
@@ -265,7 +299,8 @@ impl Accounts {
         }
         while self.held_bytes.load(Relaxed) > max_bytes {
             let all = self.users().into_iter().chain([self.anybody.clone()]);
-            let account = all.max_by_key(|account| account.held_bytes.load(Relaxed)).expect("there is one");
+            let account =
+                all.max_by_key(|account| account.held_bytes.load(Relaxed)).expect("there is one");
             let Some(largest) = account.largest() else { break };
             let held_bytes = account.held_bytes.load(Relaxed);
             largest.evict();
@@ -282,15 +317,18 @@ impl Accounts {
 }
 
 impl Holder {
-    /// Moves the connection to the account of `owner`. Returns false and changes nothing if that user has three
-    /// quarters of the connections that the others leave of `connections_max`, or of the memory for them.
+    /// Moves the connection to the account of `owner`. Returns false and changes nothing if that
+    /// user has three quarters of the connections that the others leave of `connections_max`, or of
+    /// the memory for them.
     pub fn assign(self: &Arc<Self>, owner: Owner<'_>, connections_max: usize) -> bool {
         let mut holding = self.holding.hold();
         if holding.account.as_ref().is_none_or(|account| self.accounts.owner_of(account) == owner) {
             return true;
         }
         let account = self.accounts.account(owner);
-        if account.name.is_some() && self.accounts.has_its_connections(&account, self.kind, connections_max) {
+        if account.name.is_some()
+            && self.accounts.has_its_connections(&account, self.kind, connections_max)
+        {
             return false;
         }
         self.leave(&mut holding);
@@ -323,13 +361,16 @@ impl Holder {
         charge
     }
 
-    /// Counts memory for something new. `None` if the client has its share already: for a user, half of the limit.
+    /// Counts memory for something new. `None` if the client has its share already: for a user,
+    /// half of the limit.
     pub fn try_charge(self: &Arc<Self>, len_bytes: usize) -> Option<Charge> {
         let max_bytes = self.accounts.max_bytes();
         let holding = self.holding.hold();
         let account = holding.account.as_ref()?;
         let (held_bytes, share_bytes) = match self.accounts.owner_of(account) {
-            Owner::Stranger => (holding.len_bytes, max_bytes / STRANGERS_SHARE / STRANGER_CONNECTION_SHARE),
+            Owner::Stranger => {
+                (holding.len_bytes, max_bytes / STRANGERS_SHARE / STRANGER_CONNECTION_SHARE)
+            }
             Owner::User(_) => (account.held_bytes.load(Relaxed), max_bytes / 2),
             // The rest is for the responses.
             Owner::Anybody => (account.held_bytes.load(Relaxed), max_bytes / 8 * 7),
@@ -338,7 +379,8 @@ impl Holder {
         (held_bytes + len_bytes <= share_bytes).then(|| self.charge(len_bytes))
     }
 
-    /// The memory of the idle connection of a stranger. For others, the number of connections is limited.
+    /// The memory of the idle connection of a stranger. For others, the number of connections is
+    /// limited.
     fn idle_bytes(&self, account: &Account) -> usize {
         if account.id == self.accounts.strangers.id { IDLE_BYTES[self.kind as usize] } else { 0 }
     }
@@ -351,7 +393,8 @@ impl Holder {
     fn join(self: &Arc<Self>, holding: &mut Holding, account: Arc<Account>) {
         account.holders.hold()[self.kind as usize].insert(self.id, Arc::downgrade(self));
         self.accounts.count(&account, 0, holding.len_bytes + self.idle_bytes(&account));
-        self.accounts.user_connections[self.kind as usize].fetch_add(account.name.is_some().into(), Relaxed);
+        self.accounts.user_connections[self.kind as usize]
+            .fetch_add(account.name.is_some().into(), Relaxed);
         self.has_user.store(account.name.is_some(), Relaxed);
         holding.account = Some(account);
     }
@@ -360,7 +403,8 @@ impl Holder {
         let Some(account) = holding.account.take() else { return };
         self.accounts.count(&account, holding.len_bytes + self.idle_bytes(&account), 0);
         account.holders.hold()[self.kind as usize].remove(&self.id);
-        self.accounts.user_connections[self.kind as usize].fetch_sub(account.name.is_some().into(), Relaxed);
+        self.accounts.user_connections[self.kind as usize]
+            .fetch_sub(account.name.is_some().into(), Relaxed);
     }
 
     /// Its memory is freed a moment later.
@@ -387,7 +431,10 @@ impl Charge {
         let before = std::mem::replace(&mut self.len_bytes, len_bytes);
         let mut holding = self.holder.holding.hold();
         holding.len_bytes = holding.len_bytes + len_bytes - before;
-        holding.account.iter().for_each(|account| self.holder.accounts.count(account, before, len_bytes));
+        holding
+            .account
+            .iter()
+            .for_each(|account| self.holder.accounts.count(account, before, len_bytes));
         drop(holding);
         if len_bytes > before {
             self.holder.accounts.enforce();
@@ -452,7 +499,10 @@ mod tests {
         let (_user, is_user_closed) = connect(&accounts, Owner::User("a"));
         let strangers: Vec<_> = (0..1000).map(|_| connect(&accounts, Owner::Stranger)).collect();
         assert!(
-            strangers.iter().enumerate().all(|(age, (_, is_closed))| is_closed.load(Relaxed) == (age < 600))
+            strangers
+                .iter()
+                .enumerate()
+                .all(|(age, (_, is_closed))| is_closed.load(Relaxed) == (age < 600))
         );
         assert!(strangers[999].0.try_charge(4 * MIB).is_none());
         assert!(!is_user_closed.load(Relaxed));
@@ -462,9 +512,11 @@ mod tests {
     fn each_user_leaves_connections_to_the_next() {
         let accounts = accounts();
         let log_in = |user| {
-            Some(connect(&accounts, Owner::Stranger).0).filter(|new| new.assign(Owner::User(user), 64))
+            Some(connect(&accounts, Owner::Stranger).0)
+                .filter(|new| new.assign(Owner::User(user), 64))
         };
-        let taken = ["a", "b", "c"].map(|user| std::iter::from_fn(|| log_in(user)).collect::<Vec<_>>());
+        let taken =
+            ["a", "b", "c"].map(|user| std::iter::from_fn(|| log_in(user)).collect::<Vec<_>>());
         assert_eq!(taken.map(|connections| connections.len()), [48, 12, 3]);
     }
 
@@ -476,7 +528,8 @@ mod tests {
         let (other, _) = connect(&accounts, Owner::User("a"));
         let _charge = other.charge(60 * MIB);
         assert!(
-            idle[0].0.try_charge(MIB).is_some() && idle.iter().all(|(_, is_closed)| !is_closed.load(Relaxed))
+            idle[0].0.try_charge(MIB).is_some()
+                && idle.iter().all(|(_, is_closed)| !is_closed.load(Relaxed))
         );
     }
 

@@ -25,7 +25,8 @@ pub struct Acl {
     pub keys: Vec<String>,
     /// Such as `&news:*`. `None`: those that are named like its keys.
     pub channels: Option<Vec<String>>,
-    /// Such as `-@all` and `+get`. The last one that concerns a command decides. Without one, it is permitted.
+    /// Such as `-@all` and `+get`. The last one that concerns a command decides. Without one, it is
+    /// permitted.
     pub commands: Vec<String>,
 }
 
@@ -49,14 +50,20 @@ fn add_pattern(list: &mut Vec<String>, marker: &str, pattern: &str) -> Result<()
     let rule = format!("{marker}{pattern}");
     list.retain(|other| *other != rule);
     list.push(rule);
-    if list.len() <= PATTERNS_MAX { Ok(()) } else { Err("a user can have 64 patterns of each kind") }
+    if list.len() <= PATTERNS_MAX {
+        Ok(())
+    } else {
+        Err("a user can have 64 patterns of each kind")
+    }
 }
 
 /// Whether a name, or `@` and a category, includes a command.
 fn concerns(subject: &str, (name, categories): &(String, Vec<&str>)) -> bool {
     match subject.strip_prefix('@') {
         Some(category) => category == "all" || categories.contains(&category),
-        None => name.strip_prefix(subject).is_some_and(|rest| rest.is_empty() || rest.starts_with('|')),
+        None => {
+            name.strip_prefix(subject).is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
+        }
     }
 }
 
@@ -64,14 +71,21 @@ impl Acl {
     /// The rules of a new user, who may do nothing.
     #[must_use]
     pub fn nothing() -> Acl {
-        Acl { is_off: true, keys: Vec::new(), channels: Some(Vec::new()), commands: vec!["-@all".to_owned()] }
+        Acl {
+            is_off: true,
+            keys: Vec::new(),
+            channels: Some(Vec::new()),
+            commands: vec!["-@all".to_owned()],
+        }
     }
 
     /// Reads stored rules. If one is unknown, the user may do nothing.
     #[must_use]
     pub fn of(text: &str) -> Acl {
         let mut acl = Acl::default();
-        text.split_whitespace().try_for_each(|rule| acl.apply(rule)).map_or_else(|_| Acl::nothing(), |()| acl)
+        text.split_whitespace()
+            .try_for_each(|rule| acl.apply(rule))
+            .map_or_else(|_| Acl::nothing(), |()| acl)
     }
 
     /// Applies a rule that does not concern the password.
@@ -79,7 +93,10 @@ impl Acl {
     /// # Errors
     /// Why it is refused. These rules must be discarded then.
     pub fn apply(&mut self, rule: &str) -> Result<(), &'static str> {
-        if rule.len() > RULE_LEN_MAX_BYTES || rule.contains(char::is_whitespace) || rule.starts_with('(') {
+        if rule.len() > RULE_LEN_MAX_BYTES
+            || rule.contains(char::is_whitespace)
+            || rule.starts_with('(')
+        {
             return Err("selectors, spaces and more than 512 bytes are not supported");
         }
         let lower = rule.to_ascii_lowercase();
@@ -112,13 +129,15 @@ impl Acl {
 
     fn add_command_rule(&mut self, rule: &str) -> Result<(), &'static str> {
         let (sign, subject) = rule.split_at(1);
-        let is_absent =
-            sign == "-" && crate::commands::unsupported::respond(&subject.to_owned().into()).is_some();
+        let is_absent = sign == "-"
+            && crate::commands::unsupported::respond(&subject.to_owned().into()).is_some();
         if !is_absent && !COMMANDS.iter().any(|command| concerns(subject, command)) {
             return Err("Unknown command or category name in ACL");
         }
         if sign == "+"
-            && table::commands().iter().any(|command| command.name == subject && command.is_administration())
+            && table::commands()
+                .iter()
+                .any(|command| command.name == subject && command.is_administration())
         {
             return Err("this command needs the root role");
         }
@@ -154,7 +173,10 @@ impl Acl {
     #[must_use]
     pub fn command_rules(&self) -> String {
         let all = self.commands.first().is_none_or(|first| first != "-@all").then_some("+@all");
-        all.into_iter().chain(self.commands.iter().map(String::as_str)).collect::<Vec<_>>().join(" ")
+        all.into_iter()
+            .chain(self.commands.iter().map(String::as_str))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 }
 
@@ -173,8 +195,12 @@ impl fmt::Display for Acl {
 
 /// `ACL CAT`.
 pub(crate) fn categories(arguments: &[Bytes]) -> Reply {
-    let Some(wanted) = arguments.get(2) else { return Reply::Array(CATEGORIES.map(Reply::text).into()) };
-    let Some(category) = CATEGORIES.iter().find(|name| wanted.eq_ignore_ascii_case(name.as_bytes())) else {
+    let Some(wanted) = arguments.get(2) else {
+        return Reply::Array(CATEGORIES.map(Reply::text).into());
+    };
+    let Some(category) =
+        CATEGORIES.iter().find(|name| wanted.eq_ignore_ascii_case(name.as_bytes()))
+    else {
         return Reply::error("ERR Unknown category");
     };
     Reply::Array(
@@ -196,7 +222,9 @@ mod tests {
         assert_eq!(Acl::of(&acl.to_string()), acl);
         let mut rights = Rights::default();
         acl.apply_to(&mut rights, true);
-        rights.permit(&Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap()).is_ok()
+        rights
+            .permit(&Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap())
+            .is_ok()
     }
 
     #[test]
@@ -216,14 +244,22 @@ mod tests {
 
     #[test]
     fn every_data_command_without_flags_has_its_subcommands() {
-        for spec in quorate_redis_data::commands().iter().filter(|spec| spec.flag_names().next().is_none()) {
-            assert!(COMMANDS.iter().any(|(name, _)| *name == format!("{}|help", spec.name)), "{}", spec.name);
+        for spec in
+            quorate_redis_data::commands().iter().filter(|spec| spec.flag_names().next().is_none())
+        {
+            assert!(
+                COMMANDS.iter().any(|(name, _)| *name == format!("{}|help", spec.name)),
+                "{}",
+                spec.name
+            );
         }
     }
 
     #[test]
     fn what_cannot_be_enforced_is_refused() {
-        for rule in ["~a*b", "~a?", "%W~a", "(+get", "+select|1", "+config|set", "+@none", "db=1", "", "+"] {
+        for rule in
+            ["~a*b", "~a?", "%W~a", "(+get", "+select|1", "+config|set", "+@none", "db=1", "", "+"]
+        {
             assert!(Acl::default().apply(rule).is_err(), "{rule}");
         }
     }

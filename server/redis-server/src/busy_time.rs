@@ -4,7 +4,8 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-/// A user is busy after working this long without a pause, or if it keeps using a third of one thread.
+/// A user is busy after working this long without a pause, or if it keeps using a third of one
+/// thread.
 const BURST_US: u64 = 10_000;
 const THREAD_SHARE: u64 = 3;
 /// A user counts as active for this time after its last request.
@@ -31,7 +32,9 @@ pub(crate) struct BusyTime {
 
 /// Whether `until` has passed. Then it moves a second ahead.
 fn once_per_second(until: &AtomicU64, now_us: u64) -> bool {
-    until.fetch_update(Relaxed, Relaxed, |until| (until <= now_us).then_some(now_us + SECOND_US)).is_ok()
+    until
+        .fetch_update(Relaxed, Relaxed, |until| (until <= now_us).then_some(now_us + SECOND_US))
+        .is_ok()
 }
 
 impl BusyTime {
@@ -39,8 +42,8 @@ impl BusyTime {
     pub fn add(&self, now_us: u64, took: Duration, has_neighbors: impl FnOnce() -> bool) {
         let took_us = took.as_micros() as u64;
         // Threads can overwrite each other here. A busy user is found nevertheless.
-        let used_until =
-            self.used_until.load(Relaxed).max(now_us.saturating_sub(took_us)) + THREAD_SHARE * took_us;
+        let used_until = self.used_until.load(Relaxed).max(now_us.saturating_sub(took_us))
+            + THREAD_SHARE * took_us;
         self.used_until.store(used_until.min(now_us + SECOND_US), Relaxed);
         if used_until > now_us + (THREAD_SHARE - 1) * BURST_US
             && once_per_second(&self.decided_until, now_us)
@@ -70,8 +73,9 @@ mod tests {
 
     fn is_apart(count: u64, every_us: u64, took_us: u64, has_neighbors: bool) -> bool {
         let time = BusyTime::default();
-        (1..=count)
-            .for_each(|number| time.add(number * every_us, Duration::from_micros(took_us), || has_neighbors));
+        (1..=count).for_each(|number| {
+            time.add(number * every_us, Duration::from_micros(took_us), || has_neighbors)
+        });
         time.is_apart(count * every_us)
     }
 

@@ -1,5 +1,6 @@
-//! Memory that the node uses for a Redis client: requests that were read ahead, queued commands, replies, and published
-//! messages. It is [charged](crate::accounts) in coarse steps, so that small requests cost nothing.
+//! Memory that the node uses for a Redis client: requests that were read ahead, queued commands,
+//! replies, and published messages. It is [charged](crate::accounts) in coarse steps, so that small
+//! requests cost nothing.
 
 use crate::accounts::Charge;
 use crate::connected::Connected;

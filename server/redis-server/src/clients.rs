@@ -1,8 +1,9 @@
 //! The connected clients: for `CLIENT` and `INFO`, and to close connections.
 //!
-//! **Problem.** Any client can list all others, but that is rare. **Idea.** Each connection records its own state, once
-//! for each batch of commands. A client that lists the others reads their states one by one. The list of connections is
-//! locked only when a client connects or disconnects, never by a command that accesses data.
+//! **Problem.** Any client can list all others, but that is rare. **Idea.** Each connection records
+//! its own state, once for each batch of commands. A client that lists the others reads their
+//! states one by one. The list of connections is locked only when a client connects or disconnects,
+//! never by a command that accesses data.
 
 use crate::accounts::{Accounts, PortKind};
 use crate::connected::{Connected, Traffic};
@@ -103,8 +104,9 @@ impl List {
 }
 
 impl Clients {
-    /// Adds a connection, unless `max` others are open. Then the oldest one without a login or a request is closed.
-    /// Otherwise, anybody who can reach the port could block all clients without sending a byte.
+    /// Adds a connection, unless `max` others are open. Then the oldest one without a login or a
+    /// request is closed. Otherwise, anybody who can reach the port could block all clients without
+    /// sending a byte.
     pub(crate) fn enter(
         self: &Arc<Self>,
         address: ClientAddress,
@@ -162,7 +164,8 @@ impl Clients {
     pub(crate) fn measure(&self, elapsed: Duration) {
         let mut list = self.list.hold();
         let commands = list.counts().traffic.commands;
-        let per_second = (commands - list.measured) as f64 / elapsed.as_secs_f64().max(f64::EPSILON);
+        let per_second =
+            (commands - list.measured) as f64 / elapsed.as_secs_f64().max(f64::EPSILON);
         list.commands_per_second = per_second.round() as u64;
         list.measured = commands;
     }
@@ -184,7 +187,10 @@ impl Clients {
 
     /// Ends some connections after their current commands.
     pub(crate) fn end(&self, must_end: impl Fn(&Connected) -> bool) {
-        self.all().iter().filter(|connected| must_end(connected)).for_each(|connected| connected.end());
+        self.all()
+            .iter()
+            .filter(|connected| must_end(connected))
+            .for_each(|connected| connected.end());
     }
 
     /// Returns when no client is connected.
@@ -211,7 +217,8 @@ mod tests {
     fn silent_connections_are_evicted() {
         let clients = Arc::new(Clients::default());
         let address = ClientAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
-        let enter = |now| clients.enter(address.clone(), address.clone(), 2, now, &crate::Accounts::new(0));
+        let enter =
+            |now| clients.enter(address.clone(), address.clone(), 2, now, &crate::Accounts::new(0));
         let soon = Instant::now();
         let later = Instant::now() + SILENCE + Duration::from_secs(1);
         let speaking = enter(soon).expect("below the limit");
@@ -219,7 +226,9 @@ mod tests {
         speaking.connected.seen().traffic.received_len_bytes = 1;
         assert!(enter(soon).is_none(), "a new client gets time to speak");
         let newest = enter(later);
-        assert!(newest.is_some() && silent.connected.is_closed() && !speaking.connected.is_closed());
+        assert!(
+            newest.is_some() && silent.connected.is_closed() && !speaking.connected.is_closed()
+        );
         assert!(enter(soon).is_none(), "each one is evicted only once");
     }
 }

@@ -22,19 +22,21 @@ pub struct Config {
     pub keepalive: Option<Duration>,
     /// Limits for the size of a request.
     pub limits: RequestLimits,
-    /// Whether clients must connect to the leader themselves, as in Redis Cluster: the reply to a command with a key is
-    /// `MOVED` with the leader's address, if that is another node. Otherwise, this node forwards the command.
+    /// Whether clients must connect to the leader themselves, as in Redis Cluster: the reply to a
+    /// command with a key is `MOVED` with the leader's address, if that is another node. Otherwise,
+    /// this node forwards the command.
     pub redirects: bool,
     /// The number of threads that serve connections. Each connection stays on one thread.
     pub threads: usize,
     /// These threads call this whenever they are about to sleep.
     pub before_sleep: fn(),
-    /// They call this with the time whenever a connection has new input or messages, or runs a command by itself.
+    /// They call this with the time whenever a connection has new input or messages, or runs a
+    /// command by itself.
     pub while_busy: fn(std::time::Instant),
     /// With it, the port only accepts TLS; without it, plain text.
     pub tls: Option<Acceptor>,
-    /// When the node has been [cut off](crate::Store::is_cut_off) for this long, it closes the connections that it
-    /// cannot serve.
+    /// When the node has been [cut off](crate::Store::is_cut_off) for this long, it closes the
+    /// connections that it cannot serve.
     pub outage_timeout: Duration,
     /// How long commands in progress may continue after a shutdown has started.
     pub shutdown_grace: Duration,

@@ -62,7 +62,8 @@ pub(crate) struct ClientInfo {
     pub(crate) user: String,
     pub(crate) login: Option<Login>,
     pub(crate) homes: Homes,
-    /// The databases of its subscriptions, with the ids of their topics. It ends if one gets another id.
+    /// The databases of its subscriptions, with the ids of their topics. It ends if one gets
+    /// another id.
     pub(crate) listens_to: BTreeSet<(u16, GroupId)>,
     /// The same for its cached keys, with the ids of their keyspaces.
     pub(crate) caches_from: BTreeSet<(u16, GroupId)>,
@@ -132,7 +133,12 @@ impl Connected {
         })
     }
 
-    fn new(id: u64, address: ClientAddress, local_address: ClientAddress, holder: Arc<Holder>) -> Connected {
+    fn new(
+        id: u64,
+        address: ClientAddress,
+        local_address: ClientAddress,
+        holder: Arc<Holder>,
+    ) -> Connected {
         let now = Instant::now();
         let seen = ClientInfo {
             name: Bytes::new(),
@@ -190,7 +196,8 @@ impl Connected {
         self.is_idle.store(is_idle, Ordering::SeqCst);
     }
 
-    /// Ends the connection after its current command. If the command blocks, it is unblocked, and loses no element.
+    /// Ends the connection after its current command. If the command blocks, it is unblocked, and
+    /// loses no element.
     pub(crate) fn end(&self) {
         self.is_ending.store(true, Ordering::SeqCst);
         self.ending.notify_waiters();

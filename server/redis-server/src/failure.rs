@@ -1,8 +1,9 @@
 //! Errors that say whether a command was executed, and what to do.
 //!
-//! The first word is a code that Redis clients use to distinguish errors. Where Redis has a suitable code, it is used,
-//! because clients react to it: they retry after `TRYAGAIN` and `CLUSTERDOWN`, but not after `NOPERM`. A write with an
-//! unknown outcome has a code that no client retries automatically.
+//! The first word is a code that Redis clients use to distinguish errors. Where Redis has a
+//! suitable code, it is used, because clients react to it: they retry after `TRYAGAIN` and
+//! `CLUSTERDOWN`, but not after `NOPERM`. A write with an unknown outcome has a code that no client
+//! retries automatically.
 
 use quorate_resp::Reply;
 use quorate_types::{OverQuota, RequestFailure};
@@ -14,7 +15,8 @@ use std::time::Duration;
 pub enum CommandFailure {
     /// The store did not respond; the failure says whether writes may have been applied.
     Failed(RequestFailure),
-    /// This node cannot prove that its data is as fresh as declared, and no leader responded. Nothing was read.
+    /// This node cannot prove that its data is as fresh as declared, and no leader responded.
+    /// Nothing was read.
     TooStale {
         max_staleness: Duration,
     },
@@ -48,7 +50,10 @@ impl From<RequestFailure> for CommandFailure {
 }
 
 fn unable(f: &mut fmt::Formatter<'_>, why: &dyn fmt::Display) -> fmt::Result {
-    write!(f, "MISCONF this node cannot serve the command ({why}), so nothing was done: use another node")
+    write!(
+        f,
+        "MISCONF this node cannot serve the command ({why}), so nothing was done: use another node"
+    )
 }
 
 impl fmt::Display for CommandFailure {

@@ -5,12 +5,14 @@ use quorate_redis_data::{Eviction, EvictionPolicy, Lookups};
 use std::fmt;
 use std::ops::RangeInclusive;
 
-/// The state of a node at one moment. It does not include what this front end knows itself (clients, time, memory).
+/// The state of a node at one moment. It does not include what this front end knows itself
+/// (clients, time, memory).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Info {
     /// The node's name.
     pub node: String,
-    /// Identifies the cluster, and says where this node serves HTTP. Imports start their jobs there.
+    /// Identifies the cluster, and says where this node serves HTTP. Imports start their jobs
+    /// there.
     pub bootstrap_id: u64,
     pub client_urls: Vec<String>,
     /// When writes are on disk.
@@ -57,7 +59,8 @@ pub struct ShardInfo {
 }
 
 impl ShardInfo {
-    /// Whether clients see the node as its primary, or as one of its replicas. A leader of other shards is neither.
+    /// Whether clients see the node as its primary, or as one of its replicas. A leader of other
+    /// shards is neither.
     pub(crate) fn is_on(&self, node: &Node) -> bool {
         let has_replica = self.replicas.is_empty() || self.replicas.contains(&node.id);
         self.leader == Some(node.id) || (has_replica && !node.is_leader)
@@ -72,7 +75,9 @@ impl Info {
 
     /// The name of its policy.
     pub(crate) fn eviction_policy(&self, database: u16) -> &'static str {
-        self.eviction(database).map_or(EvictionPolicy::NoEviction, |eviction| eviction.policy).name()
+        self.eviction(database)
+            .map_or(EvictionPolicy::NoEviction, |eviction| eviction.policy)
+            .name()
     }
 
     /// The other nodes that this node is connected to.

@@ -1,16 +1,17 @@
 //! The front end for Redis clients.
 //!
-//! **Problem.** Clients in many languages expect exactly Redis' behavior. They send hundreds of commands at once or one
-//! at a time, and in both cases most of a command's cost is in this crate. **Idea.** Everything that has arrived is
-//! parsed at once. Consecutive data commands go to the [`Store`] as one batch, and all replies are sent with one write.
-//! Connection and server commands are handled here; data and permissions are behind the store.
+//! **Problem.** Clients in many languages expect exactly Redis' behavior. They send hundreds of
+//! commands at once or one at a time, and in both cases most of a command's cost is in this crate.
+//! **Idea.** Everything that has arrived is parsed at once. Consecutive data commands go to the
+//! [`Store`] as one batch, and all replies are sent with one write. Connection and server commands
+//! are handled here; data and permissions are behind the store.
 //!
-//! **Invariants.** The commands of a connection take effect in the order of their arrival, and the replies have the
-//! same order. Data commands of different connections share no lock in this crate. Every queue or buffer that clients
-//! can fill is bounded.
+//! **Invariants.** The commands of a connection take effect in the order of their arrival, and the
+//! replies have the same order. Data commands of different connections share no lock in this crate.
+//! Every queue or buffer that clients can fill is bounded.
 //!
-//! **Source.** The behavior of Redis 8.8, which tests compare byte for byte. `docs/reference/redis.md` lists the
-//! deviations.
+//! **Source.** The behavior of Redis 8.8, which tests compare byte for byte.
+//! `docs/reference/redis.md` lists the deviations.
 
 #![forbid(unsafe_code)]
 

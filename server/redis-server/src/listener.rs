@@ -37,8 +37,8 @@ pub enum ServeError {
     Address(#[source] io::Error),
 }
 
-/// Serves clients on `listener` until `shutdown` completes. Then commands in progress get [`Config::shutdown_grace`] to
-/// finish.
+/// Serves clients on `listener` until `shutdown` completes. Then commands in progress get
+/// [`Config::shutdown_grace`] to finish.
 ///
 /// # Errors
 /// [`ServeError`]; all connections are closed.
@@ -48,8 +48,8 @@ pub async fn serve<S: Store>(
     config: Config,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServeError> {
-    let threads =
-        Threads::start("redis", config.threads, config.before_sleep).map_err(ServeError::Threads)?;
+    let threads = Threads::start("redis", config.threads, config.before_sleep)
+        .map_err(ServeError::Threads)?;
     let mut listener = listener.into();
     let address = listener.tcp_address().map_err(ServeError::Address)?;
     let port = Arc::new(Port::new(config, address, table::statistics()));
@@ -99,8 +99,8 @@ pub async fn serve<S: Store>(
     Ok(())
 }
 
-/// Ends the connections that a long outage makes useless, so that their clients look for another node. Also ends those
-/// that wait for messages of a keyspace that was deleted.
+/// Ends the connections that a long outage makes useless, so that their clients look for another
+/// node. Also ends those that wait for messages of a keyspace that was deleted.
 fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u16)>) {
     let now = Instant::now();
     let timeout = port.config.outage_timeout;
@@ -109,14 +109,21 @@ fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u
     for connected in port.clients.all() {
         let seen = connected.seen().clone();
         let store = store.within(&seen.homes);
-        let is_due = *is_due.entry((seen.homes.clone(), seen.database)).or_insert_with_key(|database| {
-            outages.observe(now, database.clone(), store.is_cut_off(seen.database), timeout)
-        });
+        let is_due =
+            *is_due.entry((seen.homes.clone(), seen.database)).or_insert_with_key(|database| {
+                outages.observe(now, database.clone(), store.is_cut_off(seen.database), timeout)
+            });
         let waits_in_vain = is_due && outages::waits_in_vain(&seen, &store);
         count += usize::from(waits_in_vain);
         if waits_in_vain
-            || seen.listens_to.iter().any(|(database, id)| store.channels_id(*database) != Some(*id))
-            || seen.caches_from.iter().any(|(database, id)| store.keyspace_id(*database) != Some(*id))
+            || seen
+                .listens_to
+                .iter()
+                .any(|(database, id)| store.channels_id(*database) != Some(*id))
+            || seen
+                .caches_from
+                .iter()
+                .any(|(database, id)| store.keyspace_id(*database) != Some(*id))
         {
             connected.end();
         }
@@ -131,7 +138,12 @@ fn end_unserved(port: &Port, store: &impl Store, outages: &mut Outages<(Homes, u
 }
 
 /// Accepts a connection, if there are not too many.
-fn admit<S: Store>(new: NewConnection, port: &Arc<Port>, store: &S, threads: &Threads) -> io::Result<()> {
+fn admit<S: Store>(
+    new: NewConnection,
+    port: &Arc<Port>,
+    store: &S,
+    threads: &Threads,
+) -> io::Result<()> {
     let clients_max = port.changeable.clients_max.load(Ordering::Relaxed);
     let Some(entry) = port.clients.enter(
         new.address.clone(),
@@ -163,7 +175,8 @@ fn admit<S: Store>(new: NewConnection, port: &Arc<Port>, store: &S, threads: &Th
             tracing::debug!(client = id, %error, "a connection ended");
         }
     });
-    let task = threads.next().spawn(run_fairly(connected.holder.clone(), port.config.before_sleep, task));
+    let task =
+        threads.next().spawn(run_fairly(connected.holder.clone(), port.config.before_sleep, task));
     connected.served_by(task.abort_handle());
     Ok(())
 }
@@ -178,12 +191,14 @@ async fn serve_connection<S: Store>(
     let acceptor = state.port.config.tls.clone().filter(|_| new.is_tcp());
     let stream = new.into_stream()?;
     let connected = state.connected().clone();
-    let mut client = Client { id: connected.id, address: connected.address.clone(), certificate_name: None };
+    let mut client =
+        Client { id: connected.id, address: connected.address.clone(), certificate_name: None };
     let Some(acceptor) = acceptor else {
         return Ok(Connection::new(stream, store, client, state).serve().await?);
     };
     let Accepted { stream, peer } = acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?;
     stream.get_ref().0.acknowledge();
-    client.certificate_name = peer.and_then(|peer| peer.common_name).filter(|name| !name.is_empty());
+    client.certificate_name =
+        peer.and_then(|peer| peer.common_name).filter(|name| !name.is_empty());
     Ok(Connection::new(stream, store, client, state).serve().await?)
 }

@@ -1,7 +1,8 @@
 //! Published messages that wait for the connection of their subscriber.
 //!
-//! A publisher only appends to this queue, so a slow subscriber never delays others. If the queue becomes too long, the
-//! subscriber is disconnected, as in Redis. Too many messages about changed keys become one about all keys instead.
+//! A publisher only appends to this queue, so a slow subscriber never delays others. If the queue
+//! becomes too long, the subscriber is disconnected, as in Redis. Too many messages about changed
+//! keys become one about all keys instead.
 
 use crate::client_memory::MemoryGuard;
 use crate::connected::{Connected, RedirectTarget};
@@ -36,7 +37,8 @@ pub(crate) struct Mailbox {
 }
 
 struct Queue {
-    /// Encoded for the client. Subscribers of one channel share each message, so many slow ones need little memory.
+    /// Encoded for the client. Subscribers of one channel share each message, so many slow ones
+    /// need little memory.
     messages: VecDeque<Bytes>,
     len_bytes: usize,
     /// The changed keys that the client may cache. `None` stands for all keys.
@@ -58,7 +60,11 @@ impl Queue {
 }
 
 impl Mailbox {
-    pub(crate) fn open(port: Arc<Port>, connected: Arc<Connected>, protocol: Protocol) -> Arc<Mailbox> {
+    pub(crate) fn open(
+        port: Arc<Port>,
+        connected: Arc<Connected>,
+        protocol: Protocol,
+    ) -> Arc<Mailbox> {
         let held = MemoryGuard::new(connected.clone());
         let queue = Queue {
             messages: VecDeque::new(),
@@ -101,7 +107,8 @@ impl Mailbox {
         self.queue.hold().is_empty()
     }
 
-    /// Moves messages to `output` until it has `max` bytes. If there are more, [`Mailbox::filled`] returns at once.
+    /// Moves messages to `output` until it has `max` bytes. If there are more, [`Mailbox::filled`]
+    /// returns at once.
     pub(crate) fn take(&self, output: &mut Vec<u8>, max: usize) {
         self.take_changed(output);
         let mut queue = self.queue.hold();
@@ -119,7 +126,8 @@ impl Mailbox {
         }
     }
 
-    /// Writes the messages about changed keys to `output`, or passes them to the client that gets them instead.
+    /// Writes the messages about changed keys to `output`, or passes them to the client that gets
+    /// them instead.
     fn take_changed(&self, output: &mut Vec<u8>) {
         let mut queue = self.queue.hold();
         let changed = std::mem::take(&mut queue.changed);
@@ -128,10 +136,15 @@ impl Mailbox {
         drop(queue);
         // The older protocol has no such messages.
         let is_resp3 = self.is_resp3.load(Ordering::Relaxed);
-        let mut write = |parts| _ = is_resp3.then(|| Reply::Push(parts).write(Protocol::Resp3, output));
+        let mut write =
+            |parts| _ = is_resp3.then(|| Reply::Push(parts).write(Protocol::Resp3, output));
         match redirect.filter(|_| !changed.is_empty()).map(|id| (id, self.port.clients.get(id))) {
-            None => changed.iter().for_each(|key| write(vec![Reply::text("invalidate"), keys(key.as_ref())])),
-            Some((id, None)) => write(vec![Reply::text("tracking-redir-broken"), Reply::Integer(id as i64)]),
+            None => changed
+                .iter()
+                .for_each(|key| write(vec![Reply::text("invalidate"), keys(key.as_ref())])),
+            Some((id, None)) => {
+                write(vec![Reply::text("tracking-redir-broken"), Reply::Integer(id as i64)])
+            }
             Some((_, Some(other))) => {
                 let mailbox = other.seen().mailbox.clone();
                 if let Some(mailbox) = mailbox.and_then(|mailbox| mailbox.upgrade()) {
@@ -141,8 +154,8 @@ impl Mailbox {
         }
     }
 
-    /// Replaces the waiting messages about changed keys by one about all keys, because the user may no longer read
-    /// them.
+    /// Replaces the waiting messages about changed keys by one about all keys, because the user may
+    /// no longer read them.
     pub(crate) fn hide_invalidated_keys(&self) {
         if !self.queue.hold().changed.is_empty() {
             self.invalidate(None);
@@ -207,9 +220,11 @@ impl RedirectTarget for Mailbox {
     fn accept(&self, key: Option<&Bytes>) {
         let mut out = Vec::new();
         if self.is_resp3.load(Ordering::Relaxed) {
-            Reply::Push(vec![Reply::text("invalidate"), keys(key)]).write(Protocol::Resp3, &mut out);
+            Reply::Push(vec![Reply::text("invalidate"), keys(key)])
+                .write(Protocol::Resp3, &mut out);
         } else if self.connected.seen().subscribed != [0; 3] {
-            let parts = vec![Reply::text("message"), Reply::text("__redis__:invalidate"), keys(key)];
+            let parts =
+                vec![Reply::text("message"), Reply::text("__redis__:invalidate"), keys(key)];
             Reply::Push(parts).write(Protocol::Resp2, &mut out);
         }
         self.push(&out.into());

@@ -1,33 +1,38 @@
 //! Checks whether there is memory for more data.
 //!
-//! A store that never evicts keys must reject writes before the system kills the process for its memory use. This would
-//! hit all replicas, because they have the same data. Redis' setting for this is `maxmemory`. From time to time, one of
-//! the connections measures the memory of the process, and all use this value.
+//! A store that never evicts keys must reject writes before the system kills the process for its
+//! memory use. This would hit all replicas, because they have the same data. Redis' setting for
+//! this is `maxmemory`. From time to time, one of the connections measures the memory of the
+//! process, and all use this value.
 //!
-//! The process keeps the memory of deleted data, and uses it for new data. So after deletions, writes are accepted
-//! until the data is as large again as when the limit was reached.
+//! The process keeps the memory of deleted data, and uses it for new data. So after deletions,
+//! writes are accepted until the data is as large again as when the limit was reached.
 //!
-//! Caches evict keys instead of rejecting writes, also to free memory for other keyspaces (see [`CacheBudget`]).
+//! Caches evict keys instead of rejecting writes, also to free memory for other keyspaces (see
+//! [`CacheBudget`]).
 
 use crate::accounts::Accounts;
 use quorate_os::{Process, cgroup_memory_limit_bytes, machine_memory_bytes};
-use quorate_redis_data::{CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage};
+use quorate_redis_data::{
+    CacheBudget, CacheShare, MemoryMeter, ProcessMemory, Reservations, ShardUsage,
+};
 use quorate_types::Lock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
-/// New data does not fit everywhere where data was deleted. If the process has grown by this share meanwhile, it is
-/// full.
+/// New data does not fit everywhere where data was deleted. If the process has grown by this share
+/// meanwhile, it is full.
 const GROWTH_SHARE: u64 = 8;
 /// After this time, the measurements of all nodes show what a request has added to a shard.
 const GROWTH_PERIOD: Duration = Duration::from_secs(1);
 
 /// How many deleted values or databases can wait to be freed.
 const GARBAGE_MAX: usize = 4;
-/// The data may always use the limit divided by this, less what an empty node needs. If the process is too large with
-/// so little data, the requests of some clients are the cause. Refusing the writes of all others would free nothing.
+/// The data may always use the limit divided by this, less what an empty node needs. If the process
+/// is too large with so little data, the requests of some clients are the cause. Refusing the
+/// writes of all others would free nothing.
 const DATA_MIN_SHARE: u64 = 3;
 const EMPTY_NODE_BYTES: u64 = 48 << 20;
 
@@ -43,8 +48,8 @@ struct Usage {
 }
 
 impl Usage {
-    /// Whether there is no memory for more data. `at_limit` is the usage when the limit was reached, until it is below
-    /// the limit again.
+    /// Whether there is no memory for more data. `at_limit` is the usage when the limit was
+    /// reached, until it is below the limit again.
     fn is_full(self, max: u64, at_limit: &mut Option<Usage>) -> bool {
         if max == 0 || self.resident <= max || self.data + EMPTY_NODE_BYTES < max / DATA_MIN_SHARE {
             *at_limit = None;
@@ -125,7 +130,8 @@ impl Memory {
         }))
     }
 
-    /// Whether the process uses more than it may, and caches cannot free enough. Only they accept more data then.
+    /// Whether the process uses more than it may, and caches cannot free enough. Only they accept
+    /// more data then.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.0.is_full.load(Ordering::Relaxed)
@@ -177,7 +183,8 @@ impl Memory {
     /// Runs `work`, which needs this much memory, if the node has it.
     pub fn with_reserved<T>(&self, len_bytes: usize, work: impl FnOnce() -> T) -> Option<T> {
         let running = self.reserve(len_bytes as u64).running;
-        let done = self.measure().is_none_or(|process| running <= process.left_for_requests()).then(work);
+        let done =
+            self.measure().is_none_or(|process| running <= process.left_for_requests()).then(work);
         self.release(len_bytes as u64, 0);
         done
     }
@@ -185,7 +192,8 @@ impl Memory {
     fn decide(&self, process: ProcessMemory, shards: &[ShardUsage]) {
         let ProcessMemory { max, used } = process;
         let (at_limit, budget) = &mut *self.0.at_limit.hold();
-        let evictable = shards.iter().filter(|shard| shard.cache.is_some_and(|cache| cache.can_evict));
+        let evictable =
+            shards.iter().filter(|shard| shard.cache.is_some_and(|cache| cache.can_evict));
         let usage = Usage {
             resident: used,
             data: shards.iter().map(|shard| shard.len_bytes).sum(),
@@ -278,8 +286,9 @@ mod tests {
     #[test]
     fn caches_shrink_for_other_data() {
         let mut at_limit = None;
-        let mut is_full =
-            |resident, data, evictable| Usage { resident, data, evictable }.is_full(1_000, &mut at_limit);
+        let mut is_full = |resident, data, evictable| {
+            Usage { resident, data, evictable }.is_full(1_000, &mut at_limit)
+        };
         assert!(!is_full(1_010, 700, 600));
         assert!(!is_full(1_020, 700, 100));
         assert!(is_full(1_030, 760, 60), "the caches have given up what they can");

@@ -47,7 +47,8 @@ impl Monitors {
 fn line(now: SystemTime, client: impl Display, database: u16, arguments: &[Bytes]) -> Vec<u8> {
     let since = now.duration_since(UNIX_EPOCH).unwrap_or_default();
     let mut line =
-        format!("+{}.{:06} [{database} {client}]", since.as_secs(), since.subsec_micros()).into_bytes();
+        format!("+{}.{:06} [{database} {client}]", since.as_secs(), since.subsec_micros())
+            .into_bytes();
     for argument in arguments {
         line.extend_from_slice(b" \"");
         let shown = &argument[..argument.len().min(SHOWN_LEN_MAX_BYTES)];
@@ -86,8 +87,12 @@ mod tests {
     fn lines_are_those_of_redis() {
         let check = |argument: Vec<u8>, expect: &str| {
             let client = "127.0.0.1:5";
-            let line =
-                line(UNIX_EPOCH + Duration::from_micros(3_000_007), client, 2, &[Bytes::from(argument)]);
+            let line = line(
+                UNIX_EPOCH + Duration::from_micros(3_000_007),
+                client,
+                2,
+                &[Bytes::from(argument)],
+            );
             assert_eq!(line, format!("+3.000007 [2 127.0.0.1:5] {expect}\r\n").into_bytes());
         };
         check(b"a \"b\" \\ \r\n\t\x07\x08\x00\xff".to_vec(), r#""a \"b\" \\ \r\n\t\a\b\x00\xff""#);

@@ -1,10 +1,11 @@
 //! Makes clients leave a node that cannot serve them.
 //!
-//! **Problem.** A node that is cut off from the others still reaches its clients. They look for another node, through
-//! Redis Sentinel or a load balancer, only when their connection ends. **Idea.** The node ends it: after a command has
-//! failed for this reason, and once for all connections that wait in vain when the outage lasts. **Invariant.** A
-//! command in progress still gets its reply. Otherwise, client libraries would send it again, although it may have
-//! taken effect.
+//! **Problem.** A node that is cut off from the others still reaches its clients. They look for
+//! another node, through Redis Sentinel or a load balancer, only when their connection ends.
+//! **Idea.** The node ends it: after a command has failed for this reason, and once for all
+//! connections that wait in vain when the outage lasts. **Invariant.** A command in progress still
+//! gets its reply. Otherwise, client libraries would send it again, although it may have taken
+//! effect.
 
 use crate::connected::ClientInfo;
 use crate::store::Store;
@@ -42,8 +43,15 @@ impl<K: Ord> Outages<K> {
         self.since.retain(|database, _| is_used(database));
     }
 
-    /// Notes the state of a database. Returns true once for each outage, when it has lasted for `timeout`.
-    pub(crate) fn observe(&mut self, now: Instant, database: K, is_cut_off: bool, timeout: Duration) -> bool {
+    /// Notes the state of a database. Returns true once for each outage, when it has lasted for
+    /// `timeout`.
+    pub(crate) fn observe(
+        &mut self,
+        now: Instant,
+        database: K,
+        is_cut_off: bool,
+        timeout: Duration,
+    ) -> bool {
         if !is_cut_off {
             self.since.remove(&database);
             return false;

@@ -56,7 +56,8 @@ impl ScriptMonitor for Port {
 
 impl Port {
     pub(crate) fn new(config: Config, address: SocketAddr, statistics: Statistics) -> Port {
-        let seconds = |time: Option<Duration>| AtomicU64::new(time.map_or(0, |time| time.as_secs().max(1)));
+        let seconds =
+            |time: Option<Duration>| AtomicU64::new(time.map_or(0, |time| time.as_secs().max(1)));
         let changeable = RuntimeSettings {
             clients_max: AtomicUsize::new(config.clients_max),
             idle_timeout_s: seconds(config.idle_timeout),

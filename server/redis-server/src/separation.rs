@@ -1,10 +1,12 @@
 //! Moves the connections of busy users to other threads.
 //!
-//! **Problem:** parsing a request, encoding a reply or matching patterns can take as long as a client likes. Meanwhile,
-//! the other connections of the thread wait. A list of such work is never complete.
+//! **Problem:** parsing a request, encoding a reply or matching patterns can take as long as a
+//! client likes. Meanwhile, the other connections of the thread wait. A list of such work is never
+//! complete.
 //!
-//! **Idea:** measure each poll of a connection. The tasks of a [busy](crate::busy_time) user continue on a second set
-//! of threads, and the operating system shares the processors. Their sockets stay with the first event loop.
+//! **Idea:** measure each poll of a connection. The tasks of a [busy](crate::busy_time) user
+//! continue on a second set of threads, and the operating system shares the processors. Their
+//! sockets stay with the first event loop.
 //!
 //! Source: ADR 56.
 
@@ -31,12 +33,13 @@ thread_local! {
     static CPU_TIME: Cell<(u64, Duration)> = const { Cell::new((0, Duration::ZERO)) };
 }
 
-/// Runs `task` here, or on other threads while its user is busy. These call `before_sleep` when they are idle.
+/// Runs `task` here, or on other threads while its user is busy. These call `before_sleep` when
+/// they are idle.
 pub async fn run_fairly(holder: Arc<Holder>, before_sleep: fn(), mut task: ClientTask) {
     static BUSY_THREADS: OnceLock<Option<Threads>> = OnceLock::new();
     while poll_fn(|context| poll_until_moved(&holder, &mut task, false, context)).await {
-        let Some(threads) =
-            BUSY_THREADS.get_or_init(|| Threads::start("busy", quorate_os::cores(), before_sleep).ok())
+        let Some(threads) = BUSY_THREADS
+            .get_or_init(|| Threads::start("busy", quorate_os::cores(), before_sleep).ok())
         else {
             return task.await;
         };
@@ -46,7 +49,9 @@ pub async fn run_fairly(holder: Arc<Holder>, before_sleep: fn(), mut task: Clien
         let mut moved = JoinSet::new();
         moved.spawn_on(
             async move {
-                poll_fn(|context| poll_until_moved(&holder, &mut task, true, context)).await.then_some(task)
+                poll_fn(|context| poll_until_moved(&holder, &mut task, true, context))
+                    .await
+                    .then_some(task)
             },
             thread,
         );
@@ -77,8 +82,13 @@ fn poll_until_moved(
     if ended_us > began_us + SHORT_US {
         took = took.min(thread_cpu_time().saturating_sub(CPU_TIME.get().1));
     }
-    let has_neighbors =
-        || holder.accounts.users().iter().any(|other| other.id != user.id && other.busy_time.is_active());
+    let has_neighbors = || {
+        holder
+            .accounts
+            .users()
+            .iter()
+            .any(|other| other.id != user.id && other.busy_time.is_active())
+    };
     user.busy_time.add(ended_us, took, has_neighbors);
     polled.map(|()| false)
 }

@@ -1,7 +1,7 @@
 //! The table entries of connection and server commands.
 //!
-//! They have the same columns as the data commands in `quorate-redis-data`. A command with subcommands has an entry,
-//! and each subcommand has one with both names: `client|kill`.
+//! They have the same columns as the data commands in `quorate-redis-data`. A command with
+//! subcommands has an entry, and each subcommand has one with both names: `client|kill`.
 
 use crate::info::Info;
 use crate::state::ConnectionState;
@@ -98,7 +98,8 @@ pub(crate) enum Run {
 pub(crate) struct ServerCommand {
     /// In lowercase.
     pub(crate) name: &'static str,
-    /// The number of arguments, including the name; a minimum if negative. A subcommand has two names.
+    /// The number of arguments, including the name; a minimum if negative. A subcommand has two
+    /// names.
     pub(crate) arity: i8,
     pub(crate) flags: u16,
     pub(crate) run: Run,
@@ -123,7 +124,8 @@ impl ServerCommand {
 
     /// Whether it reads or changes the state of other clients.
     pub(crate) fn is_administration(&self) -> bool {
-        ["client|pause", "client|unpause", "config|resetstat", "config|set", "monitor"].contains(&self.name)
+        ["client|pause", "client|unpause", "config|resetstat", "config|set", "monitor"]
+            .contains(&self.name)
             || matches!(self.run, Run::Step(Step::Users))
     }
 

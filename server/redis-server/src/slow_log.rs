@@ -1,4 +1,5 @@
-//! `SLOWLOG`: the last commands whose execution took long. As in Redis, waiting for other commands does not count.
+//! `SLOWLOG`: the last commands whose execution took long. As in Redis, waiting for other commands
+//! does not count.
 
 use crate::clients::Clients;
 use crate::store::Login;
@@ -52,17 +53,27 @@ impl SlowLog {
         executed.as_micros() as u64 >= self.slower_than_us.load(Relaxed)
     }
 
-    /// Adds a command of a connected client. It has `count` arguments, which begin with these. It was executed together
-    /// with `others`.
-    pub fn add(&self, client: u64, arguments: &[Bytes], count: usize, others: usize, executed: Duration) {
-        let Some(connected) = self.clients.get().and_then(|clients| clients.get(client)) else { return };
+    /// Adds a command of a connected client. It has `count` arguments, which begin with these. It
+    /// was executed together with `others`.
+    pub fn add(
+        &self,
+        client: u64,
+        arguments: &[Bytes],
+        count: usize,
+        others: usize,
+        executed: Duration,
+    ) {
+        let Some(connected) = self.clients.get().and_then(|clients| clients.get(client)) else {
+            return;
+        };
         let shown = if count > SLOW_ARGUMENTS_MAX { SLOW_ARGUMENTS_MAX - 1 } else { count };
         let mut arguments: Vec<Reply> = arguments.iter().take(shown).map(shortened).collect();
         if shown < count {
             arguments.push(Reply::Bulk(format!("... ({} more arguments)", count - shown).into()));
         }
         if others > 0 {
-            arguments.push(Reply::Bulk(format!("... (together with {others} more commands)").into()));
+            arguments
+                .push(Reply::Bulk(format!("... (together with {others} more commands)").into()));
         }
         let user = connected.seen().login.clone();
         let name = shortened(&connected.seen().name);
@@ -95,6 +106,7 @@ impl SlowLog {
 /// A copy, because an argument keeps the input buffer of its connection alive.
 fn shortened(argument: &Bytes) -> Reply {
     let (kept, rest) = argument.split_at(argument.len().min(ARGUMENT_LEN_MAX_BYTES));
-    let note = if rest.is_empty() { String::new() } else { format!("... ({} more bytes)", rest.len()) };
+    let note =
+        if rest.is_empty() { String::new() } else { format!("... ({} more bytes)", rest.len()) };
     Reply::Bulk([kept, note.as_bytes()].concat().into())
 }

@@ -53,7 +53,8 @@ pub(crate) struct ConnectionState {
     pub(crate) databases: u16,
     /// [`Session::first_database`](crate::Session::first_database).
     pub(crate) first_database: u16,
-    /// Whether the user sees the connections of all users. It is set before each command of the connection.
+    /// Whether the user sees the connections of all users. It is set before each command of the
+    /// connection.
     pub(crate) is_administrator: bool,
     /// [`Session::is_tenant`](crate::Session::is_tenant), set at the same time.
     pub(crate) is_tenant: bool,
@@ -142,7 +143,8 @@ impl ConnectionState {
         self.subscribed != [0; 3]
     }
 
-    /// Whether the client treats the nodes as a Redis Cluster, in which each primary has only its own data.
+    /// Whether the client treats the nodes as a Redis Cluster, in which each primary has only its
+    /// own data.
     pub(crate) fn is_cluster_client(&self) -> bool {
         // The client of a Unix socket may reach no other node.
         self.port.config.redirects

@@ -1,6 +1,7 @@
 //! How often each command was executed on a port, and how long clients waited for it.
 //!
-//! Commands that arrive together are executed together. So they are counted together, and share the time.
+//! Commands that arrive together are executed together. So they are counted together, and share the
+//! time.
 
 use bytes::Bytes;
 use quorate_redis_data::{Spec, commands};
@@ -28,7 +29,14 @@ const TIMES: usize = 26;
 impl Counter {
     fn new(name: &'static str) -> Counter {
         let [calls, failed, rejected, micros] = std::array::from_fn(|_| AtomicU64::new(0));
-        Counter { name, calls, failed, rejected, micros, by_time: [const { AtomicU64::new(0) }; TIMES] }
+        Counter {
+            name,
+            calls,
+            failed,
+            rejected,
+            micros,
+            by_time: [const { AtomicU64::new(0) }; TIMES],
+        }
     }
 
     /// The time that this share of the calls has not exceeded.
@@ -62,7 +70,8 @@ pub(crate) struct Statistics {
 impl Statistics {
     /// With these server commands.
     pub(crate) fn new(server: impl Iterator<Item = &'static str>) -> Statistics {
-        let counters = commands().iter().map(|spec| spec.name).chain(server).map(Counter::new).collect();
+        let counters =
+            commands().iter().map(|spec| spec.name).chain(server).map(Counter::new).collect();
         Statistics { counters, errors: Mutex::default() }
     }
 
@@ -110,7 +119,8 @@ impl Statistics {
     pub(crate) fn replied(&self, reply: &Reply) {
         let Reply::Error(text) = reply else { return };
         let code = text.split(|byte| *byte == b' ').next().unwrap_or_default();
-        let code = String::from_utf8_lossy(&code[..code.len().min(CODE_LEN_MAX_BYTES)]).into_owned();
+        let code =
+            String::from_utf8_lossy(&code[..code.len().min(CODE_LEN_MAX_BYTES)]).into_owned();
         let mut errors = self.errors.hold();
         if errors.len() < ERRORS_MAX || errors.contains_key(&code) {
             *errors.entry(code).or_default() += 1;
@@ -124,18 +134,25 @@ impl Statistics {
 
     /// The lines of `INFO errorstats`.
     pub(crate) fn error_lines(&self) -> String {
-        self.errors.hold().iter().map(|(code, count)| format!("errorstat_{code}:count={count}\r\n")).collect()
+        self.errors
+            .hold()
+            .iter()
+            .map(|(code, count)| format!("errorstat_{code}:count={count}\r\n"))
+            .collect()
     }
 
-    /// The reply to `LATENCY HISTOGRAM`: for each of these commands, or for all, the number of calls up to each bound
-    /// in microseconds.
+    /// The reply to `LATENCY HISTOGRAM`: for each of these commands, or for all, the number of
+    /// calls up to each bound in microseconds.
     pub(crate) fn histograms(&self, names: &[Bytes]) -> Reply {
         let is_wanted = |counter: &&Counter| {
             let is_named = |name: &Bytes| {
                 let (container, _) = counter.name.split_once('|').unwrap_or((counter.name, ""));
-                [counter.name, container].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
+                [counter.name, container]
+                    .iter()
+                    .any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
             };
-            counter.calls.load(Ordering::Relaxed) > 0 && (names.is_empty() || names.iter().any(is_named))
+            counter.calls.load(Ordering::Relaxed) > 0
+                && (names.is_empty() || names.iter().any(is_named))
         };
         let histogram = |counter: &Counter| {
             let mut calls = 0;
@@ -159,7 +176,9 @@ impl Statistics {
     /// The lines of `INFO latencystats`. Each value is rounded up to a power of two.
     pub(crate) fn latency_lines(&self) -> String {
         let mut lines = String::new();
-        for counter in self.counters.iter().filter(|counter| counter.calls.load(Ordering::Relaxed) > 0) {
+        for counter in
+            self.counters.iter().filter(|counter| counter.calls.load(Ordering::Relaxed) > 0)
+        {
             let [p50, p99, p999] = [500, 990, 999].map(|permille| counter.quantile_us(permille));
             let _ = write!(
                 lines,

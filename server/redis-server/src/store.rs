@@ -1,7 +1,7 @@
 //! The interface to the data.
 //!
-//! The front end handles connections and the protocol. Data and permissions are behind two small traits, so that the
-//! replicated store and an in-memory store can serve the same clients.
+//! The front end handles connections and the protocol. Data and permissions are behind two small
+//! traits, so that the replicated store and an in-memory store can serve the same clients.
 
 use crate::failure::CommandFailure;
 use crate::info::{Address, Info};
@@ -23,7 +23,8 @@ pub struct DumpFile {
     pub writing: tokio::task::JoinHandle<Result<(), Reply>>,
 }
 
-/// The names among which a connection finds its keyspace. Without any, it selects keyspaces by database numbers.
+/// The names among which a connection finds its keyspace. Without any, it selects keyspaces by
+/// database numbers.
 pub type Homes = Arc<BTreeSet<String>>;
 
 /// The databases for the Redis clients of a node. Clones share everything.
@@ -45,7 +46,8 @@ pub trait Store: Clone + Send + Sync + 'static {
         Some(GroupId::default())
     }
 
-    /// The id in the topics of this database. It stays the same when a conversion replaces the keyspace.
+    /// The id in the topics of this database. It stays the same when a conversion replaces the
+    /// keyspace.
     fn channels_id(&self, database: u16) -> Option<GroupId> {
         self.keyspace_id(database)
     }
@@ -53,11 +55,16 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// The number of databases. Clients select them by number, starting with 0.
     fn databases(&self) -> u16;
 
-    /// Unblocks the command of this client, as if it had timed out. Returns whether one was blocked.
+    /// Unblocks the command of this client, as if it had timed out. Returns whether one was
+    /// blocked.
     fn unblock(&self, client: u64) -> impl Future<Output = bool> + Send;
 
     /// Subscribes a client. Returns when all nodes send it the messages for these topics.
-    fn subscribe(&self, client: &Arc<dyn Subscriber>, topics: &[Topic]) -> impl Future<Output = ()> + Send;
+    fn subscribe(
+        &self,
+        client: &Arc<dyn Subscriber>,
+        topics: &[Topic],
+    ) -> impl Future<Output = ()> + Send;
 
     /// Ends subscriptions. Topics that the client has not subscribed to are ignored.
     fn unsubscribe(&self, client: u64, topics: &[Topic]);
@@ -65,7 +72,8 @@ pub trait Store: Clone + Send + Sync + 'static {
     /// Sends a message to the subscribers on all nodes, and returns how many there are.
     fn publish(&self, message: &Message) -> usize;
 
-    /// Sets on all nodes which changes of keys are published. Returns when all of them know about it.
+    /// Sets on all nodes which changes of keys are published. Returns when all of them know about
+    /// it.
     fn set_notifications(&self, notifications: Notifications) -> impl Future<Output = ()> + Send;
 
     /// Pauses the commands of clients on all nodes. Returns when all of them know about it.
@@ -104,25 +112,32 @@ pub trait Store: Clone + Send + Sync + 'static {
         false
     }
 
-    /// Whether this login is still valid. It is not if the user was deleted, or has another password now.
+    /// Whether this login is still valid. It is not if the user was deleted, or has another
+    /// password now.
     fn accepts(&self, login: &Login) -> bool;
 
-    /// Writes a dump file (RDB) of the keyspace that contains this database. The user must be allowed to read
-    /// everything. With `only_led`, it lacks the shards that other nodes lead, like that of a primary of a Redis
-    /// Cluster.
+    /// Writes a dump file (RDB) of the keyspace that contains this database. The user must be
+    /// allowed to read everything. With `only_led`, it lacks the shards that other nodes lead, like
+    /// that of a primary of a Redis Cluster.
     ///
     /// # Errors
     /// The error reply.
-    fn dump(&self, database: u16, only_led: bool) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
+    fn dump(
+        &self,
+        database: u16,
+        only_led: bool,
+    ) -> impl Future<Output = Result<DumpFile, Reply>> + Send;
 
     /// About how much memory the data needs, for each shard of each keyspace.
     fn usage(&self) -> Vec<ShardUsage>;
 
-    /// Whether this database evicts keys. Then only its leader decides whether there is memory for a write.
+    /// Whether this database evicts keys. Then only its leader decides whether there is memory for
+    /// a write.
     fn evicts(&self, database: u16) -> bool;
 
-    /// Whether this node cannot execute writes in this database, while other nodes may: it reaches no leader of the
-    /// keyspace or too few replicas, it is in a minority that lacks some shards, or its disk has failed.
+    /// Whether this node cannot execute writes in this database, while other nodes may: it reaches
+    /// no leader of the keyspace or too few replicas, it is in a minority that lacks some shards,
+    /// or its disk has failed.
     fn is_cut_off(&self, database: u16) -> bool;
 
     /// Whether the keyspace of this database declares reads that need no leader.
@@ -151,16 +166,22 @@ pub trait Session: Send + 'static {
         true
     }
 
-    /// Executes `SETUSER`, `GETUSER`, `DELUSER`, `LIST` or `USERS` of `ACL` for an administrator. The arguments begin
-    /// with that name.
-    fn manage_users(&mut self, _database: u16, _arguments: &[Bytes]) -> impl Future<Output = Reply> + Send {
+    /// Executes `SETUSER`, `GETUSER`, `DELUSER`, `LIST` or `USERS` of `ACL` for an administrator.
+    /// The arguments begin with that name.
+    fn manage_users(
+        &mut self,
+        _database: u16,
+        _arguments: &[Bytes],
+    ) -> impl Future<Output = Reply> + Send {
         async { Reply::error("ERR this store has no users") }
     }
 
-    /// Whether the client may change server settings, and see and close the connections of other users.
+    /// Whether the client may change server settings, and see and close the connections of other
+    /// users.
     fn may_administer(&self) -> bool;
 
-    /// Whether `CONFIG SET notify-keyspace-events` of this user changes the setting of the keyspace with this database.
+    /// Whether `CONFIG SET notify-keyspace-events` of this user changes the setting of the keyspace
+    /// with this database.
     fn has_own_notifications(&self, _database: u16) -> bool {
         false
     }
@@ -192,17 +213,22 @@ pub trait Session: Send + 'static {
         Homes::default()
     }
 
-    /// The number that database 0 stands for. A keyspace with one number has its keys under that one.
+    /// The number that database 0 stands for. A keyspace with one number has its keys under that
+    /// one.
     fn first_database(&self) -> u16 {
         0
     }
 
     /// Uses only the keyspace with this name from now on. After an error, nothing has changed.
-    fn enter(&mut self, _keyspace: &str) -> impl Future<Output = Result<(), CommandFailure>> + Send {
+    fn enter(
+        &mut self,
+        _keyspace: &str,
+    ) -> impl Future<Output = Result<(), CommandFailure>> + Send {
         async { Err(RequestFailure::NoKeyspace.into()) }
     }
 
-    /// Admits a request for the channels of the keyspace that contains this database, and returns its id.
+    /// Admits a request for the channels of the keyspace that contains this database, and returns
+    /// its id.
     fn use_channels(
         &mut self,
         _database: u16,
@@ -210,7 +236,8 @@ pub trait Session: Send + 'static {
         async { Ok(GroupId::default()) }
     }
 
-    /// Records a command in the audit log, if it belongs there. [`Session::execute`] records data commands itself.
+    /// Records a command in the audit log, if it belongs there. [`Session::execute`] records data
+    /// commands itself.
     fn audit(&self, _name: &str, _database: u16, _arguments: &[Bytes], _reply: Option<&Reply>) {}
 
     /// Whether the user may receive the messages of a topic.
@@ -224,9 +251,9 @@ pub trait Session: Send + 'static {
     /// Whether the user may send this message.
     fn may_publish(&self, message: &Message) -> bool;
 
-    /// The leader's address for a key in this database, if it is another node that serves Redis clients. `None` if this
-    /// node can execute the read or write without the leader. A node that is cut off names a member that it does not
-    /// reach, because the leader must be among those.
+    /// The leader's address for a key in this database, if it is another node that serves Redis
+    /// clients. `None` if this node can execute the read or write without the leader. A node that
+    /// is cut off names a member that it does not reach, because the leader must be among those.
     fn leader_elsewhere(&self, database: u16, key: &Bytes, is_read: bool) -> Option<Address>;
 
     /// Whether [merged](Command::begin_merged) transactions are worth trying in this database.
@@ -239,8 +266,9 @@ pub trait Session: Send + 'static {
         0
     }
 
-    /// Whether `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see only the shards that this node leads. Clients of Redis
-    /// Cluster send them to every primary, and merge the replies. A new session sees all shards.
+    /// Whether `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` see only the shards that this node leads.
+    /// Clients of Redis Cluster send them to every primary, and merge the replies. A new session
+    /// sees all shards.
     fn list_only_own_shards(&mut self, is_limited: bool);
 
     /// Logs in, if the password is correct. Otherwise, nothing changes.
@@ -250,8 +278,8 @@ pub trait Session: Send + 'static {
         password: &Bytes,
     ) -> impl Future<Output = Result<(), AuthFailure>> + Send;
 
-    /// Waits until `copies` other nodes have everything that this session wrote to the database, at most for `timeout`.
-    /// Returns how many have it.
+    /// Waits until `copies` other nodes have everything that this session wrote to the database, at
+    /// most for `timeout`. Returns how many have it.
     fn wait_for_replicas(
         &mut self,
         database: u16,
@@ -259,13 +287,16 @@ pub trait Session: Send + 'static {
         timeout: Option<Duration>,
     ) -> impl Future<Output = usize> + Send;
 
-    /// How many nodes the reads and writes of this session need, in databases without a leader. `None`: as declared.
+    /// How many nodes the reads and writes of this session need, in databases without a leader.
+    /// `None`: as declared.
     fn quorum(&mut self) -> &mut Quorum;
 
-    /// The maximum staleness of this session's reads, in databases with a leader. `None`: as declared.
+    /// The maximum staleness of this session's reads, in databases with a leader. `None`: as
+    /// declared.
     fn max_staleness(&mut self) -> &mut Option<Duration>;
 
-    /// A token for everything that this session has seen. With it, another session sees at least as much.
+    /// A token for everything that this session has seen. With it, another session sees at least as
+    /// much.
     fn token(&mut self) -> impl Future<Output = Result<Bytes, CommandFailure>> + Send;
 
     /// From now on, this session sees at least what the token stands for.
@@ -274,26 +305,35 @@ pub trait Session: Send + 'static {
     /// The error reply, if the token is invalid.
     fn resume(&mut self, token: &[u8]) -> Result<(), Reply>;
 
-    /// Begins a request without a blocking command, and leaves it unchanged. Returns its response and its duration, if
-    /// it needs no wait. Otherwise, it may have been executed, and must be the next one for [`Session::execute`].
-    fn begin(&mut self, _now: std::time::Instant, _request: &mut Request) -> Option<(Response, Duration)> {
+    /// Begins a request without a blocking command, and leaves it unchanged. Returns its response
+    /// and its duration, if it needs no wait. Otherwise, it may have been executed, and must be the
+    /// next one for [`Session::execute`].
+    fn begin(
+        &mut self,
+        _now: std::time::Instant,
+        _request: &mut Request,
+    ) -> Option<(Response, Duration)> {
         None
     }
 
-    /// Executes a request after all previous ones. A blocking command must be the only one in a request. If its future
-    /// is dropped, it is unblocked, and an element that was taken for it is put back. Other commands may still be
-    /// executed after their future was dropped.
+    /// Executes a request after all previous ones. A blocking command must be the only one in a
+    /// request. If its future is dropped, it is unblocked, and an element that was taken for it is
+    /// put back. Other commands may still be executed after their future was dropped.
     ///
-    /// If a single command is rejected, its reply is an error ([`CommandFailure::reply`]). An error of this function
-    /// concerns all commands.
-    fn execute(&mut self, request: Request) -> impl Future<Output = Result<Response, CommandFailure>> + Send;
+    /// If a single command is rejected, its reply is an error ([`CommandFailure::reply`]). An error
+    /// of this function concerns all commands.
+    fn execute(
+        &mut self,
+        request: Request,
+    ) -> impl Future<Output = Result<Response, CommandFailure>> + Send;
 }
 
 /// A user who has logged in.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Login {
     pub user: String,
-    /// Identifies the user's password. It changes with it, and is never used again if the user is deleted.
+    /// Identifies the user's password. It changes with it, and is never used again if the user is
+    /// deleted.
     pub since: u64,
 }
 

@@ -2,10 +2,12 @@
 //!
 //! Arity and flags are the same as in `COMMAND INFO` of Redis 8.8; a test compares them.
 
-use crate::commands::{client, cluster, command, config, connection, info, pubsub, sentinel, server};
+use crate::commands::{
+    client, cluster, command, config, connection, info, pubsub, sentinel, server,
+};
 use crate::server_command::flag::{
-    ADMIN, ALLOW_BUSY, BLOCKING, DENYOOM, FAST, LOADING, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI, NOSCRIPT,
-    PUBSUB, SKIP_SLOWLOG, STALE,
+    ADMIN, ALLOW_BUSY, BLOCKING, DENYOOM, FAST, LOADING, NO_ASYNC_LOADING, NO_AUTH, NO_MULTI,
+    NOSCRIPT, PUBSUB, SKIP_SLOWLOG, STALE,
 };
 use crate::server_command::{Run, ServerCommand, Step};
 use crate::statistics::Statistics;
@@ -209,7 +211,10 @@ pub(crate) fn find(request: &[Bytes]) -> Found {
     if own.takes(request.len()) {
         Found::ServerCommand(own)
     } else {
-        Found::Refused(Reply::error(format!("ERR wrong number of arguments for '{}' command", own.name)))
+        Found::Refused(Reply::error(format!(
+            "ERR wrong number of arguments for '{}' command",
+            own.name
+        )))
     }
 }
 
@@ -222,16 +227,24 @@ mod tests {
     fn every_command_is_found() {
         assert!(COMMANDS.is_sorted_by_key(|command| command.name));
         assert!(COMMANDS.iter().all(|command| command.name.len() <= NAME_LEN_MAX_BYTES));
-        assert!(COMMANDS.iter().all(|command| quorate_redis_data::find(command.name.as_bytes()).is_none()));
+        assert!(
+            COMMANDS
+                .iter()
+                .all(|command| quorate_redis_data::find(command.name.as_bytes()).is_none())
+        );
     }
 
     /// The compatibility page lists exactly these commands.
     #[test]
     fn the_page_lists_the_table() {
         let page = include_str!("../../../docs/reference/redis.md");
-        let row = |title: &&str| page.lines().find_map(|line| line.strip_prefix(&format!("| {title} | ")));
-        let rows = ["connection", "publish/subscribe", "server", "transactions"].iter().filter_map(row);
-        let listed: BTreeSet<&str> = rows.flat_map(|row| row.trim_end_matches(" |").split(' ')).collect();
+        let row = |title: &&str| {
+            page.lines().find_map(|line| line.strip_prefix(&format!("| {title} | ")))
+        };
+        let rows =
+            ["connection", "publish/subscribe", "server", "transactions"].iter().filter_map(row);
+        let listed: BTreeSet<&str> =
+            rows.flat_map(|row| row.trim_end_matches(" |").split(' ')).collect();
         let known = COMMANDS.iter().map(|command| command.name).filter(|name| !name.contains('|'));
         assert_eq!(listed, known.collect());
     }

@@ -1,11 +1,11 @@
 //! The threads that serve connections.
 //!
-//! **Problem.** A small request costs less than waking a thread. A pool with work stealing wakes threads for nearly
-//! every request of a client that sends one at a time. **Idea.** Each thread has its own event loop, and a connection
-//! stays on its thread.
+//! **Problem.** A small request costs less than waking a thread. A pool with work stealing wakes
+//! threads for nearly every request of a client that sends one at a time. **Idea.** Each thread has
+//! its own event loop, and a connection stays on its thread.
 //!
-//! Every request has a timeout. For each timer that is earlier than all others, tokio wakes the loop with a system
-//! call. So each loop has a timer that is always earlier.
+//! Every request has a timeout. For each timer that is earlier than all others, tokio wakes the
+//! loop with a system call. So each loop has a timer that is always earlier.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -33,14 +33,15 @@ pub struct Threads {
 }
 
 impl Threads {
-    /// Starts this number of threads with names like `name-0`; at least one. They call `before_sleep` whenever no task
-    /// is ready.
+    /// Starts this number of threads with names like `name-0`; at least one. They call
+    /// `before_sleep` whenever no task is ready.
     ///
     /// # Errors
     /// If the operating system has no more threads or files.
     pub fn start(name: &str, count: usize, before_sleep: fn()) -> io::Result<Threads> {
         let loops = (0..count.max(1)).map(|number| {
-            let runtime = Builder::new_current_thread().enable_all().on_thread_park(before_sleep).build()?;
+            let runtime =
+                Builder::new_current_thread().enable_all().on_thread_park(before_sleep).build()?;
             let handle = runtime.handle().clone();
             let (end, ended) = oneshot::channel();
             let always_near = async {

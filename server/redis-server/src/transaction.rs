@@ -1,7 +1,7 @@
 //! Commands between `MULTI` and `EXEC`.
 //!
-//! They are checked when they arrive, so that errors are reported immediately and abort the transaction. `EXEC`
-//! executes all with a single request to the store.
+//! They are checked when they arrive, so that errors are reported immediately and abort the
+//! transaction. `EXEC` executes all with a single request to the store.
 
 use crate::server_command::ServerCommand;
 use bytes::Bytes;
@@ -69,7 +69,8 @@ impl Transaction {
         self.len_bytes + self.other_bytes
     }
 
-    /// Queues a command; false if there are too many, or if their arguments are longer than `max_len_bytes`.
+    /// Queues a command; false if there are too many, or if their arguments are longer than
+    /// `max_len_bytes`.
     pub(crate) fn push(&mut self, queued: Queued, max_len_bytes: usize) -> bool {
         let arguments = match &queued {
             Queued::Data(command) => command.arguments(),
@@ -86,15 +87,20 @@ impl Transaction {
         is_taken
     }
 
-    /// Copies the arguments out of the read buffers. A transaction can stay open for a long time, and each argument
-    /// would keep its whole buffer.
+    /// Copies the arguments out of the read buffers. A transaction can stay open for a long time,
+    /// and each argument would keep its whole buffer.
     pub(crate) fn detach(&mut self) {
-        let copied =
-            |arguments: &[Bytes]| arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect();
+        let copied = |arguments: &[Bytes]| {
+            arguments.iter().map(|argument| Bytes::copy_from_slice(argument)).collect()
+        };
         for queued in &mut self.queued[self.detached..] {
             match queued {
                 Queued::Data(command) => {
-                    let again = Command::new(command.spec(), copied(command.arguments()), command.database());
+                    let again = Command::new(
+                        command.spec(),
+                        copied(command.arguments()),
+                        command.database(),
+                    );
                     *command = again.expect("the number of arguments was right before");
                 }
                 Queued::ServerCommand(_, arguments) => *arguments = copied(arguments),

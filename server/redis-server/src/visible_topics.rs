@@ -9,7 +9,8 @@ pub(crate) struct VisibleTopics<'a> {
     pub(crate) broker: &'a Broker,
     pub(crate) keyspace: GroupId,
     pub(crate) may_see: &'a dyn Fn(&Topic) -> bool,
-    /// Whether only the subscribers on this node count. Clients of Redis Cluster add up the replies of all nodes.
+    /// Whether only the subscribers on this node count. Clients of Redis Cluster add up the replies
+    /// of all nodes.
     pub(crate) is_local: bool,
 }
 

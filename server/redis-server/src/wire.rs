@@ -1,13 +1,15 @@
 //! Input and output buffers of a connection.
 //!
-//! **Problem.** A request costs little more than the system calls that receive it and send the reply. **Idea.** One
-//! read receives all waiting requests, and one write sends all their replies. Buffers grow with the traffic, and an
-//! idle connection uses almost no memory.
+//! **Problem.** A request costs little more than the system calls that receive it and send the
+//! reply. **Idea.** One read receives all waiting requests, and one write sends all their replies.
+//! Buffers grow with the traffic, and an idle connection uses almost no memory.
 //!
-//! A client may send many requests before it reads any reply. If the replies then fill the network's buffers, both
-//! sides would wait for each other. So input is read even while output waits.
+//! A client may send many requests before it reads any reply. If the replies then fill the
+//! network's buffers, both sides would wait for each other. So input is read even while output
+//! waits.
 //!
-//! **Invariant:** at most [`BufferLimits::ahead_len_bytes`] are read ahead, plus one incomplete request.
+//! **Invariant:** at most [`BufferLimits::ahead_len_bytes`] are read ahead, plus one incomplete
+//! request.
 
 use crate::client_memory::MemoryGuard;
 use quorate_resp::RequestParser;
@@ -36,8 +38,8 @@ pub(crate) struct BufferLimits {
 }
 
 impl BufferLimits {
-    /// After authentication. Some clients send a whole pipeline before they read a reply. All clients share a smaller
-    /// limit (see [`MemoryGuard`]).
+    /// After authentication. Some clients send a whole pipeline before they read a reply. All
+    /// clients share a smaller limit (see [`MemoryGuard`]).
     pub(crate) const AUTHENTICATED: BufferLimits =
         BufferLimits { ahead_len_bytes: 1 << 30, output_len_bytes: 256 << 10 };
     /// Before authentication.
@@ -121,20 +123,21 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
         poll_fn(|context| self.poll_flush(context)).await
     }
 
-    /// Sends all output and closes the connection properly: otherwise, a TLS client reports a truncation attack.
+    /// Sends all output and closes the connection properly: otherwise, a TLS client reports a
+    /// truncation attack.
     pub(crate) async fn close(&mut self) -> io::Result<()> {
         self.flush().await?;
         self.stream.shutdown().await
     }
 
-    /// Returns when the client closes the connection. This detects clients that disconnect while their command is
-    /// blocked. Input that arrives in the meantime is kept.
+    /// Returns when the client closes the connection. This detects clients that disconnect while
+    /// their command is blocked. Input that arrives in the meantime is kept.
     pub(crate) async fn ended(&mut self) {
         poll_fn(|context| self.poll_ended(context)).await;
     }
 
-    /// Whether the client has closed the connection. The event loop runs first, so that everything before this call is
-    /// known.
+    /// Whether the client has closed the connection. The event loop runs first, so that everything
+    /// before this call is known.
     pub(crate) async fn has_ended(&mut self) -> bool {
         tokio::task::yield_now().await;
         poll_fn(|context| Poll::Ready(self.poll_ended(context).is_ready())).await
@@ -168,7 +171,8 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Wire<T> {
                 Poll::Ready(written) => self.written += written,
                 Poll::Pending => {
                     self.count();
-                    // This only registers for the next wakeup; missing input is handled when it is needed.
+                    // This only registers for the next wakeup; missing input is handled when it is
+                    // needed.
                     let _ = self.poll_ended(context);
                     return Poll::Pending;
                 }

@@ -1,4 +1,5 @@
-//! What health needs from the files of a node: the events of earlier runs, and whether the next start would work.
+//! What health needs from the files of a node: the events of earlier runs, and whether the next
+//! start would work.
 //!
 //! It has its own thread, because a failing disk can block it.
 
@@ -14,7 +15,8 @@ use tracing::subscriber::{NoSubscriber, with_default};
 const EVENTS_FILE: &str = "events.json";
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// Records the start, and keeps probing until the process ends. `check_settings` reads the files that a start reads.
+/// Records the start, and keeps probing until the process ends. `check_settings` reads the files
+/// that a start reads.
 pub(crate) fn start(
     node: &Handle,
     monitor: Arc<Monitor>,
@@ -24,7 +26,12 @@ pub(crate) fn start(
     let path = dir.join(EVENTS_FILE);
     // The events only inform operators, so a damaged file is ignored.
     let earlier = fs::read(&path).ok().and_then(|json| serde_json::from_slice(&json).ok());
-    monitor.tracker.hold().start(node.name(), node.unix_s(), node.has_crashed(), earlier.unwrap_or_default());
+    monitor.tracker.hold().start(
+        node.name(),
+        node.unix_s(),
+        node.has_crashed(),
+        earlier.unwrap_or_default(),
+    );
     let run = move || {
         // The start has logged their warnings.
         let check_settings = || with_default(NoSubscriber::new(), &check_settings);

@@ -19,7 +19,10 @@ pub const USUAL: [&str; 10] = [
 /// The heading of a flag that has none yet, by a part of its name.
 const HEADINGS: [(&str, &[&str]); 3] = [
     ("Addresses", &["listen-", "advertise-", "unix-", "redis-followers"]),
-    ("Cluster", &["cluster-", "members-", "region", "weight", "election-", "lease-", "phi-", "repair-"]),
+    (
+        "Cluster",
+        &["cluster-", "members-", "region", "weight", "election-", "lease-", "phi-", "repair-"],
+    ),
     ("HTTP and sagas", &["cors", "console", "host-", "saga-"]),
 ];
 
@@ -33,5 +36,6 @@ pub fn place(flag: Arg) -> Arg {
         return flag.hide_short_help(true);
     }
     let found = HEADINGS.iter().find(|(_, parts)| parts.iter().any(|part| long.contains(part)));
-    flag.help_heading(found.map_or("Limits and storage", |(heading, _)| heading)).hide_short_help(true)
+    flag.help_heading(found.map_or("Limits and storage", |(heading, _)| heading))
+        .hide_short_help(true)
 }

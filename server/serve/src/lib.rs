@@ -1,7 +1,8 @@
-//! Assembles a running node from its settings: ports, TLS, authentication, limits, traces and signals.
+//! Assembles a running node from its settings: ports, TLS, authentication, limits, traces and
+//! signals.
 //!
-//! Each struct of settings is both a group of flags and a part of the configuration file. [`node`] starts one node.
-//! Local clusters start several nodes in a process, with the same modules.
+//! Each struct of settings is both a group of flags and a part of the configuration file. [`node`]
+//! starts one node. Local clusters start several nodes in a process, with the same modules.
 
 #![forbid(unsafe_code)]
 

@@ -17,21 +17,23 @@ pub(crate) struct LimitArgs {
     /// Maximum size of a write request [default: 1.5mb]
     #[arg(long, value_name = "SIZE")]
     max_request_bytes: Option<Size>,
-    /// Maximum number of comparisons, and of operations in each branch of a transaction [default: 128]
+    /// Maximum number of comparisons, and of operations in each branch of a transaction [default:
+    /// 128]
     #[arg(long, value_name = "N")]
     max_txn_ops: Option<usize>,
-    /// Reject writes that add data while less than this is free on the disk [default: 256mb; on a smaller
-    /// disk 5 %, but at least 128mb or a third]
+    /// Reject writes that add data while less than this is free on the disk [default: 256mb; on a
+    /// smaller disk 5 %, but at least 128mb or a third]
     #[arg(long, value_name = "SIZE")]
     disk_reserve_bytes: Option<Size>,
     /// Maximum size of the log while it keeps entries for a member that catches up [default: 4gb]
     #[arg(long, value_name = "SIZE")]
     log_retention_bytes: Option<Size>,
-    /// Size of write buffers and log segments, from 64kb to 256mb. Smaller ones need less memory and disk
-    /// space, and more CPU time [default: 16mb]
+    /// Size of write buffers and log segments, from 64kb to 256mb. Smaller ones need less memory
+    /// and disk space, and more CPU time [default: 16mb]
     #[arg(long, value_name = "SIZE")]
     segment_bytes: Option<Size>,
-    /// Interval between progress notifications for watchers without events, if they requested them [default: 10m]
+    /// Interval between progress notifications for watchers without events, if they requested them
+    /// [default: 10m]
     #[arg(long, value_name = "TIME")]
     watch_progress_notify_interval: Option<String>,
     /// Directory of the audit log [default: audit in the data directory]
@@ -62,7 +64,8 @@ impl LimitArgs {
                 "--segment-bytes: {segment_bytes} must be from {min} to {max}"
             )));
         }
-        let log_retention_bytes = self.log_retention_bytes.map_or(default.log_retention_bytes, |size| size.0);
+        let log_retention_bytes =
+            self.log_retention_bytes.map_or(default.log_retention_bytes, |size| size.0);
         Ok(StorageOptions {
             reserve_bytes: self.disk_reserve_bytes.map(|size| size.0),
             segment_bytes,
@@ -80,7 +83,9 @@ impl LimitArgs {
         let interval = duration(text).ok().filter(|interval| *interval >= PROGRESS_INTERVAL_MIN);
         interval.map(Some).ok_or_else(|| {
             let flag = "--watch-progress-notify-interval";
-            Failure::Usage(format!("{flag}: {text:?} must be a time of at least 100ms, such as 10m"))
+            Failure::Usage(format!(
+                "{flag}: {text:?} must be a time of at least 100ms, such as 10m"
+            ))
         })
     }
 }
@@ -99,7 +104,8 @@ mod tests {
         args.apply(&mut options);
         assert_eq!((options.txn_operations_max, options.max_request_len_bytes), (1000, 3 << 19));
         assert_eq!(args.watch_progress_interval().ok(), Some(Some(Duration::from_secs(60))));
-        let short: LimitArgs = toml::from_str("watch-progress-notify-interval = \"1ms\"").expect("valid");
+        let short: LimitArgs =
+            toml::from_str("watch-progress-notify-interval = \"1ms\"").expect("valid");
         assert!(short.watch_progress_interval().is_err());
     }
 }

@@ -15,15 +15,16 @@ const DEFAULT_SOCKET_MODE: u32 = 0o600;
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) struct ListenArgs {
-    /// Addresses to listen on for clients, comma-separated; unix://PATH is a Unix socket [default: 127.0.0.1:2379]
+    /// Addresses to listen on for clients, comma-separated; unix://PATH is a Unix socket [default:
+    /// 127.0.0.1:2379]
     #[arg(long, value_name = "HOST:PORT,…")]
     listen_client: Option<String>,
-    /// Addresses for HTTP clients, comma-separated; the client port then serves only gRPC [default: the client port
-    /// serves both]
+    /// Addresses for HTTP clients, comma-separated; the client port then serves only gRPC [default:
+    /// the client port serves both]
     #[arg(long, value_name = "HOST:PORT,…")]
     listen_client_http: Option<String>,
-    /// Additional addresses for /metrics and health checks, comma-separated; plain text, unless an address starts with
-    /// https:// [default: none]
+    /// Additional addresses for /metrics and health checks, comma-separated; plain text, unless an
+    /// address starts with https:// [default: none]
     #[arg(long, value_name = "HOST:PORT,…")]
     listen_metrics: Option<String>,
     /// Permissions of Unix sockets, in octal; clients need the permission to write [default: 600]
@@ -55,7 +56,9 @@ impl ListenArgs {
     pub(crate) fn socket_mode(&self) -> Result<u32, Failure> {
         let Some(text) = &self.unix_socket_mode else { return Ok(DEFAULT_SOCKET_MODE) };
         let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
-        mode.ok_or_else(|| Failure::Usage(format!("--unix-socket-mode: {text:?} is not a mode such as 660")))
+        mode.ok_or_else(|| {
+            Failure::Usage(format!("--unix-socket-mode: {text:?} is not a mode such as 660"))
+        })
     }
 
     /// The addresses to listen on.
@@ -79,14 +82,20 @@ impl Endpoint {
     fn new(address: &str, port: Port) -> Self {
         if let Some((scheme @ ("unix" | "unixs"), path)) = address.split_once("://") {
             let needs_tls = scheme == "unixs";
-            return Endpoint { address: format!("unix://{path}"), port, is_secure: needs_tls, needs_tls };
+            return Endpoint {
+                address: format!("unix://{path}"),
+                port,
+                is_secure: needs_tls,
+                needs_tls,
+            };
         }
         let needs_tls = address.starts_with("https://");
-        let (address, is_secure) = match (address.strip_prefix("https://"), address.strip_prefix("http://")) {
-            (Some(rest), _) => (rest, true),
-            (None, Some(rest)) => (rest, false),
-            (None, None) => (address, port != Port::Metrics),
-        };
+        let (address, is_secure) =
+            match (address.strip_prefix("https://"), address.strip_prefix("http://")) {
+                (Some(rest), _) => (rest, true),
+                (None, Some(rest)) => (rest, false),
+                (None, None) => (address, port != Port::Metrics),
+            };
         Endpoint { address: address.trim_end_matches('/').to_owned(), port, is_secure, needs_tls }
     }
 
@@ -138,18 +147,23 @@ impl Endpoints {
     /// A [`Failure`] that names the address.
     pub(crate) fn bind(&self, socket_mode: u32) -> Result<Ports, Failure> {
         let listen = |address: &str| match unix_path(address) {
-            Some(path) => Ok(ClientSockets { tcp: None, unix: Some(UnixSocket::bind(path, socket_mode)?) }),
+            Some(path) => {
+                Ok(ClientSockets { tcp: None, unix: Some(UnixSocket::bind(path, socket_mode)?) })
+            }
             None => TcpListener::bind(address).map(ClientSockets::from),
         };
         let bind = |endpoint: &Endpoint| match listen(&endpoint.address) {
             Ok(sockets) => Ok((sockets, endpoint.clone())),
-            Err(error) if error.kind() == io::ErrorKind::InvalidInput => Err(Failure::Usage(format!(
-                "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
+            Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+                Err(Failure::Usage(format!(
+                    "{:?} is no address to listen on: use HOST:PORT, such as 127.0.0.1:2379",
+                    endpoint.address
+                )))
+            }
+            Err(error) => Err(Failure::new(format!(
+                "cannot listen for clients on {}: {error}",
                 endpoint.address
             ))),
-            Err(error) => {
-                Err(Failure::new(format!("cannot listen for clients on {}: {error}", endpoint.address)))
-            }
         };
         Ok(Ports(self.0.iter().map(bind).collect::<Result<_, _>>()?))
     }
@@ -160,18 +174,21 @@ impl Endpoints {
 pub(crate) struct Ports(Vec<(ClientSockets, Endpoint)>);
 
 impl Ports {
-    /// The URLs for client requests. See [`reachable`]. Other machines cannot reach Unix sockets, so these are only
-    /// listed if there is nothing else.
+    /// The URLs for client requests. See [`reachable`]. Other machines cannot reach Unix sockets,
+    /// so these are only listed if there is nothing else.
     pub(crate) fn client_urls(&self, has_tls: bool, peer_address: &str) -> Vec<String> {
         let calls = self.0.iter().filter(|(_, endpoint)| endpoint.port.takes_calls());
         if calls.clone().all(|(sockets, _)| sockets.tcp.is_none()) {
             return calls.map(|(_, endpoint)| endpoint.url(has_tls)).collect();
         }
-        let addresses = calls
-            .filter_map(|(sockets, endpoint)| Some((sockets.tcp.as_ref()?.local_addr().ok()?, endpoint)));
-        let scheme = |endpoint: &Endpoint| if has_tls && endpoint.is_secure { "https" } else { "http" };
-        let url =
-            |(address, endpoint)| format!("{}://{}", scheme(endpoint), reachable(address, peer_address));
+        let addresses = calls.filter_map(|(sockets, endpoint)| {
+            Some((sockets.tcp.as_ref()?.local_addr().ok()?, endpoint))
+        });
+        let scheme =
+            |endpoint: &Endpoint| if has_tls && endpoint.is_secure { "https" } else { "http" };
+        let url = |(address, endpoint)| {
+            format!("{}://{}", scheme(endpoint), reachable(address, peer_address))
+        };
         addresses.map(url).collect()
     }
 
@@ -188,7 +205,8 @@ impl Ports {
     }
 }
 
-/// Where other machines reach a port. If the node listens on all interfaces, it is on the host of the peer address.
+/// Where other machines reach a port. If the node listens on all interfaces, it is on the host of
+/// the peer address.
 pub(crate) fn reachable(port: SocketAddr, peer_address: &str) -> String {
     match peer_address.rsplit_once(':') {
         Some((host, _)) if port.ip().is_unspecified() && !host.is_empty() => {
@@ -212,25 +230,38 @@ mod tests {
 
     #[test]
     fn each_address_gets_its_use() {
-        let check = |client: Option<&str>, http: Option<&str>, metrics: Option<&str>, expect: &str| {
-            let owned = |text: Option<&str>| text.map(str::to_owned);
-            let args = ListenArgs {
-                listen_client: owned(client),
-                listen_client_http: owned(http),
-                listen_metrics: owned(metrics),
-                unix_socket_mode: None,
+        let check =
+            |client: Option<&str>, http: Option<&str>, metrics: Option<&str>, expect: &str| {
+                let owned = |text: Option<&str>| text.map(str::to_owned);
+                let args = ListenArgs {
+                    listen_client: owned(client),
+                    listen_client_http: owned(http),
+                    listen_metrics: owned(metrics),
+                    unix_socket_mode: None,
+                };
+                let endpoints = args.endpoints();
+                let reported: Vec<String> = endpoints
+                    .0
+                    .iter()
+                    .map(|endpoint| {
+                        format!("{:?} {} {}", endpoint.port, endpoint.address, endpoint.is_secure)
+                    })
+                    .collect();
+                assert_eq!(reported.join(", "), expect);
             };
-            let endpoints = args.endpoints();
-            let reported: Vec<String> = endpoints
-                .0
-                .iter()
-                .map(|endpoint| format!("{:?} {} {}", endpoint.port, endpoint.address, endpoint.is_secure))
-                .collect();
-            assert_eq!(reported.join(", "), expect);
-        };
         check(None, None, None, "Clients 127.0.0.1:2379 true");
-        check(Some("unix:///a,unixs://b:0"), None, None, "Clients unix:///a false, Clients unix://b:0 true");
-        check(Some("a:1,b:2"), None, Some("c:3"), "Clients a:1 true, Clients b:2 true, Metrics c:3 false");
+        check(
+            Some("unix:///a,unixs://b:0"),
+            None,
+            None,
+            "Clients unix:///a false, Clients unix://b:0 true",
+        );
+        check(
+            Some("a:1,b:2"),
+            None,
+            Some("c:3"),
+            "Clients a:1 true, Clients b:2 true, Metrics c:3 false",
+        );
         check(
             Some("a:1"),
             Some("http://b:2/"),

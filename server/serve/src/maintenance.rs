@@ -10,18 +10,20 @@ use std::time::Duration;
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub struct MaintenanceArgs {
-    /// The `quota_bytes` of keyspaces with etcd keys that declare none; 0 means no limit [default: 0]
+    /// The `quota_bytes` of keyspaces with etcd keys that declare none; 0 means no limit [default:
+    /// 0]
     #[arg(long, value_name = "SIZE")]
     pub quota_backend_bytes: Option<Size>,
-    /// Compact history by age (`periodic`) or by number of revisions (`revision`) [default: periodic]
+    /// Compact history by age (`periodic`) or by number of revisions (`revision`) [default:
+    /// periodic]
     #[arg(long, value_name = "MODE")]
     pub auto_compaction_mode: Option<String>,
-    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 turns compaction off and
-    /// keeps everything [default: 1h, or 10000 revisions]
+    /// How much history to keep: a time such as 30m, or a number of hours or revisions; 0 turns
+    /// compaction off and keeps everything [default: 1h, or 10000 revisions]
     #[arg(long, value_name = "TIME|NUMBER")]
     pub auto_compaction_retention: Option<String>,
-    /// Copy the shards of a member to other members when it has not responded for this long; 0 turns this off
-    /// [default: 10m]
+    /// Copy the shards of a member to other members when it has not responded for this long; 0
+    /// turns this off [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub repair_after: Option<String>,
 }
@@ -39,7 +41,10 @@ impl MaintenanceArgs {
         Ok(MaintenanceOptions {
             quota: Quota { len_bytes },
             auto_compaction: auto_compaction(mode, retention)?,
-            repair_after: time_or_never("--repair-after", self.repair_after.as_deref().unwrap_or("10m"))?,
+            repair_after: time_or_never(
+                "--repair-after",
+                self.repair_after.as_deref().unwrap_or("10m"),
+            )?,
         })
     }
 }
@@ -65,10 +70,13 @@ fn auto_compaction(mode: &str, retention: &str) -> Result<AutoCompaction, Failur
         "periodic" => {
             let hours = |hours: u64| hours.checked_mul(3600).map(Duration::from_secs);
             let retention = number.map_or_else(|| duration(retention).ok(), hours);
-            let retention = retention.ok_or_else(|| bad("a time, such as 30m, or a number of hours"))?;
+            let retention =
+                retention.ok_or_else(|| bad("a time, such as 30m, or a number of hours"))?;
             Ok(AutoCompaction::Periodic { retention })
         }
-        _ => Err(Failure::new(format!("--auto-compaction-mode: {mode:?} must be periodic or revision"))),
+        _ => Err(Failure::new(format!(
+            "--auto-compaction-mode: {mode:?} must be periodic or revision"
+        ))),
     }
 }
 
@@ -104,7 +112,8 @@ mod tests {
         let check = |mode: &str, retention: &str, expect: Option<AutoCompaction>| {
             assert_eq!(auto_compaction(mode, retention).ok(), expect, "{mode} {retention}");
         };
-        let hours = |hours: u64| AutoCompaction::Periodic { retention: Duration::from_secs(hours * 3600) };
+        let hours =
+            |hours: u64| AutoCompaction::Periodic { retention: Duration::from_secs(hours * 3600) };
         check("periodic", "2", Some(hours(2)));
         check("periodic", "72h", Some(hours(72)));
         check("periodic", "0", Some(AutoCompaction::Off));
@@ -115,8 +124,10 @@ mod tests {
     }
     #[test]
     fn a_negative_quota_is_none() {
-        let args =
-            MaintenanceArgs { quota_backend_bytes: Some(super::Size(0)), ..MaintenanceArgs::default() };
+        let args = MaintenanceArgs {
+            quota_backend_bytes: Some(super::Size(0)),
+            ..MaintenanceArgs::default()
+        };
         assert_eq!(args.options().expect("a quota alone").quota.len_bytes, 0);
     }
 }

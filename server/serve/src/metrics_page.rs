@@ -20,8 +20,9 @@ pub async fn serve(
     metrics: impl Fn() -> Vec<Metric> + Send + Sync + 'static,
 ) -> Result<(), Failure> {
     let listener = TcpListener::bind(address).await;
-    let listener =
-        listener.map_err(|error| Failure::new(format!("cannot listen for metrics on {address}: {error}")))?;
+    let listener = listener.map_err(|error| {
+        Failure::new(format!("cannot listen for metrics on {address}: {error}"))
+    })?;
     tokio::spawn(quorate_http::serve(listener, 0, move |request| {
         std::future::ready(respond(prefix, &metrics, &request).map(Full::new))
     }));

@@ -28,7 +28,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A line on standard input with this prefix and a number sets the node's clock ahead by that many milliseconds.
+/// A line on standard input with this prefix and a number sets the node's clock ahead by that many
+/// milliseconds.
 pub const CLOCK_AHEAD: &str = "clock-ahead-ms ";
 const DEFAULT_NAME: &str = "n1";
 const NO_PEER_URLS: &str = "use HOST:PORT without a scheme. Members need TCP, and use TLS with --peer-cert-file or \
@@ -68,16 +69,18 @@ pub struct Args {
     config: Option<PathBuf>,
     #[command(flatten)]
     options: Options,
-    /// Continue without writes that this node has lost: by a crash with durability = "memory", by a damaged log, or
-    /// because its disk is an old copy. Use this for one start, and only if no member with these writes will return
+    /// Continue without writes that this node has lost: by a crash with durability = "memory", by a
+    /// damaged log, or because its disk is an old copy. Use this for one start, and only if no
+    /// member with these writes will return
     #[arg(long, help_heading = "Recovery")]
     accept_lost_writes: bool,
-    /// Do not apply this log entry, at which the node crashes, but fetch a snapshot from a leader that has applied it.
-    /// Nothing is lost. The node's log names the entry; see docs/operating/crash-loops.md
+    /// Do not apply this log entry, at which the node crashes, but fetch a snapshot from a leader
+    /// that has applied it. Nothing is lost. The node's log names the entry; see
+    /// docs/operating/crash-loops.md
     #[arg(long, value_name = "ENTRY", value_delimiter = ',', help_heading = "Recovery")]
     fetch_snapshot: Vec<EntryId>,
-    /// Skip this log entry, at which the nodes crash, and discard its writes. First stop all members, and then start
-    /// all with this flag; see docs/operating/crash-loops.md
+    /// Skip this log entry, at which the nodes crash, and discard its writes. First stop all
+    /// members, and then start all with this flag; see docs/operating/crash-loops.md
     #[arg(long, value_name = "ENTRY", value_delimiter = ',', help_heading = "Recovery")]
     skip_entry: Vec<EntryId>,
     /// Shut down cleanly when standard input closes
@@ -101,72 +104,82 @@ struct Options {
     #[command(flatten)]
     #[serde(flatten)]
     redis: RedisArgs,
-    /// URL that clients use to reach this node [default: http:// or https:// and the listening address, or the peer
-    /// host if it listens on all interfaces]
+    /// URL that clients use to reach this node [default: http:// or https:// and the listening
+    /// address, or the peer host if it listens on all interfaces]
     #[arg(long, value_name = "URL")]
     advertise_client: Option<String>,
-    /// Addresses to listen on for peers, comma-separated [default: this node's address in --cluster]
+    /// Addresses to listen on for peers, comma-separated [default: this node's address in
+    /// --cluster]
     #[arg(long, value_name = "HOST:PORT,…")]
     listen_peer: Option<String>,
-    /// All initial members with their peer addresses, comma-separated; list a member with several addresses several
-    /// times [default: this node alone]
+    /// All initial members with their peer addresses, comma-separated; list a member with several
+    /// addresses several times [default: this node alone]
     #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]
     cluster: Option<BTreeMap<String, String>>,
     /// Peer addresses of a running cluster to join; first run `quorate member add` there
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     join: Vec<String>,
-    /// Region of this node, such as a data center: the copies of a keyspace with `replicas` are spread over the regions
+    /// Region of this node, such as a data center: the copies of a keyspace with `replicas` are
+    /// spread over the regions
     #[arg(long, value_name = "NAME")]
     region: Option<String>,
-    /// This node's share of the data in keyspaces with `replicas`, relative to other nodes [default: 1]
+    /// This node's share of the data in keyspaces with `replicas`, relative to other nodes
+    /// [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=100))]
     weight: Option<u16>,
-    /// Name of the cluster; nodes with different tokens never connect to each other [default: quorate]
+    /// Name of the cluster; nodes with different tokens never connect to each other [default:
+    /// quorate]
     #[arg(long)]
     cluster_token: Option<String>,
-    /// With `existing`, a node without data joins the other members, and never founds a cluster [default: new]
+    /// With `existing`, a node without data joins the other members, and never founds a cluster
+    /// [default: new]
     #[arg(long, value_name = "new|existing", value_parser = ["new", "existing"])]
     cluster_state: Option<String>,
-    /// File in which the node records that its cluster exists, so that an empty data directory never founds another.
-    /// It must not be on the disk of that directory [default: none]
+    /// File in which the node records that its cluster exists, so that an empty data directory
+    /// never founds another. It must not be on the disk of that directory [default: none]
     #[arg(long, value_name = "FILE")]
     members_file: Option<PathBuf>,
     /// Log requests that take at least this long, with the likely cause [default: 300ms]
     #[arg(long, value_name = "TIME")]
     slow_request: Option<Period<1>>,
-    /// Start threads for this many cores. It does not limit the CPU time [default: the cores that the process may use]
+    /// Start threads for this many cores. It does not limit the CPU time [default: the cores that
+    /// the process may use]
     #[arg(long, value_name = "N")]
     cores: Option<NonZero<u8>>,
     #[command(flatten)]
     #[serde(flatten)]
     limits: LimitArgs,
-    /// A follower starts an election after one to two times this long without a heartbeat [default: 150ms]
+    /// A follower starts an election after one to two times this long without a heartbeat [default:
+    /// 150ms]
     #[arg(long, value_name = "TIME")]
     election_timeout: Option<Period<1>>,
-    /// Serve linearizable reads from the leader without contacting other members, assuming that clocks drift by less
-    /// than this number of millionths [default: off]
+    /// Serve linearizable reads from the leader without contacting other members, assuming that
+    /// clocks drift by less than this number of millionths [default: off]
     #[arg(long, value_name = "PPM")]
     lease_read_drift_ppm: Option<u32>,
-    /// Also suspect a member when its φ, a measure of its silence, exceeds this number from 1 to 16; only failed probes
-    /// declare it dead [default: off]
+    /// Also suspect a member when its φ, a measure of its silence, exceeds this number from 1 to
+    /// 16; only failed probes declare it dead [default: off]
     #[arg(long, value_name = "N")]
     phi_threshold: Option<f64>,
-    /// Origins of web pages that may use the HTTP API, comma-separated; `*` stands for all [default: none]
+    /// Origins of web pages that may use the HTTP API, comma-separated; `*` stands for all
+    /// [default: none]
     #[arg(long, value_name = "ORIGIN,…")]
     cors: Option<String>,
     /// Do not serve the console, the web page that shows the cluster
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     no_console: Option<bool>,
-    /// Host names that HTTP clients without TLS may use for this node, comma-separated; `*` stands for all [default:
-    /// all; on the same machine, data is shown only for localhost]
+    /// Host names that HTTP clients without TLS may use for this node, comma-separated; `*` stands
+    /// for all [default: all; on the same machine, data is shown only for localhost]
     #[arg(long, value_name = "HOST,…")]
     host_whitelist: Option<String>,
-    /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports; `*` stands for all
-    /// hosts [default: all if only this machine can reach the client ports, otherwise none]
+    /// Hosts that sagas may call, comma-separated. Without a port, they may call all its ports; `*`
+    /// stands for all hosts [default: all if only this machine can reach the client ports,
+    /// otherwise none]
     #[arg(long, value_name = "HOST:PORT,…")]
     saga_hosts: Option<String>,
-    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see docs/using/sagas.md
+    /// TOML file with the secrets, signing keys and certificates that sagas use for each host; see
+    /// docs/using/sagas.md
     #[arg(long, value_name = "FILE")]
     saga_credentials: Option<PathBuf>,
     #[command(flatten)]
@@ -199,11 +212,15 @@ struct Settings {
     node: NodeConfig,
 }
 
-/// The hosts that sagas may call. Any client can define a saga, so a node that other machines can reach calls only
-/// listed hosts.
-fn callable_hosts(listed: Option<String>, endpoints: &Endpoints) -> Result<Vec<HostPattern>, Failure> {
-    let parse =
-        |host: &String| host.parse().map_err(|error| Failure::Usage(format!("--saga-hosts: {error}")));
+/// The hosts that sagas may call. Any client can define a saga, so a node that other machines can
+/// reach calls only listed hosts.
+fn callable_hosts(
+    listed: Option<String>,
+    endpoints: &Endpoints,
+) -> Result<Vec<HostPattern>, Failure> {
+    let parse = |host: &String| {
+        host.parse().map_err(|error| Failure::Usage(format!("--saga-hosts: {error}")))
+    };
     match listed {
         Some(hosts) => list(&hosts).iter().map(parse).collect(),
         None if endpoints.of_clients().any(is_exposed) => Ok(Vec::new()),
@@ -215,7 +232,9 @@ impl Args {
     /// Runs the node with flags that a command of `program` has read with [`variables::add`].
     pub fn run(self, program: &clap::Command) -> Result<(), Failure> {
         self.serve(variables::unknown(program)).map_err(|failure| match failure {
-            Failure::Usage(error) => Failure::Usage(format!("{error}{}", variables::notes(program, &error))),
+            Failure::Usage(error) => {
+                Failure::Usage(format!("{error}{}", variables::notes(program, &error)))
+            }
             Failure::Stopped(error) => {
                 Failure::Stopped(format!("{error}{}", variables::notes(program, &error)))
             }
@@ -249,7 +268,8 @@ impl Args {
         let mut stop = StopSignals::of_service()?;
         let socket_mode = self.options.listen.socket_mode()?;
         let settings = self.options.settings(declarations, self.accept_lost_writes)?;
-        let Settings { endpoints, redis, client_tls, mut serving, initial_root, node: mut config } = settings;
+        let Settings { endpoints, redis, client_tls, mut serving, initial_root, node: mut config } =
+            settings;
         config.crash_loop.skipped = self.skip_entry;
         config.crash_loop.fetched = self.fetch_snapshot;
         config.tracer = traces.tracer(&config.name)?;
@@ -257,10 +277,13 @@ impl Args {
         let of_peers = acceptor("peers", config.peer_tls.as_ref(), &[])?;
         serving.certificates.extend(tls.clone().map(|acceptor| ("clients", acceptor)));
         serving.certificates.extend(of_peers.map(|acceptor| ("peers", acceptor)));
-        tokio::spawn(warn_before_expiry(client_tls.iter().chain(&config.peer_tls).cloned().collect()));
+        tokio::spawn(warn_before_expiry(
+            client_tls.iter().chain(&config.peer_tls).cloned().collect(),
+        ));
         let ports = endpoints.bind(socket_mode)?;
         let me = config.members.iter().find(|member| member.name == config.name);
-        let mut redis = redis.bind(&serving.memory, me.map_or("", Member::peer_address), socket_mode)?;
+        let mut redis =
+            redis.bind(&serving.memory, me.map_or("", Member::peer_address), socket_mode)?;
         let files = OpenFiles::raise(1, redis.iter().len());
         serving.connections = files.connections();
         serving.metrics_connections = files.metrics_connections();
@@ -312,9 +335,9 @@ impl Args {
         let file = self.config.clone();
         // Further lines can quote a secret from the file.
         move || {
-            flags
-                .check(file.as_deref())
-                .map_err(|failure| failure.to_string().lines().next().unwrap_or_default().to_owned())
+            flags.check(file.as_deref()).map_err(|failure| {
+                failure.to_string().lines().next().unwrap_or_default().to_owned()
+            })
         }
     }
 
@@ -332,11 +355,15 @@ fn log_notices(unknown_variables: &[String]) {
         tracing::info!("{notice}");
     }
     for variable in unknown_variables {
-        tracing::warn!(variable, "ignoring an unknown variable: `quorate serve --help` lists all names");
+        tracing::warn!(
+            variable,
+            "ignoring an unknown variable: `quorate serve --help` lists all names"
+        );
     }
 }
 
-/// Stops the front ends and the node. Starts the program again if that repairs the failure in `outcome`.
+/// Stops the front ends and the node. Starts the program again if that repairs the failure in
+/// `outcome`.
 async fn end(
     running: Running,
     outcome: Result<(), Failure>,
@@ -354,7 +381,8 @@ async fn end(
     if restarts { Err(restart::execute_again()) } else { outcome }
 }
 
-/// Admits clients, after access control is on if the node has an initial user. Then reports that the node is ready.
+/// Admits clients, after access control is on if the node has an initial user. Then reports that
+/// the node is ready.
 fn open_ports(
     node: &Handle,
     initial_root: Option<InitialRoot>,
@@ -365,7 +393,8 @@ fn open_ports(
     let name = node.name();
     let id = node.node_id();
     let cluster = node.cluster_id();
-    let line = format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
+    let line =
+        format!("ready: node {name} ({id}) of cluster {cluster} serves clients on {addresses}");
     let status = default.status();
     let enabling = initial_root.map(|root| root.enable_access_control(default));
     let node = node.clone();
@@ -395,7 +424,12 @@ impl NodeFiles {
     pub fn read(path: &Path) -> Result<Self, Failure> {
         let (options, _) = Options::read(path)?;
         Ok(NodeFiles {
-            secrets: options.tls.secrets().chain(options.auth.secret()).map(Path::to_owned).collect(),
+            secrets: options
+                .tls
+                .secrets()
+                .chain(options.auth.secret())
+                .map(Path::to_owned)
+                .collect(),
             data: options.data_dir(),
             endpoint: options.endpoint(),
         })
@@ -405,7 +439,8 @@ impl NodeFiles {
 impl Options {
     /// The settings and the keyspaces in a file.
     fn read(path: &Path) -> Result<(Self, Declarations), Failure> {
-        let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", path.display()));
+        let in_file =
+            |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| in_file(&error))?;
         let file: Options = parse_file(&text).map_err(|error| in_file(&error))?;
         let keyspaces = toml::to_string(&BTreeMap::from([("keyspace", &file.keyspace)]))
@@ -436,28 +471,40 @@ impl Options {
     fn endpoint(&self) -> Option<String> {
         let endpoints = self.listen.endpoints();
         let address = endpoints.of_clients().next()?;
-        let address = address.parse().map_or(address.to_owned(), |port| reachable(port, "localhost:"));
+        let address =
+            address.parse().map_or(address.to_owned(), |port| reachable(port, "localhost:"));
         Some(if self.tls.is_on_for_clients() { format!("https://{address}") } else { address })
     }
 
     /// Refuses URLs, because their schemes would have no effect.
     fn check_peer_addresses(&self) -> Result<(), Failure> {
         let listening = self.listen_peer.iter().map(|addresses| ("--listen-peer", addresses));
-        let members =
-            self.cluster.iter().flat_map(BTreeMap::values).map(|addresses| ("--cluster", addresses));
-        let mut all = listening.chain(members).chain(self.join.iter().map(|address| ("--join", address)));
+        let members = self
+            .cluster
+            .iter()
+            .flat_map(BTreeMap::values)
+            .map(|addresses| ("--cluster", addresses));
+        let mut all =
+            listening.chain(members).chain(self.join.iter().map(|address| ("--join", address)));
         match all.find(|(_, addresses)| addresses.contains("://")) {
             None => Ok(()),
-            Some((flag, addresses)) => Err(Failure::Usage(format!("{flag}: {addresses:?}: {NO_PEER_URLS}"))),
+            Some((flag, addresses)) => {
+                Err(Failure::Usage(format!("{flag}: {addresses:?}: {NO_PEER_URLS}")))
+            }
         }
     }
 
-    fn settings(self, declarations: Declarations, allows_data_loss: bool) -> Result<Settings, Failure> {
+    fn settings(
+        self,
+        declarations: Declarations,
+        allows_data_loss: bool,
+    ) -> Result<Settings, Failure> {
         self.check_peer_addresses()?;
         let data = self.data_dir();
         let name = self.name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
         let cluster_token = self.cluster_token.unwrap_or_else(|| "quorate".to_owned());
-        let cluster = self.cluster.unwrap_or_else(|| BTreeMap::from([(name.clone(), String::new())]));
+        let cluster =
+            self.cluster.unwrap_or_else(|| BTreeMap::from([(name.clone(), String::new())]));
         let client_urls: Vec<String> = self.advertise_client.into_iter().collect();
         let member = |(member, address): (&String, &String)| {
             Member::new(node_id(&cluster_token, member), member, address)
@@ -478,8 +525,11 @@ impl Options {
         let client_tls = self.tls.for_clients(&data, &addresses)?;
         endpoints.check_tls(client_tls.is_some())?;
         let listen_peer = self.listen_peer.or_else(|| own_address.clone());
-        let addresses: Vec<&str> =
-            listen_peer.iter().chain(&own_address).flat_map(|addresses| addresses.split(',')).collect();
+        let addresses: Vec<&str> = listen_peer
+            .iter()
+            .chain(&own_address)
+            .flat_map(|addresses| addresses.split(','))
+            .collect();
         let peer_tls = self.tls.for_peers(&data, &addresses)?;
         let node = NodeConfig {
             data_dir: Some(data),
@@ -515,7 +565,8 @@ impl Options {
         self.limits.apply(&mut serving);
         serving.set_memory(self.redis.memory()?);
         let initial_root = self.auth.initial_root(&serving.auth)?;
-        let serving = ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
+        let serving =
+            ServerOptions { barrier: initial_root.as_ref().map(InitialRoot::barrier), ..serving };
         Ok(Settings { endpoints, redis: self.redis, client_tls, serving, initial_root, node })
     }
 }
@@ -562,8 +613,8 @@ fn timing(election_timeout: Option<Period<1>>, lease_read_drift_ppm: Option<u32>
     timing
 }
 
-/// The members to contact in order to join a cluster. With `--cluster-state existing` and without `--join`, these are
-/// all other members, as in etcd.
+/// The members to contact in order to join a cluster. With `--cluster-state existing` and without
+/// `--join`, these are all other members, as in etcd.
 fn joined(
     state: Option<&str>,
     join: Vec<String>,
@@ -582,10 +633,12 @@ fn list(text: &str) -> Vec<String> {
     text.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
 }
 
-/// Waits until standard input is closed. Before that, the parent process can make the clock wrong, to inject a fault.
+/// Waits until standard input is closed. Before that, the parent process can make the clock wrong,
+/// to inject a fault.
 async fn stdin_closed() {
     let (closed, waiting) = tokio::sync::oneshot::channel::<()>();
-    // This needs its own thread, so that the process does not wait for it when it exits for another reason.
+    // This needs its own thread, so that the process does not wait for it when it exits for another
+    // reason.
     std::thread::spawn(move || {
         for line in std::io::stdin().lines().map_while(Result::ok) {
             if let Some(Ok(ahead_ms)) = line.strip_prefix(CLOCK_AHEAD).map(str::parse) {
@@ -597,12 +650,14 @@ async fn stdin_closed() {
     let _ = waiting.await;
 }
 
-/// The members' names and peer addresses. A member that is listed several times has several addresses, comma-separated.
+/// The members' names and peer addresses. A member that is listed several times has several
+/// addresses, comma-separated.
 pub fn parse_cluster(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut cluster: BTreeMap<String, String> = BTreeMap::new();
     for member in text.split(',') {
-        let parts =
-            member.split_once('=').filter(|(name, address)| !name.is_empty() && address.contains(':'));
+        let parts = member
+            .split_once('=')
+            .filter(|(name, address)| !name.is_empty() && address.contains(':'));
         let Some((name, address)) = parts else {
             return Err(format!("{member:?} does not have the form NAME=HOST:PORT"));
         };
@@ -628,7 +683,10 @@ mod tests {
     fn an_address_that_asks_for_tls_never_serves_plain_text() {
         let refusal = |text: &str| {
             let options: Options = parse_file(text).expect("valid settings");
-            options.settings(Declarations::default(), false).err().map(|failure| failure.to_string())
+            options
+                .settings(Declarations::default(), false)
+                .err()
+                .map(|failure| failure.to_string())
         };
         for (settings, advice) in [
             ("listen-client = 'a:1,https://b:2'", "set --cert-file"),
@@ -642,7 +700,10 @@ mod tests {
         ] {
             assert!(refusal(settings).is_some_and(|error| error.contains(advice)), "{settings}");
         }
-        assert_eq!(refusal("listen-client = 'https://a:1,unixs://b'\ncert-file = 'c'\nkey-file = 'k'"), None);
+        assert_eq!(
+            refusal("listen-client = 'https://a:1,unixs://b'\ncert-file = 'c'\nkey-file = 'k'"),
+            None
+        );
     }
 
     #[test]
@@ -650,8 +711,9 @@ mod tests {
         let thousandths = |text: &str| {
             let options: Options = parse_file(text).expect("a number");
             let options = or(&Options::default(), &options).expect("the settings merge");
-            let settings =
-                options.settings(Declarations::default(), false).map_err(|error| error.to_string())?;
+            let settings = options
+                .settings(Declarations::default(), false)
+                .map_err(|error| error.to_string())?;
             Ok::<_, String>(settings.node.phi_threshold.map(|threshold| threshold.thousandths()))
         };
         assert_eq!(thousandths(""), Ok(None));
@@ -667,7 +729,8 @@ mod tests {
     #[test]
     fn a_value_of_the_wrong_type_is_named() {
         for key in ["unix-socket-mode", "cert-file", "name"] {
-            let error = parse_file::<Options>(&format!("weight = 1\n{key} = 660")).expect_err("no string");
+            let error =
+                parse_file::<Options>(&format!("weight = 1\n{key} = 660")).expect_err("no string");
             assert!(error.to_string().starts_with(&format!("{key}: invalid type")), "{error}");
         }
     }
@@ -675,11 +738,13 @@ mod tests {
     #[test]
     fn the_helm_chart_has_the_schema_of_a_keyspace() {
         const START: &str = "\n    \"keyspace\": ";
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/helm/quorate/values.schema.json");
+        let path =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/helm/quorate/values.schema.json");
         let found = std::fs::read_to_string(path).expect("the chart has a schema");
         let (before, rest) = found.split_once(START).expect("it defines a keyspace");
         let (_, after) = rest.split_once("\n    }").expect("the definition ends");
-        let schema = format!("{:#}", quorate_node::declaration::Keyspace::schema()).replace('\n', "\n    ");
+        let schema =
+            format!("{:#}", quorate_node::declaration::Keyspace::schema()).replace('\n', "\n    ");
         let generated = [before, START, &schema, after].concat();
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(path, generated).expect("it can be written");
@@ -712,7 +777,8 @@ mod tests {
         let is_setting = |line: &&str| line.starts_with('[') || line.contains(" = ");
         let suggested: Vec<_> =
             text.lines().filter_map(|line| line.strip_prefix("# ")).filter(is_setting).collect();
-        let suggested: Options = parse_file(&suggested.join("\n")).expect("the suggestions are valid");
+        let suggested: Options =
+            parse_file(&suggested.join("\n")).expect("the suggestions are valid");
         assert_eq!(suggested.cluster.map(|cluster| cluster.len()), Some(3));
     }
 

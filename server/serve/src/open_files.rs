@@ -1,8 +1,8 @@
 //! The limit on open files and sockets, and how it is divided.
 //!
-//! Services often start with a soft limit of 1024, although the hard limit is much higher. Like programs in Go, the
-//! process raises its soft limit at startup. It reserves some files for the log, the tables and the other members, and
-//! allows client connections with the rest.
+//! Services often start with a soft limit of 1024, although the hard limit is much higher. Like
+//! programs in Go, the process raises its soft limit at startup. It reserves some files for the
+//! log, the tables and the other members, and allows client connections with the rest.
 
 use quorate_api::Connections;
 use quorate_redis_server::Config;
@@ -34,14 +34,16 @@ pub struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Raises the process's soft limit as far as possible, and divides it among this number of nodes and ports for
-    /// Redis clients.
+    /// Raises the process's soft limit as far as possible, and divides it among this number of
+    /// nodes and ports for Redis clients.
     pub fn raise(nodes: usize, redis_ports: usize) -> Self {
         let limit = match rlimit::increase_nofile_limit(u64::MAX) {
             Ok(limit) => usize::try_from(limit).unwrap_or(usize::MAX),
             Err(error) => {
                 tracing::warn!(%error, "cannot raise the limit on open files");
-                rlimit::Resource::NOFILE.get_soft().map_or(LOW, |limit| usize::try_from(limit).unwrap_or(LOW))
+                rlimit::Resource::NOFILE
+                    .get_soft()
+                    .map_or(LOW, |limit| usize::try_from(limit).unwrap_or(LOW))
             }
         };
         let files = OpenFiles::divide(limit, nodes, quorate_os::cores(), redis_ports);
@@ -69,7 +71,13 @@ impl OpenFiles {
         let clients_max = (free - redis_clients_max * redis_ports).min(CLIENTS_MAX);
         let node_files_max = reserved / nodes.max(1);
         let redis_files_max = of_each_port(free - clients_max);
-        OpenFiles { node_files_max, clients_max, metrics_clients_max, redis_clients_max, redis_files_max }
+        OpenFiles {
+            node_files_max,
+            clients_max,
+            metrics_clients_max,
+            redis_clients_max,
+            redis_files_max,
+        }
     }
 
     /// How many files each node may open for itself.
@@ -104,7 +112,10 @@ mod tests {
             let files = OpenFiles::divide(limit, nodes, 2, redis_ports);
             let OpenFiles { node_files_max, clients_max, metrics_clients_max, .. } = files;
             let redis = (files.redis_clients_max, files.redis_files_max);
-            assert_eq!([node_files_max, clients_max, metrics_clients_max, redis.0, redis.1], expect);
+            assert_eq!(
+                [node_files_max, clients_max, metrics_clients_max, redis.0, redis.1],
+                expect
+            );
         };
         check(128, 1, 1, [80, 21, 6, 21, 21]);
         check(1024, 1, 0, [512, 448, 64, 0, 0]);
@@ -119,8 +130,9 @@ mod tests {
         for limit in (0..5000).chain([1 << 20, usize::MAX]) {
             for (nodes, cores, redis_ports) in [(1, 1, 0), (1, 64, 1), (3, 2, 3), (7, 8, 7)] {
                 let files = OpenFiles::divide(limit, nodes, cores, redis_ports);
-                let clients =
-                    files.clients_max + files.metrics_clients_max + files.redis_files_max * redis_ports;
+                let clients = files.clients_max
+                    + files.metrics_clients_max
+                    + files.redis_files_max * redis_ports;
                 assert!(clients + files.node_files_max * nodes <= limit, "{limit}: {files:?}");
                 assert!(files.redis_clients_max <= files.redis_files_max, "{limit}: {files:?}");
             }

@@ -1,7 +1,8 @@
-//! Reports when a node can serve requests: on standard output, in the log, and to systemd, because unit files for etcd
-//! have `Type=notify`.
+//! Reports when a node can serve requests: on standard output, in the log, and to systemd, because
+//! unit files for etcd have `Type=notify`.
 //!
-//! Requests fail without a leader. So a node is not ready until it knows one, even if its ports are open.
+//! Requests fail without a leader. So a node is not ready until it knows one, even if its ports are
+//! open.
 
 use quorate_node::ShardStatus;
 use std::ffi::OsStr;

@@ -9,8 +9,8 @@ use quorate_tls::{ClientSockets, UnixSocket, unix_path};
 use serde::{Deserialize, Serialize};
 use std::net::TcpListener;
 
-/// The longest request or transaction of a Redis client. Its effects must fit into an entry of the log, and it into a
-/// message between members.
+/// The longest request or transaction of a Redis client. Its effects must fit into an entry of the
+/// log, and it into a message between members.
 const REQUEST_LEN_MAX_BYTES: usize = 48 << 20;
 
 /// What a follower does with a command that only the leader can execute.
@@ -38,19 +38,19 @@ impl Followers {
 #[derive(clap::Args, Serialize, Deserialize, Clone, Debug, Default)]
 #[serde(rename_all = "kebab-case")]
 pub struct RedisArgs {
-    /// Where to listen for Redis clients: an address, unix://PATH, or both, comma-separated; the address has TLS if it
-    /// is configured for clients [default: none]
+    /// Where to listen for Redis clients: an address, unix://PATH, or both, comma-separated; the
+    /// address has TLS if it is configured for clients [default: none]
     #[arg(long, value_name = "HOST:PORT,…")]
     listen_redis: Option<String>,
-    /// Address of this node in redirects to Redis clients [default: the listening address, or the peer host if it
-    /// listens on all interfaces]
+    /// Address of this node in redirects to Redis clients [default: the listening address, or the
+    /// peer host if it listens on all interfaces]
     #[arg(long, value_name = "HOST:PORT")]
     advertise_redis: Option<String>,
     /// What a follower does with Redis commands that only the leader can execute [default: forward]
     #[arg(long, value_enum, hide_default_value = true)]
     redis_followers: Option<Followers>,
-    /// Memory budget of the node. Above it, caches shrink and other Redis writes fail; 0 means no limit [default: 75 %
-    /// of the available memory]
+    /// Memory budget of the node. Above it, caches shrink and other Redis writes fail; 0 means no
+    /// limit [default: 75 % of the available memory]
     #[arg(long, value_name = "SIZE")]
     memory_limit: Option<Size>,
 }
@@ -70,7 +70,8 @@ impl RedisArgs {
         }
     }
 
-    /// Opens the port, if the node serves Redis clients. `peer_address` is the node's address for its peers.
+    /// Opens the port, if the node serves Redis clients. `peer_address` is the node's address for
+    /// its peers.
     ///
     /// # Errors
     /// A [`Failure`] that names the address.
@@ -84,8 +85,9 @@ impl RedisArgs {
         let mut sockets = ClientSockets::default();
         let mut advertised = self.advertise_redis.clone();
         for address in addresses.split(',').map(str::trim) {
-            let failed =
-                |error| Failure::new(format!("cannot listen for Redis clients on {address}: {error}"));
+            let failed = |error| {
+                Failure::new(format!("cannot listen for Redis clients on {address}: {error}"))
+            };
             match unix_path(address) {
                 Some(path) if sockets.unix.is_none() => {
                     sockets.unix = Some(UnixSocket::bind(path, socket_mode).map_err(failed)?);
@@ -98,7 +100,10 @@ impl RedisArgs {
                 }
                 None if sockets.tcp.is_none() => {
                     let listener = sockets.tcp.insert(TcpListener::bind(address).map_err(failed)?);
-                    advertised.get_or_insert(reachable(listener.local_addr().map_err(failed)?, peer_address));
+                    advertised.get_or_insert(reachable(
+                        listener.local_addr().map_err(failed)?,
+                        peer_address,
+                    ));
                 }
                 _ => {
                     return Err(Failure::Usage(
@@ -150,7 +155,10 @@ mod tests {
         for url in ["rediss://127.0.0.1:0", "unixs://redis.sock"] {
             let args = RedisArgs { listen_redis: Some(url.to_owned()), ..RedisArgs::default() };
             let failure = args.bind(&args.memory().expect("there is a default"), "", 0o600).err();
-            assert!(failure.is_some_and(|failure| failure.to_string().contains("--cert-file")), "{url}");
+            assert!(
+                failure.is_some_and(|failure| failure.to_string().contains("--cert-file")),
+                "{url}"
+            );
         }
     }
 
@@ -163,8 +171,10 @@ mod tests {
                 ..RedisArgs::default()
             };
             let memory = args.memory().expect("there is a default");
-            let port =
-                args.bind(&memory, peer_address, 0o600).expect("a free port").expect("it was asked for");
+            let port = args
+                .bind(&memory, peer_address, 0o600)
+                .expect("a free port")
+                .expect("it was asked for");
             assert_eq!(port.address.rsplit_once(':').map(|(host, _)| host), Some(host));
         };
         check("127.0.0.1:0", None, "n1.example:2380", "127.0.0.1");
@@ -175,9 +185,12 @@ mod tests {
 
     #[test]
     fn a_memory_limit_without_its_unit_is_refused() {
-        for (text, is_valid) in [("0", true), ("600", false), ("600mb", true), ("600000000", true)] {
+        for (text, is_valid) in [("0", true), ("600", false), ("600mb", true), ("600000000", true)]
+        {
             assert_eq!(
-                RedisArgs { memory_limit: text.parse().ok(), ..RedisArgs::default() }.memory().is_ok(),
+                RedisArgs { memory_limit: text.parse().ok(), ..RedisArgs::default() }
+                    .memory()
+                    .is_ok(),
                 is_valid,
                 "{text}"
             );

@@ -29,8 +29,18 @@ pub fn rows(metrics: &Metrics) -> Vec<Metric> {
             "Attempts that will be repeated.",
             read(&metrics.failed_attempts),
         ),
-        ("dead_letters_total", "counter", "Events that were moved to the dead letters.", read(&metrics.dead)),
-        ("waiting_events", "gauge", "Events in the table, counted up to 100000.", read(&metrics.waiting)),
+        (
+            "dead_letters_total",
+            "counter",
+            "Events that were moved to the dead letters.",
+            read(&metrics.dead),
+        ),
+        (
+            "waiting_events",
+            "gauge",
+            "Events in the table, counted up to 100000.",
+            read(&metrics.waiting),
+        ),
         (
             "oldest_event_seconds",
             "gauge",
@@ -79,8 +89,18 @@ pub fn initial_consumer_text() -> String {
 pub fn consumer_rows(metrics: &ConsumerMetrics) -> Vec<Metric> {
     let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     vec![
-        ("applied_messages_total", "counter", "Messages that were applied.", read(&metrics.applied)),
-        ("dead_letters_total", "counter", "Messages that could not be applied.", read(&metrics.dead)),
+        (
+            "applied_messages_total",
+            "counter",
+            "Messages that were applied.",
+            read(&metrics.applied),
+        ),
+        (
+            "dead_letters_total",
+            "counter",
+            "Messages that could not be applied.",
+            read(&metrics.dead),
+        ),
         (
             "lost_messages_total",
             "counter",

@@ -6,8 +6,12 @@ use quorate_driver::{NodeConfig, Running, StartError};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// Starts the node. One that rejoins waits until a majority runs. `None` if the process must stop before.
-pub(crate) async fn start(config: NodeConfig, stop: &mut StopSignals) -> Result<Option<Running>, Failure> {
+/// Starts the node. One that rejoins waits until a majority runs. `None` if the process must stop
+/// before.
+pub(crate) async fn start(
+    config: NodeConfig,
+    stop: &mut StopSignals,
+) -> Result<Option<Running>, Failure> {
     let (started, waiting) = tokio::sync::oneshot::channel();
     let attempts = move || loop {
         match quorate_driver::start(&config) {
@@ -29,11 +33,18 @@ pub(crate) fn execute_again() -> Failure {
     let mut arguments = std::env::args_os();
     let name = arguments.next().unwrap_or_default();
     // After an upgrade, the file of this process is gone.
-    let program =
-        std::env::current_exe().ok().filter(|path| path.exists()).unwrap_or_else(|| name.clone().into());
+    let program = std::env::current_exe()
+        .ok()
+        .filter(|path| path.exists())
+        .unwrap_or_else(|| name.clone().into());
     // The operator has accepted a loss at the first start, not a later one.
     let arguments = arguments.filter(|argument| argument != "--accept-lost-writes");
-    let error =
-        Command::new(program).arg0(name).args(arguments).env_remove("QUORATE_ACCEPT_LOST_WRITES").exec();
-    Failure::new(format!("start this node again, so that it repairs itself: it cannot do that ({error})"))
+    let error = Command::new(program)
+        .arg0(name)
+        .args(arguments)
+        .env_remove("QUORATE_ACCEPT_LOST_WRITES")
+        .exec();
+    Failure::new(format!(
+        "start this node again, so that it repairs itself: it cannot do that ({error})"
+    ))
 }

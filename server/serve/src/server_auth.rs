@@ -1,4 +1,5 @@
-//! Authentication options, as flags and in a file. Names and meanings are etcd's, where etcd has them.
+//! Authentication options, as flags and in a file. Names and meanings are etcd's, where etcd has
+//! them.
 
 use quorate_api::{AuthOptions, InitialRoot};
 use quorate_command::args::Period;
@@ -11,12 +12,12 @@ use std::path::{Path, PathBuf};
 #[serde(rename_all = "kebab-case")]
 #[command(next_help_heading = "Users")]
 pub(crate) struct ServerAuthArgs {
-    /// Turn on access control before serving any client. If there is no user root, create it with the password in this
-    /// file [default: access control is off until `quorate user enable`]
+    /// Turn on access control before serving any client. If there is no user root, create it with
+    /// the password in this file [default: access control is off until `quorate user enable`]
     #[arg(long, value_name = "FILE")]
     initial_root_password_file: Option<PathBuf>,
-    /// Type of tokens for logged-in users: `simple`, or `jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m`
-    /// [default: simple]
+    /// Type of tokens for logged-in users: `simple`, or
+    /// `jwt,sign-method=RS256,pub-key=FILE,priv-key=FILE,ttl=5m` [default: simple]
     #[arg(long, value_name = "KIND")]
     auth_token: Option<String>,
     /// A simple token expires after this time without use [default: 5m]
@@ -44,7 +45,10 @@ impl ServerAuthArgs {
     ///
     /// # Errors
     /// A [`Failure`] that names the flag.
-    pub(crate) fn initial_root(&self, options: &AuthOptions) -> Result<Option<InitialRoot>, Failure> {
+    pub(crate) fn initial_root(
+        &self,
+        options: &AuthOptions,
+    ) -> Result<Option<InitialRoot>, Failure> {
         let Some(path) = self.secret() else { return Ok(None) };
         let failed = |error: &dyn std::fmt::Display| {
             Failure::new(format!("--initial-root-password-file: {}: {error}", path.display()))
@@ -67,8 +71,11 @@ mod tests {
 
     #[test]
     fn what_was_given_counts() {
-        let args =
-            ServerAuthArgs { auth_token_ttl: "7".parse().ok(), bcrypt_cost: Some(4), ..Default::default() };
+        let args = ServerAuthArgs {
+            auth_token_ttl: "7".parse().ok(),
+            bcrypt_cost: Some(4),
+            ..Default::default()
+        };
         let options = args.options().expect("both are in bounds");
         assert_eq!((options.token_ttl, options.bcrypt_cost), (Duration::from_secs(7), 4));
         let wrong = ServerAuthArgs { auth_token: Some("other".to_owned()), ..Default::default() };
@@ -79,7 +86,11 @@ mod tests {
     fn a_password_file_has_one_line() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let initial_root_password_file = Some(file.path().to_owned());
-        let args = ServerAuthArgs { initial_root_password_file, bcrypt_cost: Some(4), ..Default::default() };
+        let args = ServerAuthArgs {
+            initial_root_password_file,
+            bcrypt_cost: Some(4),
+            ..Default::default()
+        };
         let is_valid = |text: &str| {
             std::fs::write(file.path(), text).expect("written");
             args.initial_root(&args.options().expect("valid")).is_ok_and(|root| root.is_some())

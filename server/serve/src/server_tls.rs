@@ -63,18 +63,19 @@ pub(crate) struct ServerTlsArgs {
     /// Accept only peer certificates that are valid for one of these hosts
     #[arg(long, value_name = "HOST,…", value_delimiter = ',')]
     peer_cert_allowed_hostname: Option<Vec<String>>,
-    /// Use TLS with peers, with generated self-signed certificates; combine it with --peer-secret-file, so that only
-    /// members can connect
+    /// Use TLS with peers, with generated self-signed certificates; combine it with
+    /// --peer-secret-file, so that only members can connect
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     peer_auto_tls: Option<bool>,
-    /// A file with a secret that all members share, as proof of membership; create it with `openssl rand -hex 32`
+    /// A file with a secret that all members share, as proof of membership; create it with
+    /// `openssl rand -hex 32`
     #[arg(long, value_name = "FILE", env = "QUORATE_PEER_SECRET_FILE")]
     peer_secret_file: Option<PathBuf>,
     /// Also work with members that do not have this protection yet, to turn it on node by node
     #[arg(long, value_name = "WHAT,…", value_enum, value_delimiter = ',')]
     peer_transition: Option<Vec<Protection>>,
-    /// Listen for peers beyond loopback without certificates or a secret: anyone who can reach this port has full
-    /// access
+    /// Listen for peers beyond loopback without certificates or a secret: anyone who can reach this
+    /// port has full access
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     trust_peer_network: Option<bool>,
     /// Oldest TLS version to accept: TLS1.2 or TLS1.3 [default: TLS1.2]
@@ -110,12 +111,16 @@ struct Port<'a> {
 }
 
 impl ServerTlsArgs {
-    /// TLS options for clients; `None` means plain text. Generates a certificate for the hosts in `addresses`, if that
-    /// is enabled.
+    /// TLS options for clients; `None` means plain text. Generates a certificate for the hosts in
+    /// `addresses`, if that is enabled.
     ///
     /// # Errors
     /// A [`Failure`] that names the option.
-    pub(crate) fn for_clients(&self, data: &Path, addresses: &[&str]) -> Result<Option<TlsOptions>, Failure> {
+    pub(crate) fn for_clients(
+        &self,
+        data: &Path,
+        addresses: &[&str],
+    ) -> Result<Option<TlsOptions>, Failure> {
         let allowed = Allowed {
             common_names: Vec::new(),
             hostnames: self.client_cert_allowed_hostname.clone().unwrap_or_default(),
@@ -137,7 +142,11 @@ impl ServerTlsArgs {
     ///
     /// # Errors
     /// A [`Failure`] that names the option.
-    pub(crate) fn for_peers(&self, data: &Path, addresses: &[&str]) -> Result<Option<TlsOptions>, Failure> {
+    pub(crate) fn for_peers(
+        &self,
+        data: &Path,
+        addresses: &[&str],
+    ) -> Result<Option<TlsOptions>, Failure> {
         let allowed = Allowed {
             common_names: self.peer_cert_allowed_cn.clone().unwrap_or_default(),
             hostnames: self.peer_cert_allowed_hostname.clone().unwrap_or_default(),
@@ -165,7 +174,12 @@ impl ServerTlsArgs {
 
     /// The files that only the node may read.
     pub(crate) fn secrets(&self) -> impl Iterator<Item = &Path> {
-        let files = [&self.key_file, &self.peer_key_file, &self.peer_client_key_file, &self.peer_secret_file];
+        let files = [
+            &self.key_file,
+            &self.peer_key_file,
+            &self.peer_client_key_file,
+            &self.peer_secret_file,
+        ];
         files.into_iter().flatten().map(PathBuf::as_path)
     }
 
@@ -180,7 +194,10 @@ impl ServerTlsArgs {
 
     pub(crate) fn peer_transition(&self) -> PeerTransition {
         let named = self.peer_transition.as_deref().unwrap_or_default();
-        PeerTransition { tls: named.contains(&Protection::Tls), secret: named.contains(&Protection::Secret) }
+        PeerTransition {
+            tls: named.contains(&Protection::Tls),
+            secret: named.contains(&Protection::Secret),
+        }
     }
 
     /// Whether peers can connect without any proof of membership.
@@ -206,7 +223,11 @@ impl ServerTlsArgs {
 }
 
 impl Port<'_> {
-    fn options(self, protocol: Protocol, addresses: &[&str]) -> Result<Option<TlsOptions>, Failure> {
+    fn options(
+        self,
+        protocol: Protocol,
+        addresses: &[&str],
+    ) -> Result<Option<TlsOptions>, Failure> {
         let Port { prefix, trusted_ca, client_cert_auth, crl, allowed, .. } = &self;
         let (identity, is_made) = match (self.cert, self.key, &self.fixtures) {
             (Some(cert), Some(key), fixtures) => {
@@ -216,7 +237,8 @@ impl Port<'_> {
                 (Identity { cert: cert.to_owned(), key: key.to_owned() }, false)
             }
             (None, None, Some(fixtures)) => {
-                let hosts: Vec<String> = addresses.iter().filter_map(|address| host(address)).collect();
+                let hosts: Vec<String> =
+                    addresses.iter().filter_map(|address| host(address)).collect();
                 (self_signed(fixtures, &hosts).map_err(|error| tls_failure(&error))?, true)
             }
             (None, None, None) => {
@@ -306,7 +328,8 @@ mod tests {
 
     #[test]
     fn hosts_are_found_in_addresses_and_urls() {
-        let check = |address: &str, expect: Option<&str>| assert_eq!(host(address).as_deref(), expect);
+        let check =
+            |address: &str, expect: Option<&str>| assert_eq!(host(address).as_deref(), expect);
         check("10.0.0.1:2379", Some("10.0.0.1"));
         check("https://db.example:1/", Some("db.example"));
         check("[::1]:1", Some("::1"));

@@ -25,7 +25,8 @@ const FREE_SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// The task's failure, or that the runtime cannot start.
 pub fn run<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
-    let runtime = builder.worker_threads(quorate_os::cores()).enable_all().build().map_err(no_threads)?;
+    let runtime =
+        builder.worker_threads(quorate_os::cores()).enable_all().build().map_err(no_threads)?;
     runtime.block_on(task)
 }
 
@@ -44,7 +45,8 @@ pub fn no_sagas(error: io::Error) -> Failure {
 /// Running front ends.
 pub struct Served {
     stop: watch::Sender<bool>,
-    /// Whether Redis clients may be served. Until then, their connections wait in the kernel's backlog.
+    /// Whether Redis clients may be served. Until then, their connections wait in the kernel's
+    /// backlog.
     is_open: watch::Receiver<bool>,
     tasks: JoinSet<Result<(), Failure>>,
     nodes: Vec<Handle>,
@@ -58,12 +60,13 @@ impl Served {
     pub fn start(
         fronts: impl IntoIterator<Item = (Handle, TcpListener, ServerOptions)>,
     ) -> Result<Self, Failure> {
-        let fronts = fronts.into_iter().map(|(node, listener, options)| (node, listener.into(), options));
+        let fronts =
+            fronts.into_iter().map(|(node, listener, options)| (node, listener.into(), options));
         Self::start_when(watch::channel(true).1, fronts)
     }
 
-    /// Like [`Served::start`], but serves no Redis client until `is_open` is true. The others wait at the barrier in
-    /// their options.
+    /// Like [`Served::start`], but serves no Redis client until `is_open` is true. The others wait
+    /// at the barrier in their options.
     pub(crate) fn start_when(
         is_open: watch::Receiver<bool>,
         fronts: impl IntoIterator<Item = (Handle, ClientSockets, ServerOptions)>,
@@ -121,7 +124,11 @@ impl Served {
     ///
     /// # Errors
     /// The [`Failure`] of the node or of the front end.
-    pub async fn until_stopped(&mut self, stop: &mut StopSignals, nodes: &[Handle]) -> Result<(), Failure> {
+    pub async fn until_stopped(
+        &mut self,
+        stop: &mut StopSignals,
+        nodes: &[Handle],
+    ) -> Result<(), Failure> {
         let first_failure = async {
             while let Some(ended) = self.tasks.join_next().await {
                 if let Ok(Err(failure)) = ended {
@@ -153,8 +160,8 @@ async fn opens(mut is_open: watch::Receiver<bool>) -> bool {
     is_open.wait_for(|is_open| *is_open).await.is_ok()
 }
 
-/// The declarations in a file, if any, and the keyspaces that always exist: one for etcd clients and one for Redis
-/// clients.
+/// The declarations in a file, if any, and the keyspaces that always exist: one for etcd clients
+/// and one for Redis clients.
 ///
 /// # Errors
 /// A [`Failure`] that names the file.
@@ -162,7 +169,8 @@ pub fn declarations(file: Option<&Path>) -> Result<Declarations, Failure> {
     let Some(file) = file else { return with_redis(Declarations::default()) };
     let text = std::fs::read_to_string(file)
         .map_err(|error| Failure::new(format!("cannot read {}: {error}", file.display())))?;
-    let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
+    let in_file =
+        |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
     let declared = Declarations::parse(&text).map_err(|error| in_file(&error))?;
     declared.with_redis().map_err(|error| in_file(&error))
 }
@@ -175,8 +183,8 @@ pub fn with_redis(declarations: Declarations) -> Result<Declarations, Failure> {
     declarations.with_redis().map_err(|error| Failure::new(error.to_string()))
 }
 
-/// The signals that stop the process. Create this before the process reports that it is ready: otherwise, an early
-/// signal kills it.
+/// The signals that stop the process. Create this before the process reports that it is ready:
+/// otherwise, an early signal kills it.
 pub struct StopSignals {
     interrupt: Signal,
     terminate: Signal,
@@ -189,12 +197,15 @@ impl StopSignals {
     /// # Errors
     /// A [`Failure`] if the system does not allow it.
     pub fn listen() -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::new(format!("cannot listen for signals: {error}")));
+        let listen = |kind| {
+            signal(kind)
+                .map_err(|error| Failure::new(format!("cannot listen for signals: {error}")))
+        };
         let interrupt = listen(SignalKind::interrupt())?;
         let terminate = listen(SignalKind::terminate())?;
         let ignored = quorate_os::Process::current().ignored_signals().ok();
-        let hangup = ends_with_terminal(ignored).then(|| listen(SignalKind::hangup())).transpose()?;
+        let hangup =
+            ends_with_terminal(ignored).then(|| listen(SignalKind::hangup())).transpose()?;
         Ok(StopSignals { interrupt, terminate, hangup })
     }
 
@@ -206,14 +217,17 @@ impl StopSignals {
         let mut hangup = signal(SignalKind::hangup())?;
         tokio::spawn(async move {
             while hangup.recv().await.is_some() {
-                tracing::info!("SIGHUP: new connections use the certificates that the files have now");
+                tracing::info!(
+                    "SIGHUP: new connections use the certificates that the files have now"
+                );
                 quorate_tls::reload_all();
             }
         });
         Ok(StopSignals { hangup: None, ..StopSignals::listen()? })
     }
 
-    /// Returns when the process receives a signal to stop, or with an error when a node cannot continue.
+    /// Returns when the process receives a signal to stop, or with an error when a node cannot
+    /// continue.
     ///
     /// # Errors
     /// A [`Failure`] with the node's message.
@@ -223,7 +237,8 @@ impl StopSignals {
             let mut failure = node.failure();
             let name = node.name().to_owned();
             failures.spawn(async move {
-                // A node whose log failed still serves reads. Only a failed state machine ends the process.
+                // A node whose log failed still serves reads. Only a failed state machine ends the
+                // process.
                 let fatal = |failure: &Option<NodeFailure>| {
                     matches!(
                         failure,
@@ -243,7 +258,8 @@ impl StopSignals {
                 }
             });
         }
-        // Ends with the first failure, or when the last node has stopped cleanly; never if there were no nodes.
+        // Ends with the first failure, or when the last node has stopped cleanly; never if there
+        // were no nodes.
         let first_failure = async {
             if failures.is_empty() {
                 std::future::pending::<()>().await;
@@ -267,15 +283,15 @@ impl StopSignals {
     }
 }
 
-/// Whether the process would end if its terminal is closed, according to the mask of its ignored signals. If that is
-/// unknown, the signal keeps its meaning.
+/// Whether the process would end if its terminal is closed, according to the mask of its ignored
+/// signals. If that is unknown, the signal keeps its meaning.
 fn ends_with_terminal(ignored: Option<u64>) -> bool {
     // The lowest bit stands for SIGHUP.
     ignored.is_some_and(|mask| mask & 1 == 0)
 }
 
-/// Returns the name of the first node whose log has stopped on a full disk, as soon as the disk has space again. The
-/// node then needs a restart.
+/// Returns the name of the first node whose log has stopped on a full disk, as soon as the disk has
+/// space again. The node then needs a restart.
 async fn until_disk_has_space(nodes: &[Handle]) -> &str {
     let mut were_full = vec![false; nodes.len()];
     loop {

@@ -19,14 +19,15 @@ const LAST_SPANS_TIMEOUT: Duration = Duration::from_secs(2);
 #[serde(rename_all = "kebab-case")]
 #[command(next_help_heading = "Logs and traces")]
 pub struct TraceArgs {
-    /// Send traces to this OpenTelemetry collector, with OTLP over gRPC. TLS uses the standard variables, such as
-    /// OTEL_EXPORTER_OTLP_CERTIFICATE [default: no traces]
+    /// Send traces to this OpenTelemetry collector, with OTLP over gRPC. TLS uses the standard
+    /// variables, such as OTEL_EXPORTER_OTLP_CERTIFICATE [default: no traces]
     #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT")]
     otlp_endpoint: Option<String>,
     /// Service name in the traces [default: quorate]
     #[arg(long, value_name = "NAME", env = "OTEL_SERVICE_NAME")]
     otlp_service_name: Option<String>,
-    /// How many of a million requests to trace, unless a request decides it with `traceparent` [default: 1000]
+    /// How many of a million requests to trace, unless a request decides it with `traceparent`
+    /// [default: 1000]
     #[arg(long, value_name = "N")]
     trace_samples_per_million: Option<u32>,
 }
@@ -37,7 +38,8 @@ impl TraceArgs {
     /// # Errors
     /// A [`Failure`] that explains what is wrong with the address.
     pub fn start(&self) -> Result<Traces, Failure> {
-        let Some(endpoint) = self.otlp_endpoint.clone().filter(|endpoint| !endpoint.is_empty()) else {
+        let Some(endpoint) = self.otlp_endpoint.clone().filter(|endpoint| !endpoint.is_empty())
+        else {
             return Ok(Traces(None));
         };
         let service_name = self.otlp_service_name.clone().unwrap_or_else(|| "quorate".to_owned());
@@ -59,7 +61,8 @@ impl TraceArgs {
         let (sender, spans) = SpanSender::channel();
         let exporting = export(&ExportOptions { endpoint, tls, service_name }, &sender, spans)
             .map_err(|error| Failure::new(format!("--otlp-endpoint: {error}")))?;
-        let samples_per_million = self.trace_samples_per_million.unwrap_or(USUAL_SAMPLES_PER_MILLION);
+        let samples_per_million =
+            self.trace_samples_per_million.unwrap_or(USUAL_SAMPLES_PER_MILLION);
         Ok(Traces(Some(Sending { sender, exporting, samples_per_million })))
     }
 }

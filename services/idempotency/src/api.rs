@@ -75,8 +75,8 @@ enum Finished {
     Released,
 }
 
-/// Handles a request for one of the [`ROUTES`]. The caller has checked that the client may send it. A client
-/// that may not read the records learns only whether it may run the request.
+/// Handles a request for one of the [`ROUTES`]. The caller has checked that the client may send it.
+/// A client that may not read the records learns only whether it may run the request.
 pub fn respond<'a>(
     keys: &'a Keys,
     route: &'a Route<Action>,
@@ -100,7 +100,8 @@ pub fn respond<'a>(
         match action {
             Action::BeginAttempt => match serde_json::from_slice::<Begin>(body) {
                 Ok(begin) if begin.fingerprint.len() > KEY_LEN_MAX_BYTES => {
-                    let text = format!("a fingerprint has up to {KEY_LEN_MAX_BYTES} bytes: send a hash");
+                    let text =
+                        format!("a fingerprint has up to {KEY_LEN_MAX_BYTES} bytes: send a hash");
                     json_error(ErrorCode::InvalidRequest, &text)
                 }
                 Ok(begin) if !begin.times().is_valid() => {
@@ -114,7 +115,9 @@ pub fn respond<'a>(
                 Ok(finish) if finish.attempt.scope == scope && finish.attempt.key == key => {
                     self::finish(keys, finish).await
                 }
-                Ok(_) => json_error(ErrorCode::InvalidRequest, "the attempt belongs to another key"),
+                Ok(_) => {
+                    json_error(ErrorCode::InvalidRequest, "the attempt belongs to another key")
+                }
                 Err(error) => invalid(error),
             },
         }
@@ -125,7 +128,8 @@ async fn begin(keys: &Keys, scope: &str, key: &str, begin: &Begin, may_read: boo
     match keys.begin_with(begin.times(), scope, key, &begin.fingerprint).await {
         Ok(Begun::Run(attempt)) => json_response(StatusCode::OK, &Decision::Run { attempt }),
         Ok(_) if !may_read => {
-            let text = "permission denied: this key was used before, and the user may not read its record";
+            let text =
+                "permission denied: this key was used before, and the user may not read its record";
             json_error(ErrorCode::PermissionDenied, text)
         }
         Ok(Begun::Repeated(response)) => {
@@ -146,7 +150,9 @@ async fn finish(keys: &Keys, finish: Finish) -> Response {
     };
     let response = match Saved::from_json(response) {
         Ok(response) => response,
-        Err(error) => return json_error(ErrorCode::InvalidRequest, &format!("invalid response: {error}")),
+        Err(error) => {
+            return json_error(ErrorCode::InvalidRequest, &format!("invalid response: {error}"));
+        }
     };
     match keys.complete(&finish.attempt, response).await {
         Ok(Completed::Saved) => json_response(StatusCode::OK, &Finished::Done),
@@ -162,7 +168,8 @@ async fn finish(keys: &Keys, finish: Finish) -> Response {
 /// The response if the record store failed.
 #[must_use]
 pub fn failed(error: &RecordStoreError) -> Response {
-    let advice = if matches!(error, RecordStoreError::Refused(_)) { "" } else { "; send the request again" };
+    let advice =
+        if matches!(error, RecordStoreError::Refused(_)) { "" } else { "; send the request again" };
     json_error(code_of(error), &format!("{error}{advice}"))
 }
 

@@ -8,9 +8,9 @@ use std::fmt::Write;
 /// A body that needs more memory as JSON is hashed as it is.
 const PARSED_LEN_MAX_BYTES: usize = 8 << 20;
 
-/// A hash of a request. `parts` are, for example, its method and its path. Whitespace and the order of fields in a JSON
-/// body make no difference, unless it has about ten thousand objects or more. Leave out what changes between
-/// attempts, such as authorization and tracing.
+/// A hash of a request. `parts` are, for example, its method and its path. Whitespace and the order
+/// of fields in a JSON body make no difference, unless it has about ten thousand objects or more.
+/// Leave out what changes between attempts, such as authorization and tracing.
 #[must_use]
 pub fn fingerprint(parts: &[&str], body: &[u8]) -> String {
     let mut hash = Sha256::new();

@@ -1,9 +1,9 @@
 //! Group commit: many requests share one commit.
 //!
-//! **Problem.** A commit makes every node write, sync and send, whether it changes one key or a hundred. **Idea.**
-//! Requests that arrive during commits share the next one. **Invariant.** Each request gets its own result, as if it
-//! had been committed alone: if its conditions do not hold, or the record store refuses it, the others are committed
-//! without it.
+//! **Problem.** A commit makes every node write, sync and send, whether it changes one key or a
+//! hundred. **Idea.** Requests that arrive during commits share the next one. **Invariant.** Each
+//! request gets its own result, as if it had been committed alone: if its conditions do not hold,
+//! or the record store refuses it, the others are committed without it.
 
 use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
 use quorate_types::Lock;
@@ -14,9 +14,11 @@ use tokio::task::JoinSet;
 
 /// Maximum number of queued requests. Further ones wait for a free slot.
 const WAITING_MAX: usize = 1024;
-/// How many commits are under way at most. While the disks sync one, the network can carry the other.
+/// How many commits are under way at most. While the disks sync one, the network can carry the
+/// other.
 const COMMITS_MAX: usize = 2;
-/// A commit takes no further requests beyond this many conditions or writes. etcd allows 128 by default.
+/// A commit takes no further requests beyond this many conditions or writes. etcd allows 128 by
+/// default.
 const OPERATIONS_MAX: usize = 100;
 /// A commit takes no further requests beyond this size. etcd allows 1.5 MiB.
 const LEN_MAX_BYTES: usize = 256 << 10;
@@ -31,8 +33,8 @@ struct Waiting {
 /// Batches concurrent requests into shared commits.
 pub(crate) struct Group {
     record_store: Arc<dyn RecordStore>,
-    /// The queue of the task that commits. The first request starts the task; a later one restarts it if its runtime
-    /// has ended.
+    /// The queue of the task that commits. The first request starts the task; a later one restarts
+    /// it if its runtime has ended.
     waiting: Mutex<Option<mpsc::Sender<Waiting>>>,
 }
 
@@ -79,7 +81,9 @@ async fn run(record_store: Arc<dyn RecordStore>, mut waiting: mpsc::Receiver<Wai
             next.push(request);
         }
         // With fewer requests, a further commit would cost more than it saves.
-        while !next.is_empty() && (commits.is_empty() || commits.len() < COMMITS_MAX && next.len() >= len) {
+        while !next.is_empty()
+            && (commits.is_empty() || commits.len() < COMMITS_MAX && next.len() >= len)
+        {
             let (commit, group, later) = merge(std::mem::take(&mut next));
             next = later;
             len = group.len();
@@ -102,7 +106,8 @@ async fn run(record_store: Arc<dyn RecordStore>, mut waiting: mpsc::Receiver<Wai
     }
 }
 
-/// Sends the result of a commit to its requests. Returns those that can be committed without the others.
+/// Sends the result of a commit to its requests. Returns those that can be committed without the
+/// others.
 fn respond(result: Result<Committed, RecordStoreError>, mut group: Vec<Waiting>) -> Vec<Waiting> {
     if matches!(result, Err(RecordStoreError::Refused(_))) && group.len() > 1 {
         group.iter_mut().for_each(|request| request.is_alone = true);
@@ -136,8 +141,9 @@ fn merge(requests: Vec<Waiting>) -> (Commit, Vec<Waiting>, Vec<Waiting>) {
     let mut later = Vec::new();
     for request in requests {
         let Commit { conditions, writes } = &request.commit;
-        let len =
-            writes.iter().map(|write| if let Write::Put { value, .. } = write { value.len() } else { 0 });
+        let len = writes
+            .iter()
+            .map(|write| if let Write::Put { value, .. } = write { value.len() } else { 0 });
         let len = len.sum::<usize>();
         let is_full = request.is_alone
             || group.first().is_some_and(|first: &Waiting| first.is_alone)
@@ -145,7 +151,8 @@ fn merge(requests: Vec<Waiting>) -> (Commit, Vec<Waiting>, Vec<Waiting>) {
             || all_writes.len() + writes.len() > OPERATIONS_MAX
             || len_bytes + len > LEN_MAX_BYTES;
         // All conditions are decided before the first write, and each key can be written once.
-        let mut keys = conditions.iter().map(|condition| &condition.key).chain(writes.iter().map(key_of));
+        let mut keys =
+            conditions.iter().map(|condition| &condition.key).chain(writes.iter().map(key_of));
         let mut differs = conditions.iter().map(|Condition { key, revision }| {
             all_conditions.get(key).is_some_and(|other| other != revision)
         });
@@ -157,7 +164,8 @@ fn merge(requests: Vec<Waiting>) -> (Commit, Vec<Waiting>, Vec<Waiting>) {
         }
         len_bytes += len;
         written.extend(writes.iter().map(|write| key_of(write).clone()));
-        all_conditions.extend(conditions.iter().map(|condition| (condition.key.clone(), condition.revision)));
+        all_conditions
+            .extend(conditions.iter().map(|condition| (condition.key.clone(), condition.revision)));
         all_writes.extend(writes.iter().cloned());
         group.push(request);
     }
@@ -174,7 +182,9 @@ fn key_of(write: &Write) -> &String {
 #[cfg(test)]
 mod tests {
     use super::{Group, Waiting, merge, respond};
-    use quorate_record_store::{Commit, Committed, Condition, MemoryRecordStore, RecordStoreError, Write};
+    use quorate_record_store::{
+        Commit, Committed, Condition, MemoryRecordStore, RecordStoreError, Write,
+    };
     use quorate_types::Bytes;
     use std::sync::Arc;
     use tokio::sync::oneshot;

@@ -9,7 +9,9 @@ use crate::group::Group;
 use crate::leases::Leases;
 use crate::periods::Periods;
 use crate::response::{Response, is_kept};
-use quorate_record_store::{Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write};
+use quorate_record_store::{
+    Commit, Committed, Condition, Entry, RecordStore, RecordStoreError, Write,
+};
 use quorate_types::{Bytes, bug};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -20,8 +22,8 @@ use std::time::Duration;
 pub const KEY_LEN_MAX_BYTES: usize = 255;
 /// All keys start with this, unless [`Keys::with_prefix`] changes it.
 const RECORDS: &str = "idempotency/";
-/// The shortest timeout of an attempt. A few leases serve all keys, so each longer time is twice the one before, up to
-/// 64 minutes.
+/// The shortest timeout of an attempt. A few leases serve all keys, so each longer time is twice
+/// the one before, up to 64 minutes.
 const ATTEMPT_MIN: Duration = Duration::from_secs(30);
 const ATTEMPTS: usize = 8;
 /// The shortest retention of a key. Each longer one is twice the one before, up to 32 days.
@@ -59,7 +61,8 @@ impl Times {
     /// Whether an attempt takes up to 64 minutes, and the key is kept for up to 32 days.
     #[must_use]
     pub fn is_valid(&self) -> bool {
-        place(ATTEMPT_MIN, self.attempt) < ATTEMPTS && place(RETENTION_MIN, self.retention) < RETENTIONS
+        place(ATTEMPT_MIN, self.attempt) < ATTEMPTS
+            && place(RETENTION_MIN, self.retention) < RETENTIONS
     }
 }
 
@@ -71,7 +74,8 @@ fn place(shortest: Duration, time: Duration) -> usize {
 /// What to do with a request. `A` is the right to carry it out.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Begun<A = Attempt> {
-    /// Carry it out, and then complete the attempt: here with [`Keys::complete`] or [`Keys::release`].
+    /// Carry it out, and then complete the attempt: here with [`Keys::complete`] or
+    /// [`Keys::release`].
     Run(A),
     /// It was carried out before. Send this response again.
     Repeated(Response),
@@ -100,7 +104,8 @@ pub struct Attempt {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Completed {
     Saved,
-    /// The response is a temporary failure. It was not saved, and the next request with this key is carried out.
+    /// The response is a temporary failure. It was not saved, and the next request with this key is
+    /// carried out.
     Released,
     /// The attempt took too long, and another one has taken its place. Its response counts.
     Superseded,
@@ -109,7 +114,8 @@ pub enum Completed {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Record {
     fingerprint: String,
-    /// A random number, by which an attempt recognizes its own record if it got no response from the record store.
+    /// A random number, by which an attempt recognizes its own record if it got no response from
+    /// the record store.
     attempt: u64,
     /// The key of its period. Once this key is gone, the attempt has timed out.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -122,13 +128,15 @@ fn record_key(prefix: &str, scope: &str, key: &str) -> String {
     format!("{prefix}keys/{}/{key}", escaped(scope))
 }
 
-/// Without slashes: otherwise, one caller could choose its scope and key so that they name the record of another one.
+/// Without slashes: otherwise, one caller could choose its scope and key so that they name the
+/// record of another one.
 fn escaped(scope: &str) -> String {
     scope.replace('%', "%25").replace('/', "%2F")
 }
 
 fn read(entry: &Entry) -> Result<Record, RecordStoreError> {
-    let unreadable = |error| RecordStoreError::Refused(format!("cannot read {}: {error}", entry.key));
+    let unreadable =
+        |error| RecordStoreError::Refused(format!("cannot read {}: {error}", entry.key));
     serde_json::from_slice(&entry.value).map_err(unreadable)
 }
 
@@ -151,13 +159,15 @@ impl Keys {
         Keys { times, ..self }
     }
 
-    /// Keeps the records and the periods under another prefix, so that other permissions apply to them.
+    /// Keeps the records and the periods under another prefix, so that other permissions apply to
+    /// them.
     #[must_use]
     pub fn with_prefix(self, prefix: &'static str) -> Keys {
         Keys { prefix, ..self }
     }
 
-    /// What the keys of all records in a scope start with, and no others. Its user needs a permission for it.
+    /// What the keys of all records in a scope start with, and no others. Its user needs a
+    /// permission for it.
     #[must_use]
     pub fn prefix_of(&self, scope: &str) -> String {
         record_key(self.prefix, scope, "")
@@ -167,11 +177,17 @@ impl Keys {
         &self.retention[place(RETENTION_MIN, time).min(RETENTIONS - 1)]
     }
 
-    /// Decides what to do with a request. `scope` separates callers that must not see each other's responses.
+    /// Decides what to do with a request. `scope` separates callers that must not see each other's
+    /// responses.
     ///
     /// # Errors
     /// If the record store does not respond. The request must not be carried out then.
-    pub async fn begin(&self, scope: &str, key: &str, fingerprint: &str) -> Result<Begun, RecordStoreError> {
+    pub async fn begin(
+        &self,
+        scope: &str,
+        key: &str,
+        fingerprint: &str,
+    ) -> Result<Begun, RecordStoreError> {
         self.begin_with(self.times, scope, key, fingerprint).await
     }
 
@@ -190,9 +206,11 @@ impl Keys {
         let mut revision = 0;
         let mut is_recovering = false;
         for _ in 0..ROUNDS_MAX {
-            let attempt =
-                getrandom::u64().map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
-            if let Some(epoch) = self.claim(times, scope, key, revision, fingerprint, attempt).await? {
+            let attempt = getrandom::u64()
+                .map_err(|error| RecordStoreError::Unavailable(error.to_string()))?;
+            if let Some(epoch) =
+                self.claim(times, scope, key, revision, fingerprint, attempt).await?
+            {
                 let scope = scope.to_owned();
                 let key = key.to_owned();
                 let fingerprint = fingerprint.to_owned();
@@ -206,7 +224,8 @@ impl Keys {
                     retention_s,
                 }));
             }
-            let Some(entry) = self.record_store.get(&record_key(self.prefix, scope, key)).await? else {
+            let Some(entry) = self.record_store.get(&record_key(self.prefix, scope, key)).await?
+            else {
                 revision = 0;
                 is_recovering = false;
                 continue;
@@ -229,7 +248,8 @@ impl Keys {
         Ok(Begun::InProgress)
     }
 
-    /// Begins an attempt, if the record has this revision and no other attempt is running. Returns its epoch.
+    /// Begins an attempt, if the record has this revision and no other attempt is running. Returns
+    /// its epoch.
     async fn claim(
         &self,
         times: Times,
@@ -250,8 +270,11 @@ impl Keys {
             response: None,
         };
         let conditions = vec![Condition { key: record_key.clone(), revision }, period.clone()];
-        let writes =
-            vec![Write::Put { key: record_key.clone(), value: json(&record), lease: Some(retention) }];
+        let writes = vec![Write::Put {
+            key: record_key.clone(),
+            value: json(&record),
+            lease: Some(retention),
+        }];
         match self.commit(Commit { conditions, writes }).await {
             Ok(Committed::At(epoch)) => Ok(Some(epoch)),
             Ok(Committed::Conflict(keys)) => {
@@ -289,8 +312,11 @@ impl Keys {
         }
         let Attempt { scope, key, fingerprint, retention_s, .. } = attempt;
         let record = Record { response: Some(response), ..Record::ended(fingerprint) };
-        let lease = Some(self.retention(Duration::from_secs(*retention_s)).take(&*self.record_store).await?);
-        let save = Write::Put { key: record_key(self.prefix, scope, key), value: json(&record), lease };
+        let lease = Some(
+            self.retention(Duration::from_secs(*retention_s)).take(&*self.record_store).await?,
+        );
+        let save =
+            Write::Put { key: record_key(self.prefix, scope, key), value: json(&record), lease };
         if self.finish(attempt, save).await? {
             return Ok(Completed::Saved);
         }
@@ -304,13 +330,17 @@ impl Keys {
     ///
     /// # Errors
     /// If the record store does not respond.
-    pub async fn saved(&self, scope: &str, key: &str) -> Result<Option<Response>, RecordStoreError> {
+    pub async fn saved(
+        &self,
+        scope: &str,
+        key: &str,
+    ) -> Result<Option<Response>, RecordStoreError> {
         let entry = self.record_store.get(&record_key(self.prefix, scope, key)).await?;
         Ok(entry.map(|entry| read(&entry)).transpose()?.and_then(|record| record.response))
     }
 
-    /// Forgets an attempt that changed nothing. The next request with this key starts from scratch, unless an earlier
-    /// attempt was interrupted.
+    /// Forgets an attempt that changed nothing. The next request with this key starts from scratch,
+    /// unless an earlier attempt was interrupted.
     ///
     /// # Errors
     /// If the record store does not respond. The key is released when the attempt's time is over.
@@ -347,22 +377,35 @@ impl Keys {
     /// Ends an attempt, unless another one has taken its place.
     async fn finish(&self, attempt: &Attempt, write: Write) -> Result<bool, RecordStoreError> {
         let Attempt { scope, key, epoch, .. } = attempt;
-        let mut conditions = vec![Condition { key: record_key(self.prefix, scope, key), revision: *epoch }];
+        let mut conditions =
+            vec![Condition { key: record_key(self.prefix, scope, key), revision: *epoch }];
         bug!(LATE_RESPONSE_SAVED, conditions.clear());
-        Ok(matches!(self.commit(Commit { conditions, writes: vec![write] }).await?, Committed::At(_)))
+        Ok(matches!(
+            self.commit(Commit { conditions, writes: vec![write] }).await?,
+            Committed::At(_)
+        ))
     }
 }
 
 impl Record {
     /// The record of a request that no attempt carries out.
     fn ended(fingerprint: &str) -> Record {
-        Record { fingerprint: fingerprint.to_owned(), attempt: 0, period: String::new(), response: None }
+        Record {
+            fingerprint: fingerprint.to_owned(),
+            attempt: 0,
+            period: String::new(),
+            response: None,
+        }
     }
 }
 
 /// Ends the period of an attempt.
 #[cfg(test)]
-pub(crate) fn expire(record_store: &quorate_record_store::MemoryRecordStore, scope: &str, key: &str) {
+pub(crate) fn expire(
+    record_store: &quorate_record_store::MemoryRecordStore,
+    scope: &str,
+    key: &str,
+) {
     let Some(entry) = record_store.entry(&record_key(RECORDS, scope, key)) else { return };
     let period = read(&entry).expect("a record").period;
     record_store.lease_of(&period).into_iter().for_each(|lease| record_store.expire(lease));
@@ -406,7 +449,10 @@ mod tests {
         assert_eq!(keys.begin("shop", "k", "other").await, Ok(Begun::Mismatch));
         assert!(matches!(keys.begin("another shop", "k", "f").await, Ok(Begun::Run(_))));
         run(&keys, "a/k").await;
-        assert!(matches!(keys.begin("shop/a", "k", "f").await, Ok(Begun::Run(_))), "another caller");
+        assert!(
+            matches!(keys.begin("shop/a", "k", "f").await, Ok(Begun::Run(_))),
+            "another caller"
+        );
     }
 
     #[tokio::test]
@@ -421,7 +467,11 @@ mod tests {
         assert_eq!(keys.release(&stalled).await, Ok(()));
         assert_eq!(keys.begin("shop", "k", "f").await, Ok(Begun::InProgress));
         assert_eq!(keys.complete(&successor, response("good")).await, Ok(Completed::Saved));
-        assert_eq!(keys.complete(&successor, response("good")).await, Ok(Completed::Saved), "a repetition");
+        assert_eq!(
+            keys.complete(&successor, response("good")).await,
+            Ok(Completed::Saved),
+            "a repetition"
+        );
         assert_eq!(keys.complete(&stalled, response("late")).await, Ok(Completed::Superseded));
         assert_eq!(keys.begin("shop", "k", "f").await, Ok(Begun::Repeated(response("good"))));
     }
@@ -433,8 +483,10 @@ mod tests {
                 attempt: Duration::from_secs(attempt_s),
                 retention: Duration::from_secs(days * 86_400),
             };
-            let places =
-                (place(super::ATTEMPT_MIN, times.attempt), place(super::RETENTION_MIN, times.retention));
+            let places = (
+                place(super::ATTEMPT_MIN, times.attempt),
+                place(super::RETENTION_MIN, times.retention),
+            );
             assert_eq!((places, times.is_valid()), expect, "{attempt_s} s, {days} days");
         };
         check(1, 0, ((0, 0), true));
@@ -450,7 +502,8 @@ mod tests {
         let record_store = Arc::new(MemoryRecordStore::default());
         let keys = Keys::new(record_store.clone());
         let week = Times { retention: Duration::from_secs(7 * 86_400), ..Times::default() };
-        let lease = |key: &str| record_store.lease_of(&super::record_key(super::RECORDS, "shop", key));
+        let lease =
+            |key: &str| record_store.lease_of(&super::record_key(super::RECORDS, "shop", key));
         let Ok(Begun::Run(attempt)) = keys.begin_with(week, "shop", "k", "f").await else {
             panic!("it is new")
         };
@@ -464,7 +517,8 @@ mod tests {
     async fn a_temporary_failure_is_not_saved() {
         let keys = keys();
         let did_nothing = [401, 403, 408, 425, 429, 503].map(|status| (status, false));
-        for (status, next_recovers) in did_nothing.into_iter().chain([(500, true), (502, true), (504, true)])
+        for (status, next_recovers) in
+            did_nothing.into_iter().chain([(500, true), (502, true), (504, true)])
         {
             let key = status.to_string();
             let failure = Response::text(status, "later");
@@ -472,7 +526,11 @@ mod tests {
             assert_eq!(keys.complete(&first, failure.clone()).await, Ok(Completed::Released));
             let second = run(&keys, &key).await;
             assert_eq!(second.is_recovering, next_recovers, "{status}");
-            assert_eq!(keys.complete(&first, failure).await, Ok(Completed::Released), "a late repetition");
+            assert_eq!(
+                keys.complete(&first, failure).await,
+                Ok(Completed::Released),
+                "a late repetition"
+            );
             assert_eq!(keys.complete(&second, response("good")).await, Ok(Completed::Saved));
         }
     }
@@ -487,6 +545,9 @@ mod tests {
         super::expire(&record_store, "shop", "k");
         let recovering = run(&keys, "k").await;
         assert_eq!(keys.release(&recovering).await, Ok(()));
-        assert!(run(&keys, "k").await.is_recovering, "the interrupted attempt may have changed something");
+        assert!(
+            run(&keys, "k").await.is_recovering,
+            "the interrupted attempt may have changed something"
+        );
     }
 }

@@ -49,7 +49,9 @@ const SAVE_PAUSE: Duration = Duration::from_millis(200);
 /// Why a request is not carried out now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Problem {
-    #[error("the header Idempotency-Key is missing, empty, or longer than {KEY_LEN_MAX_BYTES} bytes")]
+    #[error(
+        "the header Idempotency-Key is missing, empty, or longer than {KEY_LEN_MAX_BYTES} bytes"
+    )]
     NoKey,
     #[error("a request with this idempotency key is still in progress")]
     InProgress,
@@ -107,16 +109,21 @@ pub fn key_of(headers: &HeaderMap) -> Option<String> {
 /// # Errors
 /// [`Problem::NoKey`] if the header is invalid.
 pub fn optional_key_of(headers: &HeaderMap) -> Result<Option<String>, Problem> {
-    if headers.contains_key(HEADER) { key_of(headers).map(Some).ok_or(Problem::NoKey) } else { Ok(None) }
+    if headers.contains_key(HEADER) {
+        key_of(headers).map(Some).ok_or(Problem::NoKey)
+    } else {
+        Ok(None)
+    }
 }
 
 /// Identifies the sender of a request.
 type Caller = dyn Fn(&Parts) -> String + Send + Sync;
 
-/// Requires an `Idempotency-Key` for POST and PATCH requests, and carries out each of them once. Other requests pass.
+/// Requires an `Idempotency-Key` for POST and PATCH requests, and carries out each of them once.
+/// Other requests pass.
 ///
-/// The service finds the [`Attempt`] in the extensions of the request. If `is_recovering` is set, an earlier attempt
-/// was interrupted, and it must find out how far that one came.
+/// The service finds the [`Attempt`] in the extensions of the request. If `is_recovering` is set,
+/// an earlier attempt was interrupted, and it must find out how far that one came.
 #[derive(Clone)]
 pub struct IdempotencyLayer {
     keys: Arc<Keys>,
@@ -127,12 +134,16 @@ pub struct IdempotencyLayer {
 impl IdempotencyLayer {
     /// `caller` identifies the sender of a request. Different callers can use equal keys.
     pub fn new(keys: Keys, caller: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
-        IdempotencyLayer { keys: Arc::new(keys), caller: Arc::new(caller), may_caller_change: false }
+        IdempotencyLayer {
+            keys: Arc::new(keys),
+            caller: Arc::new(caller),
+            may_caller_change: false,
+        }
     }
 
-    /// For callers that are identified by tokens, which change. A repetition with a new token looks like the request of
-    /// another caller. So an equal request with an equal key is refused, and gets no saved response. This costs two
-    /// more writes.
+    /// For callers that are identified by tokens, which change. A repetition with a new token looks
+    /// like the request of another caller. So an equal request with an equal key is refused, and
+    /// gets no saved response. This costs two more writes.
     #[must_use]
     pub fn with_changing_callers(self) -> Self {
         IdempotencyLayer { may_caller_change: true, ..self }
@@ -217,8 +228,11 @@ impl<S> Idempotent<S> {
             Ok(begun) => return Ok(repeated(begun)),
             Err(_) => return Ok(Problem::Unavailable.response()),
         };
-        let claim =
-            if self.layer.may_caller_change { claim_request(&keys, &attempt).await } else { Ok(None) };
+        let claim = if self.layer.may_caller_change {
+            claim_request(&keys, &attempt).await
+        } else {
+            Ok(None)
+        };
         let claim = match claim {
             Ok(claim) => claim,
             Err(problem) => return Ok(problem.response()),
@@ -228,11 +242,15 @@ impl<S> Idempotent<S> {
         let run = async move {
             let request = Request::from_parts(parts, Either::Left(Full::new(body)));
             let (parts, body) = self.service.call(request).await?.into_parts();
-            // Without the whole response, it is unknown how far the request got. The next attempt has to find out.
+            // Without the whole response, it is unknown how far the request got. The next attempt
+            // has to find out.
             let Ok(body) = body.collect().await else { return Ok(Problem::Failed.response()) };
             if let Some(claim) = claim {
-                // After status 401, this frees the request for the next token. An error only keeps it claimed.
-                let _ = keys.complete(&claim, Saved::new(parts.status.as_u16(), BTreeMap::new(), b"")).await;
+                // After status 401, this frees the request for the next token. An error only keeps
+                // it claimed.
+                let _ = keys
+                    .complete(&claim, Saved::new(parts.status.as_u16(), BTreeMap::new(), b""))
+                    .await;
             }
             Ok(finish(&keys, &attempt, parts, body.to_bytes()).await)
         };
@@ -240,8 +258,8 @@ impl<S> Idempotent<S> {
     }
 }
 
-/// Claims the request of an attempt for its caller, with a second record in which they change places. Returns `None` if
-/// the caller has claimed it before.
+/// Claims the request of an attempt for its caller, with a second record in which they change
+/// places. Returns `None` if the caller has claimed it before.
 ///
 /// # Errors
 /// The response, if the request must not run. Then the attempt has ended.
@@ -257,14 +275,16 @@ async fn claim_request(keys: &Keys, attempt: &Attempt) -> Result<Option<Attempt>
     Err(problem)
 }
 
-/// What a repetition gets instead of a response that cannot be saved. Without its body, it would look complete.
+/// What a repetition gets instead of a response that cannot be saved. Without its body, it would
+/// look complete.
 fn lost(status: u16) -> Saved {
     let text = format!(
         "the first request with this idempotency key was carried out with status {status}, but its response was too \
          long to keep. Nothing was done now"
     );
     let error = json_error(ErrorCode::ResponseLost, &text);
-    let content_type = error.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let content_type =
+        error.headers().get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let headers = content_type.map(|value| (header::CONTENT_TYPE.to_string(), value.to_owned()));
     Saved::new(error.status().as_u16(), headers.into_iter().collect(), error.body())
 }
@@ -276,8 +296,9 @@ async fn finish(
     parts: response::Parts,
     body: Bytes,
 ) -> Response<Full<Bytes>> {
-    let text =
-        |name: &HeaderName| Some((name.to_string(), parts.headers.get(name)?.to_str().ok()?.to_owned()));
+    let text = |name: &HeaderName| {
+        Some((name.to_string(), parts.headers.get(name)?.to_str().ok()?.to_owned()))
+    };
     let headers = KEPT_HEADERS.iter().filter_map(text).collect();
     let status = parts.status.as_u16();
     let is_too_long = body.len() > KEPT_LEN_MAX_BYTES && is_kept(status);

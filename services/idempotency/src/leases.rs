@@ -7,7 +7,8 @@ use tokio::time::Instant;
 
 /// Each lease is handed out for the first tenth of its lifetime.
 const PARTS: u32 = 10;
-/// A lease gets about this many keys. Its end deletes them in one write, and all other writes wait for that.
+/// A lease gets about this many keys. Its end deletes them in one write, and all other writes wait
+/// for that.
 pub const LEASE_KEYS_MAX: usize = 1_000;
 
 /// Leases for the keys of a record store.
@@ -36,7 +37,8 @@ impl Leases {
     pub async fn take(&self, record_store: &dyn RecordStore) -> Result<i64, RecordStoreError> {
         let mut current = self.current.lock().await;
         let share = self.lifetime / PARTS;
-        let has_room = |lease: &&mut Lease| lease.created_at.elapsed() < share && lease.keys < LEASE_KEYS_MAX;
+        let has_room =
+            |lease: &&mut Lease| lease.created_at.elapsed() < share && lease.keys < LEASE_KEYS_MAX;
         if let Some(lease) = current.as_mut().filter(has_room) {
             lease.keys += 1;
             return Ok(lease.id);
@@ -47,8 +49,8 @@ impl Leases {
         Ok(id)
     }
 
-    /// Drops the current lease after the record store refused a write. The lease may be gone, so the next write gets a
-    /// new one.
+    /// Drops the current lease after the record store refused a write. The lease may be gone, so
+    /// the next write gets a new one.
     pub async fn forget(&self) {
         *self.current.lock().await = None;
     }
@@ -67,7 +69,8 @@ mod tests {
         for _ in 0..=2 * LEASE_KEYS_MAX {
             taken.push(leases.take(&record_store).await.unwrap());
         }
-        let sizes: Vec<usize> = taken.chunk_by(|first, second| first == second).map(<[i64]>::len).collect();
+        let sizes: Vec<usize> =
+            taken.chunk_by(|first, second| first == second).map(<[i64]>::len).collect();
         assert_eq!(sizes, [LEASE_KEYS_MAX, LEASE_KEYS_MAX, 1]);
     }
 }

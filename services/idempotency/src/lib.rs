@@ -1,13 +1,17 @@
-//! Idempotency keys: a request that is repeated takes effect once, and gets the first response again.
+//! Idempotency keys: a request that is repeated takes effect once, and gets the first response
+//! again.
 //!
-//! **Problem.** A client that got no response repeats its payment. The service must recognize it, even if the first
-//! attempt is still running, or if it died halfway. Most implementations let an attempt that stalled finish although
-//! another one has taken its place. **Idea.** Each attempt has an epoch, the revision at which it began. It can save a
-//! response only if no later attempt has begun.
+//! **Problem.** A client that got no response repeats its payment. The service must recognize it,
+//! even if the first attempt is still running, or if it died halfway. Most implementations let an
+//! attempt that stalled finish although another one has taken its place. **Idea.** Each attempt has
+//! an epoch, the revision at which it began. It can save a response only if no later attempt has
+//! begun.
 //!
-//! **Invariant.** For each key, at most one response is ever saved, and everybody who repeats the request gets it.
+//! **Invariant.** For each key, at most one response is ever saved, and everybody who repeats the
+//! request gets it.
 //!
-//! **Source.** The draft "The Idempotency-Key HTTP Header Field" (draft-ietf-httpapi-idempotency-key-header).
+//! **Source.** The draft "The Idempotency-Key HTTP Header Field"
+//! (draft-ietf-httpapi-idempotency-key-header).
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), quorate_idempotency::RecordStoreError> {

@@ -17,8 +17,8 @@ impl Operation {
     }
 }
 
-/// Whether a response to a step is one of its `refusals`: HTTP statuses, or types of problems (RFC 9457).
-/// `problem_type` is the field `type` of the body.
+/// Whether a response to a step is one of its `refusals`: HTTP statuses, or types of problems (RFC
+/// 9457). `problem_type` is the field `type` of the body.
 #[must_use]
 pub fn is_refusal(status: u16, problem_type: Option<&str>, refusals: &[String]) -> bool {
     let is_meant =

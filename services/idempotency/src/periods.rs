@@ -1,7 +1,7 @@
 //! How long attempts may run.
 //!
-//! **Idea.** Attempts that begin within a few seconds share one key, which exists as long as they may run. So an
-//! attempt needs no key of its own.
+//! **Idea.** Attempts that begin within a few seconds share one key, which exists as long as they
+//! may run. So an attempt needs no key of its own.
 
 use crate::leases::Leases;
 use quorate_record_store::{Commit, Committed, Condition, RecordStore, RecordStoreError, Write};
@@ -40,7 +40,9 @@ impl Periods {
         let Committed::At(revision) =
             record_store.commit(Commit { conditions: Vec::new(), writes: vec![write] }).await?
         else {
-            return Err(RecordStoreError::Refused("a commit without conditions was rejected".to_owned()));
+            return Err(RecordStoreError::Refused(
+                "a commit without conditions was rejected".to_owned(),
+            ));
         };
         let condition = Condition { key, revision };
         *current = Some((lease, condition.clone()));

@@ -36,7 +36,13 @@ pub struct Response {
 impl Response {
     #[must_use]
     pub fn text(status: u16, body: impl Into<String>) -> Response {
-        Response { status, headers: BTreeMap::new(), body: body.into(), is_base64: false, is_json: false }
+        Response {
+            status,
+            headers: BTreeMap::new(),
+            body: body.into(),
+            is_base64: false,
+            is_json: false,
+        }
     }
 
     #[must_use]
@@ -47,8 +53,8 @@ impl Response {
         Response { status, headers, body, is_base64, is_json: false }
     }
 
-    /// Reads the response that a service reports. Its body can be any JSON: after the work is done, it is too late to
-    /// refuse it.
+    /// Reads the response that a service reports. Its body can be any JSON: after the work is done,
+    /// it is too late to refuse it.
     pub(crate) fn from_json(mut fields: Fields) -> serde_json::Result<Response> {
         let body = fields.remove("body");
         let mut value = serde_json::to_value(fields)?;
@@ -122,7 +128,8 @@ mod tests {
         let exact = "[12345678901234.5678, 1180591620717411303425, 1e400]";
         for body in [r#"{"id": 1}"#, exact, "null", "7", r#""{\"id\": 1}""#] {
             let sent = format!(r#"{{"body":{body},"headers":{{"x-id":"1"}},"status":201}}"#);
-            let saved = serde_json::to_string(&reported(&sent).expect("valid")).expect("plain data");
+            let saved =
+                serde_json::to_string(&reported(&sent).expect("valid")).expect("plain data");
             let read: Response = serde_json::from_str(&saved).expect("it was written so");
             assert_eq!(serde_json::to_string(&read.to_json()).expect("plain data"), sent);
         }

@@ -86,10 +86,14 @@ impl World {
 }
 
 fn simulate(seed: u64) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     let record_store = Arc::new(FaultyRecordStore::new(seed));
-    let world =
-        Arc::new(World { keys: Keys::new(record_store.clone()), record_store, seen: Mutex::default() });
+    let world = Arc::new(World {
+        keys: Keys::new(record_store.clone()),
+        record_store,
+        seen: Mutex::default(),
+    });
     runtime.block_on(async {
         let client = |client| {
             let world = world.clone();

@@ -1,7 +1,7 @@
 //! The generic cell rate algorithm (GCRA).
 //!
-//! A counter is a single number: the time at which the next request would be due if all came at even intervals. A
-//! request is admitted if it comes no earlier than the burst allows.
+//! A counter is a single number: the time at which the next request would be due if all came at
+//! even intervals. A request is admitted if it comes no earlier than the burst allows.
 
 use crate::rules::Limit;
 use quorate_types::Time;
@@ -18,21 +18,28 @@ pub struct Count {
     pub left: u32,
     /// When all of the limit is available again.
     pub reset: Duration,
-    /// For a refused request, when it is admitted at the earliest. `None` if it costs more than the limit ever has.
+    /// For a refused request, when it is admitted at the earliest. `None` if it costs more than the
+    /// limit ever has.
     pub retry: Option<Duration>,
 }
 
 impl Limit {
-    /// Counts a request that costs `tokens`, if the next one is due at `due`. Returns when the one after it is due. A
-    /// counter that is too far ahead is reset to a limit that is used up: the limit was raised, or a clock was set
-    /// back.
+    /// Counts a request that costs `tokens`, if the next one is due at `due`. Returns when the one
+    /// after it is due. A counter that is too far ahead is reset to a limit that is used up: the
+    /// limit was raised, or a clock was set back.
     #[must_use]
     pub fn count(&self, now: Time, due: Time, tokens: u32) -> (Count, Time) {
         self.count_share(now, due, tokens, 1)
     }
 
     /// Counts a request on one of `nodes` that share the limit evenly.
-    pub(crate) fn count_share(&self, now: Time, due: Time, tokens: u32, nodes: u32) -> (Count, Time) {
+    pub(crate) fn count_share(
+        &self,
+        now: Time,
+        due: Time,
+        tokens: u32,
+        nodes: u32,
+    ) -> (Count, Time) {
         let unit_ns = u64::try_from(self.unit.duration().as_nanos()).unwrap_or(u64::MAX);
         let even_ns = (unit_ns / u64::from(self.requests_per_unit)).max(1);
         let interval_ns = even_ns.saturating_mul(nodes.max(1).into());
@@ -50,7 +57,8 @@ impl Limit {
             is_admitted,
             left: u32::try_from(left).unwrap_or(u32::MAX),
             reset: Duration::from_nanos(queued_ns),
-            retry: (!is_admitted && cost_ns <= tolerance_ns).then_some(Duration::from_nanos(early_ns)),
+            retry: (!is_admitted && cost_ns <= tolerance_ns)
+                .then_some(Duration::from_nanos(early_ns)),
         };
         let is_changed = (is_admitted && tokens > 0) || is_too_far;
         (count, if is_changed { Time(now.0.saturating_add(queued_ns)) } else { due })
@@ -76,7 +84,11 @@ mod tests {
             due = next;
             let Count { is_admitted, left, retry, .. } = count;
             let retry_ms = retry.map(|retry| retry.as_millis() as u64);
-            assert_eq!(if is_admitted { Ok(left) } else { Err(retry_ms) }, expect, "after {after_ms} ms");
+            assert_eq!(
+                if is_admitted { Ok(left) } else { Err(retry_ms) },
+                expect,
+                "after {after_ms} ms"
+            );
         };
         check(0, 1, Ok(1));
         check(0, 1, Ok(0));

@@ -5,9 +5,11 @@ use quorate_types::Time;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum number of keys for which a node holds tokens. Requests for further keys go to the leader.
+/// Maximum number of keys for which a node holds tokens. Requests for further keys go to the
+/// leader.
 const LOANS_MAX: usize = 50_000;
-/// Tokens that are not spent in this time are lost, so that a node with little traffic holds none back.
+/// Tokens that are not spent in this time are lost, so that a node with little traffic holds none
+/// back.
 const LIFETIME: Duration = Duration::from_secs(1);
 /// How long a refusal is cached.
 const REFUSAL: Duration = Duration::from_millis(50);
@@ -42,7 +44,9 @@ struct Loan {
 impl Loan {
     /// Whether it makes no difference to forget it.
     fn is_over(&self, now: Time) -> bool {
-        [self.until, self.refused_until, self.borrowing_until, self.due].into_iter().all(|until| until <= now)
+        [self.until, self.refused_until, self.borrowing_until, self.due]
+            .into_iter()
+            .all(|until| until <= now)
     }
 }
 
@@ -113,7 +117,14 @@ impl Loans {
     }
 
     /// Decides without the leader, for one of `nodes` that all have the same share of the limit.
-    pub fn decide_alone(&mut self, now: Time, key: &str, limit: &Limit, hits: u32, nodes: u32) -> bool {
+    pub fn decide_alone(
+        &mut self,
+        now: Time,
+        key: &str,
+        limit: &Limit,
+        hits: u32,
+        nodes: u32,
+    ) -> bool {
         match limit.fallback {
             Some(Fallback::Allow) => true,
             Some(Fallback::Refuse) | None => false,
@@ -126,8 +137,9 @@ impl Loans {
         }
     }
 
-    /// Handles the leader's reply to [`Decision::RequestTokens`]; `is_admitted` is `None` if there was none. Returns
-    /// whether to retry with exactly `hits`, because fewer tokens than a block are left.
+    /// Handles the leader's reply to [`Decision::RequestTokens`]; `is_admitted` is `None` if there
+    /// was none. Returns whether to retry with exactly `hits`, because fewer tokens than a block
+    /// are left.
     pub fn on_reply(
         &mut self,
         now: Time,
@@ -142,7 +154,9 @@ impl Loans {
         }
         match is_admitted {
             // What is left of the previous block is lost: a node never holds more than one.
-            Some(true) if tokens > hits => (loan.tokens, loan.until) = (tokens - hits, now + LIFETIME),
+            Some(true) if tokens > hits => {
+                (loan.tokens, loan.until) = (tokens - hits, now + LIFETIME)
+            }
             Some(false) if tokens > hits => return true,
             Some(false) => loan.refused_until = now + REFUSAL,
             _ => {}
@@ -213,9 +227,17 @@ mod tests {
                     while admitted[first] + SECOND_NS <= *time {
                         first += 1;
                     }
-                    assert!(last - first < bound, "seed {seed}, {limit:?}: {} in a window", last - first + 1);
+                    assert!(
+                        last - first < bound,
+                        "seed {seed}, {limit:?}: {} in a window",
+                        last - first + 1
+                    );
                 }
-                assert!(admitted.len() > 1000, "seed {seed}, {limit:?}: only {} in 5 s", admitted.len());
+                assert!(
+                    admitted.len() > 1000,
+                    "seed {seed}, {limit:?}: only {} in 5 s",
+                    admitted.len()
+                );
             }
         }
     }
@@ -240,12 +262,16 @@ mod tests {
     #[test]
     fn without_a_leader_the_rule_decides() {
         let check = |mode: &str, expect: usize| {
-            let text = format!(r#"{{"unit": "minute", "requests_per_unit": 30, "fallback": "{mode}"}}"#);
+            let text =
+                format!(r#"{{"unit": "minute", "requests_per_unit": 30, "fallback": "{mode}"}}"#);
             let limit: Limit = serde_json::from_str(&text).expect("valid");
             let mut loans = Loans::default();
             let now = Time(1);
             loans.on_silence(now);
-            assert!(loans.is_leader_silent(now) && !loans.is_leader_silent(now + Duration::from_secs(1)));
+            assert!(
+                loans.is_leader_silent(now)
+                    && !loans.is_leader_silent(now + Duration::from_secs(1))
+            );
             let admitted = (0..100).filter(|_| loans.decide_alone(now, "k", &limit, 1, 3)).count();
             assert_eq!(admitted, expect, "{mode}");
         };

@@ -1,7 +1,7 @@
 //! Which limit applies to a request.
 //!
-//! A request is described by pairs of a key and a value, such as `user=ann`. The rules are a tree of such pairs, with
-//! the field names of Envoy's rate limit service.
+//! A request is described by pairs of a key and a value, such as `user=ann`. The rules are a tree
+//! of such pairs, with the field names of Envoy's rate limit service.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -48,8 +48,8 @@ pub struct Rules {
 #[serde(deny_unknown_fields)]
 struct Descriptor {
     key: String,
-    /// If it ends with `*`, the rule applies to all values that begin like this, and without a value, to all. It counts
-    /// each one separately.
+    /// If it ends with `*`, the rule applies to all values that begin like this, and without a
+    /// value, to all. It counts each one separately.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     value: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,8 +157,8 @@ impl Rules {
         Ok(rules)
     }
 
-    /// The limit for a request, if there is one. A rate in the request applies even without a rule. It keeps only
-    /// `fast` and `fallback` of the rule.
+    /// The limit for a request, if there is one. A rate in the request applies even without a rule.
+    /// It keeps only `fast` and `fallback` of the rule.
     #[must_use]
     pub fn limit(&self, demand: &Demand) -> Option<Limit> {
         let rule = self.find(&demand.entries).copied();
@@ -167,8 +167,9 @@ impl Rules {
         Some(Limit { unit, requests_per_unit, burst: None, fast, shadow_mode: false, fallback })
     }
 
-    /// The limit of the rule for these pairs. An exact match of the value is preferred to the longest prefix, and
-    /// that to a rule for all values. A rule applies only to requests with exactly as many pairs.
+    /// The limit of the rule for these pairs. An exact match of the value is preferred to the
+    /// longest prefix, and that to a rule for all values. A rule applies only to requests with
+    /// exactly as many pairs.
     fn find(&self, entries: &[Entry]) -> Option<&Limit> {
         let mut level = &self.descriptors;
         let mut found = None;
@@ -176,7 +177,8 @@ impl Rules {
             let of = |wanted: Option<&str>| {
                 level.iter().find(|rule| rule.key == *key && rule.value.as_deref() == wanted)
             };
-            let rule = of(Some(value)).or_else(|| longest(level, key, value)).or_else(|| of(None))?;
+            let rule =
+                of(Some(value)).or_else(|| longest(level, key, value)).or_else(|| of(None))?;
             level = &rule.descriptors;
             found = rule.rate_limit.as_ref();
         }
@@ -193,7 +195,12 @@ fn longest<'a>(rules: &'a [Descriptor], key: &str, value: &str) -> Option<&'a De
     rules.iter().filter(|rule| beginning(rule).is_some()).max_by_key(|rule| beginning(rule))
 }
 
-fn check(rules: &[Descriptor], path: &str, depth: usize, count: &mut usize) -> Result<(), RulesError> {
+fn check(
+    rules: &[Descriptor],
+    path: &str,
+    depth: usize,
+    count: &mut usize,
+) -> Result<(), RulesError> {
     *count += rules.len();
     if *count > RULES_MAX {
         return Err(RulesError::TooMany);
@@ -210,7 +217,8 @@ fn check(rules: &[Descriptor], path: &str, depth: usize, count: &mut usize) -> R
             Some("the key and the value are longer than 1024 bytes")
         } else if !known.insert((&rule.key, &rule.value)) {
             Some("this rule exists twice")
-        } else if limit.is_some_and(|limit| limit.requests_per_unit == 0 || limit.burst == Some(0)) {
+        } else if limit.is_some_and(|limit| limit.requests_per_unit == 0 || limit.burst == Some(0))
+        {
             Some("a limit must be at least 1")
         } else if rule.rate_limit.is_none() && rule.descriptors.is_empty() {
             Some("this rule has neither a limit nor further descriptors")
@@ -248,10 +256,16 @@ mod tests {
     fn the_most_specific_rule_of_the_same_depth_applies() {
         let rules = Rules::parse(RULES).expect("valid");
         let check = |pairs: &[(&str, &str)], expect: Option<u32>| {
-            let entry =
-                |(key, value): &(&str, &str)| Entry { key: key.to_string(), value: value.to_string() };
+            let entry = |(key, value): &(&str, &str)| Entry {
+                key: key.to_string(),
+                value: value.to_string(),
+            };
             let entries: Vec<Entry> = pairs.iter().map(entry).collect();
-            assert_eq!(rules.find(&entries).map(|limit| limit.requests_per_unit), expect, "{pairs:?}");
+            assert_eq!(
+                rules.find(&entries).map(|limit| limit.requests_per_unit),
+                expect,
+                "{pairs:?}"
+            );
         };
         check(&[("user", "bob")], Some(100));
         check(&[("user", "ann")], Some(5));
@@ -277,11 +291,17 @@ mod tests {
             rule(r#""value": "/api/pay*","#, 3),
             rule(r#""value": "/api/pay","#, 4),
         ];
-        let rules = Rules::parse(&format!(r#"{{"descriptors": [{}]}}"#, rules.join(", "))).expect("valid");
-        for (value, expect) in [("/", 1), ("/api/", 2), ("/api/users", 2), ("/api/pay/7", 3), ("/api/pay", 4)]
+        let rules =
+            Rules::parse(&format!(r#"{{"descriptors": [{}]}}"#, rules.join(", "))).expect("valid");
+        for (value, expect) in
+            [("/", 1), ("/api/", 2), ("/api/users", 2), ("/api/pay/7", 3), ("/api/pay", 4)]
         {
             let entry = Entry { key: "path".to_owned(), value: value.to_owned() };
-            assert_eq!(rules.find(&[entry]).map(|limit| limit.requests_per_unit), Some(expect), "{value}");
+            assert_eq!(
+                rules.find(&[entry]).map(|limit| limit.requests_per_unit),
+                Some(expect),
+                "{value}"
+            );
         }
     }
 
@@ -293,9 +313,15 @@ mod tests {
         };
         let limit = r#""rate_limit": {"unit": "day", "requests_per_unit": 1}"#;
         check(&format!(r#"{{"descriptors": [{{"key": "", {limit}}}]}}"#), "is empty");
-        check(&format!(r#"{{"descriptors": [{{"key": "a", {limit}}}, {{"key": "a", {limit}}}]}}"#), "twice");
+        check(
+            &format!(r#"{{"descriptors": [{{"key": "a", {limit}}}, {{"key": "a", {limit}}}]}}"#),
+            "twice",
+        );
         check(r#"{"descriptors": [{"key": "a"}]}"#, "/a=*: this rule has neither");
-        check(&format!(r#"{{"descriptors": [{{"key": "a", "replaces": 1, {limit}}}]}}"#), "unknown field");
+        check(
+            &format!(r#"{{"descriptors": [{{"key": "a", "replaces": 1, {limit}}}]}}"#),
+            "unknown field",
+        );
         check("descriptors = 1", "expected a sequence");
     }
 }

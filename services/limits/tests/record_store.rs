@@ -22,14 +22,17 @@ async fn check(record_store: impl RecordStore) {
     let record_store = Arc::new(record_store);
     // Two processes.
     let limits = [(); 2].map(|()| Arc::new(RecordStoreLimits::new(record_store.clone())));
-    let count =
-        |path: &str| Request::post(format!("/v1/limits/api/{path}")).body(Bytes::new()).expect("valid");
+    let count = |path: &str| {
+        Request::post(format!("/v1/limits/api/{path}")).body(Bytes::new()).expect("valid")
+    };
     assert_eq!(respond(&limits[0], &count("user=ann")).await.status(), 404, "no rules yet");
     let define = Request::put("/v1/limits/api").body(Bytes::from(RULES)).expect("valid");
     let saved = respond(&limits[0], &define).await;
     assert_eq!(saved.status(), 200, "{saved:?}");
 
-    for (path, requests_count, expect) in [("user=ann", 60, 20..=20), ("path=%2F", 1200, 500..=1000)] {
+    for (path, requests_count, expect) in
+        [("user=ann", 60, 20..=20), ("path=%2F", 1200, 500..=1000)]
+    {
         let mut requests = JoinSet::new();
         for number in 0..requests_count {
             let limits = limits[number % 2].clone();
@@ -48,7 +51,10 @@ async fn check(record_store: impl RecordStore) {
 async fn processes_share_limits() {
     check(MemoryRecordStore::default()).await;
     let Some(database) = quorate_processes::postgres_database() else { return };
-    check(PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap()).await;
+    check(
+        PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap(),
+    )
+    .await;
 }
 
 async fn respond(limits: &RecordStoreLimits, request: &Request<Bytes>) -> http::Response<Bytes> {

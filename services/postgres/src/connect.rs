@@ -15,12 +15,13 @@ use tokio_postgres::{Client, Config, NoTls, Socket};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// PostgreSQL offers nothing to choose from inside TLS.
 const NO_ALPN: &[&str] = &[];
-/// Both sides notice within about 20 seconds that the other machine is gone: the time without messages, between probes,
-/// and the number of probes.
+/// Both sides notice within about 20 seconds that the other machine is gone: the time without
+/// messages, between probes, and the number of probes.
 const KEEPALIVE: (Duration, Duration, u32) = (Duration::from_secs(10), Duration::from_secs(3), 3);
 const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
-/// The server notices this early that the client is gone, and releases its locks. A statement must see what was
-/// committed while the one before it waited for a lock, whatever the database's own default is.
+/// The server notices this early that the client is gone, and releases its locks. A statement must
+/// see what was committed while the one before it waited for a lock, whatever the database's own
+/// default is.
 const SESSION: &str =
     "SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 3; SET tcp_keepalives_count = 3;
     SET application_name = 'quorate';
@@ -46,7 +47,8 @@ impl From<tokio_postgres::Error> for DatabaseError {
     fn from(error: tokio_postgres::Error) -> DatabaseError {
         let cause = std::error::Error::source(&error).map(ToString::to_string);
         match error.as_db_error() {
-            // Class 57 is an intervention, such as a restart; 53 and 08 are a lack of resources or connections.
+            // Class 57 is an intervention, such as a restart; 53 and 08 are a lack of resources or
+            // connections.
             Some(refused) if !["57", "53", "08"].contains(&&refused.code().code()[..2]) => {
                 DatabaseError::Refused(refused.message().to_owned())
             }
@@ -55,8 +57,8 @@ impl From<tokio_postgres::Error> for DatabaseError {
     }
 }
 
-/// Waits for a response, but not longer than `limit`. After [`DatabaseError::Unavailable`], the response may still
-/// come, and later ones come after it: close the connection.
+/// Waits for a response, but not longer than `limit`. After [`DatabaseError::Unavailable`], the
+/// response may still come, and later ones come after it: close the connection.
 ///
 /// # Errors
 /// The error of the response, or [`DatabaseError::Unavailable`].
@@ -70,8 +72,8 @@ pub async fn in_time<T, E: Into<DatabaseError>>(
     }
 }
 
-/// Connects, with TLS if the URL says `sslmode=require`. Then the server's certificate must be valid. Of several hosts
-/// in the URL, it takes the first one that allows writes.
+/// Connects, with TLS if the URL says `sslmode=require`. Then the server's certificate must be
+/// valid. Of several hosts in the URL, it takes the first one that allows writes.
 ///
 /// # Errors
 /// [`DatabaseError`].
@@ -94,7 +96,8 @@ impl Connection {
         let (config, limit) = with_limits(config);
         let dialed = async { Ok::<_, DatabaseError>(dial(&config, tls).await??) };
         let connection = in_time(dial_time(&config, limit), dialed).await?;
-        let session = format!("{SESSION}; SET statement_timeout = {}", statement_timeout.as_millis());
+        let session =
+            format!("{SESSION}; SET statement_timeout = {}", statement_timeout.as_millis());
         match in_time(limit, connection.client.batch_execute(&session)).await {
             Ok(()) => Ok(connection),
             Err(error) => {
@@ -121,7 +124,8 @@ fn with_limits(config: &Config) -> (Config, Duration) {
     (config, limit)
 }
 
-/// A server that hangs accepts a connection, but does not respond. So there is a limit for all hosts together, too.
+/// A server that hangs accepts a connection, but does not respond. So there is a limit for all
+/// hosts together, too.
 fn dial_time(config: &Config, limit: Duration) -> Duration {
     let hosts = u32::try_from(config.get_hosts().len()).unwrap_or(u32::MAX);
     limit.saturating_mul(hosts.saturating_add(1))
@@ -217,11 +221,17 @@ impl AsyncWrite for Secure {
         Pin::new(&mut self.0).poll_write(context, bytes)
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+    fn poll_flush(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<std::io::Result<()>> {
         Pin::new(&mut self.0).poll_flush(context)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<std::io::Result<()>> {
+    fn poll_shutdown(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<std::io::Result<()>> {
         Pin::new(&mut self.0).poll_shutdown(context)
     }
 }

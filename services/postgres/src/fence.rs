@@ -10,9 +10,9 @@ pub const FENCE_SQL: &str = include_str!("../sql/fence.sql");
 const RAISE: &str = "INSERT INTO fence (resource, token) VALUES ($1, $2)
     ON CONFLICT (resource) DO UPDATE SET token = excluded.token WHERE fence.token <= excluded.token";
 
-/// Call this first in each transaction that changes a resource under a lock. Returns false if a later holder of the
-/// lock has been here: then change nothing, and roll back. Until the transaction ends, no other holder can change the
-/// resource.
+/// Call this first in each transaction that changes a resource under a lock. Returns false if a
+/// later holder of the lock has been here: then change nothing, and roll back. Until the
+/// transaction ends, no other holder can change the resource.
 ///
 /// # Errors
 /// [`DatabaseError`]; nothing has changed.

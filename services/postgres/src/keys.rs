@@ -10,15 +10,17 @@ pub const IDEMPOTENCY_SQL: &str = include_str!("../sql/idempotency.sql");
 
 const INSERT: &str = "INSERT INTO idempotency_key (scope, key, fingerprint) VALUES ($1, $2, $3)
     ON CONFLICT DO NOTHING";
-const SELECT: &str = "SELECT fingerprint, response FROM idempotency_key WHERE scope = $1 AND key = $2";
+const SELECT: &str =
+    "SELECT fingerprint, response FROM idempotency_key WHERE scope = $1 AND key = $2";
 const SAVE: &str = "UPDATE idempotency_key SET response = $1 WHERE scope = $2 AND key = $3";
 
 fn ending(response: &Response) -> Ending {
     if is_kept(response.status) { Ending::Save(SAVE.to_owned()) } else { Ending::RollBack }
 }
 
-/// Decides what to do with a request that has an idempotency key. `scope` separates callers that must not see each
-/// other's responses. A repetition waits up to five seconds for an earlier attempt that is still running.
+/// Decides what to do with a request that has an idempotency key. `scope` separates callers that
+/// must not see each other's responses. A repetition waits up to five seconds for an earlier
+/// attempt that is still running.
 ///
 /// # Errors
 /// [`DatabaseError`]; nothing has changed.

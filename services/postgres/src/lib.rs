@@ -1,11 +1,13 @@
 //! What a service needs in its own PostgreSQL database, so that each request takes effect once.
 //!
-//! **Problem.** A client or a saga repeats a request whose response was lost. A service that remembers requests
-//! anywhere else than in its own database can crash between the effect and the note. **Idea.** One row for each request
-//! is inserted in the transaction of its effect. The database makes a repetition wait for the first attempt. If that
-//! commits, the repetition finds its response; if not, the repetition takes its place.
+//! **Problem.** A client or a saga repeats a request whose response was lost. A service that
+//! remembers requests anywhere else than in its own database can crash between the effect and the
+//! note. **Idea.** One row for each request is inserted in the transaction of its effect. The
+//! database makes a repetition wait for the first attempt. If that commits, the repetition finds
+//! its response; if not, the repetition takes its place.
 //!
-//! **Invariant.** The effect and the response are committed together, so at most one attempt has an effect.
+//! **Invariant.** The effect and the response are committed together, so at most one attempt has an
+//! effect.
 //!
 //! ```no_run
 //! # async fn pay(client: &mut tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {

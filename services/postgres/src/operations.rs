@@ -11,7 +11,8 @@ use tokio_postgres::{Client, Transaction};
 pub const OPERATIONS_SQL: &str = include_str!("../../saga/participant/barrier.sql");
 
 /// An operation that has responded with 202 runs again, unless it was undone since.
-const CLAIM: &str = "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES ($1, $2, $3, $3)
+const CLAIM: &str =
+    "INSERT INTO saga_operation (saga, step, operation, requested_by) VALUES ($1, $2, $3, $3)
     ON CONFLICT (saga, step, operation) DO UPDATE SET status = NULL
     WHERE saga_operation.status = 202 AND saga_operation.requested_by = excluded.requested_by";
 const BAR_UNSEEN: &str = "INSERT INTO saga_operation (saga, step, operation, requested_by)
@@ -21,9 +22,11 @@ const BAR_DONE: &str = "UPDATE saga_operation SET requested_by = 'compensation'
 const SELECT: &str = "SELECT requested_by, response FROM saga_operation
     WHERE saga = $1 AND step = $2 AND operation = $3";
 /// The response to a step that arrives after it was undone: HTTP status 410, "gone".
-const TOO_LATE: (u16, &str) = (410, r#"{"type": "step-undone", "detail": "this step was undone before"}"#);
+const TOO_LATE: (u16, &str) =
+    (410, r#"{"type": "step-undone", "detail": "this step was undone before"}"#);
 
-/// A saga repeats its request until the response is a success or a refusal. So any other one must not be saved.
+/// A saga repeats its request until the response is a success or a refusal. So any other one must
+/// not be saved.
 fn ending(response: &Response, refusals: &[String]) -> Ending {
     let status = response.status;
     let save = format!(
@@ -33,14 +36,20 @@ fn ending(response: &Response, refusals: &[String]) -> Ending {
         return Ending::Save(save);
     }
 
-    // Nothing undoes a refused step. Its row stays, so that a late copy of the request is refused, too.
+    // Nothing undoes a refused step. Its row stays, so that a late copy of the request is refused,
+    // too.
     let body: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
-    if is_refusal(status, body["type"].as_str(), refusals) { Ending::Refuse(save) } else { Ending::RollBack }
+    if is_refusal(status, body["type"].as_str(), refusals) {
+        Ending::Refuse(save)
+    } else {
+        Ending::RollBack
+    }
 }
 
-/// Decides what to do with a request of a saga, which the headers `Saga-Id`, `Saga-Run`, `Saga-Step`, `Saga-Operation`
-/// and `Saga-Refusals` describe. The last one can be missing; then `refusals` is empty. The response is the one to send
-/// again, even if there is nothing to undo, or if the step comes too late.
+/// Decides what to do with a request of a saga, which the headers `Saga-Id`, `Saga-Run`,
+/// `Saga-Step`, `Saga-Operation` and `Saga-Refusals` describe. The last one can be missing; then
+/// `refusals` is empty. The response is the one to send again, even if there is nothing to undo, or
+/// if the step comes too late.
 ///
 /// # Errors
 /// [`DatabaseError`]; nothing has changed.
@@ -57,7 +66,8 @@ pub async fn begin_operation<'a>(
     let transaction = Attempt::open(client).await?;
 
     let claim = async {
-        let has_work = operation == Operation::Action || bar_action(&transaction, saga, step).await?;
+        let has_work =
+            operation == Operation::Action || bar_action(&transaction, saga, step).await?;
         Ok((has_work, execute(&transaction, CLAIM, &row).await? == 1))
     };
     let has_work = match claim.await {
@@ -70,7 +80,8 @@ pub async fn begin_operation<'a>(
     if !refusals.is_empty() {
         transaction.batch_execute("SAVEPOINT effect").await?;
     }
-    let attempt = Attempt::new(transaction, Box::new(move |response| ending(response, &refusals)), &row);
+    let attempt =
+        Attempt::new(transaction, Box::new(move |response| ending(response, &refusals)), &row);
     if has_work {
         return Ok(Begun::Run(attempt));
     }

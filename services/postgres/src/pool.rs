@@ -1,6 +1,7 @@
 //! A connection pool.
 //!
-//! **Invariant.** A connection is used again only after the server has responded to everything that was sent over it.
+//! **Invariant.** A connection is used again only after the server has responded to everything that
+//! was sent over it.
 
 use crate::DatabaseError;
 use crate::connect::{Connection, STATEMENT_TIMEOUT, in_time};
@@ -32,7 +33,8 @@ pub struct Pooled {
     permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Closes a connection whose server does not respond. The idle ones probably lead to the same server.
+/// Closes a connection whose server does not respond. The idle ones probably lead to the same
+/// server.
 fn discard(idle: &Mutex<Vec<Connection>>, connection: Connection) {
     connection.abort();
     std::mem::take(&mut *idle.hold()).into_iter().for_each(Connection::abort);
@@ -52,13 +54,15 @@ impl Pool {
         Pool { statement_timeout, ..self }
     }
 
-    /// Waits until a connection is free. If the caller gives up while a new one is being opened, the next caller gets
-    /// it. Otherwise, callers with a short timeout would never get a connection to a busy server.
+    /// Waits until a connection is free. If the caller gives up while a new one is being opened,
+    /// the next caller gets it. Otherwise, callers with a short timeout would never get a
+    /// connection to a busy server.
     ///
     /// # Errors
     /// [`DatabaseError`], if a new connection fails.
     pub async fn client(&self) -> Result<Pooled, DatabaseError> {
-        let permit = self.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let permit =
+            self.permits.clone().acquire_owned().await.expect("the semaphore is never closed");
         let free = self.idle.hold().pop().filter(|connection| !connection.client.is_closed());
         let mut pooled = Pooled { idle: self.idle.clone(), connection: free, permit: Some(permit) };
         if pooled.connection.is_some() {
@@ -76,7 +80,8 @@ impl Pool {
 }
 
 impl Pooled {
-    /// Returns the connection at once. Only for callers that have got all responses, and have no open transaction.
+    /// Returns the connection at once. Only for callers that have got all responses, and have no
+    /// open transaction.
     pub fn release(mut self) {
         self.idle.hold().extend(self.connection.take());
     }
@@ -105,7 +110,10 @@ impl DerefMut for Pooled {
 
 impl Drop for Pooled {
     fn drop(&mut self) {
-        let (Some(connection), Ok(runtime)) = (self.connection.take(), Handle::try_current()) else { return };
+        let (Some(connection), Ok(runtime)) = (self.connection.take(), Handle::try_current())
+        else {
+            return;
+        };
         let idle = self.idle.clone();
         let permit = self.permit.take();
         runtime.spawn(async move {

@@ -1,7 +1,10 @@
-//! A database as the store behind sagas, idempotency keys and distributed transactions, for teams without a cluster.
+//! A database as the store behind sagas, idempotency keys and distributed transactions, for teams
+//! without a cluster.
 
 use crate::{DatabaseError, Pool, connect, in_time};
-use quorate_record_store::{Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write};
+use quorate_record_store::{
+    Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write,
+};
 use quorate_tls::TlsOptions;
 use quorate_types::BoxFuture;
 use std::time::Duration;
@@ -14,8 +17,8 @@ pub const RECORD_STORE_SQL: &str = include_str!("../sql/record_store.sql");
 const VERSION: i32 = 1;
 
 const CONNECTIONS_MAX: usize = 16;
-/// Each statement reads or writes a few rows. The database ends it before its caller gives up: so what is unknown then
-/// does not take effect much later.
+/// Each statement reads or writes a few rows. The database ends it before its caller gives up: so
+/// what is unknown then does not take effect much later.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long creating or updating the tables may take.
@@ -24,8 +27,8 @@ const SET_UP_TIMEOUT: Duration = Duration::from_secs(40);
 const LAST: char = char::MAX;
 
 const COMMIT: &str = "SELECT new_revision, conflicts FROM quorate_commit($1, $2, $3, $4, $5, $6)";
-/// `now()` is the time just before the rows are read. With a later time, a lease could seem to have expired that was
-/// renewed meanwhile, and the keys of one lease could differ.
+/// `now()` is the time just before the rows are read. With a later time, a lease could seem to have
+/// expired that was renewed meanwhile, and the keys of one lease could differ.
 const SCAN: &str = "SELECT key, value, revision FROM quorate_record_store
     WHERE key >= $1 AND key < $2 AND key > $3 AND (lease IS NULL
         OR EXISTS (SELECT FROM quorate_lease WHERE id = lease AND expires_at > now()))
@@ -43,13 +46,18 @@ pub struct PostgresRecordStore {
 }
 
 impl PostgresRecordStore {
-    /// Connects, and creates the tables if they are missing, or updates them if an earlier version has created them.
+    /// Connects, and creates the tables if they are missing, or updates them if an earlier version
+    /// has created them.
     ///
     /// # Errors
     /// [`DatabaseError`].
-    pub async fn open(config: Config, tls: TlsOptions) -> Result<PostgresRecordStore, DatabaseError> {
+    pub async fn open(
+        config: Config,
+        tls: TlsOptions,
+    ) -> Result<PostgresRecordStore, DatabaseError> {
         let client = connect(&config, &tls).await?;
-        let installed: Option<i32> = in_time(TIMEOUT, client.query_one(INSTALLED, &[])).await?.try_get(0)?;
+        let installed: Option<i32> =
+            in_time(TIMEOUT, client.query_one(INSTALLED, &[])).await?.try_get(0)?;
         if installed.is_none_or(|version| version < VERSION) {
             let set_up = in_time(SET_UP_TIMEOUT, client.batch_execute(RECORD_STORE_SQL)).await;
             set_up.map_err(|error| match error {
@@ -59,7 +67,8 @@ impl PostgresRecordStore {
                 error => error,
             })?;
         }
-        let pool = Pool::new(config, tls, CONNECTIONS_MAX).with_statement_timeout(STATEMENT_TIMEOUT);
+        let pool =
+            Pool::new(config, tls, CONNECTIONS_MAX).with_statement_timeout(STATEMENT_TIMEOUT);
         Ok(PostgresRecordStore { pool })
     }
 
@@ -93,7 +102,8 @@ impl PostgresRecordStore {
 
 /// Whether the database will return this error again for the same statement.
 fn is_refusal(error: &SqlState) -> bool {
-    // Unsupported, invalid data, a violated constraint, no permission or no such table, and a limit of the program.
+    // Unsupported, invalid data, a violated constraint, no permission or no such table, and a limit
+    // of the program.
     ["0A", "22", "23", "42", "54"].contains(&&error.code()[..2])
 }
 
@@ -135,8 +145,11 @@ impl RecordStore for PostgresRecordStore {
 
     fn commit(&self, commit: Commit) -> BoxFuture<'_, Result<Committed, RecordStoreError>> {
         Box::pin(async move {
-            let (keys, revisions): (Vec<String>, Vec<i64>) =
-                commit.conditions.into_iter().map(|condition| (condition.key, condition.revision)).unzip();
+            let (keys, revisions): (Vec<String>, Vec<i64>) = commit
+                .conditions
+                .into_iter()
+                .map(|condition| (condition.key, condition.revision))
+                .unzip();
             let mut new = Vec::new();
             let mut values = Vec::new();
             let mut leases = Vec::new();
@@ -151,9 +164,11 @@ impl RecordStore for PostgresRecordStore {
                     Write::Delete { key } => deleted.push(key),
                 }
             }
-            let rows = self.query(COMMIT, &[&keys, &revisions, &new, &values, &leases, &deleted]).await?;
-            let row =
-                rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
+            let rows =
+                self.query(COMMIT, &[&keys, &revisions, &new, &values, &leases, &deleted]).await?;
+            let row = rows
+                .first()
+                .ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
             match row.try_get::<_, Option<i64>>(0).map_err(invalid)? {
                 Some(revision) => Ok(Committed::At(revision)),
                 None => Ok(Committed::Conflict(row.try_get(1).map_err(invalid)?)),
@@ -164,8 +179,9 @@ impl RecordStore for PostgresRecordStore {
     fn lease(&self, lifetime: Duration) -> BoxFuture<'_, Result<i64, RecordStoreError>> {
         Box::pin(async move {
             let rows = self.query(GRANT, &[&lifetime.as_secs_f64()]).await?;
-            let row =
-                rows.first().ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
+            let row = rows
+                .first()
+                .ok_or_else(|| RecordStoreError::Unknown("there is no response".to_owned()))?;
             row.try_get(0).map_err(invalid)
         })
     }
@@ -182,7 +198,8 @@ mod tests {
     #[test]
     fn the_function_has_its_version() {
         assert!(
-            RECORD_STORE_SQL.contains(&format!("COMMENT ON FUNCTION quorate_commit IS 'version {VERSION}';"))
+            RECORD_STORE_SQL
+                .contains(&format!("COMMENT ON FUNCTION quorate_commit IS 'version {VERSION}';"))
         );
     }
 }

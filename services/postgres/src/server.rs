@@ -1,8 +1,8 @@
 //! Notices that a server hangs, although a statement may take long.
 //!
-//! **Problem.** A server that hangs and a statement that takes long look the same: no response. **Idea.** While a
-//! statement runs, a second connection is opened from time to time. A server that works responds to it, even if it
-//! refuses it.
+//! **Problem.** A server that hangs and a statement that takes long look the same: no response.
+//! **Idea.** While a statement runs, a second connection is opened from time to time. A server that
+//! works responds to it, even if it refuses it.
 
 use crate::connect::{DatabaseError, in_time, is_responding};
 use quorate_tls::TlsOptions;
@@ -28,8 +28,8 @@ impl Server {
         Server { config, tls, silence: SILENCE }
     }
 
-    /// Waits for a response, but not longer than `limit`, and only while the server responds to others. After
-    /// [`DatabaseError::Unavailable`], close the connection, as with [`in_time`].
+    /// Waits for a response, but not longer than `limit`, and only while the server responds to
+    /// others. After [`DatabaseError::Unavailable`], close the connection, as with [`in_time`].
     ///
     /// # Errors
     /// The error of the response, or [`DatabaseError::Unavailable`].
@@ -69,7 +69,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let port = listener.local_addr().expect("it is bound").port();
         let silence = Duration::from_millis(1);
-        let mut config: Config = format!("host=127.0.0.1 port={port} user=a").parse().expect("valid");
+        let mut config: Config =
+            format!("host=127.0.0.1 port={port} user=a").parse().expect("valid");
         config.connect_timeout(Duration::from_millis(20));
         let server = Server { config, tls: TlsOptions::default(), silence };
         let response = pending::<Result<(), DatabaseError>>();

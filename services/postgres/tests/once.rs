@@ -54,10 +54,12 @@ async fn a_payment_is_made_once() {
     tokio::spawn(service.serve(listener));
     let mut crashing = open(&database).await;
     let mut client = open(&database).await;
-    // The first attempt stalls after charging the card. A repetition waits for it, and the first one crashes.
+    // The first attempt stalls after charging the card. A repetition waits for it, and the first
+    // one crashes.
     let attempt = right(begin(&mut crashing, "shop", "k", "f").await);
     charge(&attempt).await;
-    let process: i32 = attempt.transaction().query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
+    let process: i32 =
+        attempt.transaction().query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
     let killer = open(&database).await;
     let kill = async {
         let waits = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'";
@@ -82,7 +84,9 @@ async fn a_payment_is_made_once() {
         .is_ok_and(|done| done.status.success())
     {
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/payments/pay.py");
-        let paid = tokio::task::spawn_blocking(move || Command::new("python3").args([script, &url]).status());
+        let paid = tokio::task::spawn_blocking(move || {
+            Command::new("python3").args([script, &url]).status()
+        });
         assert!(paid.await.unwrap().unwrap().success());
         assert_eq!(balance(&client).await, 40);
     }
@@ -95,15 +99,17 @@ async fn a_step_that_comes_after_its_compensation_has_no_effect() {
     client.batch_execute(OPERATIONS_SQL).await.unwrap();
     let mut check = async |saga: &str, operation, expect: Option<u16>| {
         // All are runs with the same id.
-        let status =
-            match begin_operation(&mut client, "order", saga, "reserve", operation, "").await.unwrap() {
-                Begun::Run(attempt) => {
-                    attempt.complete(&Response::text(201, "{}")).await.unwrap();
-                    None
-                }
-                Begun::Repeated(response) => Some(response.status),
-                Begun::InProgress | Begun::Mismatch => panic!("{saga}: nobody else works on it"),
-            };
+        let status = match begin_operation(&mut client, "order", saga, "reserve", operation, "")
+            .await
+            .unwrap()
+        {
+            Begun::Run(attempt) => {
+                attempt.complete(&Response::text(201, "{}")).await.unwrap();
+                None
+            }
+            Begun::Repeated(response) => Some(response.status),
+            Begun::InProgress | Begun::Mismatch => panic!("{saga}: nobody else works on it"),
+        };
         assert_eq!(status, expect, "{saga}: {operation:?}");
     };
     check("usual", Operation::Action, None).await;
@@ -122,7 +128,9 @@ async fn a_key_saves_only_a_final_response() {
     let mut client = open(&database).await;
 
     let temporary = [401, 403, 408, 425, 429, 500, 502, 503, 504].map(|status| (status, false));
-    for (status, is_kept) in temporary.into_iter().chain([200, 202, 402, 409].map(|status| (status, true))) {
+    for (status, is_kept) in
+        temporary.into_iter().chain([200, 202, 402, 409].map(|status| (status, true)))
+    {
         let key = status.to_string();
         let before = balance(&client).await;
         let attempt = right(begin(&mut client, "shop", &key, "f").await);
@@ -130,7 +138,8 @@ async fn a_key_saves_only_a_final_response() {
         attempt.complete(&Response::text(status, "{}")).await.unwrap();
 
         let is_committed = balance(&client).await < before;
-        let is_saved = !matches!(begin(&mut client, "shop", &key, "f").await.unwrap(), Begun::Run(_));
+        let is_saved =
+            !matches!(begin(&mut client, "shop", &key, "f").await.unwrap(), Begun::Run(_));
         assert_eq!([is_committed, is_saved], [is_kept; 2], "{status}");
     }
 }
@@ -147,17 +156,21 @@ async fn each_response_to_a_step_has_the_meaning_that_the_coordinator_gives_it()
     for (number, case) in table["cases"].as_array().unwrap().iter().enumerate() {
         let meaning = &table["meanings"][case["meaning"].as_str().unwrap()];
         let refusals = case["refusals"].as_str().unwrap();
-        let response = Response::text(case["status"].as_u64().unwrap() as u16, case["body"].to_string());
+        let response =
+            Response::text(case["status"].as_u64().unwrap() as u16, case["body"].to_string());
         let run = number.to_string();
 
         let before = balance(&client).await;
-        let attempt = right(begin_operation(&mut client, "o", &run, "a", Operation::Action, refusals).await);
+        let attempt =
+            right(begin_operation(&mut client, "o", &run, "a", Operation::Action, refusals).await);
         charge(&attempt).await;
         attempt.complete(&response).await.unwrap();
         assert_eq!(balance(&client).await < before, meaning["keeps_changes"], "{case}");
 
         let mut runs =
-            async |operation| match begin_operation(&mut client, "o", &run, "a", operation, "").await {
+            async |operation| match begin_operation(&mut client, "o", &run, "a", operation, "")
+                .await
+            {
                 Ok(Begun::Run(attempt)) if operation == Operation::Compensation => {
                     attempt.complete(&Response::text(200, "{}")).await.is_ok()
                 }

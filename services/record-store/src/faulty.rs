@@ -1,14 +1,16 @@
 //! A store that loses requests and responses, for tests.
 
-use crate::{Commit, Committed, Entry, Freshness, MemoryRecordStore, RecordStore, RecordStoreError};
+use crate::{
+    Commit, Committed, Entry, Freshness, MemoryRecordStore, RecordStore, RecordStoreError,
+};
 use quorate_types::{BoxFuture, Lock, Rng};
 use std::future::poll_fn;
 use std::sync::Mutex;
 use std::task::Poll;
 use std::time::Duration;
 
-/// A store in memory. Until it is healed, requests are refused, and commits are lost, or take effect without a
-/// response, some of them later. A seed decides everything that is random.
+/// A store in memory. Until it is healed, requests are refused, and commits are lost, or take
+/// effect without a response, some of them later. A seed decides everything that is random.
 #[derive(Debug)]
 pub struct FaultyRecordStore {
     store: MemoryRecordStore,

@@ -1,8 +1,9 @@
-//! The store behind sagas, and behind everything else that must remember across a crash what it has begun.
+//! The store behind sagas, and behind everything else that must remember across a crash what it has
+//! begun.
 //!
-//! **Idea.** A small interface that etcd, a node's own keyspace and a database can offer: transactions that compare
-//! revisions, and leases. **Invariant.** A commit takes effect completely or not at all, and only over the versions of
-//! the keys that its author has seen.
+//! **Idea.** A small interface that etcd, a node's own keyspace and a database can offer:
+//! transactions that compare revisions, and leases. **Invariant.** A commit takes effect completely
+//! or not at all, and only over the versions of the keys that its author has seen.
 
 #![forbid(unsafe_code)]
 
@@ -63,7 +64,8 @@ pub enum Committed {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum RecordStoreError {
-    /// Nothing was changed, and the same request will be refused again: it is too large, invalid or not allowed.
+    /// Nothing was changed, and the same request will be refused again: it is too large, invalid or
+    /// not allowed.
     #[error("the store refuses this: {0}")]
     Refused(String),
     /// Nothing was changed. The same request can succeed later.
@@ -83,10 +85,11 @@ pub enum Freshness {
     Local,
 }
 
-/// A store for records. Services take it as a trait object, so that they are compiled once for all stores.
+/// A store for records. Services take it as a trait object, so that they are compiled once for all
+/// stores.
 pub trait RecordStore: Send + Sync + 'static {
-    /// Reads up to `limit` keys that start with `prefix` and come after `after`. It can return fewer if they are large,
-    /// so only an empty page is the end.
+    /// Reads up to `limit` keys that start with `prefix` and come after `after`. It can return
+    /// fewer if they are large, so only an empty page is the end.
     fn scan<'a>(
         &'a self,
         prefix: &'a str,
@@ -135,7 +138,9 @@ impl MemoryRecordStore {
         let revision = state.revision;
         for write in commit.writes {
             match write {
-                Write::Put { key, value, lease } => state.entries.insert(key, (value, revision, lease)),
+                Write::Put { key, value, lease } => {
+                    state.entries.insert(key, (value, revision, lease))
+                }
                 Write::Delete { key } => state.entries.remove(&key),
             };
         }

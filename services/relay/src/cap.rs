@@ -1,11 +1,13 @@
 //! Limits the length of a stream, without deleting unread entries.
 //!
-//! **Problem.** `XADD MAXLEN` deletes the oldest entries, whether they were read or not. A writer does not know the
-//! readers, which save their positions elsewhere. **Idea.** Consumer groups are where Redis keeps the positions of
-//! readers, so our readers copy theirs into one. A writer that finds the stream full deletes what all groups have
-//! finished. If the stream is still full, the writer waits.
+//! **Problem.** `XADD MAXLEN` deletes the oldest entries, whether they were read or not. A writer
+//! does not know the readers, which save their positions elsewhere. **Idea.** Consumer groups are
+//! where Redis keeps the positions of readers, so our readers copy theirs into one. A writer that
+//! finds the stream full deletes what all groups have finished. If the stream is still full, the
+//! writer waits.
 //!
-//! **Invariant.** An entry is deleted only if the stream has a group, and each group has read and acknowledged it.
+//! **Invariant.** An entry is deleted only if the stream has a group, and each group has read and
+//! acknowledged it.
 
 use crate::consumer::{EntryId, entry_id, text};
 use quorate_redis_client::RedisLink;
@@ -20,28 +22,42 @@ pub(crate) struct Room {
 }
 
 impl Room {
-    /// Measures the room in a stream. If `wanted` entries do not fit, deletes what all readers have finished.
-    pub(crate) async fn make(link: &mut RedisLink, key: &str, max_len: u64, wanted: u64) -> io::Result<Room> {
+    /// Measures the room in a stream. If `wanted` entries do not fit, deletes what all readers have
+    /// finished.
+    pub(crate) async fn make(
+        link: &mut RedisLink,
+        key: &str,
+        max_len: u64,
+        wanted: u64,
+    ) -> io::Result<Room> {
         match Room::measure(link, key, max_len, wanted).await {
             Ok(room) => Ok(room),
             Err(Failure::Connection(error)) => Err(error),
             // Other streams may work.
-            Err(Failure::Refused(error)) => {
-                Ok(Room { free: 0, reason: format!("cannot keep the stream {key} within max-len: {error}") })
-            }
+            Err(Failure::Refused(error)) => Ok(Room {
+                free: 0,
+                reason: format!("cannot keep the stream {key} within max-len: {error}"),
+            }),
         }
     }
 
-    async fn measure(link: &mut RedisLink, key: &str, max_len: u64, wanted: u64) -> Result<Room, Failure> {
+    async fn measure(
+        link: &mut RedisLink,
+        key: &str,
+        max_len: u64,
+        wanted: u64,
+    ) -> Result<Room, Failure> {
         let mut len = number(&request(link, &["XLEN", key]).await?);
         let mut advice = "more events are due than it takes at once".to_owned();
 
         if len > 0 && len + wanted > max_len {
             advice = match slowest_group(link, key).await? {
-                None => "it has no consumer group, so nothing counts as read. Start its reader".to_owned(),
+                None => "it has no consumer group, so nothing counts as read. Start its reader"
+                    .to_owned(),
                 Some(((ms, sequence), group)) => {
                     let deleted =
-                        request(link, &["XTRIM", key, "MINID", &format!("{ms}-{sequence}")]).await?;
+                        request(link, &["XTRIM", key, "MINID", &format!("{ms}-{sequence}")])
+                            .await?;
                     len = len.saturating_sub(number(&deleted));
                     format!(
                         "the group {group} is behind. Start its reader, or remove it with XGROUP DESTROY {key} {group}"
@@ -54,8 +70,8 @@ impl Room {
         Ok(Room { free: max_len.saturating_sub(len), reason })
     }
 
-    /// Takes the room for a batch. The last batch may exceed it, because one that is larger than the cap must not wait
-    /// forever.
+    /// Takes the room for a batch. The last batch may exceed it, because one that is larger than
+    /// the cap must not wait forever.
     ///
     /// # Errors
     /// Why the batch has to wait.
@@ -77,17 +93,23 @@ enum Failure {
 }
 
 /// The first id that a group still needs, and the name of this group. `None` if there is no group.
-async fn slowest_group(link: &mut RedisLink, key: &str) -> Result<Option<(EntryId, String)>, Failure> {
+async fn slowest_group(
+    link: &mut RedisLink,
+    key: &str,
+) -> Result<Option<(EntryId, String)>, Failure> {
     let mut needs = Vec::new();
     for group in items(&request(link, &["XINFO", "GROUPS", key]).await?) {
         let (fields, _) = items(group).as_chunks::<2>();
-        let field = |name: &str| fields.iter().find(|[found, _]| text(found) == name).map(|[_, value]| value);
+        let field = |name: &str| {
+            fields.iter().find(|[found, _]| text(found) == name).map(|[_, value]| value)
+        };
         let name = field("name").map(text).unwrap_or_default();
 
         let first_needed = if field("pending").map(number) == Some(0) {
             id_in(field("last-delivered-id")).map(|(ms, sequence)| (ms, sequence.saturating_add(1)))
         } else {
-            // The reply begins with the number of unacknowledged entries, and the lowest of their ids.
+            // The reply begins with the number of unacknowledged entries, and the lowest of their
+            // ids.
             id_in(items(&request(link, &["XPENDING", key, &name]).await?).get(1))
         };
         // In doubt, the group needs everything.

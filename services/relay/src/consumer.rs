@@ -1,8 +1,9 @@
 //! Applies the messages of a topic to Redis data, or sends them to a service.
 //!
-//! **Problem.** A consumer applies a message, and then saves how far it has read. If it crashes in between, the message
-//! counts twice. In the other order, it may never count. **Idea.** One write does both, and only if the saved position
-//! is the expected one. So it does not matter how many consumers run, and which responses are lost.
+//! **Problem.** A consumer applies a message, and then saves how far it has read. If it crashes in
+//! between, the message counts twice. In the other order, it may never count. **Idea.** One write
+//! does both, and only if the saved position is the expected one. So it does not matter how many
+//! consumers run, and which responses are lost.
 //!
 //! **Invariant.** A message changes Redis data once, and after the earlier ones of its partition.
 
@@ -48,20 +49,25 @@ use tokio::time::{sleep, timeout};
 const STANDBY: Duration = Duration::from_secs(3);
 /// How often a consumer that sends messages renews its claim, which changes the saved position.
 const CLAIM_EVERY: Duration = Duration::from_secs(1);
-const BACKOFF: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
-/// If this many messages are dead letters and none was applied, the command or the service is probably wrong.
+const BACKOFF: Backoff =
+    Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
+/// If this many messages are dead letters and none was applied, the command or the service is
+/// probably wrong.
 const ALL_DEAD_MIN: u64 = 10;
 
 /// What to consume, and how.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// Identifies the consumer, whose positions are stored in the keys `quorate:consumer:NAME:PARTITION`.
+    /// Identifies the consumer, whose positions are stored in the keys
+    /// `quorate:consumer:NAME:PARTITION`.
     pub name: String,
-    /// Only messages with one of these values in the header `type` are applied. Without any, all are.
+    /// Only messages with one of these values in the header `type` are applied. Without any, all
+    /// are.
     pub types: Vec<String>,
     /// A new consumer begins with the messages that arrive from now on.
     pub new_only: bool,
-    /// The list for messages that cannot be applied. Without it, the consumer ends at the first one.
+    /// The list for messages that cannot be applied. Without it, the consumer ends at the first
+    /// one.
     pub dead_letters: Option<String>,
     /// A message that was refused for this long is a dead letter, even if it is not the cause.
     pub dead_letters_after: Option<Duration>,
@@ -79,7 +85,8 @@ pub struct ConsumerMetrics {
     pub failures: AtomicU64,
     /// Messages that were deleted before they were read.
     pub lost: AtomicU64,
-    /// For each partition that is behind: when its next message was written, and how many are not applied.
+    /// For each partition that is behind: when its next message was written, and how many are not
+    /// applied.
     waiting: Mutex<BTreeMap<String, (i64, u64)>>,
 }
 
@@ -87,8 +94,10 @@ impl ConsumerMetrics {
     /// How old the oldest message is that was read and is not applied. 0 if there is none.
     #[must_use]
     pub fn delay_s(&self) -> u64 {
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
-        let oldest_ms = self.waiting.hold().values().map(|(since_ms, _)| *since_ms).min().unwrap_or(now_ms);
+        let now_ms =
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+        let oldest_ms =
+            self.waiting.hold().values().map(|(since_ms, _)| *since_ms).min().unwrap_or(now_ms);
         u64::try_from(now_ms.saturating_sub(oldest_ms) / 1000).unwrap_or_default()
     }
 
@@ -102,9 +111,8 @@ impl ConsumerMetrics {
     fn set_waiting(&self, partition: &str, read: &[Message], unread: u64) {
         let mut waiting = self.waiting.hold();
         match read.first() {
-            Some(next) => {
-                waiting.insert(partition.to_owned(), (next.timestamp_ms, read.len() as u64 + unread))
-            }
+            Some(next) => waiting
+                .insert(partition.to_owned(), (next.timestamp_ms, read.len() as u64 + unread)),
             None => waiting.remove(partition),
         };
     }
@@ -143,7 +151,8 @@ struct Worker {
 }
 
 impl Consumer {
-    /// A consumer that changes the data, and saves its positions, in the Redis server at the URL `to`.
+    /// A consumer that changes the data, and saves its positions, in the Redis server at the URL
+    /// `to`.
     ///
     /// # Errors
     /// [`TargetError`].
@@ -164,8 +173,8 @@ impl Consumer {
     /// Consumes until `stop` is ready. All partitions work at the same time.
     ///
     /// # Errors
-    /// The reason, if somebody must change something first. With `until_end`, also if messages were deleted before
-    /// they were read, or if all were dead letters.
+    /// The reason, if somebody must change something first. With `until_end`, also if messages were
+    /// deleted before they were read, or if all were dead letters.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<(), String> {
         tokio::select! {
             ended = self.consume() => ended?,
@@ -180,16 +189,20 @@ impl Consumer {
             ));
         }
         if dead >= ALL_DEAD_MIN && metrics.applied.load(Ordering::Relaxed) == 0 {
-            return Err(format!("all {dead} messages are dead letters. Their list has the reasons"));
+            return Err(format!(
+                "all {dead} messages are dead letters. Their list has the reasons"
+            ));
         }
         Ok(())
     }
 
-    /// All partitions from this number on. `new_only` skips only what exists when the consumer runs for the first time.
-    /// A partition that is added later is read from its start.
+    /// All partitions from this number on. `new_only` skips only what exists when the consumer runs
+    /// for the first time. A partition that is added later is read from its start.
     async fn partitions(&self, from: usize) -> Result<Vec<Partition>, Failure> {
         let mut partitions = self.source.partitions(from).await?;
-        if let Some(first) = partitions.first().filter(|_| from == 0 && self.worker.options.new_only) {
+        if let Some(first) =
+            partitions.first().filter(|_| from == 0 && self.worker.options.new_only)
+        {
             let mut positions = self.worker.positions(first);
             let mut starts = Vec::new();
             for partition in &mut partitions {
@@ -243,7 +256,10 @@ impl Consumer {
 
 impl Worker {
     fn positions(&self, partition: &Partition) -> Positions {
-        Positions::new(Connection::new(self.data.clone()), key_of(&self.options.name, &partition.name()))
+        Positions::new(
+            Connection::new(self.data.clone()),
+            key_of(&self.options.name, &partition.name()),
+        )
     }
 
     /// Applies the messages of a partition. Ends only if the options say so.
@@ -284,8 +300,7 @@ impl Worker {
         }
         loop {
             if at.is_empty() {
-                let reason =
-                    "the position was deleted or restored, so the consumer begins at the first message";
+                let reason = "the position was deleted or restored, so the consumer begins at the first message";
                 return Err(Failure::Transient(reason.to_owned()));
             }
             let messages = partition.read(split_claim(&at).0).await?;
@@ -330,7 +345,10 @@ impl Worker {
         positions: &mut Positions,
         mut at: String,
     ) -> Result<String, Failure> {
-        tracing::info!(partition, "another consumer may be active: this one takes over when it ends");
+        tracing::info!(
+            partition,
+            "another consumer may be active: this one takes over when it ends"
+        );
         self.metrics.set_waiting(partition, &[], 0);
         loop {
             sleep(STANDBY).await;
@@ -342,7 +360,8 @@ impl Worker {
         }
     }
 
-    /// The command for each message, or why it cannot be applied. Returns `None` if another consumer is active.
+    /// The command for each message, or why it cannot be applied. Returns `None` if another
+    /// consumer is active.
     async fn commands(
         &self,
         positions: &mut Positions,
@@ -365,7 +384,8 @@ impl Worker {
         }
     }
 
-    /// Applies messages in order, and moves `at` behind them. Returns false if another consumer is active.
+    /// Applies messages in order, and moves `at` behind them. Returns false if another consumer is
+    /// active.
     ///
     /// Each message of a recorded trace gets a span, which is the parent of what the action causes.
     async fn apply(
@@ -406,7 +426,9 @@ impl Worker {
         mut messages: &[Message],
         results: &mut Vec<Option<String>>,
     ) -> Result<bool, Failure> {
-        let Some(mut commands) = self.commands(positions, at, messages).await? else { return Ok(false) };
+        let Some(mut commands) = self.commands(positions, at, messages).await? else {
+            return Ok(false);
+        };
         let mut refused_since = None;
         while !messages.is_empty() {
             let steps = self.steps(messages, &commands)?;
@@ -443,8 +465,9 @@ impl Worker {
         }
     }
 
-    /// The server has refused a command. If its message is to blame, the reason replaces the command. Otherwise, this
-    /// waits until the next attempt: for example, somebody may create a flushed leaderboard again.
+    /// The server has refused a command. If its message is to blame, the reason replaces the
+    /// command. Otherwise, this waits until the next attempt: for example, somebody may create a
+    /// flushed leaderboard again.
     async fn on_refusal(
         &self,
         command: &mut Command,
@@ -460,7 +483,8 @@ impl Worker {
             return Err(Failure::Final(format!("the dead letter is refused: {reason}")));
         } else if subject == Subject::Command {
             return Err(Failure::Final(format!("{reason}. Correct the command")));
-        } else if self.action.blames_message(subject) || time_limit.is_some_and(|limit| refused_for >= limit)
+        } else if self.action.blames_message(subject)
+            || time_limit.is_some_and(|limit| refused_for >= limit)
         {
             *command = Err(reason);
             return Ok(());
@@ -475,14 +499,19 @@ impl Worker {
         Ok(())
     }
 
-    /// The steps for messages, up to the first one that cannot be applied. With dead letters, this one is a step, too.
+    /// The steps for messages, up to the first one that cannot be applied. With dead letters, this
+    /// one is a step, too.
     fn steps(&self, messages: &[Message], commands: &[Command]) -> Result<Vec<Step>, Failure> {
         let mut steps = Vec::with_capacity(messages.len());
         for (message, command) in messages.iter().zip(commands) {
             let command = match (command, &self.options.dead_letters) {
                 (Ok(command), _) => command.clone(),
                 (Err(reason), Some(list)) => {
-                    vec![Bytes::from_static(b"RPUSH"), list.clone().into(), message.as_dead(reason).into()]
+                    vec![
+                        Bytes::from_static(b"RPUSH"),
+                        list.clone().into(),
+                        message.as_dead(reason).into(),
+                    ]
                 }
                 (Err(reason), None) if steps.is_empty() => {
                     return Err(Failure::Final(format!(
@@ -499,10 +528,14 @@ impl Worker {
     }
 }
 
-/// Opens the span of a message if its trace is recorded, and puts it into the message's `traceparent`.
+/// Opens the span of a message if its trace is recorded, and puts it into the message's
+/// `traceparent`.
 fn open_span(tracer: &Tracer, consumer: &str, message: &mut Message) -> Option<OpenSpan> {
-    let mut span =
-        tracer.open("process", SpanKind::Consumer, message.header(TRACEPARENT).map(|parent| &parent[..]))?;
+    let mut span = tracer.open(
+        "process",
+        SpanKind::Consumer,
+        message.header(TRACEPARENT).map(|parent| &parent[..]),
+    )?;
     span.set_text("messaging.message.id", &message.id);
     span.set_text("messaging.consumer.group.name", consumer);
     message.headers.retain(|(name, _)| name != TRACEPARENT);

@@ -6,8 +6,10 @@ use quorate_tls::TlsOptions;
 use tokio_postgres::{Client, Config};
 
 /// The SQL expression that searches a dead letter for a text.
-const SEARCHED: &str = "strpos(concat_ws(' ', id, aggregatetype, aggregateid, type, reason), $1) > 0";
-/// The columns that both tables have, except those that PostgreSQL computes, and their values for the outbox.
+const SEARCHED: &str =
+    "strpos(concat_ws(' ', id, aggregatetype, aggregateid, type, reason), $1) > 0";
+/// The columns that both tables have, except those that PostgreSQL computes, and their values for
+/// the outbox.
 const SHARED: &str = "SELECT coalesce(string_agg(quote_ident(event.attname), ', ' ORDER BY event.attnum), ''),
         coalesce(string_agg(format('%I::text::%s', event.attname, format_type(event.atttypid, -1)), ', '
             ORDER BY event.attnum), '')
@@ -42,14 +44,22 @@ impl DeadLetters {
         table: &Table,
     ) -> Result<DeadLetters, DatabaseError> {
         let client = quorate_postgres::connect(config, tls).await?;
-        Ok(DeadLetters { client, server: Server::new(config.clone(), tls.clone()), table: table.clone() })
+        Ok(DeadLetters {
+            client,
+            server: Server::new(config.clone(), tls.clone()),
+            table: table.clone(),
+        })
     }
 
     /// How many there are with this text, and the first `limit` of them.
     ///
     /// # Errors
     /// If there is no such table, or the database does not respond.
-    pub async fn list(&self, text: &str, limit: usize) -> Result<(u64, Vec<DeadLetter>), DatabaseError> {
+    pub async fn list(
+        &self,
+        text: &str,
+        limit: usize,
+    ) -> Result<(u64, Vec<DeadLetter>), DatabaseError> {
         let list = format!(
             "SELECT id::text, concat(aggregatetype, '/', aggregateid), type::text, reason, died_at::text,
                  count(*) OVER ()
@@ -58,7 +68,8 @@ impl DeadLetters {
         );
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let rows = self.server.in_time(TIMEOUT, self.client.query(&list, &[&text, &limit])).await?;
-        let count = rows.first().map(|row| row.try_get::<_, i64>(5)).transpose()?.unwrap_or_default();
+        let count =
+            rows.first().map(|row| row.try_get::<_, i64>(5)).transpose()?.unwrap_or_default();
         let letter = |row: &tokio_postgres::Row| {
             Ok(DeadLetter {
                 id: row.try_get(0)?,
@@ -71,14 +82,15 @@ impl DeadLetters {
         Ok((count.unsigned_abs(), rows.iter().map(letter).collect::<Result<_, DatabaseError>>()?))
     }
 
-    /// Moves the dead letters with this text back into the outbox, in the order in which they failed. Returns their
-    /// number.
+    /// Moves the dead letters with this text back into the outbox, in the order in which they
+    /// failed. Returns their number.
     ///
     /// # Errors
     /// If the database refuses one of them. Nothing was changed then.
     pub async fn resend(&self, text: &str) -> Result<u64, DatabaseError> {
         let Table { name, dead, .. } = &self.table;
-        let shared = self.server.in_time(TIMEOUT, self.client.query_one(SHARED, &[name, dead])).await?;
+        let shared =
+            self.server.in_time(TIMEOUT, self.client.query_one(SHARED, &[name, dead])).await?;
         let columns: String = shared.try_get(0)?;
         let values: String = shared.try_get(1)?;
         let resend = format!(

@@ -19,10 +19,12 @@ pub(crate) struct Brokers {
 }
 
 impl Brokers {
-    /// The URL is `kafka://USER:PASSWORD@HOST:PORT,HOST:PORT/TOPIC?sasl=scram-sha-256`, or the same with `kafkas://`
-    /// for TLS. Only the first host is necessary. Also returns the topic, which can be empty.
+    /// The URL is `kafka://USER:PASSWORD@HOST:PORT,HOST:PORT/TOPIC?sasl=scram-sha-256`, or the same
+    /// with `kafkas://` for TLS. Only the first host is necessary. Also returns the topic, which
+    /// can be empty.
     pub(crate) fn new(url: &str, tls: &TlsOptions) -> Result<(Brokers, String), &'static str> {
-        let ServerUrl { scheme, login, addresses, path, query } = ServerUrl::parse(url, USUAL_PORT)?;
+        let ServerUrl { scheme, login, addresses, path, query } =
+            ServerUrl::parse(url, USUAL_PORT)?;
         let login = login.map(|(user, password)| {
             if user.is_empty() {
                 return Err("a login needs a user and a password: kafka://USER:PASSWORD@HOST:PORT");

@@ -1,11 +1,14 @@
-//! Publishes the events of an outbox table in PostgreSQL, and applies the messages of a topic ([`Consumer`]).
+//! Publishes the events of an outbox table in PostgreSQL, and applies the messages of a topic
+//! ([`Consumer`]).
 //!
-//! **Problem.** A service changes its database and notifies other services. If it crashes in between, the notification
-//! is lost. So it writes the event into a table, in the same transaction, and a relay publishes it. Many relays read
-//! the rows after the last one that they have seen. They lose events, because a slow transaction commits a lower number
-//! later. **Idea.** The relay reads all committed rows, and deletes those that were published.
+//! **Problem.** A service changes its database and notifies other services. If it crashes in
+//! between, the notification is lost. So it writes the event into a table, in the same transaction,
+//! and a relay publishes it. Many relays read the rows after the last one that they have seen. They
+//! lose events, because a slow transaction commits a lower number later. **Idea.** The relay reads
+//! all committed rows, and deletes those that were published.
 //!
-//! **Invariant.** Each event is published at least once, and only after the earlier ones of its aggregate.
+//! **Invariant.** Each event is published at least once, and only after the earlier ones of its
+//! aggregate.
 //!
 //! **Source.** The columns are those of Debezium's outbox event router.
 
@@ -28,7 +31,8 @@ mod server_url;
 mod target;
 
 pub use consumer::{
-    Action, ActionError, Consumer, ConsumerMetrics, ConsumerOptions, Failure, Gap, Message, Partition, Source,
+    Action, ActionError, Consumer, ConsumerMetrics, ConsumerOptions, Failure, Gap, Message,
+    Partition, Source,
 };
 pub use dead::{DeadLetter, DeadLetters};
 pub use log::Slot;

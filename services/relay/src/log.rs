@@ -1,8 +1,8 @@
 //! Reads events from PostgreSQL's write-ahead log, through a replication slot.
 //!
-//! The slot remembers how far the events were published, and PostgreSQL keeps the log from there on. It moves only
-//! after all events up to there were published. **Invariant:** an event that was inserted after the slot was created is
-//! in the log until it was published.
+//! The slot remembers how far the events were published, and PostgreSQL keeps the log from there
+//! on. It moves only after all events up to there were published. **Invariant:** an event that was
+//! inserted after the slot was created is in the log until it was published.
 
 use crate::outbox::{self, Exchange, Outbox, SchemaProblem};
 use crate::pgoutput::{Lsn, Message, Parser};
@@ -21,7 +21,8 @@ const RESPONSE_TIMEOUT: &str = "SET statement_timeout = '10min'";
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(11 * 60);
 /// The messages around the events of a transaction: relation, begin and commit.
 const FRAME: usize = 3;
-/// Until the events that were in the table before are published, the slot has this at the end of its name.
+/// Until the events that were in the table before are published, the slot has this at the end of
+/// its name.
 const NEW: &str = "_new";
 
 const PEEK: &str = "SELECT number, data FROM pg_logical_slot_peek_binary_changes(
@@ -35,8 +36,8 @@ const PLACES: &str =
     FROM pg_replication_slots WHERE slot_name = $1";
 const RETAINED: &str = "SELECT (pg_current_wal_flush_lsn() - restart_lsn)::bigint
     FROM pg_replication_slots WHERE slot_name = $1";
-/// Whether there is a slot, whether PostgreSQL has invalidated it, and whether a relay has used one before. A failover
-/// or a restore loses the slot, but keeps the publication and its comment.
+/// Whether there is a slot, whether PostgreSQL has invalidated it, and whether a relay has used one
+/// before. A failover or a restore loses the slot, but keeps the publication and its comment.
 const SLOTS: &str = "SELECT count(*) > 0, coalesce(bool_or(to_jsonb(slot) ->> 'wal_status' = 'lost'), false),
         EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND obj_description(oid, 'pg_publication') ~ 'quorate service relay')
     FROM pg_replication_slots AS slot WHERE slot_name IN ($1, $2)";
@@ -49,7 +50,8 @@ impl FromStr for Slot {
     type Err = &'static str;
 
     fn from_str(name: &str) -> Result<Slot, &'static str> {
-        let is_valid = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
+        let is_valid =
+            |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
         // PostgreSQL's limit is 63.
         if name.is_empty() || name.len() + NEW.len() > 63 || !name.bytes().all(is_valid) {
             return Err("use up to 59 lowercase letters, digits and underscores");
@@ -79,8 +81,8 @@ pub(crate) struct Log {
 struct Position {
     /// Where the slot is.
     at: Lsn,
-    /// Messages of the first transaction after `at` whose events were published, if it is so large that it is read in
-    /// parts.
+    /// Messages of the first transaction after `at` whose events were published, if it is so large
+    /// that it is read in parts.
     skipped: i64,
     /// The ends of transactions that were read.
     ends: Vec<Lsn>,
@@ -92,18 +94,24 @@ impl Position {
     /// The last transaction up to which everything was published.
     fn published(&self) -> Option<Lsn> {
         let first = self.unpublished.values().min();
-        self.ends.iter().copied().filter(|end| *end > self.at && first.is_none_or(|first| end < first)).max()
+        self.ends
+            .iter()
+            .copied()
+            .filter(|end| *end > self.at && first.is_none_or(|first| end < first))
+            .max()
     }
 }
 
-/// Checks that there is a slot. Creates one with `set_up`, which is not complete until [`complete`].
+/// Checks that there is a slot. Creates one with `set_up`, which is not complete until
+/// [`complete`].
 pub(crate) async fn check(
     outbox: &Outbox,
     slot: &Slot,
     set_up: bool,
 ) -> Result<Result<(), SchemaProblem>, DatabaseError> {
     let client = outbox.client();
-    let level: String = client.query_one("SELECT current_setting('wal_level')", &[]).await?.try_get(0)?;
+    let level: String =
+        client.query_one("SELECT current_setting('wal_level')", &[]).await?.try_get(0)?;
     if level != "logical" {
         return Ok(Err(SchemaProblem::WalLevel(level)));
     }
@@ -124,11 +132,15 @@ pub(crate) async fn check(
     let has_publication = "SELECT FROM pg_publication WHERE pubname = $1";
     if client.query_opt(has_publication, &[&slot.0]).await?.is_none() {
         let table = outbox.table_name();
-        let create = format!("CREATE PUBLICATION {} FOR TABLE {table} WITH (publish = 'insert')", slot.0);
+        let create =
+            format!("CREATE PUBLICATION {} FOR TABLE {table} WITH (publish = 'insert')", slot.0);
         client.batch_execute(&create).await?;
     }
     client
-        .query_one("SELECT pg_create_logical_replication_slot($1, 'pgoutput')", &[&slot.unfinished()])
+        .query_one(
+            "SELECT pg_create_logical_replication_slot($1, 'pgoutput')",
+            &[&slot.unfinished()],
+        )
         .await?;
     Ok(Ok(()))
 }
@@ -155,10 +167,15 @@ impl Log {
         outbox.client().batch_execute(RESPONSE_TIMEOUT).await?;
         // It is there if the last relay died at the wrong moment.
         if exists(&outbox, &slot.unfinished()).await? {
-            outbox.client().query_one("SELECT pg_drop_replication_slot($1)", &[&slot.unfinished()]).await?;
+            outbox
+                .client()
+                .query_one("SELECT pg_drop_replication_slot($1)", &[&slot.unfinished()])
+                .await?;
         }
-        let comment =
-            format!("COMMENT ON PUBLICATION \"{}\" IS 'quorate service relay has a slot for this'", slot.0);
+        let comment = format!(
+            "COMMENT ON PUBLICATION \"{}\" IS 'quorate service relay has a slot for this'",
+            slot.0
+        );
         if let Err(error) = outbox.client().batch_execute(&comment).await {
             tracing::warn!(%error, "--setup may replace a lost slot without an alarm. Please run: {comment}");
         }
@@ -181,7 +198,8 @@ impl Log {
         Ok(row.try_get::<_, i64>(0)?.unsigned_abs())
     }
 
-    /// Remembers which events were published. If these are all that were read, reads about `limit` others.
+    /// Remembers which events were published. If these are all that were read, reads about `limit`
+    /// others.
     pub(crate) async fn exchange(
         &self,
         removals: Vec<Removal>,
@@ -199,7 +217,11 @@ impl Log {
         Ok(Exchange { read, ..exchange })
     }
 
-    async fn read(&self, position: &mut Position, limit: usize) -> Result<Vec<Event>, DatabaseError> {
+    async fn read(
+        &self,
+        position: &mut Position,
+        limit: usize,
+    ) -> Result<Vec<Event>, DatabaseError> {
         loop {
             if let Some(end) = position.published() {
                 self.outbox.client().query_one(ADVANCE, &[&self.slot, &text(end)]).await?;
@@ -231,7 +253,8 @@ impl Log {
         let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 5] =
             [&self.slot, &text(until), &changes_max, &position.skipped, &rows_max];
         let rows = self.outbox.client().query(PEEK, &parameters).await?;
-        let invalid = || DatabaseError::Refused(format!("the slot {} has an unknown format", self.slot));
+        let invalid =
+            || DatabaseError::Refused(format!("the slot {} has an unknown format", self.slot));
         let mut parser = Parser::default();
         let mut events = Vec::new();
         let mut open = Vec::new();

@@ -23,7 +23,8 @@ const TRACE: &str = "traceparent";
 const COPIED: [&str; 5] = ["id", "aggregatetype", "aggregateid", "type", "payload"];
 /// The columns that only a dead letter has.
 const OWN: [&str; 2] = ["reason", "died_at"];
-/// The types of columns in the table of dead letters, and whether these take everything that an event can contain.
+/// The types of columns in the table of dead letters, and whether these take everything that an
+/// event can contain.
 const TYPES: &str = "SELECT format_type(dead.atttypid, -1),
         (dead.atttypid, dead.atttypmod) IN ((event.atttypid, event.atttypmod), ('text'::regtype, -1))
     FROM unnest($3::text[]) WITH ORDINALITY AS copied (name, place)
@@ -89,7 +90,9 @@ pub(crate) enum SchemaProblem {
     NoPrivilege(String),
     #[error("there is no table {0}, in which relays save their targets: create it, or use --setup")]
     NoTargets(String),
-    #[error("the user may not save the relay's target: run GRANT SELECT, INSERT, DELETE ON {0} TO ...")]
+    #[error(
+        "the user may not save the relay's target: run GRANT SELECT, INSERT, DELETE ON {0} TO ..."
+    )]
     NoTargetsPrivilege(String),
     #[error(
         "the user may not create the temporary table for blocked aggregates: run GRANT TEMPORARY ON DATABASE ... TO ..."
@@ -201,13 +204,16 @@ impl Outbox {
     }
 
     async fn exists(&self, table: &str) -> Result<bool, DatabaseError> {
-        Ok(self.client.query_one("SELECT to_regclass($1::text) IS NOT NULL", &[&table]).await?.get(0))
+        Ok(self
+            .client
+            .query_one("SELECT to_regclass($1::text) IS NOT NULL", &[&table])
+            .await?
+            .get(0))
     }
 
     /// Whether the user has all of these privileges for a table.
     async fn may(&self, privileges: &[&str], table: &str) -> Result<bool, DatabaseError> {
-        const MAY: &str =
-            "SELECT bool_and(has_table_privilege($1::text, privilege)) FROM unnest($2::text[]) AS privilege";
+        const MAY: &str = "SELECT bool_and(has_table_privilege($1::text, privilege)) FROM unnest($2::text[]) AS privilege";
         Ok(self.client.query_one(MAY, &[&table, &privileges]).await?.try_get(0)?)
     }
 
@@ -250,7 +256,8 @@ impl Outbox {
         if columns.is_empty() {
             return Ok(Some(SchemaProblem::NoTable(name)));
         }
-        if let Some(column) = COLUMNS.into_iter().find(|column| !columns.iter().any(|found| found == column))
+        if let Some(column) =
+            COLUMNS.into_iter().find(|column| !columns.iter().any(|found| found == column))
         {
             return Ok(Some(SchemaProblem::NoColumn { table: name, column }));
         }
@@ -302,9 +309,14 @@ impl Outbox {
     async fn copied(&self) -> Result<Vec<String>, DatabaseError> {
         let mut copied: Vec<String> = COPIED.map(str::to_owned).into();
         let trace = self.has_trace.then(|| TRACE.to_owned());
-        for column in trace.iter().chain(&self.headers).filter(|column| !OWN.contains(&column.as_str())) {
-            let add =
-                format!("ALTER TABLE {} ADD COLUMN IF NOT EXISTS {} text", self.table.dead, quoted(column));
+        for column in
+            trace.iter().chain(&self.headers).filter(|column| !OWN.contains(&column.as_str()))
+        {
+            let add = format!(
+                "ALTER TABLE {} ADD COLUMN IF NOT EXISTS {} text",
+                self.table.dead,
+                quoted(column)
+            );
             let has_column = "SELECT FROM pg_attribute
                 WHERE attrelid = to_regclass($1::text) AND attname = $2 AND NOT attisdropped";
             let found = self.client.query_opt(has_column, &[&self.table.dead, column]).await?;
@@ -319,8 +331,9 @@ impl Outbox {
         Ok(copied)
     }
 
-    /// Makes sure that the table of dead letters takes all events, whatever types the service has chosen for its
-    /// outbox. Returns the SQL that saves a dead letter, or `None` if columns are missing.
+    /// Makes sure that the table of dead letters takes all events, whatever types the service has
+    /// chosen for its outbox. Returns the SQL that saves a dead letter, or `None` if columns are
+    /// missing.
     async fn fit_dead_letters(&self) -> Result<Option<String>, DatabaseError> {
         let Table { name, dead, .. } = &self.table;
         let copied = self.copied().await?;
@@ -345,7 +358,8 @@ impl Outbox {
             }
             let key = column.replace('\'', "''");
             write!(columns, "{name}, ").expect("a string takes everything");
-            write!(values, "($1::text::json ->> '{key}')::{kind}, ").expect("a string takes everything");
+            write!(values, "($1::text::json ->> '{key}')::{kind}, ")
+                .expect("a string takes everything");
         }
         Ok(Some(format!(
             "INSERT INTO {dead} ({columns} reason) VALUES ({values} $2)
@@ -353,15 +367,16 @@ impl Outbox {
         )))
     }
 
-    /// Tries to become the only relay of its events. It stays so until the connection ends. Relays for different types
-    /// share the lock of the table, and each has the locks of its types.
+    /// Tries to become the only relay of its events. It stays so until the connection ends. Relays
+    /// for different types share the lock of the table, and each has the locks of its types.
     pub(crate) async fn lock(&self) -> Result<bool, DatabaseError> {
         const LOCK: &str = "WITH outbox AS (SELECT to_regclass($1::text)::oid::bigint AS id)
             SELECT CASE WHEN cardinality($2::text[]) = 0 THEN pg_try_advisory_lock(hashtextextended('quorate service relay', id))
             ELSE pg_try_advisory_lock_shared(hashtextextended('quorate service relay', id))
                 AND (SELECT bool_and(pg_try_advisory_lock(hashtextextended('quorate service relay of ' || kind, id)))
                      FROM unnest($2::text[]) AS kind) END FROM outbox";
-        let is_locked: bool = self.client.query_one(LOCK, &[&self.table.name, &self.types]).await?.get(0);
+        let is_locked: bool =
+            self.client.query_one(LOCK, &[&self.table.name, &self.types]).await?.get(0);
         if !is_locked && !self.types.is_empty() {
             // Otherwise, two relays could each keep a lock that the other one needs.
             self.client.batch_execute("SELECT pg_advisory_unlock_all()").await?;
@@ -369,8 +384,8 @@ impl Outbox {
         Ok(is_locked)
     }
 
-    /// Deletes published events, and moves dead letters. Then reads up to `limit` committed events, except those of
-    /// `busy` and parked aggregates.
+    /// Deletes published events, and moves dead letters. Then reads up to `limit` committed events,
+    /// except those of `busy` and parked aggregates.
     pub(crate) async fn exchange(
         &self,
         removals: Vec<Removal>,
@@ -385,16 +400,23 @@ impl Outbox {
         self.server.in_time(TIMEOUT, exchange).await
     }
 
-    /// Returns what has left the table, and the dead letters that could not be saved, so that their events are still
-    /// there.
-    async fn remove(&self, removals: Vec<Removal>) -> Result<(Vec<Removal>, Vec<Removal>), DatabaseError> {
+    /// Returns what has left the table, and the dead letters that could not be saved, so that their
+    /// events are still there.
+    async fn remove(
+        &self,
+        removals: Vec<Removal>,
+    ) -> Result<(Vec<Removal>, Vec<Removal>), DatabaseError> {
         let mut removed = Vec::with_capacity(removals.len());
         let mut unsaved = Vec::new();
         for removal in removals {
             match self.save_dead(&removal).await {
                 Err(DatabaseError::Refused(error)) => {
                     let event = &removal.event.id;
-                    tracing::error!(event, error, "a dead letter cannot be saved; its aggregate has to wait");
+                    tracing::error!(
+                        event,
+                        error,
+                        "a dead letter cannot be saved; its aggregate has to wait"
+                    );
                     unsaved.push(removal);
                 }
                 saved => {
@@ -414,7 +436,8 @@ impl Outbox {
     /// Does nothing if the event was published.
     async fn save_dead(&self, Removal { event, reason }: &Removal) -> Result<(), DatabaseError> {
         let Some(reason) = reason else { return Ok(()) };
-        // Not copied from the outbox: if the relay reads the log, the service may have deleted the event.
+        // Not copied from the outbox: if the relay reads the log, the service may have deleted the
+        // event.
         let mut columns = json!({
             "id": event.id,
             "aggregatetype": event.aggregate.kind,
@@ -429,7 +452,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Leaves the events of these aggregates out of all reads, until [`Outbox::unpark`] returns them.
+    /// Leaves the events of these aggregates out of all reads, until [`Outbox::unpark`] returns
+    /// them.
     pub(crate) async fn park(&self, parked: &[Parked]) -> Result<(), DatabaseError> {
         if parked.is_empty() {
             return Ok(());
@@ -437,7 +461,8 @@ impl Outbox {
         self.server.in_time(TIMEOUT, self.parking.add(&self.client, parked)).await
     }
 
-    /// Returns up to `limit` parked aggregates that are due. One whose event was deleted is no longer blocked.
+    /// Returns up to `limit` parked aggregates that are due. One whose event was deleted is no
+    /// longer blocked.
     pub(crate) async fn unpark(&self, now: Time, limit: usize) -> Result<Unparked, DatabaseError> {
         let unpark = async {
             let histories = self.parking.take(&self.client, now, limit).await?;
@@ -474,7 +499,8 @@ impl Outbox {
     }
 
     async fn read(&self, busy: &str, limit: usize) -> Result<Vec<Event>, DatabaseError> {
-        // The keys of a JSON object are sorted, so a row costs little, however many aggregates are busy.
+        // The keys of a JSON object are sorted, so a row costs little, however many aggregates are
+        // busy.
         let read = format!(
             "{} WHERE NOT (SELECT $1::text::jsonb) ? concat(aggregatetype, '/', aggregateid) AND {}
              AND seq <= $3 AND (cardinality($4::text[]) = 0 OR type::text = ANY ($4)) ORDER BY seq LIMIT $2",
@@ -488,8 +514,11 @@ impl Outbox {
 
     fn event(&self, row: &Row) -> Result<Event, DatabaseError> {
         let values: Vec<Option<String>> = row.try_get(7)?;
-        let headers =
-            self.headers.iter().zip(values).filter_map(|(name, value)| Some((name.clone(), value?)));
+        let headers = self
+            .headers
+            .iter()
+            .zip(values)
+            .filter_map(|(name, value)| Some((name.clone(), value?)));
         Ok(Event {
             seq: row.try_get(0)?,
             id: row.try_get(1)?,
@@ -502,11 +531,13 @@ impl Outbox {
         })
     }
 
-    /// How many events are in the table, at most [`WAITING_MAX`]. Other types count, too: if no relay takes them, the
-    /// table grows.
+    /// How many events are in the table, at most [`WAITING_MAX`]. Other types count, too: if no
+    /// relay takes them, the table grows.
     pub(crate) async fn waiting(&self) -> Result<u64, DatabaseError> {
-        let count =
-            format!("SELECT count(*) FROM (SELECT FROM {} LIMIT {WAITING_MAX}) AS event", self.table.name);
+        let count = format!(
+            "SELECT count(*) FROM (SELECT FROM {} LIMIT {WAITING_MAX}) AS event",
+            self.table.name
+        );
         Ok(self.client.query_one(&count, &[]).await?.get::<_, i64>(0).unsigned_abs())
     }
 }
@@ -530,11 +561,18 @@ mod tests {
     fn names_are_quoted() {
         let check = |text: &str, expect: Option<(&str, &str)>| {
             let table = text.parse::<Table>().ok().map(|table| (table.name, table.dead));
-            assert_eq!(table, expect.map(|(name, dead)| (name.to_owned(), dead.to_owned())), "{text}");
+            assert_eq!(
+                table,
+                expect.map(|(name, dead)| (name.to_owned(), dead.to_owned())),
+                "{text}"
+            );
         };
         check("outbox", Some(("\"outbox\"", "\"outbox_dead\"")));
         check("app.Events", Some(("\"app\".\"Events\"", "\"app\".\"Events_dead\"")));
-        check("a\"; DROP TABLE b", Some(("\"a\"\"; DROP TABLE b\"", "\"a\"\"; DROP TABLE b_dead\"")));
+        check(
+            "a\"; DROP TABLE b",
+            Some(("\"a\"\"; DROP TABLE b\"", "\"a\"\"; DROP TABLE b_dead\"")),
+        );
         check("a.b.c", None);
         check("a.", None);
         check("", None);
@@ -544,6 +582,9 @@ mod tests {
     fn busy_aggregates_are_keys() {
         let aggregate = |id: &str| Aggregate { kind: "order".to_owned(), id: id.to_owned() };
         assert_eq!(busy_keys([].iter()), "{}");
-        assert_eq!(busy_keys([aggregate("1"), aggregate("\"")].iter()), r#"{"order/1":0,"order/\"":0}"#);
+        assert_eq!(
+            busy_keys([aggregate("1"), aggregate("\"")].iter()),
+            r#"{"order/1":0,"order/\"":0}"#
+        );
     }
 }

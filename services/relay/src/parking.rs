@@ -1,8 +1,9 @@
-//! Keeps blocked aggregates in a temporary table, so that the relay's memory does not limit their number.
+//! Keeps blocked aggregates in a temporary table, so that the relay's memory does not limit their
+//! number.
 //!
-//! The table belongs to the connection, like the relay's lock and its schedule. It contains no events, so nothing is
-//! lost with it: the next relay tries each aggregate again. It exists only while aggregates are parked, because
-//! autovacuum does not clean up temporary tables.
+//! The table belongs to the connection, like the relay's lock and its schedule. It contains no
+//! events, so nothing is lost with it: the next relay tries each aggregate again. It exists only
+//! while aggregates are parked, because autovacuum does not clean up temporary tables.
 
 use crate::schedule::{Aggregate, History, Parked};
 use quorate_postgres::DatabaseError;
@@ -21,11 +22,13 @@ const CREATE: &str = "CREATE TEMPORARY TABLE quorate_parked (
     CREATE INDEX ON pg_temp.quorate_parked USING hash (aggregate)";
 const INSERT: &str = "INSERT INTO pg_temp.quorate_parked
     SELECT * FROM json_populate_recordset(NULL::pg_temp.quorate_parked, $1::text::json)";
-/// The first retries of an event come first, so one that has failed by chance does not wait behind all hopeless ones.
+/// The first retries of an event come first, so one that has failed by chance does not wait behind
+/// all hopeless ones.
 const TAKE: &str = "DELETE FROM pg_temp.quorate_parked WHERE ctid = ANY (ARRAY(
         SELECT ctid FROM pg_temp.quorate_parked WHERE due <= $1 ORDER BY least(failures, 3), due LIMIT $2
     )) RETURNING *";
-const LEFT: &str = "SELECT count(*) AS count, coalesce(min(since), 0) AS since FROM pg_temp.quorate_parked";
+const LEFT: &str =
+    "SELECT count(*) AS count, coalesce(min(since), 0) AS since FROM pg_temp.quorate_parked";
 /// Whether the aggregate of a row in the outbox is not parked.
 const IS_NOT_PARKED: &str = "NOT EXISTS (SELECT FROM pg_temp.quorate_parked AS parked
     WHERE parked.aggregate = concat(aggregatetype, '/', aggregateid))";
@@ -48,7 +51,11 @@ impl Parking {
         if self.has_table() { IS_NOT_PARKED } else { "true" }
     }
 
-    pub(crate) async fn add(&self, client: &Client, parked: &[Parked]) -> Result<(), DatabaseError> {
+    pub(crate) async fn add(
+        &self,
+        client: &Client,
+        parked: &[Parked],
+    ) -> Result<(), DatabaseError> {
         if !self.has_table() {
             client.batch_execute(CREATE).await?;
             *self.cleaned_at.hold() = Some(Instant::now());
@@ -59,8 +66,8 @@ impl Parking {
         Ok(())
     }
 
-    /// Removes up to `limit` aggregates that are due. Returns their names and histories, by the `seq` of their first
-    /// events.
+    /// Removes up to `limit` aggregates that are due. Returns their names and histories, by the
+    /// `seq` of their first events.
     pub(crate) async fn take(
         &self,
         client: &Client,
@@ -75,8 +82,12 @@ impl Parking {
             .collect()
     }
 
-    /// Frees the space of removed rows. Returns how many aggregates are left, and when their oldest event was read.
-    pub(crate) async fn clean_up(&self, client: &Client) -> Result<(usize, Option<Time>), DatabaseError> {
+    /// Frees the space of removed rows. Returns how many aggregates are left, and when their oldest
+    /// event was read.
+    pub(crate) async fn clean_up(
+        &self,
+        client: &Client,
+    ) -> Result<(usize, Option<Time>), DatabaseError> {
         let left = client.query_one(LEFT, &[]).await?;
         let count = number(&left, "count")? as usize;
         if count == 0 {

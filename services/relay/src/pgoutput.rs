@@ -1,7 +1,7 @@
 //! The messages of PostgreSQL's plugin `pgoutput`, version 1, as far as an outbox needs them.
 //!
-//! A transaction is a `B` (begin), its changes, and a `C` (commit). Before the first row of a table there is an `R`
-//! (relation) with the names of its columns. All values are text.
+//! A transaction is a `B` (begin), its changes, and a `C` (commit). Before the first row of a table
+//! there is an `R` (relation) with the names of its columns. All values are text.
 
 use crate::outbox::is_header;
 use crate::schedule::{Aggregate, Event, Format};
@@ -107,7 +107,8 @@ fn event(columns: &[String], fields: &mut Fields<'_>) -> Option<Event> {
         values.get(at).copied().flatten().map(str::to_owned)
     };
     let named = columns.iter().zip(&values).filter(|(name, _)| is_header(name));
-    let headers = named.filter_map(|(name, value)| Some((name.clone(), (*value)?.to_owned()))).collect();
+    let headers =
+        named.filter_map(|(name, value)| Some((name.clone(), (*value)?.to_owned()))).collect();
     Some(Event {
         seq: value("seq")?.parse().ok()?,
         id: value("id")?,
@@ -144,12 +145,14 @@ mod tests {
             relation.extend([&[0], name.as_bytes(), &[0; 9]].concat());
             match value {
                 Some(value) => {
-                    insert.extend([&b"t\0\0\0"[..], &[value.len() as u8], value.as_bytes()].concat());
+                    insert
+                        .extend([&b"t\0\0\0"[..], &[value.len() as u8], value.as_bytes()].concat());
                 }
                 None => insert.push(b'n'),
             }
         }
-        let commit = [&[b'C', 0], &1_u64.to_be_bytes()[..], &[0, 0, 0, 2, 0, 0, 0, 3], &[0; 8]].concat();
+        let commit =
+            [&[b'C', 0], &1_u64.to_be_bytes()[..], &[0, 0, 0, 2, 0, 0, 0, 3], &[0; 8]].concat();
         [relation, insert, commit]
     }
 

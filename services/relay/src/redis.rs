@@ -12,8 +12,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The port of a URL without one.
 const USUAL_PORT: u16 = 6379;
 /// Errors that say nothing about the command: the server is full, or the user lacks a permission.
-const NOT_THE_COMMAND: [&str; 3] =
-    ["ERR max number of clients reached", "ERR ACL failure in script", "ERR The user executing the script"];
+const NOT_THE_COMMAND: [&str; 3] = [
+    "ERR max number of clients reached",
+    "ERR ACL failure in script",
+    "ERR The user executing the script",
+];
 
 /// A Redis server, or several nodes with the same data.
 #[derive(Clone, Debug)]
@@ -27,12 +30,15 @@ pub(crate) struct RedisServer {
 }
 
 impl RedisServer {
-    /// The URL is `redis://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE`, or the same with `rediss://` for TLS. Only the
-    /// first host is necessary.
+    /// The URL is `redis://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE`, or the same with
+    /// `rediss://` for TLS. Only the first host is necessary.
     pub(crate) fn new(url: &str, tls: &TlsOptions) -> Result<RedisServer, &'static str> {
-        let ServerUrl { scheme, login, addresses, path, query } = ServerUrl::parse(url, USUAL_PORT)?;
+        let ServerUrl { scheme, login, addresses, path, query } =
+            ServerUrl::parse(url, USUAL_PORT)?;
         if !query.is_empty() {
-            return Err("the URL of a Redis server has no options: remove the part after the question mark");
+            return Err(
+                "the URL of a Redis server has no options: remove the part after the question mark",
+            );
         }
         let database = match path {
             "" => 0,
@@ -71,8 +77,8 @@ fn accepted(reply: Reply) -> io::Result<()> {
     }
 }
 
-/// Whether a server refuses a command permanently. Other errors are transient: it is loading its data, has no leader,
-/// or is full.
+/// Whether a server refuses a command permanently. Other errors are transient: it is loading its
+/// data, has no leader, or is full.
 pub(crate) fn is_rejection(error: &str) -> bool {
     matches!(error.split(' ').next(), Some("ERR" | "WRONGTYPE" | "CROSSSLOT" | "SPREAD"))
         && !NOT_THE_COMMAND.iter().any(|start| error.starts_with(start))
@@ -83,14 +89,16 @@ pub(crate) fn is_rejection(error: &str) -> bool {
 pub(crate) enum Subject {
     /// The server refuses the command whatever its arguments contain.
     Command,
-    /// The key has another type. A missing one says nothing about a message: it may have been flushed.
+    /// The key has another type. A missing one says nothing about a message: it may have been
+    /// flushed.
     Key,
     Argument,
     /// Nothing says that another message would fare better.
     Unknown,
 }
 
-/// Redis has no codes for these errors. One that is missing here stops a consumer, and discards no message.
+/// Redis has no codes for these errors. One that is missing here stops a consumer, and discards no
+/// message.
 const SUBJECTS: [(Subject, &[&str]); 3] = [
     (
         Subject::Command,
@@ -126,7 +134,8 @@ const SUBJECTS: [(Subject, &[&str]); 3] = [
 impl Subject {
     pub(crate) fn of(rejection: &str) -> Subject {
         let rejection = rejection.to_ascii_lowercase();
-        let found = SUBJECTS.iter().find(|(_, texts)| texts.iter().any(|text| rejection.contains(text)));
+        let found =
+            SUBJECTS.iter().find(|(_, texts)| texts.iter().any(|text| rejection.contains(text)));
         found.map_or(Subject::Unknown, |(subject, _)| *subject)
     }
 }
@@ -147,7 +156,10 @@ mod tests {
         check("ERR value is not a valid float", Some(Subject::Argument));
         check("ERR no such leaderboard: create it with LB.CREATE", Some(Subject::Unknown));
         check("SPREAD this leaderboard has shards", Some(Subject::Unknown));
-        check("WRONGTYPE Operation against a key holding the wrong kind of value", Some(Subject::Key));
+        check(
+            "WRONGTYPE Operation against a key holding the wrong kind of value",
+            Some(Subject::Key),
+        );
         check("ERR this is new", Some(Subject::Unknown));
         check("ERR Unknown Redis command called from script script: f_1", Some(Subject::Command));
         check("ERR wrong number of arguments for 'get' command", Some(Subject::Command));

@@ -29,20 +29,23 @@ const READ_LEN_BYTES: usize = 32 << 20;
 /// The assumed size of a payload before the first read.
 const PAYLOAD_LEN_BYTES: usize = 256 << 10;
 const COUNT_EVERY: Duration = Duration::from_secs(5);
-const RECONNECT: Backoff = Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
+const RECONNECT: Backoff =
+    Backoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
 
 /// What to relay, and how.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub table: Table,
-    /// Publishes only events with these types, and leaves the others in the table. Without any, it publishes all.
+    /// Publishes only events with these types, and leaves the others in the table. Without any, it
+    /// publishes all.
     pub types: Vec<String>,
-    /// Reads events from the write-ahead log, through this replication slot, and not from the table.
+    /// Reads events from the write-ahead log, through this replication slot, and not from the
+    /// table.
     pub slot: Option<Slot>,
     /// Creates missing tables, columns and slots.
     pub set_up: bool,
-    /// When to move an event to the dead letters. Without it, an event that the receiver does not accept is sent again
-    /// and again, and the later events of its aggregate wait.
+    /// When to move an event to the dead letters. Without it, an event that the receiver does not
+    /// accept is sent again and again, and the later events of its aggregate wait.
     pub give_up: Option<GiveUp>,
     /// Maximum number of events in flight.
     pub concurrency: usize,
@@ -101,9 +104,9 @@ impl From<SchemaProblem> for RelayError {
 /// Publishes events until `stop` is ready. Then it waits for the events in flight.
 ///
 /// # Errors
-/// If the events have another target, the table cannot be used, or the first connection is refused. Later errors are
-/// logged, and it tries again.
-/// A lost slot is an error only with `until_empty`: a relay that has ended could not show it in its metrics.
+/// If the events have another target, the table cannot be used, or the first connection is refused.
+/// Later errors are logged, and it tries again. A lost slot is an error only with `until_empty`: a
+/// relay that has ended could not show it in its metrics.
 pub async fn run(
     config: &Config,
     options: &Options,
@@ -116,7 +119,8 @@ pub async fn run(
     let target = Arc::new(target);
     let mut failures = 0;
     let mut was_ever_active = false;
-    let removed = || metrics.published.load(Ordering::Relaxed) + metrics.dead.load(Ordering::Relaxed);
+    let removed =
+        || metrics.published.load(Ordering::Relaxed) + metrics.dead.load(Ordering::Relaxed);
     loop {
         let removed_before = removed();
         let session = session(config, options, &target, &metrics, stop.as_mut()).await;
@@ -147,19 +151,26 @@ pub async fn run(
     }
 }
 
-/// Makes `target` the receiver of the events that `options` select, including those that wait. It publishes nothing,
-/// and waits until no relay is active for these events. From then on, relays with the old target are refused.
+/// Makes `target` the receiver of the events that `options` select, including those that wait. It
+/// publishes nothing, and waits until no relay is active for these events. From then on, relays
+/// with the old target are refused.
 ///
 /// # Errors
 /// If the tables cannot be used, or other events are read through the slot.
-pub async fn retarget(config: &Config, options: &Options, target: &Target) -> Result<(), RelayError> {
+pub async fn retarget(
+    config: &Config,
+    options: &Options,
+    target: &Target,
+) -> Result<(), RelayError> {
     let outbox = open(config, options).await?;
     let server = outbox.server();
 
     let mut is_announced = false;
     while !server.in_time(TIMEOUT, outbox.lock()).await? {
         if !std::mem::replace(&mut is_announced, true) {
-            tracing::warn!("a relay is active: the target changes when you have stopped it and its standbys");
+            tracing::warn!(
+                "a relay is active: the target changes when you have stopped it and its standbys"
+            );
         }
         sleep(STANDBY).await;
     }
@@ -248,7 +259,8 @@ async fn ready(
     Ok(Arc::new(outbox))
 }
 
-/// Publishes a batch. Each event of a recorded trace gets a span, which is the parent of the receiver's one.
+/// Publishes a batch. Each event of a recorded trace gets a span, which is the parent of the
+/// receiver's one.
 async fn publish(target: &Target, tracer: Option<&Tracer>, batch: &[Arc<Event>]) -> Outcome {
     let Some(tracer) = tracer else { return target.publish(batch).await };
     let mut batch = batch.to_vec();
@@ -317,7 +329,9 @@ impl Source {
                 let waiting = outbox.server().in_time(TIMEOUT, outbox.waiting()).await?;
                 Backlog { waiting, retained_wal_len_bytes: 0 }
             }
-            Source::Log(log) => Backlog { waiting: 0, retained_wal_len_bytes: log.retained().await? },
+            Source::Log(log) => {
+                Backlog { waiting: 0, retained_wal_len_bytes: log.retained().await? }
+            }
         })
     }
 }
@@ -359,9 +373,15 @@ enum TaskResult {
 }
 
 impl Active {
-    fn new(source: Source, options: &Options, target: &Arc<Target>, metrics: &Arc<Metrics>) -> Active {
+    fn new(
+        source: Source,
+        options: &Options,
+        target: &Arc<Target>,
+        metrics: &Arc<Metrics>,
+    ) -> Active {
         let seed = getrandom::u64().unwrap_or_default();
-        let schedule = Schedule::new(options.concurrency, target.batch_max(), options.give_up, seed);
+        let schedule =
+            Schedule::new(options.concurrency, target.batch_max(), options.give_up, seed);
         let is_log = matches!(source, Source::Log(_));
         Active {
             source: Arc::new(source),
@@ -393,10 +413,13 @@ impl Active {
     ) -> Result<(), DatabaseError> {
         loop {
             self.send();
-            if !self.is_exchanging && (!self.removals.is_empty() || self.next_read <= Instant::now()) {
+            if !self.is_exchanging
+                && (!self.removals.is_empty() || self.next_read <= Instant::now())
+            {
                 self.exchange();
             }
-            let deadline = self.schedule.next_deadline().map(|due| self.started + due.since(Time::default()));
+            let deadline =
+                self.schedule.next_deadline().map(|due| self.started + due.since(Time::default()));
             let read = (!self.is_exchanging).then_some(self.next_read);
             let wake = deadline.into_iter().chain(read).min().filter(|_| !self.is_stopping);
             tokio::select! {
@@ -449,7 +472,8 @@ impl Active {
 
         let now = self.now();
         let parked = self.schedule.take_parked();
-        let unpark_limit = if self.is_stopping { 0 } else { self.schedule.take_unpark_limit(now).min(limit) };
+        let unpark_limit =
+            if self.is_stopping { 0 } else { self.schedule.take_unpark_limit(now).min(limit) };
 
         self.tasks.spawn(async move {
             let exchange = async {
@@ -486,16 +510,23 @@ impl Active {
                 self.metrics.published.fetch_add(removed.len() as u64 - dead, Ordering::Relaxed);
                 if let Some(Backlog { waiting, retained_wal_len_bytes }) = backlog {
                     self.metrics.waiting.store(waiting, Ordering::Relaxed);
-                    self.metrics.retained_wal_len_bytes.store(retained_wal_len_bytes, Ordering::Relaxed);
+                    self.metrics
+                        .retained_wal_len_bytes
+                        .store(retained_wal_len_bytes, Ordering::Relaxed);
                 }
                 self.pause = if read.is_empty() { (self.pause * 2).min(IDLE.1) } else { IDLE.0 };
                 let may_have_more = has_freed || (!read.is_empty() && read.len() == capacity);
-                self.next_read = Instant::now() + if may_have_more { Duration::ZERO } else { self.pause };
+                self.next_read =
+                    Instant::now() + if may_have_more { Duration::ZERO } else { self.pause };
                 let is_empty = is_whole && read.is_empty();
-                let retried = unparked.iter().flat_map(|unparked| &unparked.events).map(|(event, _)| event);
-                let payloads =
-                    read.iter().chain(retried).map(|event| event.payload.as_ref().map_or(0, String::len));
-                self.payload_len_bytes = payloads.max().map_or(self.payload_len_bytes, |len| len.max(1));
+                let retried =
+                    unparked.iter().flat_map(|unparked| &unparked.events).map(|(event, _)| event);
+                let payloads = read
+                    .iter()
+                    .chain(retried)
+                    .map(|event| event.payload.as_ref().map_or(0, String::len));
+                self.payload_len_bytes =
+                    payloads.max().map_or(self.payload_len_bytes, |len| len.max(1));
 
                 self.schedule.add(now, read);
                 if let Some(unparked) = unparked {

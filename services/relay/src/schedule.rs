@@ -1,15 +1,16 @@
 //! Decides which event is sent next.
 //!
-//! **Idea.** Each aggregate has a lane. Only the first batch of a lane is in flight, so the order is kept, and a
-//! failing event holds up no other aggregate. After a failure, events are sent one by one. A lane exists until the
-//! table no longer contains its published events. Until then, no further events of this aggregate are read.
-//! Retries keep their pauses, and leave half of the requests in flight to first attempts.
+//! **Idea.** Each aggregate has a lane. Only the first batch of a lane is in flight, so the order
+//! is kept, and a failing event holds up no other aggregate. After a failure, events are sent one
+//! by one. A lane exists until the table no longer contains its published events. Until then, no
+//! further events of this aggregate are read. Retries keep their pauses, and leave half of the
+//! requests in flight to first attempts.
 //!
-//! If many aggregates are blocked, their lanes would fill the memory. So they are *parked*: the database keeps their
-//! history, and leaves their events out of reads, until their next attempt.
+//! If many aggregates are blocked, their lanes would fill the memory. So they are *parked*: the
+//! database keeps their history, and leaves their events out of reads, until their next attempt.
 //!
-//! **Invariant.** An event is sent only after all earlier ones of its aggregate were published, or moved to the dead
-//! letters.
+//! **Invariant.** An event is sent only after all earlier ones of its aggregate were published, or
+//! moved to the dead letters.
 
 use quorate_resilience::Backoff;
 use quorate_types::{Rng, Time};
@@ -21,13 +22,17 @@ use std::time::Duration;
 const EVENTS_MAX: usize = 2_000;
 /// While this many aggregates wait for a retry, each one that fails is parked.
 const RETRIES_MAX: usize = EVENTS_MAX / 2;
-/// How many parked aggregates are retried in a second while they all fail. More would flood a receiver that is down.
+/// How many parked aggregates are retried in a second while they all fail. More would flood a
+/// receiver that is down.
 const UNPARKED_PER_SECOND: usize = 200;
-/// After this many failures in a row, their events are tried again as soon as one event was published.
+/// After this many failures in a row, their events are tried again as soon as one event was
+/// published.
 const OUTAGE_FAILURES: u32 = 16;
-/// An event whose receiver fails is given up no earlier than this. A short outage may spare other events.
+/// An event whose receiver fails is given up no earlier than this. A short outage may spare other
+/// events.
 const OUTAGE: Duration = Duration::from_secs(60);
-const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
+const BACKOFF: Backoff =
+    Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
 
 /// The entity whose events are ordered.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -97,7 +102,8 @@ impl Outcome {
     }
 }
 
-/// When to give up an event, so that the later ones of its aggregate can be sent. It becomes a dead letter.
+/// When to give up an event, so that the later ones of its aggregate can be sent. It becomes a dead
+/// letter.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GiveUp {
     /// After this many failed attempts. An outage of the receiver does not count.
@@ -199,7 +205,12 @@ pub struct Schedule {
 
 impl Schedule {
     #[must_use]
-    pub fn new(concurrency: usize, batch_max: usize, give_up: Option<GiveUp>, seed: u64) -> Schedule {
+    pub fn new(
+        concurrency: usize,
+        batch_max: usize,
+        give_up: Option<GiveUp>,
+        seed: u64,
+    ) -> Schedule {
         Schedule {
             lanes: BTreeMap::new(),
             due: BTreeSet::new(),
@@ -265,11 +276,15 @@ impl Schedule {
         oldest.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// Adds events in the order in which they were read. None of their aggregates was busy when the read began.
+    /// Adds events in the order in which they were read. None of their aggregates was busy when the
+    /// read began.
     pub fn add(&mut self, now: Time, events: Vec<Event>) {
         for event in events {
             let aggregate = Arc::new(event.aggregate.clone());
-            let new = || Lane { history: History { since: now, ..History::default() }, ..Lane::default() };
+            let new = || Lane {
+                history: History { since: now, ..History::default() },
+                ..Lane::default()
+            };
             let lane = self.lanes.entry(aggregate.clone()).or_insert_with(new);
             assert_eq!(lane.unremoved, 0, "{aggregate:?} was read while it was busy");
             if lane.events.is_empty() {
@@ -284,12 +299,14 @@ impl Schedule {
     pub fn take_parked(&mut self) -> Vec<Parked> {
         let parked = std::mem::take(&mut self.to_park);
         self.parked += parked.len();
-        self.parked_since = parked.iter().map(|parked| parked.history.since).chain(self.parked_since).min();
+        self.parked_since =
+            parked.iter().map(|parked| parked.history.since).chain(self.parked_since).min();
         parked
     }
 
-    /// How many parked aggregates the caller may return with [`Schedule::on_unparked`], after its next read. They count
-    /// as used even if fewer are due, so that the database is not searched for them with each read.
+    /// How many parked aggregates the caller may return with [`Schedule::on_unparked`], after its
+    /// next read. They count as used even if fewer are due, so that the database is not searched
+    /// for them with each read.
     pub fn take_unpark_limit(&mut self, now: Time) -> usize {
         if self.next_refill <= now {
             self.next_refill = now + Duration::from_secs(1);
@@ -321,7 +338,9 @@ impl Schedule {
 
     /// The next events to send, all of one aggregate. Empty if none is due.
     pub fn next_batch(&mut self, now: Time) -> Vec<Arc<Event>> {
-        let Some(next) = self.next_lane().filter(|(due, _)| *due <= now).cloned() else { return Vec::new() };
+        let Some(next) = self.next_lane().filter(|(due, _)| *due <= now).cloned() else {
+            return Vec::new();
+        };
         let lane = self.lanes.get(&next.1).expect("what is due has a lane");
         let is_retry = lane.history.failures > 0;
         let queue = if is_retry { &mut self.retries } else { &mut self.due };
@@ -345,7 +364,12 @@ impl Schedule {
     }
 
     /// Reports what became of a batch. Returns the events that must leave the table.
-    pub fn on_outcome(&mut self, now: Time, batch: &[Arc<Event>], outcome: Outcome) -> Vec<Removal> {
+    pub fn on_outcome(
+        &mut self,
+        now: Time,
+        batch: &[Arc<Event>],
+        outcome: Outcome,
+    ) -> Vec<Removal> {
         self.sending -= 1;
         let aggregate = Arc::new(batch[0].aggregate.clone());
         let has_arrived = !matches!(outcome, Outcome::Unreached { .. });
@@ -356,8 +380,8 @@ impl Schedule {
             Outcome::Unavailable { reason, retry_after } => (Some(reason), retry_after),
         };
         let is_alone = batch.len() == 1;
-        let is_dead =
-            failure.is_some() && self.is_given_up(now, &aggregate, is_alone, has_arrived, is_rejected);
+        let is_dead = failure.is_some()
+            && self.is_given_up(now, &aggregate, is_alone, has_arrived, is_rejected);
         let pause = (failure.is_some() && !is_dead).then(|| requested_pause.unwrap_or_default());
         let reason = failure.filter(|_| is_dead);
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
@@ -372,7 +396,8 @@ impl Schedule {
         }
 
         if was_retry {
-            // The pace doubles with each round of successful retries, so a backlog is gone soon after a repair.
+            // The pace doubles with each round of successful retries, so a backlog is gone soon
+            // after a repair.
             self.unpark_budget = (self.unpark_budget + 2).min(RETRIES_MAX);
         }
 
@@ -391,9 +416,11 @@ impl Schedule {
         batch.iter().map(|event| Removal { event: event.clone(), reason: reason.clone() }).collect()
     }
 
-    /// Schedules the next attempt of a lane that has failed, and leaves as much memory as possible to other aggregates.
+    /// Schedules the next attempt of a lane that has failed, and leaves as much memory as possible
+    /// to other aggregates.
     fn retry_at(&mut self, due: Time, aggregate: Arc<Aggregate>) {
-        // The parked ones count, too. So all take turns, and none of them keeps its place in memory forever.
+        // The parked ones count, too. So all take turns, and none of them keeps its place in memory
+        // forever.
         let is_crowded = self.retries.len() + self.without_lane() >= self.retries_max;
         let lane = self.lanes.get_mut(&aggregate).expect("events on their way have a lane");
         if self.is_reread {
@@ -401,13 +428,19 @@ impl Schedule {
             lane.events.truncate(1);
         }
 
-        // A lane with published events stays until they are removed. It is parked after its next failure.
+        // A lane with published events stays until they are removed. It is parked after its next
+        // failure.
         if self.is_reread && is_crowded && lane.unremoved == 0 {
             let seq = lane.events[0].seq;
             let history = lane.history;
             self.lanes.remove(&aggregate);
             self.held -= 1;
-            self.to_park.push(Parked { aggregate: Arc::unwrap_or_clone(aggregate), seq, due, history });
+            self.to_park.push(Parked {
+                aggregate: Arc::unwrap_or_clone(aggregate),
+                seq,
+                due,
+                history,
+            });
         } else {
             self.retries.insert((due, aggregate));
         }
@@ -431,7 +464,8 @@ impl Schedule {
             lane.history.published_before_failures = published;
         }
         // Since the last failure.
-        let has_taken_others = std::mem::replace(&mut lane.history.published, published) < published;
+        let has_taken_others =
+            std::mem::replace(&mut lane.history.published, published) < published;
         let is_for_all = !has_taken_others && blocked > 1;
         // It is unknown which event of a batch is the bad one.
         if !is_alone {
@@ -448,8 +482,9 @@ impl Schedule {
         }
     }
 
-    /// Makes the events due that have failed only since the last but one published event. The others have failed while
-    /// the receiver worked. If they lost their pauses, their failures in a row would look like the next outage.
+    /// Makes the events due that have failed only since the last but one published event. The
+    /// others have failed while the receiver worked. If they lost their pauses, their failures in a
+    /// row would look like the next outage.
     fn retry_after_outage(&mut self, now: Time) {
         let retries = std::mem::take(&mut self.retries);
         for (due, aggregate) in retries {
@@ -459,7 +494,8 @@ impl Schedule {
         }
     }
 
-    /// Reports that the table no longer contains these events. Returns whether further events can be read now.
+    /// Reports that the table no longer contains these events. Returns whether further events can
+    /// be read now.
     pub fn on_removed(&mut self, removals: &[Removal]) -> bool {
         let busy = self.lanes.len();
         for Removal { event, .. } in removals {

@@ -17,8 +17,8 @@ pub enum SecretError {
     Unclosed,
 }
 
-/// Replaces `{env:NAME}` and `{file:PATH}` in a URL. A secret can be the whole URL. As a part of one, it is
-/// percent-encoded.
+/// Replaces `{env:NAME}` and `{file:PATH}` in a URL. A secret can be the whole URL. As a part of
+/// one, it is percent-encoded.
 ///
 /// # Errors
 /// [`SecretError`].
@@ -40,7 +40,9 @@ fn replace(mut rest: &str, encode: fn(&str) -> String) -> Result<String, SecretE
                 let value = std::env::var(name).ok().filter(|value| !value.is_empty());
                 value.ok_or_else(|| SecretError::Variable(name.to_owned()))?
             }
-            (_, path) => read(path).map_err(|source| SecretError::File { path: path.to_owned(), source })?,
+            (_, path) => {
+                read(path).map_err(|source| SecretError::File { path: path.to_owned(), source })?
+            }
         };
         text.push_str(&rest[..start]);
         text.push_str(&encode(secret.trim_end_matches(['\r', '\n'])));

@@ -50,9 +50,9 @@ pub(crate) fn split_cap(url: &str) -> Result<(&str, Option<u64>), &'static str> 
     let Some((server, query)) = url.split_once('?') else { return Ok((url, None)) };
     match query.strip_prefix("max-len=").map(str::parse) {
         Some(Ok(max_len @ 1..)) => Ok((server, Some(max_len))),
-        _ => {
-            Err("the only option in the URL of a Redis server is max-len=NUMBER, with a number of at least 1")
-        }
+        _ => Err(
+            "the only option in the URL of a Redis server is max-len=NUMBER, with a number of at least 1",
+        ),
     }
 }
 

@@ -40,7 +40,8 @@ enum Kind {
 }
 
 impl Target {
-    /// A receiver at this URL. `list` is a list that gets the events instead of a stream, on a Redis server.
+    /// A receiver at this URL. `list` is a list that gets the events instead of a stream, on a
+    /// Redis server.
     ///
     /// # Errors
     /// [`TargetError`].
@@ -58,7 +59,9 @@ impl Target {
             "http" | "https" => HttpTarget::new(url, tls, timeout).map(Box::new).map(Kind::Http),
             "kafka" | "kafkas" => KafkaTarget::new(url, tls, timeout).map(Kind::Kafka),
             "redis" | "rediss" => RedisTarget::new(url, stream, list, tls).map(Kind::Redis),
-            _ => Err("the URL must begin with http://, https://, kafka://, kafkas://, redis:// or rediss://"),
+            _ => Err(
+                "the URL must begin with http://, https://, kafka://, kafkas://, redis:// or rediss://",
+            ),
         };
         Ok(Target(kind.map_err(TargetError)?))
     }
@@ -68,8 +71,9 @@ impl Target {
     /// # Errors
     /// If the receiver is no HTTP service.
     pub fn with_credentials(self, credentials: Credentials) -> Result<Target, TargetError> {
-        let mut target =
-            self.into_http().ok_or(TargetError("only HTTP requests have headers and signatures"))?;
+        let mut target = self
+            .into_http()
+            .ok_or(TargetError("only HTTP requests have headers and signatures"))?;
         target.set_credentials(credentials);
         Ok(Target(Kind::Http(target)))
     }

@@ -8,7 +8,8 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_redis_oracle::{Connection, Server};
 use quorate_relay::{
-    Action, Aggregate, Consumer, ConsumerMetrics, ConsumerOptions, Event, Format, Outcome, Source, Target,
+    Action, Aggregate, Consumer, ConsumerMetrics, ConsumerOptions, Event, Format, Outcome, Source,
+    Target,
 };
 use quorate_resp::{Protocol, Reply};
 use quorate_tls::TlsOptions;
@@ -23,12 +24,17 @@ use tokio::net::TcpListener;
 const PLAYERS: usize = 10;
 
 fn send_request(connection: &mut Connection, args: &str) -> Reply {
-    let args: Vec<Bytes> = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+    let args: Vec<Bytes> =
+        args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
     connection.send_request(&args)
 }
 
 /// A consumer that adds scores from a stream.
-fn consumer(redis: &Server, dead_letters: Option<&str>, metrics: &Arc<ConsumerMetrics>) -> Consumer {
+fn consumer(
+    redis: &Server,
+    dead_letters: Option<&str>,
+    metrics: &Arc<ConsumerMetrics>,
+) -> Consumer {
     let args = ["ZINCRBY", "board", "{value.score}", "{value.player}"].map(str::to_owned);
     consumer_with(redis, Action::command(&args).expect("valid placeholders"), dead_letters, metrics)
 }
@@ -72,14 +78,19 @@ async fn consumers_that_stop_at_any_moment_apply_each_message_once() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
     for score in 0..5000 {
-        send_request(&mut connection, &format!("XADD scores * player p{} score {score}", score % PLAYERS));
+        send_request(
+            &mut connection,
+            &format!("XADD scores * player p{} score {score}", score % PLAYERS),
+        );
     }
     let metrics = Arc::new(ConsumerMetrics::default());
     for delay_ms in 1..20 {
         // The second one meets positions that it does not expect.
         let stop = || tokio::time::sleep(Duration::from_millis(delay_ms));
-        let both =
-            [consumer(&redis, None, &metrics).run(stop()), consumer(&redis, None, &metrics).run(stop())];
+        let both = [
+            consumer(&redis, None, &metrics).run(stop()),
+            consumer(&redis, None, &metrics).run(stop()),
+        ];
         for ended in both.map(tokio::spawn) {
             ended.await.unwrap().unwrap();
         }
@@ -96,7 +107,8 @@ async fn consumers_that_stop_at_any_moment_apply_each_message_once() {
 async fn a_message_that_cannot_be_applied_ends_the_consumer_or_becomes_a_dead_letter() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
-    for entry in ["player ann score 1", "player bob", "player bob score many", "player ann score 2"] {
+    for entry in ["player ann score 1", "player bob", "player bob score many", "player ann score 2"]
+    {
         send_request(&mut connection, &format!("XADD scores * {entry}"));
     }
     let metrics = Arc::new(ConsumerMetrics::default());
@@ -105,7 +117,9 @@ async fn a_message_that_cannot_be_applied_ends_the_consumer_or_becomes_a_dead_le
     assert_eq!(send_request(&mut connection, "ZSCORE board ann"), Reply::text("1"));
     consumer(&redis, Some("dead"), &metrics).run(pending()).await.unwrap();
     assert_eq!(send_request(&mut connection, "ZSCORE board ann"), Reply::text("3"));
-    let Reply::Array(dead) = send_request(&mut connection, "LRANGE dead 0 -1") else { panic!("no list") };
+    let Reply::Array(dead) = send_request(&mut connection, "LRANGE dead 0 -1") else {
+        panic!("no list")
+    };
     let [Reply::Bulk(first), Reply::Bulk(second)] = &dead[..] else { panic!("{dead:?}") };
     assert!(
         first.starts_with(b"{\"id\":\"scores/")
@@ -168,8 +182,10 @@ async fn consumers_with_the_same_name_send_each_message_once() {
     let requests = Arc::new(AtomicUsize::new(0));
     let url = service(requests.clone()).await;
     let start = || {
-        let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
-        let consumer = consumer_with(&redis, Action::post("scores", target).unwrap(), None, &Arc::default());
+        let target =
+            Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+        let consumer =
+            consumer_with(&redis, Action::post("scores", target).unwrap(), None, &Arc::default());
         tokio::spawn(consumer.run(pending()))
     };
     // The other one stands by.
@@ -190,7 +206,8 @@ async fn a_poison_message_becomes_a_dead_letter() {
     let requests = Arc::new(AtomicUsize::new(0));
     let metrics = Arc::new(ConsumerMetrics::default());
     let url = service(requests.clone()).await;
-    let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+    let target =
+        Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
     let dead_letters = Some("dead".to_owned());
     let dead_letters_after = Some(Duration::from_millis(200));
     let options = ConsumerOptions { dead_letters, dead_letters_after, ..options() };
@@ -208,7 +225,8 @@ async fn a_poison_message_becomes_a_dead_letter() {
 async fn entries_that_were_trimmed_before_they_were_read_are_reported_once() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
-    // How many entries are added, how many of them stay, and how many the consumer applies and misses then.
+    // How many entries are added, how many of them stay, and how many the consumer applies and
+    // misses then.
     for (added, kept, expect) in
         [(5, 3, [0, 0]), (10, 10, [10, 0]), (100, 10, [10, 90]), (7, 0, [0, 7]), (1, 1, [1, 0])]
     {
@@ -219,7 +237,10 @@ async fn entries_that_were_trimmed_before_they_were_read_are_reported_once() {
         let metrics = Arc::default();
         let options = ConsumerOptions { new_only: true, ..options() };
         let ended = consumer_of(&redis, action, options, &metrics).run(pending()).await;
-        assert_eq!([&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)), expect);
+        assert_eq!(
+            [&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)),
+            expect
+        );
         assert_eq!(ended.is_err(), expect[1] > 0, "{ended:?}");
     }
 }
@@ -253,7 +274,10 @@ async fn a_running_consumer_saves_a_lost_position_again() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
         assert_eq!(send_request(&mut connection, "GET n"), Reply::Bulk(count.to_string().into()));
-        assert_eq!(send_request(&mut connection, "DEL quorate:consumer:ranks:scores"), Reply::Integer(1));
+        assert_eq!(
+            send_request(&mut connection, "DEL quorate:consumer:ranks:scores"),
+            Reply::Integer(1)
+        );
     }
     assert_eq!(metrics.failures.load(Ordering::Relaxed), 0);
 }
@@ -264,7 +288,9 @@ async fn a_stream_that_was_created_again_is_noticed() {
     let mut connection = redis.connect(Protocol::Resp2);
     send_request(&mut connection, "XADD scores 1-0 player ann score 1");
     consumer(&redis, None, &Arc::default()).run(pending()).await.unwrap();
-    for line in ["DEL scores", "XADD scores 1-0 player bob score 1", "XADD scores 2-0 player bob score 1"] {
+    for line in
+        ["DEL scores", "XADD scores 1-0 player bob score 1", "XADD scores 2-0 player bob score 1"]
+    {
         send_request(&mut connection, line);
     }
     let error = consumer(&redis, None, &Arc::default()).run(pending()).await.unwrap_err();
@@ -275,7 +301,8 @@ async fn a_stream_that_was_created_again_is_noticed() {
 async fn the_fields_of_a_saga_arrive_as_headers() {
     let Some(redis) = Server::start() else { return };
     let mut connection = redis.connect(Protocol::Resp2);
-    let call = "saga-id order:7 saga-run 1 saga-step reserve saga-operation compensation tenant shop";
+    let call =
+        "saga-id order:7 saga-run 1 saga-step reserve saga-operation compensation tenant shop";
     let event = "id e1 aggregatetype saga aggregateid order:7 type reserve payload {}";
     send_request(&mut connection, &format!("XADD scores * {event} {call}"));
     send_request(&mut connection, &format!("XADD scores * {call}"));
@@ -289,18 +316,22 @@ async fn the_fields_of_a_saga_arrive_as_headers() {
     });
     tokio::spawn(async move {
         while let Ok((socket, _)) = listener.accept().await {
-            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(socket), respond.clone()));
+            tokio::spawn(
+                http1::Builder::new().serve_connection(TokioIo::new(socket), respond.clone()),
+            );
         }
     });
 
-    let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+    let target =
+        Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
     let action = Action::post("scores", target).unwrap();
     consumer_with(&redis, action, None, &Arc::default()).run(pending()).await.unwrap();
 
     let requests: Vec<_> = requests.try_iter().collect();
     assert_eq!(requests.len(), 2);
     for headers in requests {
-        let values = ["saga-id", "saga-run", "saga-step", "saga-operation"].map(|name| &headers[name]);
+        let values =
+            ["saga-id", "saga-run", "saga-step", "saga-operation"].map(|name| &headers[name]);
         assert_eq!(values, ["order:7", "1", "reserve", "compensation"]);
         // Only an event has further headers. The body of another entry contains all its fields.
         assert_eq!(headers.contains_key("ce-tenant"), headers["ce-id"] == "e1");
@@ -359,7 +390,8 @@ async fn a_capped_stream_waits_for_its_slowest_reader() {
     check(0, "XGROUP DESTROY scores quorate:consumer:slow").await;
     consume("slow").await;
 
-    // Sagas read their replies like this. Entries are finished when the reader continues after them.
+    // Sagas read their replies like this. Entries are finished when the reader continues after
+    // them.
     let url = format!("redis://{}?max-len=3", redis.address());
     let source = Source::new(&url, Some("scores"), &TlsOptions::default()).unwrap();
     let mut partition = source.partitions(0).await.unwrap().remove(0);
@@ -370,7 +402,10 @@ async fn a_capped_stream_waits_for_its_slowest_reader() {
     check(3, "is behind").await;
 
     consume("slow").await;
-    assert_eq!([&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)), [6 + 9, 0]);
+    assert_eq!(
+        [&metrics.applied, &metrics.lost].map(|counter| counter.load(Ordering::Relaxed)),
+        [6 + 9, 0]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

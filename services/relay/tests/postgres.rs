@@ -9,7 +9,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use quorate_redis_oracle::Server;
-use quorate_relay::{DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, RelayError, Target, retarget, run};
+use quorate_relay::{
+    DeadLetters, GiveUp, Metrics, OUTBOX_SQL, Options, RelayError, Target, retarget, run,
+};
 use quorate_resp::Protocol;
 use quorate_tls::TlsOptions;
 use quorate_types::Bytes;
@@ -43,8 +45,9 @@ async fn repairable_receiver(is_strict: Arc<AtomicBool>) -> (String, Received) {
             let sender = sender.clone();
             let is_strict = is_strict.clone();
             tokio::spawn(async move {
-                let response =
-                    service_fn(|request| respond(&sender, is_strict.load(Ordering::Relaxed), request));
+                let response = service_fn(|request| {
+                    respond(&sender, is_strict.load(Ordering::Relaxed), request)
+                });
                 http1::Builder::new().serve_connection(TokioIo::new(socket), response).await
             });
         }
@@ -59,12 +62,16 @@ async fn respond(
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     assert_eq!(request.uri().path(), "/events/order");
     let subject = request.headers()["ce-subject"].to_str().unwrap().to_owned();
-    assert!(subject != "a" || request.headers().get("ce-tenant").is_none_or(|tenant| tenant == "7"));
-    let body = String::from_utf8(request.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap();
+    assert!(
+        subject != "a" || request.headers().get("ce-tenant").is_none_or(|tenant| tenant == "7")
+    );
+    let body = String::from_utf8(request.into_body().collect().await.unwrap().to_bytes().to_vec())
+        .unwrap();
     let is_bad = is_strict && body.contains("bad");
     let _ = sender.send((subject, body));
     let mut response = Response::new(Full::default());
-    *response.status_mut() = if is_bad { StatusCode::UNPROCESSABLE_ENTITY } else { StatusCode::NO_CONTENT };
+    *response.status_mut() =
+        if is_bad { StatusCode::UNPROCESSABLE_ENTITY } else { StatusCode::NO_CONTENT };
     Ok(response)
 }
 
@@ -115,10 +122,9 @@ fn start_to(database: &str, target: Target, options: Options) -> Running {
     let config = database.parse().unwrap();
     let metrics = Arc::new(Metrics::default());
     let shared = metrics.clone();
-    let task =
-        tokio::spawn(
-            async move { run(&config, &options, target, shared, async { drop(stopped.await) }).await },
-        );
+    let task = tokio::spawn(async move {
+        run(&config, &options, target, shared, async { drop(stopped.await) }).await
+    });
     Running { task, metrics, stop }
 }
 
@@ -172,7 +178,8 @@ async fn a_rejected_event_becomes_a_dead_letter() {
     for (aggregate, payload) in [("a", r#""bad""#), ("a", "1"), ("b", "2")] {
         insert(&client, aggregate, payload).await;
     }
-    let refused = start(&database, &url, Options { set_up: false, ..options() }).task.await.unwrap();
+    let refused =
+        start(&database, &url, Options { set_up: false, ..options() }).task.await.unwrap();
     let reason = refused.unwrap_err().to_string();
     assert!(reason.contains("no column seq") && reason.contains("--setup"), "{reason}");
     let relay = start(&database, &url, Options { give_up: Some(GiveUp::Attempts(2)), ..options() });
@@ -182,7 +189,8 @@ async fn a_rejected_event_becomes_a_dead_letter() {
         events.extend((aggregate == "a").then_some(payload));
     }
     assert_eq!(events, [r#""bad""#, r#""bad""#, "1"]);
-    let dead = client.query_one("SELECT reason, payload::text FROM outbox_dead", &[]).await.unwrap();
+    let dead =
+        client.query_one("SELECT reason, payload::text FROM outbox_dead", &[]).await.unwrap();
     assert_eq!(dead.get::<_, &str>(0), "422 Unprocessable Entity: ");
     assert_eq!(relay.metrics.published.load(Ordering::Relaxed), 2);
 }
@@ -203,12 +211,19 @@ async fn dead_letters_can_be_sent_again_with_all_their_columns() {
     start(&database, &url, dying).task.await.unwrap().unwrap();
     while received.try_recv().is_ok() {}
     let config = database.parse().unwrap();
-    let dead = DeadLetters::open(&config, &TlsOptions::default(), &"outbox".parse().unwrap()).await.unwrap();
+    let dead = DeadLetters::open(&config, &TlsOptions::default(), &"outbox".parse().unwrap())
+        .await
+        .unwrap();
     let (count, found) = dead.list("", 1).await.unwrap();
-    assert_eq!((count, found.len(), found[0].reason.as_str()), (2, 1, "422 Unprocessable Entity: "));
+    assert_eq!(
+        (count, found.len(), found[0].reason.as_str()),
+        (2, 1, "422 Unprocessable Entity: ")
+    );
     assert_eq!((dead.resend("Paid").await.unwrap(), dead.list("", 9).await.unwrap().0), (1, 1));
-    let again =
-        client.query_one("SELECT aggregateid, payload::text, \"Tenant\" FROM outbox", &[]).await.unwrap();
+    let again = client
+        .query_one("SELECT aggregateid, payload::text, \"Tenant\" FROM outbox", &[])
+        .await
+        .unwrap();
     assert_eq!((again.get(0), again.get(1), again.get(2)), ("a", r#""bad""#, 7));
 }
 
@@ -217,8 +232,10 @@ async fn any_event_can_become_a_dead_letter() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let client = connect(&database).await;
-    // The payload is not JSON, the id is no UUID, and the table of dead letters only takes such ones.
-    let change = "ALTER TABLE outbox ALTER payload TYPE text, ALTER id DROP DEFAULT, ALTER id TYPE text,
+    // The payload is not JSON, the id is no UUID, and the table of dead letters only takes such
+    // ones.
+    let change =
+        "ALTER TABLE outbox ALTER payload TYPE text, ALTER id DROP DEFAULT, ALTER id TYPE text,
         ALTER aggregateid DROP NOT NULL";
     client.batch_execute(&format!("{OUTBOX_SQL}; {change}")).await.unwrap();
     let bad = "INSERT INTO outbox VALUES ('7', 'order', NULL, 'Changed', '<bad>')";
@@ -246,7 +263,8 @@ async fn any_event_can_become_a_dead_letter() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_redis_server_gets_lists_and_streams() {
-    let (Some(database), Some(redis)) = (quorate_processes::postgres_database(), Server::start()) else {
+    let (Some(database), Some(redis)) = (quorate_processes::postgres_database(), Server::start())
+    else {
         return;
     };
     let client = connect(&database).await;
@@ -268,7 +286,8 @@ async fn a_redis_server_gets_lists_and_streams() {
     };
     let item = send_request(&["LPOP", "events.order"]).replace('\\', "");
     assert!(
-        item.contains(r#""aggregateid":"a""#) && item.contains(r#""payload":{"n": 12345678901234567890}"#),
+        item.contains(r#""aggregateid":"a""#)
+            && item.contains(r#""payload":{"n": 12345678901234567890}"#),
         "{item}"
     );
     assert!(
@@ -328,7 +347,8 @@ async fn a_lost_slot_is_an_alarm_until_it_is_replaced() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     let (url, mut received) = receiver().await;
     let client = connect(&database).await;
-    let logical = |until_empty| Options { slot: Some("lost".parse().unwrap()), until_empty, ..options() };
+    let logical =
+        |until_empty| Options { slot: Some("lost".parse().unwrap()), until_empty, ..options() };
     start(&database, &url, logical(true)).task.await.unwrap().unwrap();
     // A failover does the same. Although the relay may create a slot, it must not do so silently.
     client.batch_execute("SELECT pg_drop_replication_slot('lost')").await.unwrap();
@@ -375,7 +395,10 @@ async fn a_relay_with_another_target_takes_no_events() {
     let check_refusals = async || {
         for options in [options(), selecting(&["Changed"], ""), selecting(&[], "payment")] {
             let reason = drain(&database, &payment, options).await.unwrap_err();
-            assert!(reason.contains("service consume") && reason.contains("--retarget"), "{reason}");
+            assert!(
+                reason.contains("service consume") && reason.contains("--retarget"),
+                "{reason}"
+            );
         }
     };
 
@@ -401,11 +424,15 @@ async fn relays_with_different_targets_share_no_type_and_no_slot() {
     let Some(database) = quorate_processes::postgres_database() else { return };
     let check = async |url: &str, types: &[&str], slot: &str, expect: &str| {
         let reason = drain(&database, url, selecting(types, slot)).await.err().unwrap_or_default();
-        assert!(reason.contains(expect) && reason.is_empty() == expect.is_empty(), "{types:?}: {reason}");
+        assert!(
+            reason.contains(expect) && reason.is_empty() == expect.is_empty(),
+            "{types:?}: {reason}"
+        );
     };
 
     check("http://inventory", &["Placed", "Paid"], "shared", "").await;
-    check("http://mailer", &["Sent", "Paid"], "", "events of type Paid go to http://inventory:80").await;
+    check("http://mailer", &["Sent", "Paid"], "", "events of type Paid go to http://inventory:80")
+        .await;
     check("http://mailer", &[], "", "go to http://inventory:80").await;
     check("http://payment", &["Sent"], "shared", "a slot of its own").await;
     check("http://inventory", &["Placed"], "shared", "a slot of its own").await;
@@ -413,7 +440,11 @@ async fn relays_with_different_targets_share_no_type_and_no_slot() {
     // The refused relays have claimed nothing.
     check("http://shipping", &["Sent"], "", "").await;
     check("http://inventory", &[], "", "events of type Sent go to http://shipping:80").await;
-    connect(&database).await.batch_execute("SELECT pg_drop_replication_slot('shared')").await.unwrap();
+    connect(&database)
+        .await
+        .batch_execute("SELECT pg_drop_replication_slot('shared')")
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -445,11 +476,12 @@ async fn a_standby_does_not_take_over_events_that_have_moved() {
     client.batch_execute(OUTBOX_SQL).await.unwrap();
 
     // The test has the lock while it changes the target, as `retarget` does.
-    let lock =
-        "SELECT pg_advisory_lock(hashtextextended('quorate service relay', 'outbox'::regclass::oid::bigint))";
+    let lock = "SELECT pg_advisory_lock(hashtextextended('quorate service relay', 'outbox'::regclass::oid::bigint))";
     client.batch_execute(lock).await.unwrap();
     let standby = start(&database, "http://old", options());
-    while client.execute("UPDATE outbox_targets SET target = 'http://new:80/'", &[]).await.unwrap() == 0 {
+    while client.execute("UPDATE outbox_targets SET target = 'http://new:80/'", &[]).await.unwrap()
+        == 0
+    {
         assert!(!standby.task.is_finished());
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -486,7 +518,9 @@ async fn events_flow_beside_more_blocked_aggregates_than_fit_into_memory() {
             }
         }
     };
-    tokio::time::timeout(4 * TIMEOUT, flow).await.expect("the blocked aggregates hold up the others");
+    tokio::time::timeout(4 * TIMEOUT, flow)
+        .await
+        .expect("the blocked aggregates hold up the others");
 
     // An operator gives parked events another aggregate.
     let rename = "UPDATE outbox SET aggregateid = 'moved' WHERE seq BETWEEN 1500 AND 1600";

@@ -16,12 +16,14 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The pause after this number of failures in a row: at least half of what the policy allows then.
+    /// The pause after this number of failures in a row: at least half of what the policy allows
+    /// then.
     #[must_use]
     pub fn pause(&self, failures: u32, rng: &mut Rng) -> Duration {
         let doublings = failures.saturating_sub(1).min(DOUBLINGS_MAX);
         let half = self.first.saturating_mul(1 << doublings).min(self.max) / 2;
-        let random = rng.below(u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1).max(1));
+        let random =
+            rng.below(u64::try_from(half.as_nanos()).unwrap_or(u64::MAX).saturating_add(1).max(1));
         half + Duration::from_nanos(random)
     }
 }

@@ -1,10 +1,11 @@
 //! A circuit breaker: it stops calls to a service that fails, and lets them return slowly.
 //!
-//! **Problem.** Calls to a service that fails cost time on both sides, and a service that recovers is overloaded if all
-//! callers return at the same moment. **Idea.** If too many of the last calls failed, the breaker *opens* and refuses
-//! all calls for a while. Then it is *half open*: it allows one call, and after each round of successful calls twice as
-//! many at once. If a round fails, it opens again, for longer. **Invariant.** Only calls that began in the current
-//! state change it: a late response from before the failure proves nothing.
+//! **Problem.** Calls to a service that fails cost time on both sides, and a service that recovers
+//! is overloaded if all callers return at the same moment. **Idea.** If too many of the last calls
+//! failed, the breaker *opens* and refuses all calls for a while. Then it is *half open*: it allows
+//! one call, and after each round of successful calls twice as many at once. If a round fails, it
+//! opens again, for longer. **Invariant.** Only calls that began in the current state change it: a
+//! late response from before the failure proves nothing.
 
 use crate::backoff::Backoff;
 use crate::policy::BreakerPolicy;
@@ -89,7 +90,8 @@ impl Breaker {
 
     /// Whether calls succeed at the moment.
     pub(crate) fn is_healthy(&mut self, now: Time) -> bool {
-        self.state == BreakerState::Closed && !self.window.sum(now).fails(self.policy.failures_percent)
+        self.state == BreakerState::Closed
+            && !self.window.sum(now).fails(self.policy.failures_percent)
     }
 
     /// How long it will refuse calls for certain. `None` if it allows one.
@@ -116,7 +118,13 @@ impl Breaker {
     }
 
     /// Ends a call. `has_failed` is `None` if its result says nothing about the callee.
-    pub(crate) fn on_end(&mut self, now: Time, pass: Permit, has_failed: Option<bool>, rng: &mut Rng) {
+    pub(crate) fn on_end(
+        &mut self,
+        now: Time,
+        pass: Permit,
+        has_failed: Option<bool>,
+        rng: &mut Rng,
+    ) {
         if pass.era != self.era {
             return;
         }
@@ -126,7 +134,9 @@ impl Breaker {
                 let Some(has_failed) = has_failed else { return };
                 self.window.add(now, has_failed);
                 let sum = self.window.sum(now);
-                if has_failed && sum.calls >= self.policy.calls_min && sum.fails(self.policy.failures_percent)
+                if has_failed
+                    && sum.calls >= self.policy.calls_min
+                    && sum.fails(self.policy.failures_percent)
                 {
                     self.open(now, rng);
                 }
@@ -155,7 +165,8 @@ impl Breaker {
         self.openings = self.openings.saturating_add(1);
         let first = self.policy.open_ms;
         let max = self.policy.open_max_ms;
-        let pauses = Backoff { first: Duration::from_millis(first), max: Duration::from_millis(max) };
+        let pauses =
+            Backoff { first: Duration::from_millis(first), max: Duration::from_millis(max) };
         self.enter(BreakerState::Open { until: now + pauses.pause(self.openings, rng) });
     }
 
@@ -181,7 +192,11 @@ mod tests {
 
     impl Bench {
         fn new() -> Bench {
-            Bench { breaker: Breaker::new(BreakerPolicy::default()), rng: Rng::new(1), now_ms: 5000 }
+            Bench {
+                breaker: Breaker::new(BreakerPolicy::default()),
+                rng: Rng::new(1),
+                now_ms: 5000,
+            }
         }
 
         /// Makes calls one after another, of which these fail. Returns how many were allowed.

@@ -1,8 +1,10 @@
 //! A budget for retries: a small share of the requests, however many of them fail.
 //!
-//! **Problem.** If every failed request is sent three times, a service that is too slow gets three times the load, and
-//! stays too slow. **Idea.** Each request pays a fraction of a retry into an account, and a retry costs a whole one.
-//! **Invariant.** Over any period, there are at most `percent` retries per 100 requests, and [`RESERVE`] more.
+//! **Problem.** If every failed request is sent three times, a service that is too slow gets three
+//! times the load, and stays too slow. **Idea.** Each request pays a fraction of a retry into an
+//! account, and a retry costs a whole one.
+//! **Invariant.** Over any period, there are at most `percent` retries per 100 requests, and
+//! [`RESERVE`] more.
 
 /// Retries that are possible at the start, so that a caller with few requests can retry too.
 pub const RESERVE: u32 = 10;

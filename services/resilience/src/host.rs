@@ -1,8 +1,8 @@
 //! One host of an upstream: its breakers, its limit, and the calls that it is working on.
 //!
-//! The host has a breaker, and so has each [`crate::Operation`]. The host's breaker refuses operations that do not
-//! succeed at the moment, if most others fail or the host cannot be reached. A [`crate::Target`] that keeps failing
-//! counts once for both, and gets its own breaker.
+//! The host has a breaker, and so has each [`crate::Operation`]. The host's breaker refuses
+//! operations that do not succeed at the moment, if most others fail or the host cannot be reached.
+//! A [`crate::Target`] that keeps failing counts once for both, and gets its own breaker.
 
 use crate::breaker::{Breaker, Permit};
 use crate::limit::ConcurrencyLimit;
@@ -83,7 +83,9 @@ impl Host {
     pub(crate) fn admit(&mut self, now: Time, request: Request) -> Result<HostPermit, Refusal> {
         let Request { priority, operation, is_upload, blame } = request;
         // The limit first: a breaker that tries a host again must not lose its trial to the limit.
-        if let Some(limit) = self.limit.as_ref().filter(|limit| !limit.allows(self.in_flight, priority)) {
+        if let Some(limit) =
+            self.limit.as_ref().filter(|limit| !limit.allows(self.in_flight, priority))
+        {
             let limit = limit.limit();
             let is_exempt = |operation| self.operations.is_crowded_out(operation, limit);
             if self.in_flight >= 2 * limit || !operation.is_some_and(is_exempt) {
@@ -101,7 +103,8 @@ impl Host {
         let own = own.or_else(|| self.operations.refusal(now, operation?));
         let refusal = own.or_else(|| {
             let refusal = self.breaker.as_ref()?.refusal(now)?;
-            let works = operation.is_some_and(|operation| self.operations.is_healthy(now, operation));
+            let works =
+                operation.is_some_and(|operation| self.operations.is_healthy(now, operation));
             (!works).then_some(refusal)
         });
         if let Some(retry_after) = refusal {
@@ -113,7 +116,11 @@ impl Host {
             blame,
             host: self.breaker.as_mut().and_then(|breaker| breaker.admit(now).ok()),
             operation: operation.map(|operation| self.operations.admit(now, operation)),
-            target: self.targets.as_mut().zip(target).map(|(targets, target)| targets.admit(now, target)),
+            target: self
+                .targets
+                .as_mut()
+                .zip(target)
+                .map(|(targets, target)| targets.admit(now, target)),
         };
         self.in_flight += 1;
         self.uploads += u32::from(is_upload);
@@ -124,7 +131,8 @@ impl Host {
         Ok(pass)
     }
 
-    /// Ends a call that began at `started`. `is_repeated` if the same request has failed here before.
+    /// Ends a call that began at `started`. `is_repeated` if the same request has failed here
+    /// before.
     pub(crate) fn on_end(
         &mut self,
         now: Time,
@@ -161,15 +169,18 @@ impl Host {
             .is_some_and(|(targets, permit)| targets.is_rejected_alone(now, permit, outcome));
         // Early errors are no sign of speed.
         let is_overloaded = match outcome {
-            Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => None,
+            Outcome::Failed | Outcome::Unreached | Outcome::Disconnected | Outcome::Canceled => {
+                None
+            }
             // A target that hangs would lower the limit with every probe, until its probes fill it.
             Outcome::TimedOut if is_target_blocked => None,
             Outcome::Rejected if is_rejected_alone => None,
             Outcome::TimedOut | Outcome::Rejected => Some(true),
             Outcome::Succeeded => Some(false),
         };
-        let evidence =
-            pass.operation.map(|pass| self.operations.on_end(now, pass, has_failed, is_overloaded, rng));
+        let evidence = pass
+            .operation
+            .map(|pass| self.operations.on_end(now, pass, has_failed, is_overloaded, rng));
         let HealthSignal { is_vote, is_overloaded_alone } =
             evidence.unwrap_or(HealthSignal { is_vote: true, is_overloaded_alone: false });
         if let Some((limit, is_overloaded)) =
@@ -186,8 +197,8 @@ impl Host {
         }
     }
 
-    /// Records the result of a call for its target. Returns what counts for the breakers of the operation and the host:
-    /// `has_failed`, or `None` if the target has only failed once more.
+    /// Records the result of a call for its target. Returns what counts for the breakers of the
+    /// operation and the host: `has_failed`, or `None` if the target has only failed once more.
     fn without_repetitions(
         &mut self,
         now: Time,
@@ -200,13 +211,16 @@ impl Host {
         if let Some((operation, has_failed)) = operation.zip(has_failed) {
             self.operations.on_result(now, operation, has_failed);
         }
-        let Some((targets, permit)) = self.targets.as_mut().zip(pass.target) else { return has_failed };
+        let Some((targets, permit)) = self.targets.as_mut().zip(pass.target) else {
+            return has_failed;
+        };
 
         // Whether a host can be reached does not depend on the target.
         let has_target_failed = has_failed.filter(|_| outcome != Outcome::Unreached);
         let is_operation_failing = has_target_failed == Some(true)
             && operation.is_none_or(|operation| self.operations.fails_too_often(now, operation, 1));
-        let is_repetition = targets.on_end(now, permit, has_target_failed, is_operation_failing, rng);
+        let is_repetition =
+            targets.on_end(now, permit, has_target_failed, is_operation_failing, rng);
         has_failed.filter(|_| !is_repetition)
     }
 }

@@ -1,9 +1,10 @@
 //! Policies for calls that can fail.
 //!
-//! **Problem.** One slow service takes down others: its callers wait, use up what everybody shares, and send again what
-//! failed. That keeps it overloaded after the cause is gone. **Idea.** Each caller limits what it sends: by a deadline,
-//! a budget for retries, a circuit breaker, and a limit that adapts ([`Upstream`]). **Invariant.** A policy has no
-//! clock and does not wait: its caller passes the time in, and waits.
+//! **Problem.** One slow service takes down others: its callers wait, use up what everybody shares,
+//! and send again what failed. That keeps it overloaded after the cause is gone. **Idea.** Each
+//! caller limits what it sends: by a deadline, a budget for retries, a circuit breaker, and a limit
+//! that adapts ([`Upstream`]). **Invariant.** A policy has no clock and does not wait: its caller
+//! passes the time in, and waits.
 
 #![forbid(unsafe_code)]
 

@@ -1,15 +1,17 @@
 //! An adaptive limit for calls in flight, and shedding by priority.
 //!
-//! **Problem.** Calls to a slow service pile up, and take memory, connections and threads from everything else. The
-//! right limit changes with the service, so no fixed number is right for long. **Idea.** The limit grows while it is in
-//! use. If calls take longer than usual, they probably wait in a queue, and the limit is halved. If that does not help,
-//! there was no queue: the work itself takes longer, and that is the usual latency from now on. Latency varies in a
-//! healthy service, too, so it never pushes the limit below its first value. Timeouts and rejections do, down to the
-//! minimum. Less important calls may only use a part of it, so they are shed first. **Invariant.** The limit stays
-//! between the configured bounds.
+//! **Problem.** Calls to a slow service pile up, and take memory, connections and threads from
+//! everything else. The right limit changes with the service, so no fixed number is right for long.
+//! **Idea.** The limit grows while it is in use. If calls take longer than usual, they probably
+//! wait in a queue, and the limit is halved. If that does not help, there was no queue: the work
+//! itself takes longer, and that is the usual latency from now on. Latency varies in a healthy
+//! service, too, so it never pushes the limit below its first value. Timeouts and rejections do,
+//! down to the minimum. Less important calls may only use a part of it, so they are shed first.
+//! **Invariant.** The limit stays between the configured bounds.
 //!
-//! **Source.** The idea of Netflix' concurrency-limits ("gradient2"). Its average latency drifts upwards with a
-//! standing queue. Halving empties the queue in each cycle, so the usual latency is measured without one.
+//! **Source.** The idea of Netflix' concurrency-limits ("gradient2"). Its average latency drifts
+//! upwards with a standing queue. Halving empties the queue in each cycle, so the usual latency is
+//! measured without one.
 
 use crate::policy::{LimitPolicy, Priority};
 use quorate_types::Time;
@@ -21,7 +23,8 @@ const PERIOD: Duration = Duration::from_millis(100);
 const PERIOD_CALLS: u64 = 10;
 /// After this time, the limit is adapted however few calls there were.
 const PERIOD_MAX: Duration = Duration::from_secs(1);
-/// In percent of the usual latency: up to this, there is no queue. Halving the limit must change the latency by more.
+/// In percent of the usual latency: up to this, there is no queue. Halving the limit must change
+/// the latency by more.
 const TOLERANCE_PERCENT: u64 = 150;
 /// In percent of the latency before the limit was halved: below this, it has helped.
 const HELPED_PERCENT: u64 = 80;
@@ -56,7 +59,8 @@ pub(crate) struct ConcurrencyLimit {
     period: Period,
     /// The latency without a queue. 0 until it is known.
     usual_us: u64,
-    /// The latency that was taken for a queue, until it is known whether halving the limit has helped.
+    /// The latency that was taken for a queue, until it is known whether halving the limit has
+    /// helped.
     suspected_us: Option<u64>,
     /// Calls from before the last change are still ending.
     is_settling: bool,
@@ -158,8 +162,8 @@ mod tests {
     use quorate_types::Time;
     use std::time::Duration;
 
-    /// Simulates a service that works on `workers` calls at once, each for `service_ms`, and always gets as many as the
-    /// limit allows. Returns the limit after `rounds` of calls.
+    /// Simulates a service that works on `workers` calls at once, each for `service_ms`, and always
+    /// gets as many as the limit allows. Returns the limit after `rounds` of calls.
     fn settled(limit: &mut ConcurrencyLimit, workers: u64, service_ms: u64, rounds: u64) -> u32 {
         let mut now_ms = limit.period.start.0 / 1_000_000;
         for _ in 0..rounds {
@@ -218,7 +222,8 @@ mod tests {
     fn less_important_calls_are_shed_first() {
         let check = |start, priority, expect| {
             let limit = ConcurrencyLimit::new(LimitPolicy { start, ..LimitPolicy::default() });
-            let admitted = (0..100).take_while(|in_flight| limit.allows(*in_flight, priority)).count();
+            let admitted =
+                (0..100).take_while(|in_flight| limit.allows(*in_flight, priority)).count();
             assert_eq!(admitted, expect, "{priority:?} of {start}");
         };
         check(10, Priority::Critical, 10);

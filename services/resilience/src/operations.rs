@@ -1,9 +1,10 @@
 //! What is known about the operations of a host, such as the paths of a service.
 //!
-//! **Problem.** One path that fails or is slow must not block the others. But clients choose the paths, and can invent
-//! as many as they like. **Idea.** An operation is a number, and has a cell in each of two rows. It is blocked only if
-//! both cells say so, and two operations rarely have the same two cells. So the memory is fixed, and nobody can use it
-//! up. **Invariant.** An operation that succeeds at the moment is never blocked because others fail.
+//! **Problem.** One path that fails or is slow must not block the others. But clients choose the
+//! paths, and can invent as many as they like. **Idea.** An operation is a number, and has a cell
+//! in each of two rows. It is blocked only if both cells say so, and two operations rarely have the
+//! same two cells. So the memory is fixed, and nobody can use it up. **Invariant.** An operation
+//! that succeeds at the moment is never blocked because others fail.
 //!
 //! **Source.** "Stochastic fair blue" (Feng and others, 2001) finds greedy flows in this way.
 
@@ -35,7 +36,8 @@ pub(crate) struct OperationPermit {
 
 /// What the end of a call says about the host.
 pub(crate) struct HealthSignal {
-    /// Whether the breaker of the host counts it. An operation with many calls speaks only for itself.
+    /// Whether the breaker of the host counts it. An operation with many calls speaks only for
+    /// itself.
     pub(crate) is_vote: bool,
     /// The operation has too much to do, and others have not.
     pub(crate) is_overloaded_alone: bool,
@@ -44,7 +46,8 @@ pub(crate) struct HealthSignal {
 #[derive(Clone, Debug)]
 struct Cell {
     breaker: Option<Breaker>,
-    /// The calls, and how many failed. Unlike the breaker, it counts every failure of a [`crate::Target`].
+    /// The calls, and how many failed. Unlike the breaker, it counts every failure of a
+    /// [`crate::Target`].
     results: Window,
     /// The calls, and how many were overloaded.
     load: Window,
@@ -105,9 +108,17 @@ impl Operations {
         self.fails_too_often(now, operation, self.votes_max() + 1)
     }
 
-    /// Whether this operation had at least `calls_min` recent calls, and more of them failed than the policy allows.
-    pub(crate) fn fails_too_often(&mut self, now: Time, operation: Operation, calls_min: u32) -> bool {
-        let Some(percent) = self.policy.as_ref().map(|policy| policy.failures_percent) else { return false };
+    /// Whether this operation had at least `calls_min` recent calls, and more of them failed than
+    /// the policy allows.
+    pub(crate) fn fails_too_often(
+        &mut self,
+        now: Time,
+        operation: Operation,
+        calls_min: u32,
+    ) -> bool {
+        let Some(percent) = self.policy.as_ref().map(|policy| policy.failures_percent) else {
+            return false;
+        };
         let results = self.of(operation).map(|cell| cell.results.sum(now));
         results.iter().all(|results| results.calls >= calls_min && results.fails(percent))
     }
@@ -131,10 +142,11 @@ impl Operations {
         self.cells.chunks(CELLS).map(blocked).min().unwrap_or_default()
     }
 
-    /// Whether an operation gets a call although the host has reached its limit: if another one takes most of it, and
-    /// this one little.
+    /// Whether an operation gets a call although the host has reached its limit: if another one
+    /// takes most of it, and this one little.
     pub(crate) fn is_crowded_out(&mut self, operation: Operation, limit: u32) -> bool {
-        let own = self.of(operation).map(|cell| cell.in_flight).into_iter().min().unwrap_or_default();
+        let own =
+            self.of(operation).map(|cell| cell.in_flight).into_iter().min().unwrap_or_default();
         let most = self.cells[..CELLS].iter().map(|cell| cell.in_flight).max().unwrap_or_default();
         own * 4 < limit && most * 2 > limit
     }
@@ -164,7 +176,8 @@ impl Operations {
             if let Some(is_overloaded) = is_overloaded {
                 cell.load.add(now, is_overloaded);
             }
-            is_strained &= is_overloaded == Some(true) && cell.load.sum(now).fails(OVERLOADED_PERCENT);
+            is_strained &=
+                is_overloaded == Some(true) && cell.load.sum(now).fails(OVERLOADED_PERCENT);
             if let Some(breaker) = &mut cell.breaker {
                 pass.into_iter().for_each(|pass| breaker.on_end(now, pass, has_failed, rng));
                 is_vote |= breaker.recent(now).calls <= votes_max;

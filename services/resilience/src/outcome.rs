@@ -32,7 +32,8 @@ pub enum Outcome {
     Disconnected,
     /// There was no response in time.
     TimedOut,
-    /// The upstream, or something behind it, has too much to do, or refuses calls. A retry would add to it.
+    /// The upstream, or something behind it, has too much to do, or refuses calls. A retry would
+    /// add to it.
     Rejected,
     /// The caller left. This says nothing about the upstream.
     Canceled,

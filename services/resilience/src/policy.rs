@@ -1,14 +1,17 @@
 //! The settings of all policies for one upstream, as a file or a program gives them.
 //!
-//! **Problem.** Policies that are good alone do harm in the wrong order: retries outside of a budget cause a retry
-//! storm, and retries that a breaker cannot see continue against a dead service. **Idea.** There is one order, and only
-//! the values are settings. From the outside: deadline, retries and hedges with their budget, breaker, limit with
-//! priorities, timeout of the attempt. **Invariant.** [`Policy::check`] rejects values that work against each other.
+//! **Problem.** Policies that are good alone do harm in the wrong order: retries outside of a
+//! budget cause a retry storm, and retries that a breaker cannot see continue against a dead
+//! service. **Idea.** There is one order, and only the values are settings. From the outside:
+//! deadline, retries and hedges with their budget, breaker, limit with priorities, timeout of the
+//! attempt. **Invariant.** [`Policy::check`] rejects values that work against each other.
 
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// How much a request matters. Under overload, the least important ones are refused first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Priority {
     /// Work that nobody waits for, such as reports and prefetching.
@@ -68,8 +71,8 @@ impl Default for Policy {
 pub struct RetryPolicy {
     /// The attempts for a request, with the first one.
     pub attempts: u32,
-    /// How many retries there may be per 100 requests. 0 means that there is no budget: every failed request is
-    /// retried.
+    /// How many retries there may be per 100 requests. 0 means that there is no budget: every
+    /// failed request is retried.
     pub budget_percent: u32,
     /// The longest pause before the first retry. It doubles with each further one.
     pub pause_ms: u64,
@@ -82,8 +85,8 @@ impl Default for RetryPolicy {
     }
 }
 
-/// When to send a slow request to a second host, without giving up the first one. The first success counts. Hedges take
-/// from the budget for retries.
+/// When to send a slow request to a second host, without giving up the first one. The first success
+/// counts. Hedges take from the budget for retries.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HedgePolicy {
@@ -107,7 +110,8 @@ pub struct BreakerPolicy {
     pub calls_min: u32,
     /// The breaker opens if this percentage of calls failed.
     pub failures_percent: u32,
-    /// How long it refuses all calls, at most. It doubles each time that the first calls afterwards fail.
+    /// How long it refuses all calls, at most. It doubles each time that the first calls afterwards
+    /// fail.
     pub open_ms: u64,
     pub open_max_ms: u64,
 }
@@ -171,8 +175,10 @@ impl Policy {
     /// # Errors
     /// The first harmful one.
     pub fn check(&self) -> Result<(), InvalidPolicy> {
-        let positive = |name, value: u64| if value == 0 { Err(InvalidPolicy::Zero(name)) } else { Ok(()) };
-        let percent = |name, value| if value > 100 { Err(InvalidPolicy::Percent(name)) } else { Ok(()) };
+        let positive =
+            |name, value: u64| if value == 0 { Err(InvalidPolicy::Zero(name)) } else { Ok(()) };
+        let percent =
+            |name, value| if value > 100 { Err(InvalidPolicy::Percent(name)) } else { Ok(()) };
         let ordered = |(smaller, low): (&'static str, u64), (larger, high): (&'static str, u64)| {
             if low > high { Err(InvalidPolicy::Order { smaller, larger }) } else { Ok(()) }
         };
@@ -184,7 +190,10 @@ impl Policy {
                 return Err(InvalidPolicy::TooManyAttempts(retry.attempts));
             }
             percent("retry.budget_percent", retry.budget_percent)?;
-            ordered(("retry.pause_ms", retry.pause_ms), ("retry.pause_max_ms", retry.pause_max_ms))?;
+            ordered(
+                ("retry.pause_ms", retry.pause_ms),
+                ("retry.pause_max_ms", retry.pause_max_ms),
+            )?;
         }
         if let Some(hedge) = &self.hedge {
             if self.retry.as_ref().is_none_or(|retry| retry.budget_percent == 0) {
@@ -200,7 +209,10 @@ impl Policy {
             positive("breaker.failures_percent", breaker.failures_percent.into())?;
             percent("breaker.failures_percent", breaker.failures_percent)?;
             positive("breaker.open_ms", breaker.open_ms)?;
-            ordered(("breaker.open_ms", breaker.open_ms), ("breaker.open_max_ms", breaker.open_max_ms))?;
+            ordered(
+                ("breaker.open_ms", breaker.open_ms),
+                ("breaker.open_max_ms", breaker.open_max_ms),
+            )?;
         }
         if let Some(limit) = &self.limit {
             positive("limit.min", limit.min.into())?;
@@ -211,8 +223,8 @@ impl Policy {
     }
 }
 
-/// For fields of configuration files: `false` switches something off, `true` takes its defaults, and a table sets its
-/// values.
+/// For fields of configuration files: `false` switches something off, `true` takes its defaults,
+/// and a table sets its values.
 ///
 /// # Errors
 /// If it is something else.
@@ -248,7 +260,10 @@ mod tests {
     fn harmful_values_are_rejected_by_name() {
         let check = |text: &str, expect: &str| {
             let verdict = verdict(text);
-            assert!(verdict.contains(expect) && verdict.is_empty() == expect.is_empty(), "{text}: {verdict}");
+            assert!(
+                verdict.contains(expect) && verdict.is_empty() == expect.is_empty(),
+                "{text}: {verdict}"
+            );
         };
         check("", "");
         check("attempt_timeout_ms = 20000", "`attempt_timeout_ms` must not be above `timeout_ms`");
@@ -266,7 +281,8 @@ mod tests {
 
     #[test]
     fn each_policy_can_be_switched_off() {
-        let policy: Policy = toml::from_str("retry = false\nbreaker = true\nlimit.max = 50").expect("valid");
+        let policy: Policy =
+            toml::from_str("retry = false\nbreaker = true\nlimit.max = 50").expect("valid");
         assert_eq!(policy.retry, None);
         assert_eq!(policy.breaker, Policy::default().breaker);
         assert_eq!(policy.limit, Some(LimitPolicy { max: 50, ..LimitPolicy::default() }));

@@ -1,8 +1,9 @@
 //! Estimates how long slow calls take, without keeping any latencies.
 //!
-//! **Idea.** The estimate moves up a lot with each slower call, and down a little with each faster one. It comes to
-//! rest where so few calls are slower that both balance. **Source.** Ma, Muthukrishnan and Sandler, "Frugal streaming
-//! for estimating quantiles" (2013), with steps that are relative to the estimate.
+//! **Idea.** The estimate moves up a lot with each slower call, and down a little with each faster
+//! one. It comes to rest where so few calls are slower that both balance. **Source.** Ma,
+//! Muthukrishnan and Sandler, "Frugal streaming for estimating quantiles" (2013), with steps that
+//! are relative to the estimate.
 
 use std::time::Duration;
 
@@ -70,7 +71,10 @@ mod tests {
                 quantile.add(latency);
             }
             let expect = (100 - percent) * 100;
-            assert!(slower.abs_diff(expect) < 20 + expect / 4, "{percent} %: {slower} instead of {expect}");
+            assert!(
+                slower.abs_diff(expect) < 20 + expect / 4,
+                "{percent} %: {slower} instead of {expect}"
+            );
         }
     }
 }

@@ -1,10 +1,11 @@
 //! The targets that fail on a host, such as the URL of one broken record.
 //!
-//! **Problem.** A client that repeats one broken URL can cause most calls of an operation. If each of them counted, the
-//! operation's breaker would refuse all healthy URLs, too. **Idea.** Only the first failure of a target counts for its
-//! operation and its host, so their breakers open only if many different targets fail. If the repeated failures are
-//! enough for a breaker, each target that keeps failing gets an open breaker of its own. So a service with one URL, or
-//! with a few, is protected like any other. **Invariant.** The breaker of a target refuses no other target.
+//! **Problem.** A client that repeats one broken URL can cause most calls of an operation. If each
+//! of them counted, the operation's breaker would refuse all healthy URLs, too. **Idea.** Only the
+//! first failure of a target counts for its operation and its host, so their breakers open only if
+//! many different targets fail. If the repeated failures are enough for a breaker, each target that
+//! keeps failing gets an open breaker of its own. So a service with one URL, or with a few, is
+//! protected like any other. **Invariant.** The breaker of a target refuses no other target.
 
 use crate::breaker::{Breaker, Permit};
 use crate::outcome::Outcome;
@@ -14,8 +15,9 @@ use quorate_types::{Rng, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Clients choose the targets, so their number needs a bound. The next failure of a forgotten target counts as a first
-/// one. That is right: with so many failing targets, the fault is not theirs.
+/// Clients choose the targets, so their number needs a bound. The next failure of a forgotten
+/// target counts as a first one. That is right: with so many failing targets, the fault is not
+/// theirs.
 const FAILING_MAX: usize = 256;
 
 /// What exactly a call asks for, for example a hash of its method and its whole URL.
@@ -34,7 +36,8 @@ pub(crate) struct TargetPermit {
 #[derive(Clone, Debug)]
 struct FailingTarget {
     target: Target,
-    /// Changes with `breaker`. A call can outlive the breaker that allowed it, and must not end in a later one.
+    /// Changes with `breaker`. A call can outlive the breaker that allowed it, and must not end in
+    /// a later one.
     id: u64,
     failed_at: Time,
     /// Open or half open. Boxed, so that a search reads little memory.
@@ -83,7 +86,8 @@ impl Targets {
 
     /// Whether the target of this call is blocked by its own breaker.
     pub(crate) fn is_blocked(&self, permit: TargetPermit) -> bool {
-        self.position(permit.target).is_some_and(|position| self.failing[position].breaker.is_some())
+        self.position(permit.target)
+            .is_some_and(|position| self.failing[position].breaker.is_some())
     }
 
     /// How long calls of this target will be refused for certain. `None` if one is allowed.
@@ -101,8 +105,9 @@ impl Targets {
         TargetPermit { target, probe }
     }
 
-    /// Ends a call, and returns whether it is a repeated failure. `has_failed` is `None` if the call says nothing about
-    /// its target. `is_operation_failing` is true if too many calls of the operation fail, counting every repetition.
+    /// Ends a call, and returns whether it is a repeated failure. `has_failed` is `None` if the
+    /// call says nothing about its target. `is_operation_failing` is true if too many calls of the
+    /// operation fail, counting every repetition.
     pub(crate) fn on_end(
         &mut self,
         now: Time,
@@ -137,9 +142,15 @@ impl Targets {
         has_failed == Some(true)
     }
 
-    /// Records the outcome of a call. Returns whether the host keeps rejecting this target while it serves others, as a
-    /// rate limit for one customer does. Such a rejection is no sign of overload.
-    pub(crate) fn is_rejected_alone(&mut self, now: Time, permit: TargetPermit, outcome: Outcome) -> bool {
+    /// Records the outcome of a call. Returns whether the host keeps rejecting this target while it
+    /// serves others, as a rate limit for one customer does. Such a rejection is no sign of
+    /// overload.
+    pub(crate) fn is_rejected_alone(
+        &mut self,
+        now: Time,
+        permit: TargetPermit,
+        outcome: Outcome,
+    ) -> bool {
         let target = permit.target;
         let earlier = self.rejected.iter().rposition(|rejected| *rejected == target);
         match outcome {
@@ -150,7 +161,8 @@ impl Targets {
             }
             Outcome::Rejected if earlier.is_some() => {
                 let window = Duration::from_millis(self.policy.window_ms);
-                self.last_success.is_some_and(|(served, at)| served != target && now.since(at) <= window)
+                self.last_success
+                    .is_some_and(|(served, at)| served != target && now.since(at) <= window)
             }
             Outcome::Rejected => {
                 if self.rejected.len() == FAILING_MAX {
@@ -163,11 +175,18 @@ impl Targets {
         }
     }
 
-    fn on_repeated_failure(&mut self, now: Time, position: usize, is_operation_failing: bool, rng: &mut Rng) {
+    fn on_repeated_failure(
+        &mut self,
+        now: Time,
+        position: usize,
+        is_operation_failing: bool,
+        rng: &mut Rng,
+    ) {
         let mut failing = self.failing.remove(position).expect("the position was just found");
         failing.failed_at = now;
 
-        // The failures of all targets add up. Otherwise, a dead service would get `calls_min` calls for each URL.
+        // The failures of all targets add up. Otherwise, a dead service would get `calls_min` calls
+        // for each URL.
         let has_enough_failures = self.calls.sum(now).failures >= self.policy.calls_min;
         let is_blocked = failing.breaker.as_deref().is_some_and(Breaker::is_blocking);
         if !is_blocked {
@@ -186,9 +205,11 @@ impl Targets {
         self.failing.push_back(FailingTarget { target, id, failed_at: now, breaker: None });
     }
 
-    /// Forgets the targets that have not failed for a whole window after their longest possible pause.
+    /// Forgets the targets that have not failed for a whole window after their longest possible
+    /// pause.
     fn forget_old(&mut self, now: Time) {
-        let age_max = Duration::from_millis(self.policy.open_max_ms.saturating_add(self.policy.window_ms));
+        let age_max =
+            Duration::from_millis(self.policy.open_max_ms.saturating_add(self.policy.window_ms));
         while self.failing.front().is_some_and(|oldest| now.since(oldest.failed_at) > age_max) {
             self.failing.pop_front();
         }
@@ -207,7 +228,9 @@ impl Targets {
 #[cfg(test)]
 mod tests {
     use super::{FAILING_MAX, Target, Targets};
-    use crate::{Attempt, Blame, BreakerPolicy, Operation, Outcome, Policy, Refusal, Request, Upstream};
+    use crate::{
+        Attempt, Blame, BreakerPolicy, Operation, Outcome, Policy, Refusal, Request, Upstream,
+    };
     use quorate_types::{Rng, Time};
     use std::collections::VecDeque;
     use std::ops::Range;
@@ -243,7 +266,8 @@ mod tests {
 
         fn admit(&mut self, operation: u64, target: u64) -> Result<Attempt, Refusal> {
             let operation = Some(Operation(operation | operation << 32));
-            let request = Request { operation, blame: Blame::Target(Target(target)), ..Request::default() };
+            let request =
+                Request { operation, blame: Blame::Target(Target(target)), ..Request::default() };
             let deadline = Time::from_millis(self.now_ms + 10_000);
             self.upstream.admit(Time::from_millis(self.now_ms), deadline, request, None)
         }
@@ -273,7 +297,8 @@ mod tests {
         }
     }
 
-    /// One of `every` calls is for a new, healthy target. The others repeat `bad_count` broken ones.
+    /// One of `every` calls is for a new, healthy target. The others repeat `bad_count` broken
+    /// ones.
     fn mixed(number: u64, every: u64, bad_count: u64, outcome: Outcome) -> Call {
         match number % every {
             0 => (0, 1_000 + number, Outcome::Succeeded),
@@ -285,7 +310,8 @@ mod tests {
     fn broken_targets_do_not_block_their_neighbors() {
         for outcome in [Outcome::Failed, Outcome::Disconnected, Outcome::TimedOut] {
             for (every, bad_count) in [(4, 1), (4, 5), (500, 1), (50, 13)] {
-                let tally = Bench::new().run(1..3_000, |number| mixed(number, every, bad_count, outcome));
+                let tally =
+                    Bench::new().run(1..3_000, |number| mixed(number, every, bad_count, outcome));
                 let case = format!("{outcome:?} {every} {bad_count}: {tally:?}");
                 assert!(tally.good_refused == 0 && tally.bad_admitted < 400, "{case}");
             }
@@ -316,16 +342,18 @@ mod tests {
 
     #[test]
     fn broken_targets_of_several_operations_do_not_block_the_host() {
-        let tally = Bench::new().run(1..1_000, |number| match mixed(number, 20, 7, Outcome::Failed) {
-            (_, target, Outcome::Succeeded) => (10 + number / 20, target, Outcome::Succeeded),
-            (_, target, outcome) => (target, target, outcome),
-        });
+        let tally =
+            Bench::new().run(1..1_000, |number| match mixed(number, 20, 7, Outcome::Failed) {
+                (_, target, Outcome::Succeeded) => (10 + number / 20, target, Outcome::Succeeded),
+                (_, target, outcome) => (target, target, outcome),
+            });
         assert_eq!(tally.good_refused, 0);
     }
 
     #[test]
     fn a_dead_service_gets_few_calls_with_any_number_of_targets() {
-        for (operations, targets) in [(1, 1), (1, 3), (1, 12), (12, 12), (1, 40), (1, 10_000), (100, 10_000)]
+        for (operations, targets) in
+            [(1, 1), (1, 3), (1, 12), (12, 12), (1, 40), (1, 10_000), (100, 10_000)]
         {
             let call = |outcome| move |number| (number % operations, number % targets, outcome);
             let mut bench = Bench::new();
@@ -355,8 +383,9 @@ mod tests {
 
     #[test]
     fn a_short_failure_does_not_block_a_busy_target() {
-        let outcome =
-            |number| if (200..240).contains(&number) { Outcome::Failed } else { Outcome::Succeeded };
+        let outcome = |number| {
+            if (200..240).contains(&number) { Outcome::Failed } else { Outcome::Succeeded }
+        };
         let tally = Bench::new().run(0..400, |number| (0, 0, outcome(number)));
         assert_eq!((tally.bad_admitted, tally.good_refused), (40, 0));
     }

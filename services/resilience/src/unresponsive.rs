@@ -1,10 +1,11 @@
 //! Which hosts to avoid for a moment, because they do not respond.
 //!
-//! **Problem.** A host that is silent costs each caller all of its time, and one that is down costs each an attempt. A
-//! breaker needs many calls to see that. Until then, every second caller of two hosts tries the broken one. **Idea.**
-//! After one call without a response, other hosts are preferred for a moment. Then a single call tries the host again.
-//! If that fails, the next pause is twice as long. A wrong guess does no harm: the host still gets the calls that no
-//! other one can take. **Invariant.** Calls that waited together count once.
+//! **Problem.** A host that is silent costs each caller all of its time, and one that is down costs
+//! each an attempt. A breaker needs many calls to see that. Until then, every second caller of two
+//! hosts tries the broken one. **Idea.** After one call without a response, other hosts are
+//! preferred for a moment. Then a single call tries the host again. If that fails, the next pause
+//! is twice as long. A wrong guess does no harm: the host still gets the calls that no other one
+//! can take. **Invariant.** Calls that waited together count once.
 
 use crate::outcome::Outcome;
 use quorate_types::Time;
@@ -46,7 +47,9 @@ impl SilenceState {
     pub(crate) fn on_end(&mut self, now: Time, started: Time, outcome: Outcome) {
         let is_silent = match outcome {
             Outcome::Canceled if now.since(started) < TIMEOUT => return,
-            Outcome::Canceled | Outcome::TimedOut | Outcome::Unreached | Outcome::Disconnected => true,
+            Outcome::Canceled | Outcome::TimedOut | Outcome::Unreached | Outcome::Disconnected => {
+                true
+            }
             Outcome::Succeeded | Outcome::Failed | Outcome::Rejected => false,
         };
         if started < self.since {

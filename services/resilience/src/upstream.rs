@@ -1,8 +1,9 @@
 //! All policies of one upstream together, in their order.
 //!
-//! **Problem.** Policies do harm in the wrong order (see [`Policy`]). **Idea.** The caller requests admission before
-//! each attempt, reports how it ended, and checks whether to retry. **Invariant.** Every admitted attempt is ended
-//! exactly once. An attempt that is refused costs the upstream nothing.
+//! **Problem.** Policies do harm in the wrong order (see [`Policy`]). **Idea.** The caller requests
+//! admission before each attempt, reports how it ended, and checks whether to retry. **Invariant.**
+//! Every admitted attempt is ended exactly once. An attempt that is refused costs the upstream
+//! nothing.
 
 use crate::backoff::Backoff;
 use crate::breaker::{Breaker, BreakerState};
@@ -76,8 +77,8 @@ pub struct HostState {
 }
 
 impl Attempt {
-    /// Records that the request has arrived completely. The upstream can only respond from now on, so its latency
-    /// starts here.
+    /// Records that the request has arrived completely. The upstream can only respond from now on,
+    /// so its latency starts here.
     pub fn on_sent(&mut self, now: Time) {
         self.started = now;
     }
@@ -113,7 +114,8 @@ impl Upstream {
         Ok(upstream)
     }
 
-    /// Changes the policy and the hosts. Windows, limits and budgets that exist before and after keep their state.
+    /// Changes the policy and the hosts. Windows, limits and budgets that exist before and after
+    /// keep their state.
     ///
     /// # Errors
     /// If the policy would do harm, or there is no host. Nothing has changed then.
@@ -142,8 +144,9 @@ impl Upstream {
         Ok(())
     }
 
-    /// Says whether a host passes its health check. Requests avoid hosts that fail it, unless most hosts do: then the
-    /// check is more likely to be wrong than the hosts. Returns whether this is new.
+    /// Says whether a host passes its health check. Requests avoid hosts that fail it, unless most
+    /// hosts do: then the check is more likely to be wrong than the hosts. Returns whether this is
+    /// new.
     pub fn set_down(&mut self, host: &str, is_down: bool) -> bool {
         let host = self.hosts.iter_mut().find(|known| *known.name == *host);
         host.is_some_and(|host| std::mem::replace(&mut host.is_down, is_down) != is_down)
@@ -166,8 +169,8 @@ impl Upstream {
         self.policy.retry.is_some() || self.hosts.len() > 1
     }
 
-    /// Begins an attempt, if all policies allow it. After a failed one, `previous` is its host: another one is
-    /// preferred.
+    /// Begins an attempt, if all policies allow it. After a failed one, `previous` is its host:
+    /// another one is preferred.
     ///
     /// # Errors
     /// The first policy that does not.
@@ -178,13 +181,15 @@ impl Upstream {
         request: Request,
         previous: Option<&Arc<str>>,
     ) -> Result<Attempt, Refusal> {
-        let attempt = self.choose(now, deadline, request, previous, &[]).expect("there is a host")?;
+        let attempt =
+            self.choose(now, deadline, request, previous, &[]).expect("there is a host")?;
         self.counts.retries += u64::from(previous.is_some());
         Ok(attempt)
     }
 
-    /// Begins an attempt on another host, after the request could not be sent to those in `unreached`. No host has
-    /// worked for those attempts, so this needs no pause and no budget. Returns `None` if there is no other host.
+    /// Begins an attempt on another host, after the request could not be sent to those in
+    /// `unreached`. No host has worked for those attempts, so this needs no pause and no budget.
+    /// Returns `None` if there is no other host.
     pub fn fail_over(
         &mut self,
         now: Time,
@@ -197,7 +202,8 @@ impl Upstream {
         Some(attempt)
     }
 
-    /// Asks the hosts that are not `excluded` until one admits the request. Returns `None` if there is none to ask.
+    /// Asks the hosts that are not `excluded` until one admits the request. Returns `None` if there
+    /// is none to ask.
     fn choose(
         &mut self,
         now: Time,
@@ -246,9 +252,15 @@ impl Upstream {
         Some(Err(refusal))
     }
 
-    /// Of two random hosts, the one with fewer calls in flight. That is almost as good as the best of all, and callers
-    /// that decide at the same moment do not all choose the same. If both should be avoided, it is the best of all.
-    fn preferred(&mut self, now: Time, previous: Option<&Arc<str>>, excluded: &[Arc<str>]) -> usize {
+    /// Of two random hosts, the one with fewer calls in flight. That is almost as good as the best
+    /// of all, and callers that decide at the same moment do not all choose the same. If both
+    /// should be avoided, it is the best of all.
+    fn preferred(
+        &mut self,
+        now: Time,
+        previous: Option<&Arc<str>>,
+        excluded: &[Arc<str>],
+    ) -> usize {
         let count = self.hosts.len();
         if count == 1 {
             return 0;
@@ -265,7 +277,10 @@ impl Upstream {
         if matches!(cost(better), (false, _, false, false, _)) {
             return better;
         }
-        (0..count).map(|step| (one + step) % count).min_by_key(|position| cost(*position)).unwrap_or(better)
+        (0..count)
+            .map(|step| (one + step) % count)
+            .min_by_key(|position| cost(*position))
+            .unwrap_or(better)
     }
 
     /// Ends an attempt.
@@ -283,19 +298,29 @@ impl Upstream {
         if let Some(slow) = &mut self.slow {
             match outcome {
                 Outcome::Succeeded => slow.add(now.since(attempt.started)),
-                Outcome::Canceled | Outcome::TimedOut => slow.add_at_least(now.since(attempt.started)),
+                Outcome::Canceled | Outcome::TimedOut => {
+                    slow.add_at_least(now.since(attempt.started))
+                }
                 _ => {}
             }
         }
         // The host may have been removed.
         if let Some(host) = self.hosts.iter_mut().find(|host| host.id == attempt.host_id) {
-            host.on_end(now, attempt.started, attempt.pass, outcome, attempt.is_repeated, &mut self.rng);
+            host.on_end(
+                now,
+                attempt.started,
+                attempt.pass,
+                outcome,
+                attempt.is_repeated,
+                &mut self.rng,
+            );
         }
     }
 
-    /// Whether to send a request again after `attempts` of them, and how long to wait before. Takes from the budget. An
-    /// operation that fails all the time leaves half of it to the others. The first retry after a lost connection is
-    /// free while another host responds, so that the end of one host does not use up the budget.
+    /// Whether to send a request again after `attempts` of them, and how long to wait before. Takes
+    /// from the budget. An operation that fails all the time leaves half of it to the others. The
+    /// first retry after a lost connection is free while another host responds, so that the end of
+    /// one host does not use up the budget.
     pub fn retry(
         &mut self,
         now: Time,
@@ -305,7 +330,8 @@ impl Upstream {
         operation: Option<Operation>,
     ) -> Option<Duration> {
         let retry = self.policy.retry.as_ref()?;
-        let is_failure = !matches!(outcome, Outcome::Succeeded | Outcome::Rejected | Outcome::Canceled);
+        let is_failure =
+            !matches!(outcome, Outcome::Succeeded | Outcome::Rejected | Outcome::Canceled);
         let may_help = is_failure && attempts < retry.attempts;
         let first = Duration::from_millis(retry.pause_ms);
         let max = Duration::from_millis(retry.pause_max_ms);
@@ -319,7 +345,8 @@ impl Upstream {
             return Some(pause);
         }
         let mut hosts = self.hosts.iter_mut();
-        let fails = operation.is_some_and(|it| hosts.all(|host| host.operations.is_failing(now, it)));
+        let fails =
+            operation.is_some_and(|it| hosts.all(|host| host.operations.is_failing(now, it)));
         let left = if fails { RESERVE / 2 } else { 0 };
         if self.budget.as_mut().is_some_and(|budget| !budget.spend_down_to(left)) {
             self.counts.refused_by_budget += 1;
@@ -354,7 +381,8 @@ impl Upstream {
             is_down: host.is_down,
             limit: host.limit.as_ref().map(ConcurrencyLimit::limit),
             breaker: host.breaker.as_ref().map(Breaker::state),
-            blocked_operations: host.operations.blocked() + host.targets.as_ref().map_or(0, Targets::blocked),
+            blocked_operations: host.operations.blocked()
+                + host.targets.as_ref().map_or(0, Targets::blocked),
         };
         self.hosts.iter().map(state).collect()
     }
@@ -453,7 +481,8 @@ mod tests {
         // One request every 100 ms, for ten seconds. Callers leave after two.
         let waited = (0..100).filter(|step| {
             let now = Time::from_millis(step * 100);
-            let attempt = upstream.admit(now, DEADLINE, Request::default(), None).expect("there is capacity");
+            let attempt =
+                upstream.admit(now, DEADLINE, Request::default(), None).expect("there is capacity");
             let is_silent = &*attempt.host == "silent";
             let (took_ms, outcome) =
                 if is_silent { (2_000, Outcome::Canceled) } else { (1, Outcome::Succeeded) };
@@ -474,7 +503,10 @@ mod tests {
             let mut counts = names.map(|_| false);
             for _ in 0..100 {
                 let attempt = begin(&mut upstream, None).expect("there is capacity");
-                names.iter().zip(&mut counts).for_each(|(name, used)| *used |= *attempt.host == **name);
+                names
+                    .iter()
+                    .zip(&mut counts)
+                    .for_each(|(name, used)| *used |= *attempt.host == **name);
                 upstream.on_end(Time::from_millis(1), attempt, Outcome::Succeeded);
             }
             counts
@@ -503,8 +535,8 @@ mod tests {
         assert!(upstream.set(harmful, &names(&["b"])).is_err() && upstream.hosts().len() == 2);
     }
 
-    /// A shop with a path that hangs, one that works, and one that is called rarely. Returns how many calls of each got
-    /// a response, out of a hundred, a hundred and ten.
+    /// A shop with a path that hangs, one that works, and one that is called rarely. Returns how
+    /// many calls of each got a response, out of a hundred, a hundred and ten.
     fn shop() -> ([u32; 3], Upstream) {
         let mut upstream = upstream(&["a"]);
         let mut served = [0; 3];
@@ -590,7 +622,8 @@ mod tests {
         let now = Time::from_millis(1);
         let [fails, new] = [0, 1].map(|path| Some(Operation(path | path << 32)));
         for _ in 0..10 {
-            let attempt = upstream.admit(now, DEADLINE, of(fails), None).expect("there is capacity");
+            let attempt =
+                upstream.admit(now, DEADLINE, of(fails), None).expect("there is capacity");
             upstream.on_end(now, attempt, Outcome::Failed);
         }
         let mut retries = |operation| {
@@ -606,8 +639,9 @@ mod tests {
         let mut upstream = upstream(&["a"]);
         let now = Time::from_millis(1);
         let deadline = upstream.on_request(now, Some(Time::from_millis(5_000)));
-        let retries =
-            (0..100).filter(|_| upstream.retry(now, deadline, 1, Outcome::Failed, None).is_some()).count();
+        let retries = (0..100)
+            .filter(|_| upstream.retry(now, deadline, 1, Outcome::Failed, None).is_some())
+            .count();
         assert_eq!((retries, upstream.counts().refused_by_budget), (10, 90));
         assert_eq!(upstream.retry(now, deadline, 1, Outcome::Rejected, None), None);
         let refused = upstream.admit(deadline, deadline, Request::default(), None);

@@ -1,7 +1,8 @@
 //! Sagas without a coordinator: services react to each other's events, and nobody sees the whole.
 //!
-//! **Idea.** Each event names the thing that it is about. With a list of the events that should follow each other, all
-//! events about one thing make up an instance, and what is missing can be seen.
+//! **Idea.** Each event names the thing that it is about. With a list of the events that should
+//! follow each other, all events about one thing make up an instance, and what is missing can be
+//! seen.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -123,10 +124,12 @@ fn is_valid(name: &str) -> bool {
 }
 
 impl Instance {
-    /// Adds an event. Returns false if there is nothing to save, because it is there already or there are too many.
+    /// Adds an event. Returns false if there is nothing to save, because it is there already or
+    /// there are too many.
     pub fn add(&mut self, event: ObservedEvent) -> bool {
         let is_new = self.events.iter().all(|known| known.id != event.id);
-        let has_capacity = self.events.len() < EVENTS_MAX && is_valid(&event.name) && is_valid(&event.id);
+        let has_capacity =
+            self.events.len() < EVENTS_MAX && is_valid(&event.name) && is_valid(&event.id);
         if is_new && has_capacity {
             self.events.push(event);
         }
@@ -136,14 +139,17 @@ impl Instance {
     /// The events that should come next.
     #[must_use]
     pub fn missing(&self, choreography: &Choreography, now_ms: u64) -> Vec<Missing> {
-        let at_ms =
-            |name: &String| self.events.iter().find(|event| event.name == *name).map(|event| event.at_ms);
+        let at_ms = |name: &String| {
+            self.events.iter().find(|event| event.name == *name).map(|event| event.at_ms)
+        };
         let missing = choreography.events.iter().filter_map(|expected| {
             let Expected { name, after, within_s, unless } = expected;
             let after = after.as_ref()?;
             let since_ms = at_ms(after)?;
-            let is_open = at_ms(name).is_none() && unless.iter().all(|other| at_ms(other).is_none());
-            let due_ms = within_s.map(|within_s| since_ms.saturating_add(within_s.saturating_mul(1_000)));
+            let is_open =
+                at_ms(name).is_none() && unless.iter().all(|other| at_ms(other).is_none());
+            let due_ms =
+                within_s.map(|within_s| since_ms.saturating_add(within_s.saturating_mul(1_000)));
             let is_late = due_ms.is_some_and(|due_ms| due_ms < now_ms);
             is_open.then(|| Missing { name: name.clone(), after: after.clone(), due_ms, is_late })
         });
@@ -180,15 +186,19 @@ mod tests {
         let check = |events: &[&str], expect: &[(&str, bool)]| {
             let mut instance = Instance::default();
             for (at_ms, name) in events.iter().enumerate() {
-                let event =
-                    ObservedEvent { name: name.to_string(), id: name.to_string(), at_ms: at_ms as u64 };
+                let event = ObservedEvent {
+                    name: name.to_string(),
+                    id: name.to_string(),
+                    at_ms: at_ms as u64,
+                };
                 assert!(
                     instance.add(event.clone()) && !instance.add(event),
                     "the second one is a repetition"
                 );
             }
             let missing = instance.missing(&delivery, 60_001);
-            let missing: Vec<_> = missing.iter().map(|event| (event.name.as_str(), event.is_late)).collect();
+            let missing: Vec<_> =
+                missing.iter().map(|event| (event.name.as_str(), event.is_late)).collect();
             assert_eq!(missing, expect, "{events:?}");
         };
         check(&[], &[]);

@@ -1,9 +1,10 @@
-//! Drives the sagas of one node: it saves each change, makes the next call, and tries again when the outcome is
-//! unknown.
+//! Drives the sagas of one node: it saves each change, makes the next call, and tries again when
+//! the outcome is unknown.
 //!
-//! Every saga has one thing in progress at a time: a change that is being saved, a call, or a pause. All changes that
-//! become ready during a commit are saved together by the next one. A saga that waits for a time, a signal or a
-//! later attempt is only in the store. So is one whose service has a long queue.
+//! Every saga has one thing in progress at a time: a change that is being saved, a call, or a
+//! pause. All changes that become ready during a commit are saved together by the next one. A saga
+//! that waits for a time, a signal or a later attempt is only in the store. So is one whose service
+//! has a long queue.
 
 mod backlog;
 mod focus;
@@ -47,12 +48,14 @@ pub use versions::StoredDefinition;
 const REFUSED_PAUSE: Duration = Duration::from_secs(60);
 /// A saga is late if a call is overdue for this long.
 pub(crate) const LATE_AFTER: Duration = Duration::from_secs(8);
-/// A shorter pause before a retry is spent in memory. In the store, it would cost two commits and take longer.
+/// A shorter pause before a retry is spent in memory. In the store, it would cost two commits and
+/// take longer.
 const STORED_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// A node takes no further sagas from the store while this many changes wait for a commit. Other nodes would take the
-/// same sagas meanwhile.
+/// A node takes no further sagas from the store while this many changes wait for a commit. Other
+/// nodes would take the same sagas meanwhile.
 const QUEUED_MAX: usize = 128;
-/// It refuses starts while this many changes wait for a commit, such as when the store is unavailable.
+/// It refuses starts while this many changes wait for a commit, such as when the store is
+/// unavailable.
 pub(crate) const UNSAVED_MAX: usize = 10_000;
 
 /// The pure state machine that drives the sagas of one node.
@@ -76,7 +79,8 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// A coordinator without sagas. `epoch` is the revision at which this node registered itself as a driver.
+    /// A coordinator without sagas. `epoch` is the revision at which this node registered itself as
+    /// a driver.
     #[must_use]
     pub fn new(node: String, epoch: i64, seed: u64) -> Self {
         Coordinator {
@@ -113,7 +117,8 @@ impl Coordinator {
         self.sagas.is_empty()
     }
 
-    /// How many sagas it drives, and how many of them need an operator although the index does not say so.
+    /// How many sagas it drives, and how many of them need an operator although the index does not
+    /// say so.
     #[must_use]
     pub fn counts(&self) -> (usize, usize) {
         let is_unlisted =
@@ -121,7 +126,8 @@ impl Coordinator {
         (self.sagas.len(), self.sagas.values().filter(is_unlisted).count())
     }
 
-    /// How many sagas are late, but need no operator yet. Must be called regularly, because it measures their delays.
+    /// How many sagas are late, but need no operator yet. Must be called regularly, because it
+    /// measures their delays.
     pub fn count_late(&mut self, now: Time) -> usize {
         let unaided = self.sagas.values_mut().filter(|live| live.saga.needs_operator.is_none());
         unaided.map(|live| live.overdue_for(now)).filter(|overdue| *overdue >= LATE_AFTER).count()
@@ -178,7 +184,11 @@ impl Coordinator {
             Input::Operate { request, saga, revision, order } => {
                 let id = saga.id.clone();
                 let refusal = self.on_order(now, request, order, saga, revision, out).err();
-                out.extend(refusal.map(|refusal| Effect::Saved { request, id, refusal: Some(refusal) }));
+                out.extend(refusal.map(|refusal| Effect::Saved {
+                    request,
+                    id,
+                    refusal: Some(refusal),
+                }));
             }
             Input::Orphan { saga, revision } => self.on_orphan(now, saga, revision, out),
             Input::Responded { saga, call, response } => {
@@ -204,7 +214,12 @@ impl Coordinator {
     }
 
     fn driver(&self, now: Time) -> Driver {
-        Driver { node: self.node.clone(), epoch: self.epoch, since_ms: unix_ms(now), after_wait: false }
+        Driver {
+            node: self.node.clone(),
+            epoch: self.epoch,
+            since_ms: unix_ms(now),
+            after_wait: false,
+        }
     }
 
     fn on_start(
@@ -217,7 +232,8 @@ impl Coordinator {
         input: Json,
         out: &mut Vec<Effect>,
     ) {
-        let id = id.unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
+        let id = id
+            .unwrap_or_else(|| format!("{:011x}-{:08x}", unix_ms(now), self.rng.next_u64() >> 32));
         let is_same = |live: &&mut ActiveSaga| {
             live.is_new()
                 && live.saga.user() == origin.user.as_deref()
@@ -233,11 +249,18 @@ impl Coordinator {
             _ if self.sagas.contains_key(&id) => Refusal::Exists,
             _ if self.saves.queued() >= UNSAVED_MAX => Refusal::Overloaded,
             Some(stored) => {
-                let mut saga =
-                    Saga::new(id.clone(), &stored.definition, stored.version, input, self.driver(now));
+                let mut saga = Saga::new(
+                    id.clone(),
+                    &stored.definition,
+                    stored.version,
+                    input,
+                    self.driver(now),
+                );
                 saga.store.clone_from(&self.store);
                 let begun = ActiveSaga::begin(saga.with_origin(origin), stored, request);
-                match begun.and_then(|live| self.memory.admit(&live, &self.sagas, true).map(|()| live)) {
+                match begun
+                    .and_then(|live| self.memory.admit(&live, &self.sagas, true).map(|()| live))
+                {
                     Ok(live) => return self.drive(now, live, out),
                     Err(refusal) => refusal,
                 }
@@ -246,7 +269,8 @@ impl Coordinator {
         out.push(Effect::Saved { request, id, refusal: Some(refusal) });
     }
 
-    /// An operator's order also moves the saga to this node, so that its previous driver cannot interfere.
+    /// An operator's order also moves the saga to this node, so that its previous driver cannot
+    /// interfere.
     fn on_order(
         &mut self,
         now: Time,
@@ -280,7 +304,8 @@ impl Coordinator {
             Some(live) if live.is_busy_for(order) => return Err(Refusal::Busy),
             _ => {}
         }
-        let own = self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
+        let own =
+            self.sagas.get(&saga.id).filter(|live| live.knows_all && live.revision == revision);
         let mut is_unreached = false;
         let listed = saga.index_entries();
         if let Some(live) = own {
@@ -293,8 +318,11 @@ impl Coordinator {
             return Err(Refusal::Busy);
         }
 
-        let mut live =
-            ActiveSaga { listed, was_queued: false, ..self.take(now, saga, revision, definition, false) };
+        let mut live = ActiveSaga {
+            listed,
+            was_queued: false,
+            ..self.take(now, saga, revision, definition, false)
+        };
         live.may_have_arrived &= !is_unreached;
         if let Some(newest) =
             self.definitions.newest(&live.saga.definition).filter(|_| *order == Order::Upgrade)
@@ -320,7 +348,8 @@ impl Coordinator {
         self.save(now, &id, out);
     }
 
-    /// Makes this node the driver of a stored saga. `is_lost`: it has a driver that no longer works on it.
+    /// Makes this node the driver of a stored saga. `is_lost`: it has a driver that no longer works
+    /// on it.
     fn take(
         &self,
         now: Time,
@@ -342,7 +371,8 @@ impl Coordinator {
         live
     }
 
-    /// Takes a saga, unless it is unknown how to continue it, or memory is short. Then the index still lists it.
+    /// Takes a saga, unless it is unknown how to continue it, or memory is short. Then the index
+    /// still lists it.
     fn on_orphan(&mut self, now: Time, saga: Saga, revision: i64, out: &mut Vec<Effect>) {
         let Some(definition) = self.definitions.of(&saga) else { return };
         if saga.has_ended() || self.sagas.contains_key(&saga.id) {
@@ -356,7 +386,14 @@ impl Coordinator {
         }
     }
 
-    fn on_response(&mut self, now: Time, id: &str, call: u64, response: CallResult, out: &mut Vec<Effect>) {
+    fn on_response(
+        &mut self,
+        now: Time,
+        id: &str,
+        call: u64,
+        response: CallResult,
+        out: &mut Vec<Effect>,
+    ) {
         let Some(live) = self.sagas.get_mut(id) else { return };
         self.focus.on(&live.saga);
         if live.phase != Phase::Calling(call) {
@@ -367,7 +404,8 @@ impl Coordinator {
             live.call_queues().iter().for_each(|queues| self.backlog.on_success(queues));
         }
 
-        let (at, operation) = live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
+        let (at, operation) =
+            live.saga.next(&live.definition).expect("a saga that has ended calls nobody");
         if live.on_accepted(at, operation, &response, now) {
             return self.save(now, id, out);
         }
@@ -375,12 +413,15 @@ impl Coordinator {
         let runs_ahead =
             operation == Operation::Action && live.saga.runs_ahead() && live.saga.is_ready(at + 1);
         match live.meaning(at, operation, response) {
-            ResponseKind::Done(result) => live.saga.on_done(&live.definition, at, operation, result, at_ms),
+            ResponseKind::Done(result) => {
+                live.saga.on_done(&live.definition, at, operation, result, at_ms)
+            }
             ResponseKind::Refused(why) => live.saga.on_refused(&live.definition, at, &why, at_ms),
             ResponseKind::Unknown(unknown) => return self.on_unknown(now, id, &unknown, out),
         }
         live.on_outcome();
-        // If this node dies, another one repeats the calls since the last record, and gets the same responses.
+        // If this node dies, another one repeats the calls since the last record, and gets the same
+        // responses.
         if runs_ahead && live.saga.status == Status::Running {
             return self.proceed(now, id, out);
         }
@@ -435,8 +476,8 @@ impl Coordinator {
         }
     }
 
-    /// The store will never accept one of the records. A new saga or an order is refused. Any other saga stays at its
-    /// stored record, which then says why.
+    /// The store will never accept one of the records. A new saga or an order is refused. Any other
+    /// saga stays at its stored record, which then says why.
     fn on_refused(&mut self, now: Time, why: &str, out: &mut Vec<Effect>) {
         let refused = self.saves.end();
         if refused.len() > 1 {
@@ -446,7 +487,8 @@ impl Coordinator {
             let Some(live) = self.sagas.get_mut(&id) else { continue };
             let is_order = !live.requests.is_empty();
             if live.is_new() {
-                let refusal = if live.may_be_saved { Refusal::Busy } else { Refusal::Store(why.to_owned()) };
+                let refusal =
+                    if live.may_be_saved { Refusal::Busy } else { Refusal::Store(why.to_owned()) };
                 live.respond(Some(&refusal), out);
                 self.sagas.remove(&id);
             } else if now < live.refused_until {
@@ -463,7 +505,8 @@ impl Coordinator {
     fn on_conflict(&mut self, keys: &[String], out: &mut Vec<Effect>) {
         for id in self.saves.end() {
             let Some(live) = self.sagas.get_mut(&id) else { continue };
-            let is_deleted = live.definition_exists.as_ref().is_some_and(|exists| keys.contains(&exists.key));
+            let is_deleted =
+                live.definition_exists.as_ref().is_some_and(|exists| keys.contains(&exists.key));
             let is_locked = live.saga.locks.iter().any(|lock| keys.contains(&lock_key(lock)));
             if keys.contains(&running_key(&id))
                 || keys.contains(&ended_key(&id))
@@ -481,7 +524,8 @@ impl Coordinator {
         }
     }
 
-    /// This saga waits in the store, another node drives it, or it is a different one with the same id.
+    /// This saga waits in the store, another node drives it, or it is a different one with the same
+    /// id.
     fn release(&mut self, id: &str, out: &mut Vec<Effect>) {
         let Some(mut live) = self.sagas.remove(id) else { return };
         if live.is_new() {
@@ -499,8 +543,16 @@ impl Coordinator {
     }
 
     /// Continues from the record, if this node still drives the saga.
-    fn on_loaded(&mut self, now: Time, id: &str, found: Option<(Saga, i64)>, out: &mut Vec<Effect>) {
-        let Some(live) = self.sagas.get_mut(id).filter(|live| live.phase == Phase::Loading) else { return };
+    fn on_loaded(
+        &mut self,
+        now: Time,
+        id: &str,
+        found: Option<(Saga, i64)>,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(live) = self.sagas.get_mut(id).filter(|live| live.phase == Phase::Loading) else {
+            return;
+        };
         self.focus.on(&live.saga);
         let is_own = |saga: &Saga| live.is_saved_as(saga, self.epoch);
         match found {
@@ -515,7 +567,8 @@ impl Coordinator {
                     return out.push(Effect::Ended(saga));
                 }
                 let refused = live.refused.take();
-                // If a commit that continues it takes effect late, the index lists it with this driver.
+                // If a commit that continues it takes effect late, the index lists it with this
+                // driver.
                 let is_driven = saga.waiting.is_none() || refused.is_some();
                 let Some(definition) = self.definitions.of(&saga).filter(|_| is_driven) else {
                     self.sagas.remove(id);
@@ -525,8 +578,8 @@ impl Coordinator {
                 if let Some(why) = &refused {
                     live.on_refused_record(why, now + REFUSED_PAUSE);
                 }
-                // The commit may still take effect, and replace this record. Then it must not fall behind what was
-                // called, so another one comes first.
+                // The commit may still take effect, and replace this record. Then it must not fall
+                // behind what was called, so another one comes first.
                 self.save(now, id, out);
             }
             _ => self.release(id, out),
@@ -549,7 +602,8 @@ impl Coordinator {
             self.wake_ups.insert((until, id.to_owned()));
             return;
         }
-        // After a refused commit, the stored record can still wait. It may say that its service was never reached.
+        // After a refused commit, the stored record can still wait. It may say that its service was
+        // never reached.
         if live.on_time(now) || !live.is_listed_below(DRIVEN) {
             return self.save(now, id, out);
         }
@@ -562,7 +616,8 @@ impl Coordinator {
         self.last_call += 1;
         let number = self.last_call;
         let was_queued = live.was_queued;
-        let caller = Caller { saga: id, number, url: live.url(), failed_at: live.failed_at(), was_queued };
+        let caller =
+            Caller { saga: id, number, url: live.url(), failed_at: live.failed_at(), was_queued };
         match self.services.begin(now, &caller) {
             Turn::Now => self.call(now, id, number, out),
             Turn::Later => {
@@ -641,7 +696,9 @@ impl Coordinator {
     }
 
     fn commit(&mut self, out: &mut Vec<Effect>) {
-        out.extend(self.saves.begin(&self.sagas, &self.retention, &mut self.focus).map(Effect::Commit));
+        out.extend(
+            self.saves.begin(&self.sagas, &self.retention, &mut self.focus).map(Effect::Commit),
+        );
     }
 
     /// Checks what must hold after every step.
@@ -651,8 +708,12 @@ impl Coordinator {
     pub fn check_invariants(&self) {
         let mut saving: Vec<&String> = self.saves.unsaved().collect();
         saving.sort_unstable();
-        let expected: Vec<&String> =
-            self.sagas.iter().filter(|(_, live)| live.phase == Phase::Saving).map(|(id, _)| id).collect();
+        let expected: Vec<&String> = self
+            .sagas
+            .iter()
+            .filter(|(_, live)| live.phase == Phase::Saving)
+            .map(|(id, _)| id)
+            .collect();
         assert_eq!(saving, expected, "every changed saga is saved exactly once");
         self.services.check_invariants();
         for (id, live) in &self.sagas {

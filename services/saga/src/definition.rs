@@ -33,8 +33,8 @@ const WAIT_MAX_S: u64 = 365 * 24 * 60 * 60;
 const RETENTION_DEFAULT_S: u64 = 24 * 60 * 60;
 /// A year. While a record is kept, no other saga can have its id.
 const RETENTION_MAX_S: u64 = 365 * 24 * 60 * 60;
-/// The largest response that is kept as a result, and all results of a saga. With the largest input, and the one that
-/// an operator has replaced, they fit into one record: etcd allows 1.5 MiB.
+/// The largest response that is kept as a result, and all results of a saga. With the largest
+/// input, and the one that an operator has replaced, they fit into one record: etcd allows 1.5 MiB.
 const RESULT_LEN_MAX_BYTES: usize = 64 << 10;
 const RESULTS_LEN_MAX_BYTES: usize = 768 << 10;
 /// What placeholders call the saga's input. No step can have this name.
@@ -80,7 +80,8 @@ struct DefinitionHeader {
     /// How long records are kept after the end of a saga.
     #[serde(default = "retention_default_s")]
     retention_s: u64,
-    /// What a saga changes, such as `account/{input.from}`. No two sagas run at once that name the same.
+    /// What a saga changes, such as `account/{input.from}`. No two sagas run at once that name the
+    /// same.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     locks: Vec<String>,
 }
@@ -97,7 +98,8 @@ pub enum Kind {
     /// It can be undone.
     #[default]
     Compensatable,
-    /// It cannot be undone. The service may refuse it; once it succeeds, the saga only goes forward.
+    /// It cannot be undone. The service may refuse it; once it succeeds, the saga only goes
+    /// forward.
     Pivot,
     /// It is called until it succeeds.
     Retriable,
@@ -105,7 +107,8 @@ pub enum Kind {
     ReadOnly,
     /// It calls nobody. It waits for a signal, or until a time has passed.
     Wait,
-    /// It is called only if the saga fails, after all other steps are undone, and until it succeeds.
+    /// It is called only if the saga fails, after all other steps are undone, and until it
+    /// succeeds.
     OnFailure,
 }
 
@@ -149,7 +152,8 @@ pub struct Step {
     /// Replaces `body` for `undo`. It can contain the result of this step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo_body: Option<Value>,
-    /// Responses by which the service refuses: HTTP statuses, types of problems (RFC 9457), or types of events.
+    /// Responses by which the service refuses: HTTP statuses, types of problems (RFC 9457), or
+    /// types of events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<String>,
     /// How long to wait for a response before the next attempt.
@@ -167,10 +171,12 @@ pub struct Step {
     /// The topic or stream whose events are such signals.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replies: Option<String>,
-    /// The types of the events that end the step successfully; without it, all that are no refusals.
+    /// The types of the events that end the step successfully; without it, all that are no
+    /// refusals.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub reply_types: Vec<String>,
-    /// How long the step waits. If no signal has come then, its call is repeated, or else the saga is undone.
+    /// How long the step waits. If no signal has come then, its call is repeated, or else the saga
+    /// is undone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wait_s: Option<Seconds>,
     /// A placeholder for the time until which it waits instead.
@@ -214,13 +220,17 @@ pub enum StepProblem {
     UselessUndoBody,
     #[error("a saga has only one pivot")]
     SecondPivot,
-    #[error("after {0:?}, a saga only goes forward: use kind = \"retriable\", or move this step before it")]
+    #[error(
+        "after {0:?}, a saga only goes forward: use kind = \"retriable\", or move this step before it"
+    )]
     AfterPivot(String),
     #[error(
         "`refusals` are only possible up to the pivot: from there on, every step is called until it succeeds"
     )]
     RefusalAfterPivot,
-    #[error("`refusals` are HTTP statuses or types in printable ASCII without spaces, up to 4 KiB in all")]
+    #[error(
+        "`refusals` are HTTP statuses or types in printable ASCII without spaces, up to 4 KiB in all"
+    )]
     Refusal,
     #[error(
         "{0:?} is not a URL with a fixed host, such as http://inventory:8080/reservations or service://inventory/reservations"
@@ -239,7 +249,9 @@ pub enum StepProblem {
          value into the file of --saga-credentials"
     )]
     PlainSecret(String),
-    #[error("a method is only possible with an HTTP URL, and a secret only in the headers of such a step")]
+    #[error(
+        "a method is only possible with an HTTP URL, and a secret only in the headers of such a step"
+    )]
     NotHttp,
     #[error("a placeholder has no closing brace")]
     Unclosed,
@@ -336,8 +348,8 @@ impl Definition {
         &self.saga.locks
     }
 
-    /// Checks that the requests of the steps from `first` on can be built, as far as they use `root`: the input, or the
-    /// result of a step.
+    /// Checks that the requests of the steps from `first` on can be built, as far as they use
+    /// `root`: the input, or the result of a step.
     ///
     /// # Errors
     /// The first placeholder without a value, and the step that needs it.
@@ -351,15 +363,16 @@ impl Definition {
             let mut urls = urls.filter(|url| url.contains('{'));
             let checked = urls.try_for_each(|url| template::url(url, &scope).map(drop));
             let mut bodies = step.body.iter().chain(&step.undo_body);
-            let checked =
-                checked.and_then(|()| bodies.try_for_each(|body| template::value(body, &scope).map(drop)));
+            let checked = checked
+                .and_then(|()| bodies.try_for_each(|body| template::value(body, &scope).map(drop)));
             let checked = checked.and_then(|()| step.filled_headers(&scope).map(drop));
             let checked = checked.and_then(|()| step.check_time(root, &scope));
             checked.map_err(|why| format!("{why}, and the step {} needs it", step.name))
         })
     }
 
-    /// Checks that a result from an operator decides the conditions that test it. A forgotten field would skip a step.
+    /// Checks that a result from an operator decides the conditions that test it. A forgotten field
+    /// would skip a step.
     ///
     /// # Errors
     /// The first path without a value, and the step that tests it.
@@ -382,31 +395,35 @@ impl Definition {
         self.steps.iter().position(is_final).unwrap_or(self.steps.len())
     }
 
-    /// Whether the steps after this one can be called without further records. Then an operator who wants to cancel the
-    /// saga has to wait until a call has ended, and a deadline may be missed if another node takes over: so calls must
-    /// be short, and there is no deadline. From the pivot on, a saga cannot be canceled anyway.
+    /// Whether the steps after this one can be called without further records. Then an operator who
+    /// wants to cancel the saga has to wait until a call has ended, and a deadline may be missed if
+    /// another node takes over: so calls must be short, and there is no deadline. From the pivot
+    /// on, a saga cannot be canceled anyway.
     pub(crate) fn can_run_ahead(&self, at: usize) -> bool {
         let is_short = |step: &Step| step.timeout_ms <= TIMEOUT_DEFAULT_MS;
-        // Another node must know since when a step has waited, and which ones were called at the same time, or
-        // not at all. It can give up a step only if no later one was called.
+        // Another node must know since when a step has waited, and which ones were called at the
+        // same time, or not at all. It can give up a step only if no later one was called.
         let needs_records = |step: &Step| {
             step.waits() || step.parallel || step.has_condition() || step.attempts_max.is_some()
         };
         if self.steps.iter().any(needs_records) {
             return false;
         }
-        at >= self.pivot() || (self.deadline().is_none() && self.steps[..self.pivot()].iter().all(is_short))
+        at >= self.pivot()
+            || (self.deadline().is_none() && self.steps[..self.pivot()].iter().all(is_short))
     }
 
     /// Whether a placeholder stands for the id of the saga. A step with the name `saga` hides it.
     pub(crate) fn is_saga_id(&self, path: &str) -> bool {
-        path == template::SAGA_ID && self.steps.iter().all(|step| step.name != template::root_of(path))
+        path == template::SAGA_ID
+            && self.steps.iter().all(|step| step.name != template::root_of(path))
     }
 
     /// Whether sagas can continue with this version instead of the other one.
     pub(crate) fn has_steps_of(&self, other: &Definition) -> bool {
-        let shape =
-            |step: &Step| (step.name.clone(), step.kind, step.undo.is_some(), step.parallel, step.waits());
+        let shape = |step: &Step| {
+            (step.name.clone(), step.kind, step.undo.is_some(), step.parallel, step.waits())
+        };
         self.steps.iter().map(shape).eq(other.steps.iter().map(shape))
     }
 
@@ -431,7 +448,8 @@ impl Definition {
             let is_input = |path: &&str| template::root_of(path) == INPUT;
             template::paths(lock).is_ok_and(|paths| !lock.is_empty() && paths.iter().all(is_input))
         };
-        let wrong = self.locks().iter().enumerate().find(|(at, lock)| *at >= LOCKS_MAX || !is_valid(lock));
+        let wrong =
+            self.locks().iter().enumerate().find(|(at, lock)| *at >= LOCKS_MAX || !is_valid(lock));
         if let Some((_, lock)) = wrong {
             return Err(DefinitionError::Lock(lock.clone()));
         }
@@ -481,7 +499,8 @@ impl Definition {
         }
         self.check_wait(position)?;
         if let Some(attempts) = step.attempts_max {
-            let is_possible = (1..=ATTEMPTS_MAX).contains(&attempts) && position < pivot && !step.waits();
+            let is_possible =
+                (1..=ATTEMPTS_MAX).contains(&attempts) && position < pivot && !step.waits();
             let uses_result = step.check_undo(|path| template::root_of(path) != step.name)
                 == Err(StepProblem::UnknownPlaceholder(step.name.clone()));
             if !is_possible || uses_result {
@@ -496,10 +515,13 @@ impl Definition {
         // The results of steps that run at the same time are unknown.
         let earlier = &self.steps[..self.first_of_group(position)];
         let is_earlier = |name: &str| earlier.iter().any(|other| other.name == name);
-        step.check_condition(|path| template::root_of(path) == INPUT || is_earlier(template::root_of(path)))?;
+        step.check_condition(|path| {
+            template::root_of(path) == INPUT || is_earlier(template::root_of(path))
+        })?;
         let known = |path: &str| {
             let root = template::root_of(path);
-            let has_result = earlier.iter().any(|other| other.name == root && other.runs_with(step));
+            let has_result =
+                earlier.iter().any(|other| other.name == root && other.runs_with(step));
             root == INPUT || has_result || self.is_saga_id(path)
         };
         match step.check_placeholders(known) {
@@ -513,18 +535,23 @@ impl Definition {
     fn check_on_failure(&self, position: usize) -> Result<(), StepProblem> {
         let step = &self.steps[position];
         let is_last = position > 0 && position + 1 == self.steps.len();
-        let can_fail = step.undo.is_some() || !step.refusals.is_empty() || step.attempts_max.is_some();
+        let can_fail =
+            step.undo.is_some() || !step.refusals.is_empty() || step.attempts_max.is_some();
         if !is_last || can_fail || step.has_condition() || step.parallel || step.waits() {
             return Err(StepProblem::OnFailure);
         }
         self.check_wait(position)?;
 
         // No other step is certain to have a result.
-        let is_reason = |path: &str| path == template::SAGA_REASON && self.is_saga_id(template::SAGA_ID);
-        let known = |path: &str| template::root_of(path) == INPUT || self.is_saga_id(path) || is_reason(path);
+        let is_reason =
+            |path: &str| path == template::SAGA_REASON && self.is_saga_id(template::SAGA_ID);
+        let known = |path: &str| {
+            template::root_of(path) == INPUT || self.is_saga_id(path) || is_reason(path)
+        };
         // A reason can have characters that a header cannot.
-        let is_in_header =
-            |value: &String| template::paths(value).is_ok_and(|paths| paths.into_iter().any(is_reason));
+        let is_in_header = |value: &String| {
+            template::paths(value).is_ok_and(|paths| paths.into_iter().any(is_reason))
+        };
         match step.check_placeholders(known) {
             _ if step.headers.values().any(is_in_header) => Err(StepProblem::OnFailure),
             Err(StepProblem::UnknownPlaceholder(_)) => Err(StepProblem::OnFailure),
@@ -546,7 +573,8 @@ impl Step {
 
     /// `known` says whether a placeholder has a value when the step is done.
     fn check_undo(&self, known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
-        let has_body = self.undo.is_some() && !matches!(self.undo_method, Some(Method::Get | Method::Delete));
+        let has_body =
+            self.undo.is_some() && !matches!(self.undo_method, Some(Method::Get | Method::Delete));
         if self.undo_body.is_some() && !has_body {
             return Err(StepProblem::UselessUndoBody);
         }
@@ -570,14 +598,18 @@ impl Step {
 }
 
 fn check_name(name: &str) -> Result<(), DefinitionError> {
-    let is_plain = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
-    let is_valid = !name.is_empty() && name.len() <= NAME_LEN_MAX_BYTES && name.bytes().all(is_plain);
+    let is_plain =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-_".contains(&byte);
+    let is_valid =
+        !name.is_empty() && name.len() <= NAME_LEN_MAX_BYTES && name.bytes().all(is_plain);
     if is_valid { Ok(()) } else { Err(DefinitionError::Name(name.to_owned())) }
 }
 
 fn check_paths(paths: &[&str], known: impl Fn(&str) -> bool) -> Result<(), StepProblem> {
     match paths.iter().find(|path| !known(path)) {
-        Some(unknown) => Err(StepProblem::UnknownPlaceholder(template::root_of(unknown).to_owned())),
+        Some(unknown) => {
+            Err(StepProblem::UnknownPlaceholder(template::root_of(unknown).to_owned()))
+        }
         None => Ok(()),
     }
 }
@@ -611,9 +643,18 @@ mod tests {
         check(&[("a", undo), ("a", undo)], Some(StepProblem::NameTaken));
         check(&[("input", undo)], Some(StepProblem::NameTaken));
         check(&[("a", &format!("kind = \"pivot\"\n{undo}"))], Some(StepProblem::UselessUndo));
-        check(&[("a", "kind = \"pivot\""), ("b", "kind = \"pivot\"")], Some(StepProblem::SecondPivot));
-        check(&[("a", "kind = \"pivot\""), ("b", undo)], Some(StepProblem::AfterPivot("a".to_owned())));
-        check(&[("a", "kind = \"retriable\""), ("b", undo)], Some(StepProblem::AfterPivot("a".to_owned())));
+        check(
+            &[("a", "kind = \"pivot\""), ("b", "kind = \"pivot\"")],
+            Some(StepProblem::SecondPivot),
+        );
+        check(
+            &[("a", "kind = \"pivot\""), ("b", undo)],
+            Some(StepProblem::AfterPivot("a".to_owned())),
+        );
+        check(
+            &[("a", "kind = \"retriable\""), ("b", undo)],
+            Some(StepProblem::AfterPivot("a".to_owned())),
+        );
         let refuses = "kind = \"retriable\"\nrefusals = [\"409\"]";
         check(&[("a", refuses)], Some(StepProblem::RefusalAfterPivot));
         check(&[("a", "kind = \"pivot\"\nrefusals = [\"402\"]")], None);
@@ -622,7 +663,10 @@ mod tests {
         let in_header = "kind = 'on-failure'\nheaders = { why = '{saga.reason}' }";
         check(&[("a", undo), ("b", in_header)], Some(StepProblem::OnFailure));
         check(&[("a", undo), ("b", on_failure), ("c", undo)], Some(StepProblem::OnFailure));
-        check(&[("a", undo), ("b", "kind = 'on-failure'\nbody = '{a.id}'")], Some(StepProblem::OnFailure));
+        check(
+            &[("a", undo), ("b", "kind = 'on-failure'\nbody = '{a.id}'")],
+            Some(StepProblem::OnFailure),
+        );
         check(&[("a", &format!("{undo}\nattempts_max = 3"))], None);
         check(&[("a", "kind = 'pivot'\nattempts_max = 3")], Some(StepProblem::Attempts));
         check(&[("a", "undo = 'http://a/{a.id}'\nattempts_max = 3")], Some(StepProblem::Attempts));
@@ -653,12 +697,24 @@ mod tests {
         check(&wait("signal = true\ncall = \"http://a/\""), pivot, Some(StepProblem::Wait));
         check(&format!("{pivot}\nwait_s = 60"), pivot, Some(StepProblem::Wait));
         check(pivot, &wait("signal = true\nwait_s = 60"), Some(StepProblem::WaitAfterPivot));
-        check(pivot, &wait("signal = true\nwait_until = '{input.at}'"), Some(StepProblem::WaitAfterPivot));
+        check(
+            pivot,
+            &wait("signal = true\nwait_until = '{input.at}'"),
+            Some(StepProblem::WaitAfterPivot),
+        );
         check(pivot, &wait("wait_s = '{a.delay}'"), None);
         check(pivot, &wait("wait_s = '60'"), Some(StepProblem::Wait));
         check(pivot, &wait("wait_s = 1\nwait_until = '{input.at}'"), Some(StepProblem::Wait));
-        check(&wait("wait_until = '{b.at}'"), pivot, Some(StepProblem::UnknownPlaceholder("b".to_owned())));
-        check(&format!("{pivot}\nsignal = true\nwait_s = 60"), &wait("replies = 'kafka://k/t'"), None);
+        check(
+            &wait("wait_until = '{b.at}'"),
+            pivot,
+            Some(StepProblem::UnknownPlaceholder("b".to_owned())),
+        );
+        check(
+            &format!("{pivot}\nsignal = true\nwait_s = 60"),
+            &wait("replies = 'kafka://k/t'"),
+            None,
+        );
         check(&wait("signal = true\nreply_types = ['Paid']"), pivot, Some(StepProblem::Wait));
         check(&wait("signal = true\nrefusals = ['No']"), pivot, Some(StepProblem::Wait));
     }
@@ -679,7 +735,10 @@ mod tests {
         check("undo = 'http://a/'\nundo_body = ['{a.id}', '{b.id}']", None);
         check("undo = 'http://a/'\nundo_body = ['{c.id}']", unknown("c"));
         check("kind = 'pivot'\nundo_body = []", Some(StepProblem::UselessUndoBody));
-        check("undo = 'http://a/'\nundo_method = 'GET'\nundo_body = []", Some(StepProblem::UselessUndoBody));
+        check(
+            "undo = 'http://a/'\nundo_method = 'GET'\nundo_body = []",
+            Some(StepProblem::UselessUndoBody),
+        );
         check("undo = \"http://a/{c\"", Some(StepProblem::Unclosed));
     }
 
@@ -707,12 +766,18 @@ mod tests {
         check(&format!("{risky}\nbody = '{{a.id}}'"), None);
         check("kind = 'pivot'\nunless = { 'a.refused' = true }", None);
         check("kind = 'pivot'\nbody = '{a.id}'", Some(StepProblem::MayBeSkipped("a".to_owned())));
-        check("kind = 'pivot'\nwhen = { b.id = 1 }", Some(StepProblem::UnknownPlaceholder("b".to_owned())));
+        check(
+            "kind = 'pivot'\nwhen = { b.id = 1 }",
+            Some(StepProblem::UnknownPlaceholder("b".to_owned())),
+        );
         check(
             "kind = 'pivot'\nwhen = { input.n = ['>1', '=>2'] }",
             Some(StepProblem::Comparison("=>2".to_owned())),
         );
-        check("kind = 'pivot'\nwhen = { input.n = ['!=DE', '!=AT'] }", Some(StepProblem::NegationInList));
+        check(
+            "kind = 'pivot'\nwhen = { input.n = ['!=DE', '!=AT'] }",
+            Some(StepProblem::NegationInList),
+        );
         for pattern in ["a.id = []", "a = {}", "a.id = [[1]]", "'{a.id}' = 1"] {
             check(&format!("kind = 'pivot'\nwhen = {{ {pattern} }}"), Some(StepProblem::Condition));
         }

@@ -8,12 +8,13 @@ use serde::Serialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-/// Maximum number of distinct reasons in a summary. Reasons can contain ids, so there can be as many as sagas.
+/// Maximum number of distinct reasons in a summary. Reasons can contain ids, so there can be as
+/// many as sagas.
 const GROUPS_MAX: usize = 100;
 /// Stands for the reasons beyond that.
 const OTHER_REASONS: &str = "(other reasons)";
-/// Stands for what differs between the reasons of a group. In [`Filter::because`], it stands for a value of
-/// the saga.
+/// Stands for what differs between the reasons of a group. In [`Filter::because`], it stands for a
+/// value of the saga.
 const ANY: &str = "…";
 /// How many values of a saga are searched in its reason.
 const VALUES_MAX: usize = 256;
@@ -35,8 +36,8 @@ pub struct Filter {
     pub because: Option<String>,
     /// It was created before this Unix time.
     pub created_before_ms: Option<u64>,
-    /// A substring of the id, of a lock, or of a value in the input, such as an order number. The saga with exactly
-    /// this id comes first in a list.
+    /// A substring of the id, of a lock, or of a value in the input, such as an order number. The
+    /// saga with exactly this id comes first in a list.
     pub search: Option<String>,
 }
 
@@ -80,7 +81,8 @@ fn matches(saga: &Saga, why: &str, text: &str) -> bool {
     why.contains(text) || text.contains(ANY) && general(saga, why).contains(text)
 }
 
-/// The reason without the values that only this saga has: otherwise, each saga could have a reason of its own.
+/// The reason without the values that only this saga has: otherwise, each saga could have a reason
+/// of its own.
 fn general(saga: &Saga, why: &str) -> String {
     let (text, status) = why.split_at(why.find(STATUS).unwrap_or(why.len()));
     let mut own = vec![saga.id.clone()];
@@ -254,7 +256,10 @@ mod tests {
             assert!(alike.selects(&saga), "an operator can copy {expect:?}");
             assert!(!alike.selects(&stuck("no response")));
         };
-        check("charge: ann has no money (HTTP status 402)", "charge: … has no money (HTTP status 402)");
+        check(
+            "charge: ann has no money (HTTP status 402)",
+            "charge: … has no money (HTTP status 402)",
+        );
         check("charge: order-7 of joann is unknown", "charge: … of joann is unknown");
         check("charge: HTTP status 400", "charge: HTTP status 400");
     }

@@ -1,14 +1,15 @@
 //! The index of sagas that have not ended, and which node takes which of them.
 //!
-//! **Problem.** A million sagas can wait for days, for a time or for a service that is down. No node can keep them in
-//! memory, or read them to find those that are due. **Idea.** A saga that waits has no driver. Beside its record, it
-//! has a short key with its due time, in a *queue*. Each definition has a queue for its timers, and each call has
-//! queues of its own, so a backlog in one delays no other. A saga with a driver has a key that names the driver. Nodes
-//! read only these keys. They take turns at each saga that needs a driver, so none depends on a node that is dead or
-//! full.
+//! **Problem.** A million sagas can wait for days, for a time or for a service that is down. No
+//! node can keep them in memory, or read them to find those that are due. **Idea.** A saga that
+//! waits has no driver. Beside its record, it has a short key with its due time, in a *queue*. Each
+//! definition has a queue for its timers, and each call has queues of its own, so a backlog in one
+//! delays no other. A saga with a driver has a key that names the driver. Nodes read only these
+//! keys. They take turns at each saga that needs a driver, so none depends on a node that is dead
+//! or full.
 //!
-//! **Invariant.** The commit that changes a record also changes its entries. A turn only avoids conflicts: any node can
-//! take any saga, and the revision of the record decides.
+//! **Invariant.** The commit that changes a record also changes its entries. A turn only avoids
+//! conflicts: any node can take any saga, and the revision of the record decides.
 
 use crate::keys::{CALLS, DRIVEN, DUE, STUCK, running_key};
 use crate::record::{Driver, Saga};
@@ -28,7 +29,8 @@ pub(crate) struct IndexEntry {
     pub(crate) value: Bytes,
 }
 
-/// The queue for the timers and deadlines of a definition. A queue is named by what its keys start with.
+/// The queue for the timers and deadlines of a definition. A queue is named by what its keys start
+/// with.
 pub(crate) fn timer_queue(definition: &str) -> String {
     format!("{DUE}{definition}/")
 }
@@ -63,7 +65,9 @@ pub(crate) fn changes(old: &[IndexEntry], new: &[IndexEntry]) -> Vec<Write> {
     let deletes = gone.map(|old| Write::Delete { key: old.key.clone() });
 
     let changed = new.iter().filter(|new| !old.contains(new)).cloned();
-    deletes.chain(changed.map(|IndexEntry { key, value }| Write::Put { key, value, lease: None })).collect()
+    deletes
+        .chain(changed.map(|IndexEntry { key, value }| Write::Put { key, value, lease: None }))
+        .collect()
 }
 
 impl Saga {
@@ -75,19 +79,31 @@ impl Saga {
         }
 
         let id = &self.id;
-        let mut add = |key: String, value: String| entries.push(IndexEntry { key, value: value.into() });
+        let mut add =
+            |key: String, value: String| entries.push(IndexEntry { key, value: value.into() });
         if self.waiting.is_none() {
-            add(format!("{DRIVEN}{id}"), self.driver().map_or(0, |driver| driver.epoch).to_string());
+            add(
+                format!("{DRIVEN}{id}"),
+                self.driver().map_or(0, |driver| driver.epoch).to_string(),
+            );
         }
         if let Some(until_ms) = self.waiting.and_then(|waiting| waiting.until_ms) {
             add(queued_key(&timer_queue(&self.definition), until_ms, id), String::new());
         }
         if let Some(queued) = &self.queued {
-            // The value says since when it is late. One that needs an operator is counted only as that.
-            let since =
-                if self.needs_operator.is_none() { queued.since_ms.to_string() } else { String::new() };
+            // The value says since when it is late. One that needs an operator is counted only as
+            // that.
+            let since = if self.needs_operator.is_none() {
+                queued.since_ms.to_string()
+            } else {
+                String::new()
+            };
             add(
-                queued_key(&format!("{CALLS}{}/{}/", self.definition, queued.call), queued.due_ms, id),
+                queued_key(
+                    &format!("{CALLS}{}/{}/", self.definition, queued.call),
+                    queued.due_ms,
+                    id,
+                ),
                 since,
             );
         }
@@ -97,8 +113,8 @@ impl Saga {
         entries
     }
 
-    /// Parks a stored saga without its driver, and adds the changes of its record and of the index to a commit. The
-    /// commit fails unless the record still has this revision.
+    /// Parks a stored saga without its driver, and adds the changes of its record and of the index
+    /// to a commit. The commit fails unless the record still has this revision.
     pub(crate) fn park_in(
         &mut self,
         commit: &mut Commit,
@@ -110,7 +126,12 @@ impl Saga {
         let listed = self.index_entries();
 
         // No driver has this epoch, so one that still works on the saga gives it up.
-        self.take_over(Driver { node: node.to_owned(), epoch: 0, since_ms: now_ms, after_wait: false });
+        self.take_over(Driver {
+            node: node.to_owned(),
+            epoch: 0,
+            since_ms: now_ms,
+            after_wait: false,
+        });
         self.add_note(now_ms, why.clone());
         self.park(why);
 
@@ -119,16 +140,20 @@ impl Saga {
         commit.conditions.push(Condition { key: key.clone(), revision });
         commit.writes.push(Write::Put { key, value, lease: None });
 
-        // The caller may have changed the record since it was listed, so all new entries are written.
+        // The caller may have changed the record since it was listed, so all new entries are
+        // written.
         let entries = self.index_entries();
         let gone: Vec<IndexEntry> =
             listed.into_iter().filter(|old| entries.iter().all(|new| new.key != old.key)).collect();
         commit.writes.extend(changes(&gone, &entries));
     }
 
-    /// Whether this entry is true for the record. Otherwise, the saga has changed since the entry was read.
+    /// Whether this entry is true for the record. Otherwise, the saga has changed since the entry
+    /// was read.
     pub(crate) fn is_listed_as(&self, entry: &Entry) -> bool {
-        self.index_entries().iter().any(|expected| expected.key == entry.key && expected.value == entry.value)
+        self.index_entries()
+            .iter()
+            .any(|expected| expected.key == entry.key && expected.value == entry.value)
     }
 }
 
@@ -157,7 +182,8 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// The drivers must have been read after an entry below [`DRIVEN`]: its driver has registered before.
+    /// The drivers must have been read after an entry below [`DRIVEN`]: its driver has registered
+    /// before.
     pub(crate) fn verdict(&self, entry: &Entry) -> Verdict {
         let epoch = str::from_utf8(&entry.value).ok().and_then(|text| text.parse().ok());
         let since_ms = match (queue_of(&entry.key), epoch) {
@@ -174,7 +200,8 @@ impl Turns {
 
     /// Whether this driver has this turn at a name. All versions of this program must agree.
     pub(crate) fn is_own(&self, name: &str, turn: u64) -> bool {
-        let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+        let hash =
+            name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
         let rank = (u64::from(hash) + turn).checked_rem(self.drivers.len() as u64);
         rank.is_some_and(|rank| self.drivers[rank as usize] == self.own)
     }
@@ -189,22 +216,31 @@ mod tests {
 
     fn verdicts(key: &str, value: &'static str, now_ms: u64) -> [Verdict; 3] {
         let entry = Entry { key: key.to_owned(), value: value.into(), revision: 1 };
-        [4, 5, 6].map(|driver| Turns { own: driver, drivers: vec![4, 5, 6], now_ms }.verdict(&entry))
+        [4, 5, 6]
+            .map(|driver| Turns { own: driver, drivers: vec![4, 5, 6], now_ms }.verdict(&entry))
     }
 
     #[test]
     fn each_driver_gets_a_turn_at_a_saga_that_nobody_takes() {
         for (key, value) in [(TIMER, ""), (RETRY, "4"), ("sagas/driven/a", "3")] {
-            let takers = [0, 1, 2]
-                .map(|turn| verdicts(key, value, 9_000 + turn * TURN_MS).map(|it| it == Verdict::Take));
-            assert_eq!(takers, [[false, true, false], [false, false, true], [true, false, false]], "{key}");
+            let takers = [0, 1, 2].map(|turn| {
+                verdicts(key, value, 9_000 + turn * TURN_MS).map(|it| it == Verdict::Take)
+            });
+            assert_eq!(
+                takers,
+                [[false, true, false], [false, false, true], [true, false, false]],
+                "{key}"
+            );
         }
     }
 
     #[test]
     fn other_sagas_are_left_alone() {
         assert_eq!(verdicts(TIMER, "", 8_999), [Verdict::NotDue(9_000); 3]);
-        assert_eq!(verdicts("sagas/driven/a", "4", 0), [Verdict::Own, Verdict::Other, Verdict::Other]);
+        assert_eq!(
+            verdicts("sagas/driven/a", "4", 0),
+            [Verdict::Own, Verdict::Other, Verdict::Other]
+        );
     }
 
     #[test]

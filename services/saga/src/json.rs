@@ -1,7 +1,8 @@
 //! JSON whose numbers keep their digits.
 //!
-//! **Problem.** `serde_json::Value` rounds numbers to 64 bits, so a service would get another amount than the client
-//! has sent. **Idea.** A number stays the text that it was. `serde_json` checks the syntax.
+//! **Problem.** `serde_json::Value` rounds numbers to 64 bits, so a service would get another
+//! amount than the client has sent. **Idea.** A number stays the text that it was. `serde_json`
+//! checks the syntax.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
@@ -10,7 +11,8 @@ use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How deeply lists and objects can be nested. Most parsers refuse more than 128 levels, and a record adds some.
+/// How deeply lists and objects can be nested. Most parsers refuse more than 128 levels, and a
+/// record adds some.
 const DEPTH_MAX: usize = 100;
 
 /// A JSON value. Two numbers are equal if they are written in the same way.
@@ -46,8 +48,13 @@ impl Json {
     /// What a webhook or an event contains: JSON, or else a text. Null if it is empty.
     #[must_use]
     pub fn of_message(body: &[u8]) -> Json {
-        let text =
-            |_| if body.is_empty() { Json::Null } else { Json::String(String::from_utf8_lossy(body).into()) };
+        let text = |_| {
+            if body.is_empty() {
+                Json::Null
+            } else {
+                Json::String(String::from_utf8_lossy(body).into())
+            }
+        };
         serde_json::from_slice(body).unwrap_or_else(text)
     }
 }
@@ -75,8 +82,9 @@ fn take(rest: &mut &str, depth: usize) -> Result<Json, String> {
         return take_text(rest).map(Json::String);
     }
     let word;
-    (word, *rest) =
-        rest.split_at(rest.find(|next| is_separator(next) || "]}".contains(next)).unwrap_or(rest.len()));
+    (word, *rest) = rest.split_at(
+        rest.find(|next| is_separator(next) || "]}".contains(next)).unwrap_or(rest.len()),
+    );
     Ok(match word {
         "null" => Json::Null,
         "true" | "false" => Json::Bool(word == "true"),
@@ -112,9 +120,9 @@ impl Serialize for Json {
         match self {
             Json::Null => serializer.serialize_unit(),
             Json::Bool(flag) => serializer.serialize_bool(*flag),
-            Json::Number(digits) => {
-                serde_json::from_str::<&RawValue>(digits).map_err(ser::Error::custom)?.serialize(serializer)
-            }
+            Json::Number(digits) => serde_json::from_str::<&RawValue>(digits)
+                .map_err(ser::Error::custom)?
+                .serialize(serializer),
             Json::String(text) => serializer.serialize_str(text),
             Json::Array(items) => items.serialize(serializer),
             Json::Object(fields) => fields.serialize(serializer),

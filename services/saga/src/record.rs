@@ -1,7 +1,7 @@
 //! The record of a saga, and how it changes.
 //!
-//! It contains everything that another node needs to continue. Its size is limited by the definition, however often a
-//! service is called.
+//! It contains everything that another node needs to continue. Its size is limited by the
+//! definition, however often a service is called.
 
 mod driver;
 mod failures;
@@ -29,7 +29,8 @@ const NOTES_MAX: usize = 32;
 const RESTORED: &str = "restored from a backup: its services may know more than this record. Compare them, and then \
                         resume or cancel it";
 /// Another text, so that resuming all restored sagas does not end an operator's pause.
-const RESTORED_PAUSED: &str = "paused before a restore: its services may know more than this record";
+const RESTORED_PAUSED: &str =
+    "paused before a restore: its services may know more than this record";
 
 /// A saga. Times are Unix times of the node that drove it then.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize, JsonSchema)]
@@ -56,17 +57,19 @@ pub struct Saga {
     /// An operator has paused it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused: bool,
-    /// It is paused because a node has crashed at it, or after a restore. No node drives it until an operator
-    /// changes it.
+    /// It is paused because a node has crashed at it, or after a restore. No node drives it until
+    /// an operator changes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     parked: bool,
-    /// It is parked because of a restore. It stays so until an operator resumes it, or has it undone.
+    /// It is parked because of a restore. It stays so until an operator resumes it, or has it
+    /// undone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) restored: bool,
     /// The store in which it runs. In any other one, it has been restored or copied.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) store: String,
-    /// It was restored once. No time limit undoes it, because its services may have completed it after the backup.
+    /// It was restored once. No time limit undoes it, because its services may have completed it
+    /// after the backup.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_restored: bool,
     /// It waits in the store, without a driver.
@@ -75,7 +78,8 @@ pub struct Saga {
     /// While it waits: its place in the queue of a call, if it waits for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queued: Option<Queued>,
-    /// While it waits: certainly no service has got a request for the current step, or for a later one.
+    /// While it waits: certainly no service has got a request for the current step, or for a later
+    /// one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unreached: bool,
     /// The user who started it, if access control was enabled.
@@ -125,7 +129,8 @@ quorate_types::named! {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Waiting {
-    /// When it continues at the latest. Without it, it waits for a signal, an operator or its next call.
+    /// When it continues at the latest. Without it, it waits for a signal, an operator or its next
+    /// call.
     pub until_ms: Option<u64>,
 }
 
@@ -224,15 +229,17 @@ impl Saga {
         saga
     }
 
-    /// Tells it from earlier and later sagas with the same id. It consists of the time of its start, and the epoch
-    /// of the driver that started it: a driver starts no two sagas with one id in the same millisecond.
+    /// Tells it from earlier and later sagas with the same id. It consists of the time of its
+    /// start, and the epoch of the driver that started it: a driver starts no two sagas with one id
+    /// in the same millisecond.
     #[must_use]
     pub fn run(&self) -> String {
         let first_epoch = self.drivers.first().map_or(0, |driver| driver.epoch);
         format!("{:x}-{first_epoch:x}", self.created_at_ms)
     }
 
-    /// Whether a start with this definition and input is the one that created this saga, or a repetition of it.
+    /// Whether a start with this definition and input is the one that created this saga, or a
+    /// repetition of it.
     #[must_use]
     pub fn is_started_by(&self, definition: &str, input: &Json) -> bool {
         self.definition == definition && self.started_with() == input
@@ -255,12 +262,13 @@ impl Saga {
         matches!(self.status, Status::Completed | Status::Compensated)
     }
 
-    /// The step whose service is called, as far as the record says. While the saga is undone, that is known once the
-    /// first attempt has failed.
+    /// The step whose service is called, as far as the record says. While the saga is undone, that
+    /// is known once the first attempt has failed.
     #[must_use]
     pub fn current_step(&self) -> Option<&StepRecord> {
         let is_called = |step: &&StepRecord| step.state == StepState::Started;
-        let is_being_undone = |step: &&StepRecord| step.state.needs_undo() && step.undo_attempts > 0;
+        let is_being_undone =
+            |step: &&StepRecord| step.state.needs_undo() && step.undo_attempts > 0;
         self.steps.iter().find(is_called).or_else(|| self.steps.iter().rev().find(is_being_undone))
     }
 
@@ -285,7 +293,12 @@ impl Saga {
 
     /// About how much memory its inputs, results and notes need.
     pub(crate) fn memory_len_bytes(&self) -> usize {
-        let values = self.steps.iter().map(|step| &step.result).chain([&self.input]).chain(&self.first_input);
+        let values = self
+            .steps
+            .iter()
+            .map(|step| &step.result)
+            .chain([&self.input])
+            .chain(&self.first_input);
         let signals = self.signals.values().map(Signal::memory_len_bytes);
         let notes = self.notes.iter().map(|note| note.text.len());
         values.map(memory_len_bytes).chain(signals).chain(notes).sum()
@@ -322,10 +335,11 @@ impl Saga {
         self.is_unreached = false;
     }
 
-    /// Its record has come into this store by a restore or a copy. Returns the reason for parking it.
+    /// Its record has come into this store by a restore or a copy. Returns the reason for parking
+    /// it.
     pub(crate) fn on_restored(&mut self, store: &str) -> String {
-        let was_paused =
-            self.paused && (!self.restored || self.needs_operator.as_deref() == Some(RESTORED_PAUSED));
+        let was_paused = self.paused
+            && (!self.restored || self.needs_operator.as_deref() == Some(RESTORED_PAUSED));
         store.clone_into(&mut self.store);
         self.restored = true;
         self.was_restored = true;
@@ -356,7 +370,8 @@ impl Saga {
         self.notes.push(Note { at_ms, text });
     }
 
-    /// The next call; none if the saga has ended. A step whose outcome is unknown is always called again first.
+    /// The next call; none if the saga has ended. A step whose outcome is unknown is always called
+    /// again first.
     pub(crate) fn next(&self, definition: &Definition) -> Option<(usize, Operation)> {
         let mut started = self.steps.iter().position(|step| step.state == StepState::Started);
         bug!(UNDO_BEFORE_OUTCOME, {
@@ -370,7 +385,8 @@ impl Saga {
         if self.status != Status::Compensating {
             return None;
         }
-        let undo = |at: &usize| self.steps[*at].state.needs_undo() && definition.steps[*at].undo.is_some();
+        let undo =
+            |at: &usize| self.steps[*at].state.needs_undo() && definition.steps[*at].undo.is_some();
         (0..self.steps.len()).rev().find(undo).map(|at| (at, Operation::Compensation))
     }
 
@@ -402,7 +418,8 @@ impl Saga {
 
     /// A service has refused an action, so all earlier steps are undone.
     pub(crate) fn on_refused(&mut self, definition: &Definition, at: usize, why: &str, at_ms: u64) {
-        // A service responds to a repeated call as it did to the first one. So no driver ever came further.
+        // A service responds to a repeated call as it did to the first one. So no driver ever came
+        // further.
         let why = format!("{} refused: {why}", self.steps[at].name);
         self.fail_step(definition, at, StepState::Refused, why, at_ms);
     }
@@ -424,8 +441,8 @@ impl Saga {
         self.fail_step(definition, at, state, why, at_ms);
     }
 
-    /// An operator says that the started step did not happen, and that the steps in `undone` were undone by hand. The
-    /// services undo the others.
+    /// An operator says that the started step did not happen, and that the steps in `undone` were
+    /// undone by hand. The services undo the others.
     ///
     /// # Errors
     /// If that would leave something half done. Nothing was changed.
@@ -447,7 +464,14 @@ impl Saga {
         Ok(())
     }
 
-    fn fail_step(&mut self, definition: &Definition, at: usize, state: StepState, why: String, at_ms: u64) {
+    fn fail_step(
+        &mut self,
+        definition: &Definition,
+        at: usize,
+        state: StepState,
+        why: String,
+        at_ms: u64,
+    ) {
         let step = &mut self.steps[at];
         assert_eq!(step.state, StepState::Started, "only a started step can fail");
         step.state = state;
@@ -465,8 +489,9 @@ impl Saga {
         self.steps.iter().any(|step| step.state == StepState::Ready)
     }
 
-    /// Whether its driver calls the steps that are ready without changing this record. After a failure or a change of
-    /// drivers, each call has a record of its own, so that operators can interfere.
+    /// Whether its driver calls the steps that are ready without changing this record. After a
+    /// failure or a change of drivers, each call has a record of its own, so that operators can
+    /// interfere.
     pub(crate) fn runs_ahead(&self) -> bool {
         self.may_be_ahead()
             && self.waiting.is_none()
@@ -478,14 +503,15 @@ impl Saga {
         self.steps.get(at).is_some_and(|step| step.state == StepState::Ready)
     }
 
-    /// The steps that are ready were certainly not called, and will not be called before another record.
+    /// The steps that are ready were certainly not called, and will not be called before another
+    /// record.
     pub(crate) fn plan_later_steps(&mut self) {
         let ready = self.steps.iter_mut().filter(|step| step.state == StepState::Ready);
         ready.for_each(|step| step.state = StepState::Planned);
     }
 
-    /// Whether it can still be undone without asking the pivot's service. `is_unreached`: the services of the started
-    /// step and of later ones certainly got no request.
+    /// Whether it can still be undone without asking the pivot's service. `is_unreached`: the
+    /// services of the started step and of later ones certainly got no request.
     pub(crate) fn may_be_abandoned(&self, definition: &Definition, is_unreached: bool) -> bool {
         let is_uncalled = |step: &StepRecord| match step.state {
             StepState::Started | StepState::Ready => is_unreached,
@@ -498,7 +524,13 @@ impl Saga {
     }
 
     /// Undoes it from here on. `is_unreached` is the same as for [`Saga::may_be_abandoned`].
-    pub(crate) fn abandon(&mut self, definition: &Definition, why: String, is_unreached: bool, at_ms: u64) {
+    pub(crate) fn abandon(
+        &mut self,
+        definition: &Definition,
+        why: String,
+        is_unreached: bool,
+        at_ms: u64,
+    ) {
         assert!(self.may_be_abandoned(definition, is_unreached), "its pivot may have succeeded");
         self.reason = Some(why);
         self.status = Status::Compensating;
@@ -515,15 +547,22 @@ impl Saga {
     fn advance(&mut self, definition: &Definition, at_ms: u64) {
         match self.status {
             Status::Running => self.start_next(definition, at_ms),
-            Status::Compensating if self.next(definition).is_none() => self.report_failure(definition, at_ms),
+            Status::Compensating if self.next(definition).is_none() => {
+                self.report_failure(definition, at_ms)
+            }
             _ => {}
         }
     }
 
     /// Everything is undone. Starts the step for that case, or ends the saga if none is left.
     fn report_failure(&mut self, definition: &Definition, at_ms: u64) {
-        let is_for_failure = definition.steps.last().is_some_and(|step| step.kind == Kind::OnFailure);
-        match self.steps.last_mut().filter(|step| is_for_failure && step.state == StepState::Planned) {
+        let is_for_failure =
+            definition.steps.last().is_some_and(|step| step.kind == Kind::OnFailure);
+        match self
+            .steps
+            .last_mut()
+            .filter(|step| is_for_failure && step.state == StepState::Planned)
+        {
             Some(step) => {
                 step.state = StepState::Started;
                 step.started_at_ms = Some(at_ms);
@@ -534,7 +573,8 @@ impl Saga {
 
     /// Starts the next steps whose conditions hold, unless an earlier one is still started.
     fn start_next(&mut self, definition: &Definition, at_ms: u64) {
-        let is_open = |step: &StepRecord| !matches!(step.state, StepState::Done | StepState::Skipped);
+        let is_open =
+            |step: &StepRecord| !matches!(step.state, StepState::Done | StepState::Skipped);
         while let Some(first) = self.steps.iter().position(is_open) {
             if !matches!(self.steps[first].state, StepState::Planned | StepState::Ready) {
                 return;
@@ -549,8 +589,9 @@ impl Saga {
                 // A refusal that came early was acknowledged, so it must take effect.
                 let is_refused = planned.kind == Kind::Wait
                     && matches!(self.signals.get(&planned.name), Some(Signal::Refused(_)));
-                let is_skipped =
-                    planned.has_condition() && !is_refused && planned.is_skipped(&self.values(), &|_| true);
+                let is_skipped = planned.has_condition()
+                    && !is_refused
+                    && planned.is_skipped(&self.values(), &|_| true);
                 let step = &mut self.steps[at];
                 if is_skipped {
                     step.state = StepState::Skipped;
@@ -567,7 +608,9 @@ impl Saga {
                     }
                 }
             }
-            if definition.steps[first].kind == Kind::Wait && self.steps[first].state == StepState::Started {
+            if definition.steps[first].kind == Kind::Wait
+                && self.steps[first].state == StepState::Started
+            {
                 return self.take_early_signal(definition, first, at_ms);
             }
         }
@@ -661,7 +704,10 @@ mod tests {
         act(&definition, &mut saga, (1, Operation::Compensation));
         assert_eq!(saga.status, Status::Compensated);
         let states: Vec<StepState> = saga.steps.iter().map(|step| step.state).collect();
-        assert_eq!(states, [StepState::Done, StepState::Undone, StepState::Refused, StepState::Planned]);
+        assert_eq!(
+            states,
+            [StepState::Done, StepState::Undone, StepState::Refused, StepState::Planned]
+        );
     }
 
     #[test]

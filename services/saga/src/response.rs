@@ -37,7 +37,8 @@ pub enum CallResult {
 }
 
 impl CallResult {
-    /// Whether the service says that it has undone this step. Only a saga from a backup does not know that.
+    /// Whether the service says that it has undone this step. Only a saga from a backup does not
+    /// know that.
     pub(crate) fn is_undone(&self) -> bool {
         let is_meant = |body: &Json| body.get("type").and_then(Json::as_str) == Some(STEP_UNDONE);
         matches!(self, CallResult::Response { status: 410, body, .. } if is_meant(body))
@@ -93,7 +94,13 @@ impl Unknown {
     }
 
     pub(crate) fn blocked(why: String, retry_after: Duration) -> Unknown {
-        Unknown { why, retry_after: Some(retry_after), is_unreached: true, is_bug: false, is_blocked: true }
+        Unknown {
+            why,
+            retry_after: Some(retry_after),
+            is_unreached: true,
+            is_bug: false,
+            is_blocked: true,
+        }
     }
 }
 
@@ -128,7 +135,9 @@ pub(crate) fn meaning(
         }
         200..=299 => ResponseKind::Done(body),
         _ if is_refused => ResponseKind::Refused(describe(status, &body)),
-        408 | 409 | 425 | 429 | 500..=599 => unknown(describe(status, &body), retry_after, false, false),
+        408 | 409 | 425 | 429 | 500..=599 => {
+            unknown(describe(status, &body), retry_after, false, false)
+        }
         _ => unknown(describe(status, &body), retry_after, false, true),
     }
 }
@@ -166,7 +175,8 @@ mod tests {
             serde_json::from_str(include_str!("../participant/responses.json")).unwrap();
         for case in table["cases"].as_array().unwrap() {
             let status = case["status"].as_u64().unwrap() as u16;
-            let found = meaning_of(status, case["body"].clone().into(), case["refusals"].as_str().unwrap());
+            let found =
+                meaning_of(status, case["body"].clone().into(), case["refusals"].as_str().unwrap());
             assert_eq!(found, case["meaning"], "{case}");
         }
     }

@@ -1,4 +1,5 @@
-//! Limits for everything that others put into a record, so that every store accepts it: etcd allows 1.5 MiB.
+//! Limits for everything that others put into a record, so that every store accepts it: etcd allows
+//! 1.5 MiB.
 
 use crate::json::Json;
 use std::io::{self, Write};
@@ -35,7 +36,8 @@ pub(crate) fn is_longer(value: &Json, len_max_bytes: usize) -> bool {
 
 /// About how much memory a value needs. That can be a hundred times its length as JSON.
 pub(crate) fn memory_len_bytes(value: &Json) -> usize {
-    let field = |(name, value): (&String, &Json)| ITEM_LEN_BYTES + name.len() + memory_len_bytes(value);
+    let field =
+        |(name, value): (&String, &Json)| ITEM_LEN_BYTES + name.len() + memory_len_bytes(value);
     ITEM_LEN_BYTES
         + match value {
             Json::String(text) => text.len(),
@@ -66,6 +68,9 @@ mod tests {
     fn a_character_is_not_cut() {
         assert_eq!(shortened("é"), "é");
         assert_eq!(shortened(&"é".repeat(TEXT_LEN_MAX_BYTES)).len(), TEXT_LEN_MAX_BYTES);
-        assert_eq!(shortened(&format!("x{}", "é".repeat(TEXT_LEN_MAX_BYTES))).len(), TEXT_LEN_MAX_BYTES - 1);
+        assert_eq!(
+            shortened(&format!("x{}", "é".repeat(TEXT_LEN_MAX_BYTES))).len(),
+            TEXT_LEN_MAX_BYTES - 1
+        );
     }
 }

@@ -40,7 +40,8 @@ pub struct StepRecord {
 pub enum StepState {
     /// It was not called.
     Planned,
-    /// It is called as soon as the earlier steps are done, without another record. So it may have been called.
+    /// It is called as soon as the earlier steps are done, without another record. So it may have
+    /// been called.
     Ready,
     /// It may have been called, and its outcome is unknown.
     Started,

@@ -1,4 +1,5 @@
-//! Placeholders in URLs and request bodies: `{input.order}`, or `{reserve.id}` for the result of an earlier step.
+//! Placeholders in URLs and request bodies: `{input.order}`, or `{reserve.id}` for the result of an
+//! earlier step.
 
 use crate::json::Json;
 use crate::sizes::{VALUE_LEN_MAX_BYTES, memory_len_bytes};
@@ -101,7 +102,8 @@ pub(crate) fn lone_path(text: &str) -> Option<&str> {
     if let [Part::Path(path)] = parts(text).ok()?[..] { Some(path) } else { None }
 }
 
-/// The memory of the values for `paths`. Those without a value do not count. `None` if it is too much.
+/// The memory of the values for `paths`. Those without a value do not count. `None` if it is too
+/// much.
 pub(crate) fn filled_len_bytes(paths: &[&str], scope: &impl Scope) -> Option<usize> {
     let mut values = paths.iter().filter_map(|path| scope.find(path));
     values.try_fold(0, |sum, value| {
@@ -111,8 +113,9 @@ pub(crate) fn filled_len_bytes(paths: &[&str], scope: &impl Scope) -> Option<usi
 
 /// A short template can repeat a long value thousands of times.
 fn check_len(paths: Result<Vec<&str>, Unclosed>, scope: &impl Scope) -> Result<(), String> {
-    let too_much =
-        || format!("the values for the placeholders need more than {} MiB", VALUE_LEN_MAX_BYTES >> 20);
+    let too_much = || {
+        format!("the values for the placeholders need more than {} MiB", VALUE_LEN_MAX_BYTES >> 20)
+    };
     filled_len_bytes(&paths.unwrap_or_default(), scope).map(drop).ok_or_else(too_much)
 }
 
@@ -128,7 +131,9 @@ pub(crate) fn url(text: &str, scope: &impl Scope) -> Result<String, String> {
             Part::Text(text) => url.push_str(text),
             Part::Path(path) => match plain(path, scope)?.as_str() {
                 // Servers read them as a way out of the path that the definition names.
-                "." | ".." => return Err(format!("{{{path}}} is dots, which a URL cannot contain")),
+                "." | ".." => {
+                    return Err(format!("{{{path}}} is dots, which a URL cannot contain"));
+                }
                 text => escape(&mut url, text),
             },
         }
@@ -153,7 +158,8 @@ fn filled_text(text: &str, scope: &impl Scope) -> Result<String, String> {
     parts(text).unwrap_or_default().iter().map(part).collect()
 }
 
-/// Replaces the placeholders in a JSON value. A text that is only a placeholder becomes the value itself, of any type.
+/// Replaces the placeholders in a JSON value. A text that is only a placeholder becomes the value
+/// itself, of any type.
 ///
 /// # Errors
 /// What has no value, or that the values are too large.
@@ -234,7 +240,9 @@ pub(crate) fn plain(path: &str, scope: &impl Scope) -> Result<String, String> {
 fn escape(url: &mut String, text: &str) {
     for byte in text.bytes() {
         match byte {
-            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => url.push(char::from(byte)),
+            b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => {
+                url.push(char::from(byte))
+            }
             other => write!(url, "%{other:02X}").expect("a string takes everything"),
         }
     }
@@ -242,7 +250,9 @@ fn escape(url: &mut String, text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{HeaderPart, Scope, SingleRoot, Unclosed, header, paths, paths_of_value, url, value};
+    use super::{
+        HeaderPart, Scope, SingleRoot, Unclosed, header, paths, paths_of_value, url, value,
+    };
     use crate::json::Json;
     use serde_json::json;
 
@@ -260,8 +270,9 @@ mod tests {
 
     #[test]
     fn placeholders_are_replaced_and_escaped() {
-        let scope =
-            all(json!({"input": {"order": "a/b", "lines": [{"count": 3}], "none": null, "up": ".."}}));
+        let scope = all(
+            json!({"input": {"order": "a/b", "lines": [{"count": 3}], "none": null, "up": ".."}}),
+        );
         let check = |text: &str, expect: Result<&str, &str>| {
             assert_eq!(url(text, &scope).as_deref().map_err(String::as_str), expect, "{text}");
         };
@@ -277,7 +288,8 @@ mod tests {
     #[test]
     fn a_lone_placeholder_keeps_its_type() {
         let scope = all(json!({"input": {"amount": 5, "name": "ann"}}));
-        let template = json!({"sum": "{input.amount}", "text": ["{input.name} pays {input.amount}"], "n": 1});
+        let template =
+            json!({"sum": "{input.amount}", "text": ["{input.name} pays {input.amount}"], "n": 1});
         let expect = json!({"sum": 5, "text": ["ann pays 5"], "n": 1});
         assert_eq!(value(&template, &scope), Ok(expect.into()));
         assert_eq!(value(&json!("{input}"), &scope), Ok(scope.0.get("input").unwrap().clone()));
@@ -287,8 +299,14 @@ mod tests {
     #[test]
     fn one_root_is_checked_before_the_others_are_known() {
         let scope = SingleRoot { root: "a", value: &json!({"id": 7, "list": []}).into() };
-        assert_eq!(url("http://a/{a.id}/{b.id}/{input.x.y}", &scope), Ok("http://a/7/true/true".to_owned()));
-        assert_eq!(url("http://a/{b.id}/{a.name}", &scope), Err("{a.name} has no value".to_owned()));
+        assert_eq!(
+            url("http://a/{a.id}/{b.id}/{input.x.y}", &scope),
+            Ok("http://a/7/true/true".to_owned())
+        );
+        assert_eq!(
+            url("http://a/{b.id}/{a.name}", &scope),
+            Err("{a.name} has no value".to_owned())
+        );
         assert!(url("http://a/{a.list}", &scope).is_err());
     }
 
@@ -305,7 +323,8 @@ mod tests {
     #[test]
     fn an_input_can_neither_name_a_secret_nor_add_a_header() {
         let scope = all(json!({"input": {"trick": "{secret.key}", "lines": "a\r\nhost: b"}}));
-        let expect = [HeaderPart::Secret("key".to_owned()), HeaderPart::Text("{secret.key}".to_owned())];
+        let expect =
+            [HeaderPart::Secret("key".to_owned()), HeaderPart::Text("{secret.key}".to_owned())];
         assert_eq!(header("{secret.key}{input.trick}", &scope).unwrap(), expect);
         assert!(header("{input.lines}", &scope).is_err());
     }

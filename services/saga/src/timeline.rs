@@ -13,7 +13,8 @@ pub struct Moment {
 }
 
 impl Saga {
-    /// Its events. Clocks of different nodes can differ, so the order is approximate around a change of drivers.
+    /// Its events. Clocks of different nodes can differ, so the order is approximate around a
+    /// change of drivers.
     #[must_use]
     pub fn timeline(&self) -> Vec<Moment> {
         let mut events = Vec::new();
@@ -84,8 +85,11 @@ mod tests {
             "input": {}
         }"#;
         let saga: Saga = serde_json::from_str(text).expect("a record");
-        let lines: Vec<String> =
-            saga.timeline().iter().map(|moment| format!("{} {}", moment.after_ms, moment.text)).collect();
+        let lines: Vec<String> = saga
+            .timeline()
+            .iter()
+            .map(|moment| format!("{} {}", moment.after_ms, moment.text))
+            .collect();
         let expect = [
             "0 n1 starts it",
             "0 reserve: started",

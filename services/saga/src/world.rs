@@ -1,6 +1,7 @@
-//! A small deterministic world for coordinators: virtual time, one record store, and three services that keep what they
-//! did. Nodes crash and stall; requests, responses and commits are lost, late or repeated. In the end, everything works
-//! again, and every saga must have happened completely or not at all.
+//! A small deterministic world for coordinators: virtual time, one record store, and three services
+//! that keep what they did. Nodes crash and stall; requests, responses and commits are lost, late
+//! or repeated. In the end, everything works again, and every saga must have happened completely or
+//! not at all.
 
 mod services;
 
@@ -29,19 +30,21 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 const SEEDS: u64 = 100;
-/// Seeds that found a bug once: a late commit replaced the record of calls that were made since, or created a saga that
-/// its driver had forgotten, or said that a service was never reached. An order after a refused commit left the index
-/// behind.
+/// Seeds that found a bug once: a late commit replaced the record of calls that were made since, or
+/// created a saga that its driver had forgotten, or said that a service was never reached. An order
+/// after a refused commit left the index behind.
 const FOUND: [u64; 10] = [251, 523, 570, 783, 789, 1045, 1307, 5830, 6637, 30_492];
 /// From this seed on, operators also say that steps did not happen.
 const DECLARED: u64 = 10_000;
 /// From this seed on, two steps of each saga run at the same time.
 const PARALLEL: u64 = 20_000;
-/// From this seed on, each saga waits for a timer, and for a signal with the outcome of its payment.
+/// From this seed on, each saga waits for a timer, and for a signal with the outcome of its
+/// payment.
 const WAITING: u64 = 30_000;
 /// From this seed on, the payment service is down for seconds, so that retries wait in the store.
 const OUTAGES: u64 = 40_000;
-/// From this seed on, a reservation has two attempts, and a saga that is undone tells the order service.
+/// From this seed on, a reservation has two attempts, and a saga that is undone tells the order
+/// service.
 const LIMITED: u64 = 50_000;
 const NODES: usize = 3;
 const SAGAS: usize = 6;
@@ -76,7 +79,8 @@ const ORDER: &str = r#"
 "#;
 
 static DEFINITIONS: LazyLock<[Definition; 5]> = LazyLock::new(|| {
-    [ORDER, &express(), &bundle(), &delayed(), &limited()].map(|text| Definition::parse(text).expect("valid"))
+    [ORDER, &express(), &bundle(), &delayed(), &limited()]
+        .map(|text| Definition::parse(text).expect("valid"))
 });
 
 /// A definition without a deadline, so that drivers save less.
@@ -101,7 +105,10 @@ fn bundle() -> String {
 /// A definition with a timer, whose payment service sends a signal.
 fn delayed() -> String {
     let timer = "name = \"think\"\nkind = \"wait\"\nwait_s = 1\n[[step]]\nname = \"charge\"\nsignal = true\nwait_s = 2";
-    ORDER.replace("name = \"charge\"", timer).replace("= 1000", "= 3000").replace("\"order\"", "\"delayed\"")
+    ORDER
+        .replace("name = \"charge\"", timer)
+        .replace("= 1000", "= 3000")
+        .replace("\"order\"", "\"delayed\"")
 }
 
 /// A definition with a limit on attempts, and a step for its failure.
@@ -317,7 +324,10 @@ impl World {
                     .entry(&running_key(&id))
                     .or_else(|| self.record_store.entry(&ended_key(&id)));
                 let found = entry.map(|entry| (record(&entry.value), entry.revision));
-                self.after(1, Event::Input { node, incarnation, input: Input::Loaded { id, found } });
+                self.after(
+                    1,
+                    Event::Input { node, incarnation, input: Input::Loaded { id, found } },
+                );
             }
             Event::Request { node, incarnation, call, has_response } => {
                 let saga = call.saga.clone();
@@ -344,7 +354,11 @@ impl World {
     /// The signal can be lost, come twice, or overtake the response.
     fn signal(&mut self, call: &crate::coordinator::ServiceCall, response: &CallResult) {
         let signal = match response {
-            _ if !self.is_waiting || (&*call.step, call.operation) != ("charge", Operation::Action) => return,
+            _ if !self.is_waiting
+                || (&*call.step, call.operation) != ("charge", Operation::Action) =>
+            {
+                return;
+            }
             CallResult::Response { status: 200, body, .. } => Signal::Done(body.clone()),
             _ => return,
         };
@@ -426,19 +440,24 @@ impl World {
         self.after(1, Event::Input { node, incarnation, input });
     }
 
-    /// The operator first makes sure that the service will never carry out the step, and then repeats the order until
-    /// the saga knows it.
+    /// The operator first makes sure that the service will never carry out the step, and then
+    /// repeats the order until the saga knows it.
     fn on_declare(&mut self) {
         let pause = self.rng.between(10, 1_000);
         self.after(pause, Event::Declare);
         let Some((saga, revision)) = self.any_running() else { return };
-        let step =
-            saga.current_step().filter(|step| step.state == StepState::Started && step.name != "reject");
+        let step = saga
+            .current_step()
+            .filter(|step| step.state == StepState::Started && step.name != "reject");
         let Some(step) = step.map(|step| step.name.clone()) else { return };
         let may_begin = self.fails(4);
         if self.services.declare_undone(&saga.id, &step, may_begin) {
             let undone = if step == "confirm" { vec!["charge".to_owned()] } else { Vec::new() };
-            self.order(saga, revision, Order::NotDone { step, reason: "a test".to_owned(), undone });
+            self.order(
+                saga,
+                revision,
+                Order::NotDone { step, reason: "a test".to_owned(), undone },
+            );
         }
     }
 
@@ -458,7 +477,8 @@ impl World {
                 }
                 // The client tries again.
                 Effect::Saved {
-                    refusal: Some(Refusal::Locked | Refusal::Busy | Refusal::Store(_)), ..
+                    refusal: Some(Refusal::Locked | Refusal::Busy | Refusal::Store(_)),
+                    ..
                 } => {}
                 Effect::Saved { refusal, .. } => panic!("{refusal:?}"),
                 Effect::Ended(_) | Effect::Released { .. } => {}
@@ -477,7 +497,8 @@ impl World {
             return self.after(pause, Event::Input { node, incarnation, input });
         }
         if self.fails(12) {
-            return self.after(pause, Event::Input { node, incarnation, input: Input::NotCommitted });
+            return self
+                .after(pause, Event::Input { node, incarnation, input: Input::NotCommitted });
         }
         let is_reported = !self.fails(12);
         if !is_reported {
@@ -489,10 +510,12 @@ impl World {
     }
 
     fn on_call(&mut self, node: usize, incarnation: u64, call: crate::coordinator::ServiceCall) {
-        let respond = |response| Input::Responded { saga: call.saga.clone(), call: call.number, response };
+        let respond =
+            |response| Input::Responded { saga: call.saga.clone(), call: call.number, response };
         // The service is up for one second of eight.
-        let is_down =
-            self.has_outages && call.step == "charge" && !(self.now.0 / 1_000_000_000).is_multiple_of(8);
+        let is_down = self.has_outages
+            && call.step == "charge"
+            && !(self.now.0 / 1_000_000_000).is_multiple_of(8);
         if (is_down && self.now < HEALED) || self.fails(6) {
             let input = respond(CallResult::Unreached("refused".to_owned()));
             return self.after(1, Event::Input { node, incarnation, input });
@@ -504,7 +527,10 @@ impl World {
         }
         if self.fails(8) {
             let late = self.rng.below(5_000);
-            self.after(late, Event::Request { node, incarnation, call: call.clone(), has_response: false });
+            self.after(
+                late,
+                Event::Request { node, incarnation, call: call.clone(), has_response: false },
+            );
         }
         if has_response || self.rng.chance(1, 2) {
             let pause = self.rng.between(1, 50);
@@ -514,17 +540,27 @@ impl World {
 
     fn on_sweep(&mut self, node: usize, incarnation: u64) {
         self.after(500, Event::Sweep { node, incarnation });
-        let entries =
-            [DRIVEN, DUE, CALLS].map(|prefix| self.record_store.entries(prefix, "", usize::MAX)).concat();
-        let drivers =
-            self.record_store.entries(DRIVERS, "", usize::MAX).iter().map(|entry| entry.revision).collect();
-        let own = self.record_store.entry(&driver_key(&node.to_string())).map_or(0, |entry| entry.revision);
+        let entries = [DRIVEN, DUE, CALLS]
+            .map(|prefix| self.record_store.entries(prefix, "", usize::MAX))
+            .concat();
+        let drivers = self
+            .record_store
+            .entries(DRIVERS, "", usize::MAX)
+            .iter()
+            .map(|entry| entry.revision)
+            .collect();
+        let own = self
+            .record_store
+            .entry(&driver_key(&node.to_string()))
+            .map_or(0, |entry| entry.revision);
         // The clocks differ, so turns overlap.
         let turns = Turns { own, drivers, now_ms: self.now.0 / 1_000_000 + 400 * node as u64 };
-        for entry in
-            entries.iter().filter(|entry| matches!(turns.verdict(entry), Verdict::Own | Verdict::Take))
+        for entry in entries
+            .iter()
+            .filter(|entry| matches!(turns.verdict(entry), Verdict::Own | Verdict::Take))
         {
-            let found = self.record_store.entry(&running_key(id_of(entry))).expect("the index is true");
+            let found =
+                self.record_store.entry(&running_key(id_of(entry))).expect("the index is true");
             if !self.nodes[node].coordinator.drives(id_of(entry)) {
                 let input = Input::Orphan { saga: record(&found.value), revision: found.revision };
                 let pause = self.rng.below(30);
@@ -567,13 +603,22 @@ impl World {
         assert_eq!(ended.len(), SAGAS, "every saga has ended once");
         for entry in ended {
             let saga = record(&entry.value);
-            let steps = ["reserve", "charge", "confirm"].map(|step| self.services.is_done(&saga.id, step));
+            let steps =
+                ["reserve", "charge", "confirm"].map(|step| self.services.is_done(&saga.id, step));
             let expect = [saga.status == Status::Completed; 3];
             assert_eq!(steps, expect, "{saga:?}");
             let is_rejected = self.services.is_done(&saga.id, "reject");
-            assert_eq!(is_rejected, self.is_limited && saga.status == Status::Compensated, "{saga:?}");
+            assert_eq!(
+                is_rejected,
+                self.is_limited && saga.status == Status::Compensated,
+                "{saga:?}"
+            );
             let is_insured = self.services.is_done(&saga.id, "insure");
-            assert_eq!(is_insured, self.is_parallel && saga.status == Status::Completed, "{saga:?}");
+            assert_eq!(
+                is_insured,
+                self.is_parallel && saga.status == Status::Completed,
+                "{saga:?}"
+            );
         }
     }
 }

@@ -50,7 +50,10 @@ async fn service() -> (SocketAddr, Calls) {
     (address, calls)
 }
 
-async fn respond(calls: &Calls, request: Request<Incoming>) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn respond(
+    calls: &Calls,
+    request: Request<Incoming>,
+) -> Result<Response<Full<Bytes>>, Infallible> {
     let operation = request.headers()["saga-operation"].to_str().unwrap();
     calls.lock().unwrap().push(format!("{operation} {}", request.uri()));
     let mut response = Response::new(Full::new(Bytes::from(r#"{"id": 7}"#)));
@@ -59,7 +62,8 @@ async fn respond(calls: &Calls, request: Request<Incoming>) -> Result<Response<F
         *response.body_mut() = Full::default();
     } else if request.uri().path() == "/full" {
         *response.status_mut() = StatusCode::CONFLICT;
-        *response.body_mut() = Full::new(Bytes::from(r#"{"type": "full", "title": "no seat is left"}"#));
+        *response.body_mut() =
+            Full::new(Bytes::from(r#"{"type": "full", "title": "no seat is left"}"#));
     }
     Ok(response)
 }
@@ -129,8 +133,14 @@ async fn a_refused_step_undoes_the_earlier_ones() {
     let sagas = sagas(MemoryRecordStore::default(), address, "full").await;
     let started = sagas.begin("trip", None, city("Oslo"), WAIT, None).await.unwrap();
     let saga = started.saga.unwrap();
-    assert_eq!(saga.reason.as_deref(), Some("flight refused: no seat is left (full, HTTP status 409)"));
-    assert_eq!(*calls.lock().unwrap(), ["action /hotels/Oslo", "action /full", "compensation /cancel/7"]);
+    assert_eq!(
+        saga.reason.as_deref(),
+        Some("flight refused: no seat is left (full, HTTP status 409)")
+    );
+    assert_eq!(
+        *calls.lock().unwrap(),
+        ["action /hotels/Oslo", "action /full", "compensation /cancel/7"]
+    );
     let undone = Filter { status: Some(Status::Compensated), ..Filter::default() };
     assert_eq!(list(&sagas, &undone).await, [saga]);
     let stuck = Filter { needs_operator: true, ..Filter::default() };
@@ -177,7 +187,9 @@ async fn many_sagas_are_found_and_changed_in_pages() {
     let mut pages = Vec::new();
     while pages.len() < 3 {
         let query = format!("operation=done&{stuck}&limit=10&after={after}");
-        let page = send_request("POST", &query, r#"{"step": "flight", "reason": "booked by phone"}"#).await;
+        let page =
+            send_request("POST", &query, r#"{"step": "flight", "reason": "booked by phone"}"#)
+                .await;
         assert_eq!(page["refused"], json!([]));
         pages.push(page["changed"].as_u64().unwrap());
         after = page["next"].as_str().unwrap_or_default().to_owned();
@@ -197,8 +209,11 @@ async fn many_sagas_are_found_and_changed_in_pages() {
 async fn an_id_and_a_stuck_saga_are_found_behind_any_number_of_others() {
     let (address, _) = service().await;
     let record_store = MemoryRecordStore::default();
-    let other =
-        |number| Write::Put { key: running_key(&format!("a{number}")), value: Bytes::new(), lease: None };
+    let other = |number| Write::Put {
+        key: running_key(&format!("a{number}")),
+        value: Bytes::new(),
+        lease: None,
+    };
     record_store.apply(Commit { conditions: Vec::new(), writes: (0..21_000).map(other).collect() });
     let sagas = sagas(record_store, address, "broken").await;
     for id in ["t1", "t10"] {
@@ -229,8 +244,10 @@ async fn an_event_that_arrives_twice_starts_one_saga() {
     let (address, calls) = service().await;
     let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;
     let start = async |key: &str, query: &str, input: &str| {
-        let request = Request::post(format!("/v1/sagas/trip?{query}")).header("idempotency-key", key);
-        let response = call_api(&sagas, &request.body(Bytes::from(input.to_owned())).unwrap()).await;
+        let request =
+            Request::post(format!("/v1/sagas/trip?{query}")).header("idempotency-key", key);
+        let response =
+            call_api(&sagas, &request.body(Bytes::from(input.to_owned())).unwrap()).await;
         let body: serde_json::Value = serde_json::from_slice(response.body()).unwrap();
         (response.status().as_u16(), body["id"].as_str().unwrap_or_default().to_owned())
     };
@@ -254,7 +271,8 @@ async fn parameters_are_decoded_and_checked() {
     let (address, _) = service().await;
     let sagas = sagas(MemoryRecordStore::default(), address, "flights").await;
     let send_request = async |method: &str, url: &str| {
-        let request = Request::builder().method(method).uri(url).body(r#"{"city": "Oslo"}"#.into()).unwrap();
+        let request =
+            Request::builder().method(method).uri(url).body(r#"{"city": "Oslo"}"#.into()).unwrap();
         let response = call_api(&sagas, &request).await;
         (response.status().as_u16(), String::from_utf8_lossy(response.body()).into_owned())
     };
@@ -264,7 +282,8 @@ async fn parameters_are_decoded_and_checked() {
     let (status, error) = send_request("GET", "/v1/sagas?state=running").await;
     assert!(
         status == 400
-            && error.contains("unknown parameter `state`; there are: count, definition, step, status"),
+            && error
+                .contains("unknown parameter `state`; there are: count, definition, step, status"),
         "{error}"
     );
 }
@@ -276,9 +295,12 @@ const REMINDER: &str = "[saga]\nname = 'trip'\n[[step]]\nname = 'wait'\nkind = '
 #[ignore = "slow"]
 async fn another_node_continues_the_timers_of_one_that_has_stopped() {
     let Some(database) = quorate_processes::postgres_database() else { return };
-    let record_store =
-        Arc::new(PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap());
-    let start = |name: &str| Sagas::start(name.to_owned(), record_store.clone(), Options::default()).unwrap();
+    let record_store = Arc::new(
+        PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap(),
+    );
+    let start = |name: &str| {
+        Sagas::start(name.to_owned(), record_store.clone(), Options::default()).unwrap()
+    };
     let first = start("n1");
     first.define(&Definition::parse(REMINDER).unwrap()).await.unwrap();
     let order = Order::Signal { step: "wait".to_owned(), signal: Signal::Done(json!(1).into()) };
@@ -288,16 +310,21 @@ async fn another_node_continues_the_timers_of_one_that_has_stopped() {
     }
     drop(first);
     // The connections that it has opened end with its thread.
-    let record_store =
-        Arc::new(PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap());
+    let record_store = Arc::new(
+        PostgresRecordStore::open(database.parse().unwrap(), TlsOptions::default()).await.unwrap(),
+    );
     // An operator deletes a record, and forgets its entry in the index.
     record_store
-        .commit(Commit { conditions: Vec::new(), writes: vec![Write::Delete { key: running_key("gone") }] })
+        .commit(Commit {
+            conditions: Vec::new(),
+            writes: vec![Write::Delete { key: running_key("gone") }],
+        })
         .await
         .unwrap();
     let second = Sagas::start("n2".to_owned(), record_store.clone(), Options::default()).unwrap();
-    let is_empty =
-        async |prefix| record_store.scan(prefix, "", 1, Freshness::Linearizable).await.unwrap().is_empty();
+    let is_empty = async |prefix| {
+        record_store.scan(prefix, "", 1, Freshness::Linearizable).await.unwrap().is_empty()
+    };
     let ended = async {
         while !is_empty(DUE).await || !is_empty(RUNNING).await {
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -310,20 +337,31 @@ async fn another_node_continues_the_timers_of_one_that_has_stopped() {
 #[tokio::test]
 async fn a_deleted_definition_stays_for_the_sagas_that_use_it() {
     let record_store = Arc::new(MemoryRecordStore::default());
-    let [first, second] = ["n1", "n2"]
-        .map(|name| Sagas::start(name.to_owned(), record_store.clone(), Options::default()).unwrap());
+    let [first, second] = ["n1", "n2"].map(|name| {
+        Sagas::start(name.to_owned(), record_store.clone(), Options::default()).unwrap()
+    });
     let define = async |text: &str| first.define(&Definition::parse(text).unwrap()).await.unwrap();
-    let begin = async |id: &str| second.begin("trip", Some(id.to_owned()), Json::Null, None, None).await;
+    let begin =
+        async |id: &str| second.begin("trip", Some(id.to_owned()), Json::Null, None, None).await;
     define(REMINDER).await;
     define(&REMINDER.replace("later", "then")).await;
-    assert_eq!(first.delete("trip", Some(2)).await.unwrap(), Deleted { removed: vec![2], in_use: vec![] });
+    assert_eq!(
+        first.delete("trip", Some(2)).await.unwrap(),
+        Deleted { removed: vec![2], in_use: vec![] }
+    );
     begin("a").await.unwrap();
-    assert_eq!(first.delete("trip", None).await.unwrap(), Deleted { removed: vec![], in_use: vec![1] });
+    assert_eq!(
+        first.delete("trip", None).await.unwrap(),
+        Deleted { removed: vec![], in_use: vec![1] }
+    );
     assert!(matches!(begin("b").await, Err(SagaError::Refused(Refusal::UnknownDefinition))));
     assert!(begin("a").await.is_ok(), "a start can still be repeated");
     let order = Order::Signal { step: "wait".to_owned(), signal: Signal::Done(json!(0).into()) };
     assert!(first.operate("a", &Filter::default(), &order).await.unwrap());
-    assert_eq!(first.delete("trip", None).await.unwrap(), Deleted { removed: vec![1], in_use: vec![] });
+    assert_eq!(
+        first.delete("trip", None).await.unwrap(),
+        Deleted { removed: vec![1], in_use: vec![] }
+    );
     assert_eq!((first.versions("trip").await.unwrap(), define(REMINDER).await), (Vec::new(), 3));
 }
 

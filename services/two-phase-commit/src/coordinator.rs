@@ -28,7 +28,8 @@ pub enum Input {
     Refused,
     /// The record may have been saved, or may be later.
     SaveUnknown,
-    /// The record and its revision, or `None` if there is none. The driver has waited a moment if it could not be read.
+    /// The record and its revision, or `None` if there is none. The driver has waited a moment if
+    /// it could not be read.
     Loaded(Result<Option<(Record, i64)>, ()>),
     Prepared {
         number: usize,
@@ -124,7 +125,10 @@ impl Coordinator {
                 self.prepare(out);
             }
             // Nothing was prepared yet.
-            (Phase::Opening, Input::Conflict | Input::NotSaved | Input::Refused | Input::SaveUnknown) => {
+            (
+                Phase::Opening,
+                Input::Conflict | Input::NotSaved | Input::Refused | Input::SaveUnknown,
+            ) => {
                 self.end(Outcome::Aborted, out);
             }
             (Phase::Preparing, Input::Saved(revision)) => self.revision = revision,
@@ -163,7 +167,8 @@ impl Coordinator {
             bug!(SILENCE_IS_AGREEMENT, return *response != Some(Prepared::No));
             *response == Some(Prepared::Yes)
         };
-        let decision = if self.responses.iter().all(agrees) { Decision::Commit } else { Decision::Abort };
+        let decision =
+            if self.responses.iter().all(agrees) { Decision::Commit } else { Decision::Abort };
         self.record.decision = Some(decision);
         self.phase = Phase::Deciding(decision);
         out.push(self.save());
@@ -184,14 +189,16 @@ impl Coordinator {
 
     /// Leaves the transaction to the sweepers.
     fn give_up(&mut self, out: &mut Vec<Effect>) {
-        // Nobody else decides to commit, so a transaction that failed to prepare is certainly aborted.
+        // Nobody else decides to commit, so a transaction that failed to prepare is certainly
+        // aborted.
         let is_aborted = self.phase == Phase::Deciding(Decision::Abort);
         self.end(if is_aborted { Outcome::Aborted } else { Outcome::Unknown }, out);
     }
 
     fn on_loaded(&mut self, found: Option<&(Record, i64)>, out: &mut Vec<Effect>) {
         match found {
-            // Another process has decided, or the response to this coordinator's own attempt was lost.
+            // Another process has decided, or the response to this coordinator's own attempt was
+            // lost.
             Some((Record { decision: Some(decision), .. }, revision)) => {
                 self.revision = *revision;
                 self.finish(*decision, out);
@@ -221,7 +228,10 @@ impl Coordinator {
         if !has_all {
             return;
         }
-        self.end(if decision == Decision::Commit { Outcome::Committed } else { Outcome::Aborted }, out);
+        self.end(
+            if decision == Decision::Commit { Outcome::Committed } else { Outcome::Aborted },
+            out,
+        );
         // Otherwise, a sweeper still needs it.
         if is_clean {
             out.push(Effect::Forget { revision: self.revision });

@@ -16,8 +16,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const IDENTIFY: &str = "SELECT system_identifier || '/' || (SELECT oid FROM pg_database
         WHERE datname = current_database()) AS id, current_database() AS name
     FROM pg_control_system()";
-/// Prepared transactions of this database, the tables that they have changed, and how many sessions wait for them, also
-/// behind each other.
+/// Prepared transactions of this database, the tables that they have changed, and how many sessions
+/// wait for them, also behind each other.
 const LIST: &str = "WITH RECURSIVE own AS (
         SELECT gid, transaction, greatest(now() - prepared, '0') AS age, virtualtransaction AS holder
         FROM pg_prepared_xacts JOIN pg_locks ON transactionid = transaction AND granted
@@ -39,14 +39,16 @@ const LIST: &str = "WITH RECURSIVE own AS (
         (SELECT count(DISTINCT pid) FROM waiting WHERE waiting.gid = own.gid)
     FROM own ORDER BY age DESC";
 
-/// A setting that lasts as long as the transaction. So it shows whether a session is still in the same one.
+/// A setting that lasts as long as the transaction. So it shows whether a session is still in the
+/// same one.
 const BEGIN: &str = "BEGIN; SET LOCAL quorate.participant = 'open'";
 const IS_OPEN: &str = "SELECT current_setting('quorate.participant', true)";
 /// PL/pgSQL refuses all statements that begin or end a transaction, so nobody has to look for them.
 const KEEP: &str = "SELECT set_config('quorate.statements', $1, true)";
 const EXECUTE: &str = "DO 'BEGIN EXECUTE current_setting(''quorate.statements''); END'";
 
-const ENDED_EARLY: &str = "an SQL statement has ended the transaction, and what was committed by it stays";
+const ENDED_EARLY: &str =
+    "an SQL statement has ended the transaction, and what was committed by it stays";
 
 /// The branch of a transaction in one database. If it is dropped, this branch is rolled back.
 pub struct Participant<'a> {
@@ -56,8 +58,9 @@ pub struct Participant<'a> {
 }
 
 impl<'a> Participant<'a> {
-    /// Begins a transaction. Make all changes through this value, and leave its end to [`commit`](crate::commit). What
-    /// an own `COMMIT` has committed cannot be rolled back anymore; the other databases roll back then.
+    /// Begins a transaction. Make all changes through this value, and leave its end to
+    /// [`commit`](crate::commit). What an own `COMMIT` has committed cannot be rolled back anymore;
+    /// the other databases roll back then.
     ///
     /// # Errors
     /// [`DatabaseError`]; nothing has changed.
@@ -69,8 +72,8 @@ impl<'a> Participant<'a> {
         Ok(participant)
     }
 
-    /// Executes statements that are separated by semicolons. Statements such as `COMMIT`, which would end the
-    /// transaction, are refused.
+    /// Executes statements that are separated by semicolons. Statements such as `COMMIT`, which
+    /// would end the transaction, are refused.
     ///
     /// # Errors
     /// [`DatabaseError`]; then the transaction can only be rolled back.
@@ -100,8 +103,8 @@ impl<'a> Participant<'a> {
     }
 
     async fn try_prepare(&self, branch: &Branch) -> (Prepared, Option<String>) {
-        // If a statement has failed before, PREPARE TRANSACTION rolls back without an error. But then, the first one
-        // fails.
+        // If a statement has failed before, PREPARE TRANSACTION rolls back without an error. But
+        // then, the first one fails.
         let prepare = format!("{IS_OPEN}; PREPARE TRANSACTION '{}'", branch.name());
         match timeout(TIMEOUT, self.client.simple_query(&prepare)).await {
             Ok(Ok(response)) if first_column(&response) == Some("open") => (Prepared::Yes, None),
@@ -154,7 +157,8 @@ pub(crate) async fn identify(client: &Client) -> Result<Database, DatabaseError>
     Ok(Database { id: row.try_get(0)?, name: row.try_get(1)? })
 }
 
-/// Carries out a decision. Returns false if there is no such prepared transaction, although it might still come.
+/// Carries out a decision. Returns false if there is no such prepared transaction, although it
+/// might still come.
 pub(crate) async fn finish(
     client: &Client,
     branch: &Branch,
@@ -165,11 +169,14 @@ pub(crate) async fn finish(
         Decision::Abort => "ROLLBACK",
     };
     let finish = format!("{verb} PREPARED '{}'", branch.name());
-    let finished = in_time(TIMEOUT, async { Ok::<_, DatabaseError>(client.batch_execute(&finish).await) });
+    let finished =
+        in_time(TIMEOUT, async { Ok::<_, DatabaseError>(client.batch_execute(&finish).await) });
     match finished.await? {
         Ok(()) => Ok(true),
         // It was prepared before the decision to commit, so somebody else has finished it.
-        Err(error) if error.code() == Some(&SqlState::UNDEFINED_OBJECT) => Ok(decision == Decision::Commit),
+        Err(error) if error.code() == Some(&SqlState::UNDEFINED_OBJECT) => {
+            Ok(decision == Decision::Commit)
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -197,7 +204,12 @@ pub async fn in_doubt(client: &Client) -> Result<Vec<InDoubt>, DatabaseError> {
         let waiting: i64 = row.try_get(3)?;
         let Some(branch) = Branch::parse(&name) else { continue };
         let age = Duration::try_from_secs_f64(age_s).unwrap_or_default();
-        found.push(InDoubt { branch, age, tables: row.try_get(2)?, waiting: waiting.unsigned_abs() });
+        found.push(InDoubt {
+            branch,
+            age,
+            tables: row.try_get(2)?,
+            waiting: waiting.unsigned_abs(),
+        });
     }
     Ok(found)
 }

@@ -29,7 +29,8 @@ pub struct Ended {
     pub reason: Option<String>,
 }
 
-/// Connects to each database, executes its SQL, and [commits](commit) all of that as one transaction.
+/// Connects to each database, executes its SQL, and [commits](commit) all of that as one
+/// transaction.
 ///
 /// # Errors
 /// If a connection or a statement fails. Nothing was changed then.
@@ -55,12 +56,15 @@ pub async fn execute<L: RecordStore>(
     Ok(commit(record_store, participants).await)
 }
 
-/// Commits a transaction in all of its databases, or in none. If this future is dropped, or the process stops, a
-/// sweeper finishes the transaction ([`Sweeping`](crate::Sweeping)).
+/// Commits a transaction in all of its databases, or in none. If this future is dropped, or the
+/// process stops, a sweeper finishes the transaction ([`Sweeping`](crate::Sweeping)).
 ///
 /// # Panics
 /// If there is no participant.
-pub async fn commit<L: RecordStore>(record_store: &Arc<L>, participants: Vec<Participant<'_>>) -> Ended {
+pub async fn commit<L: RecordStore>(
+    record_store: &Arc<L>,
+    participants: Vec<Participant<'_>>,
+) -> Ended {
     assert!(!participants.is_empty(), "a transaction needs a database");
     let id = match getrandom::u64() {
         Ok(random) => format!("{random:016x}"),
@@ -74,7 +78,8 @@ pub async fn commit<L: RecordStore>(record_store: &Arc<L>, participants: Vec<Par
     let mut coordinator = Coordinator::start(databases, &mut out);
     let mut outcome = Outcome::Unknown;
     let mut reason = None;
-    let mut running: FuturesUnordered<BoxFuture<'_, (Input, Option<String>)>> = FuturesUnordered::new();
+    let mut running: FuturesUnordered<BoxFuture<'_, (Input, Option<String>)>> =
+        FuturesUnordered::new();
     loop {
         for effect in out.drain(..) {
             match effect {
@@ -85,7 +90,9 @@ pub async fn commit<L: RecordStore>(record_store: &Arc<L>, participants: Vec<Par
                     // If this fails, a sweeper deletes the record.
                     tokio::spawn(async move { drop(record_store.commit(forget).await) });
                 }
-                effect => running.push(Box::pin(carry_out(&**record_store, &id, &participants, effect))),
+                effect => {
+                    running.push(Box::pin(carry_out(&**record_store, &id, &participants, effect)))
+                }
             }
         }
         let Some((input, why)) = running.next().await else { break };
@@ -109,8 +116,9 @@ async fn carry_out(
         Effect::Load => {
             sleep(PAUSE).await;
             let found = record_store.get(&record_key(id)).await;
-            let read = found
-                .map(|entry| entry.and_then(|entry| Some((Record::parse(&entry.value)?, entry.revision))));
+            let read = found.map(|entry| {
+                entry.and_then(|entry| Some((Record::parse(&entry.value)?, entry.revision)))
+            });
             (Input::Loaded(read.map_err(drop)), None)
         }
         Effect::Prepare { number } => {

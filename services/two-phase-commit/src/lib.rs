@@ -1,13 +1,13 @@
 //! Transactions over several PostgreSQL databases: all of them commit, or none.
 //!
-//! **Problem.** In two-phase commit, each database first prepares, and then waits for the coordinator's decision. If
-//! the coordinator is lost in between, the databases keep their locks until it returns. **Idea.** The decision is a
-//! record in a replicated store. Any process that finds a prepared transaction can read it there, or record the
-//! decision to abort.
+//! **Problem.** In two-phase commit, each database first prepares, and then waits for the
+//! coordinator's decision. If the coordinator is lost in between, the databases keep their locks
+//! until it returns. **Idea.** The decision is a record in a replicated store. Any process that
+//! finds a prepared transaction can read it there, or record the decision to abort.
 //!
-//! **Invariant.** No database finishes a prepared transaction before the decision is recorded, and a recorded decision
-//! never changes. **Source.** Two-phase commit with presumed abort (Mohan, Lindsay and Obermarck, 1986), except that a
-//! missing record never means "abort".
+//! **Invariant.** No database finishes a prepared transaction before the decision is recorded, and
+//! a recorded decision never changes. **Source.** Two-phase commit with presumed abort (Mohan,
+//! Lindsay and Obermarck, 1986), except that a missing record never means "abort".
 //!
 //! ```no_run
 //! # async fn transfer(

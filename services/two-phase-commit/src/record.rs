@@ -67,7 +67,8 @@ pub(crate) fn forget(id: &str, revision: i64) -> Commit {
     Commit { conditions: vec![condition], writes: vec![Write::Delete { key }] }
 }
 
-/// The name of a prepared transaction: a transaction, and the position of its database in the record.
+/// The name of a prepared transaction: a transaction, and the position of its database in the
+/// record.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Branch {
     pub id: String,

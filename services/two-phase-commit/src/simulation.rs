@@ -1,7 +1,9 @@
-//! A small deterministic world: virtual time, one store, three databases, and coordinators that are lost at any moment.
+//! A small deterministic world: virtual time, one store, three databases, and coordinators that are
+//! lost at any moment.
 //!
-//! The tests lose and delay messages, too, and compare what all databases have done in the end. [`blocking`] shows how
-//! long a lost coordinator blocks the databases, and how long a textbook one would.
+//! The tests lose and delay messages, too, and compare what all databases have done in the end.
+//! [`blocking`] shows how long a lost coordinator blocks the databases, and how long a textbook one
+//! would.
 
 use crate::coordinator::{Coordinator, Effect, Input, Outcome, Prepared};
 use crate::record::{Branch, Database, Decision, RECORDS, Record, forget, record_key, save};
@@ -64,7 +66,8 @@ struct World {
     databases: Vec<Postgres>,
     outcomes: BTreeMap<usize, Outcome>,
     has_faults: bool,
-    /// A textbook coordinator keeps its decisions to itself: while it is down, until this time, nobody can read them.
+    /// A textbook coordinator keeps its decisions to itself: while it is down, until this time,
+    /// nobody can read them.
     hidden_until: Option<Time>,
     /// The longest time for which a database held locks for a prepared transaction.
     in_doubt_max: Duration,
@@ -72,7 +75,8 @@ struct World {
     lost_after: Option<u32>,
 }
 
-/// How long the databases keep their locks if the coordinator is lost at some moment, and returns a minute later.
+/// How long the databases keep their locks if the coordinator is lost at some moment, and returns a
+/// minute later.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Blocking {
     pub moment: &'static str,
@@ -102,8 +106,11 @@ pub fn blocking() -> Vec<Blocking> {
         world.run();
         world.in_doubt_max
     };
-    let at =
-        |(moment, inputs)| Blocking { moment, textbook: run(inputs, true), replicated: run(inputs, false) };
+    let at = |(moment, inputs)| Blocking {
+        moment,
+        textbook: run(inputs, true),
+        replicated: run(inputs, false),
+    };
     MOMENTS.into_iter().zip(1..).map(at).collect()
 }
 
@@ -171,9 +178,11 @@ impl World {
     fn on_event(&mut self, event: Event) {
         match event {
             Event::Start(number) => {
-                let database = |number: usize| Database { id: number.to_string(), name: number.to_string() };
+                let database =
+                    |number: usize| Database { id: number.to_string(), name: number.to_string() };
                 let mut out = Vec::new();
-                let coordinator = Coordinator::start((0..DATABASES).map(database).collect(), &mut out);
+                let coordinator =
+                    Coordinator::start((0..DATABASES).map(database).collect(), &mut out);
                 self.coordinators.insert(number, coordinator);
                 self.carry_out(number, out);
             }
@@ -198,7 +207,8 @@ impl World {
             }
             Event::Load(number) => {
                 let entry = self.record_store.entry(&record_key(&id(number)));
-                let found = entry.map(|entry| (Record::parse(&entry.value).expect("valid"), entry.revision));
+                let found = entry
+                    .map(|entry| (Record::parse(&entry.value).expect("valid"), entry.revision));
                 self.after(1, Event::Input { number, input: Input::Loaded(Ok(found)) });
             }
             Event::Prepare { branch, has_response } => self.on_prepare(branch, has_response),
@@ -207,8 +217,11 @@ impl World {
             }
             Event::ReadRecords(sweeper) => {
                 let is_hidden = self.hidden_until.is_some_and(|until| self.now < until);
-                let entries =
-                    if is_hidden { Vec::new() } else { self.record_store.entries(RECORDS, "", usize::MAX) };
+                let entries = if is_hidden {
+                    Vec::new()
+                } else {
+                    self.record_store.entries(RECORDS, "", usize::MAX)
+                };
                 let read = entries.iter().map(|entry| {
                     let record = Record::parse(&entry.value).expect("valid");
                     (entry.key[RECORDS.len()..].to_owned(), (record, entry.revision))
@@ -233,7 +246,8 @@ impl World {
             match effect {
                 Effect::Save { record, revision } => {
                     if self.fails(12) {
-                        let input = if self.rng.chance(1, 4) { Input::Refused } else { Input::NotSaved };
+                        let input =
+                            if self.rng.chance(1, 4) { Input::Refused } else { Input::NotSaved };
                         self.after(delay, Event::Input { number, input });
                         continue;
                     }
@@ -248,7 +262,8 @@ impl World {
                     let has_response = !self.fails(10);
                     let branch = Branch { id: id(number), number: database };
                     if !has_response {
-                        let input = Input::Prepared { number: database, response: Prepared::Unknown };
+                        let input =
+                            Input::Prepared { number: database, response: Prepared::Unknown };
                         self.after(100, Event::Input { number, input });
                     }
                     if has_response || self.rng.chance(1, 2) {
@@ -312,14 +327,18 @@ impl World {
         for number in 0..DATABASES {
             if !self.fails(10) {
                 let prepared = self.databases[number].prepared.iter();
-                let list = prepared.map(|(branch, since)| (branch.clone(), self.now.since(*since))).collect();
+                let list = prepared
+                    .map(|(branch, since)| (branch.clone(), self.now.since(*since)))
+                    .collect();
                 databases.insert(number.to_string(), list);
             }
         }
         for action in self.sweepers[sweeper].step(self.now, &Snapshot { records, databases }) {
             let delay = self.delay();
             let event = match action {
-                Action::Abort { id, record, revision } => Event::Write(save(&id, &record, revision)),
+                Action::Abort { id, record, revision } => {
+                    Event::Write(save(&id, &record, revision))
+                }
                 Action::Finish { branch, decision, .. } => {
                     Event::Finish { branch, decision, has_response: false }
                 }

@@ -1,16 +1,16 @@
 //! Decides what happens to transactions whose coordinator was lost.
 //!
-//! **Invariant.** A prepared transaction is finished only as its record says. If the record has no decision, the
-//! sweeper first saves one, so that the coordinator cannot decide otherwise. If there is no record, only people can
-//! decide.
+//! **Invariant.** A prepared transaction is finished only as its record says. If the record has no
+//! decision, the sweeper first saves one, so that the coordinator cannot decide otherwise. If there
+//! is no record, only people can decide.
 
 use crate::record::{Branch, Decision, Record};
 use quorate_types::{Time, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A program that was interrupted for this long could still prepare. Records of aborted transactions are kept until
-/// then.
+/// A program that was interrupted for this long could still prepare. Records of aborted
+/// transactions are kept until then.
 const LATE: Duration = Duration::from_secs(3600);
 
 /// What a sweeper has read. The records must be read before the databases.
@@ -18,8 +18,8 @@ const LATE: Duration = Duration::from_secs(3600);
 pub struct Snapshot {
     /// All records with their revisions, by the transaction's id.
     pub records: BTreeMap<String, (Record, i64)>,
-    /// The prepared transactions and their ages, by the id of their database. Databases that do not respond are
-    /// missing.
+    /// The prepared transactions and their ages, by the id of their database. Databases that do not
+    /// respond are missing.
     pub databases: BTreeMap<String, Vec<(Branch, Duration)>>,
 }
 
@@ -44,7 +44,8 @@ pub struct Sweeper {
 }
 
 impl Sweeper {
-    /// A coordinator that has not decided after this time is lost. Too short a time only aborts slow transactions.
+    /// A coordinator that has not decided after this time is lost. Too short a time only aborts
+    /// slow transactions.
     #[must_use]
     pub fn new(timeout: Duration) -> Sweeper {
         Sweeper { timeout, seen: BTreeMap::new() }
@@ -60,10 +61,16 @@ impl Sweeper {
                 let branch = branch.clone();
                 match snapshot.records.get(&branch.id).map(|(record, _)| record.decision) {
                     None => actions.push(Action::Report { database, branch }),
-                    Some(Some(decision)) => actions.push(Action::Finish { database, branch, decision }),
+                    Some(Some(decision)) => {
+                        actions.push(Action::Finish { database, branch, decision })
+                    }
                     Some(None) => {
                         bug!(ABORT_BY_ABSENCE, {
-                            actions.push(Action::Finish { database, branch, decision: Decision::Abort });
+                            actions.push(Action::Finish {
+                                database,
+                                branch,
+                                decision: Decision::Abort,
+                            });
                             continue;
                         });
                         overdue.insert(branch.id);
@@ -89,7 +96,9 @@ impl Sweeper {
                 Some(Decision::Commit) if snapshot.has_finished(&id, record) => {
                     actions.push(Action::Forget { id, revision });
                 }
-                Some(Decision::Abort) if unchanged >= LATE && snapshot.has_finished(&id, record) => {
+                Some(Decision::Abort)
+                    if unchanged >= LATE && snapshot.has_finished(&id, record) =>
+                {
                     actions.push(Action::Forget { id, revision });
                 }
                 _ => {}

@@ -1,5 +1,5 @@
-//! Finishes transactions whose coordinator was lost: reads the store and the databases, and carries out what a
-//! [`Sweeper`] decides.
+//! Finishes transactions whose coordinator was lost: reads the store and the databases, and carries
+//! out what a [`Sweeper`] decides.
 
 use crate::database::{InDoubt, TIMEOUT, finish, identify, in_doubt};
 use crate::record::{Branch, Database, Decision, RECORDS, Record, forget, save};
@@ -46,19 +46,28 @@ impl Connections {
     ///
     /// # Errors
     /// If the store does not respond.
-    pub async fn read(&mut self, record_store: &impl RecordStore) -> Result<Findings, RecordStoreError> {
+    pub async fn read(
+        &mut self,
+        record_store: &impl RecordStore,
+    ) -> Result<Findings, RecordStoreError> {
         let mut records = BTreeMap::new();
         let mut after = String::new();
         loop {
-            let page = record_store.scan(RECORDS, &after, PAGE_LEN, Freshness::Linearizable).await?;
+            let page =
+                record_store.scan(RECORDS, &after, PAGE_LEN, Freshness::Linearizable).await?;
             let Some(last) = page.last() else { break };
             after.clone_from(&last.key);
             for entry in page {
                 match Record::parse(&entry.value) {
                     Some(record) => {
-                        records.insert(entry.key[RECORDS.len()..].to_owned(), (record, entry.revision));
+                        records.insert(
+                            entry.key[RECORDS.len()..].to_owned(),
+                            (record, entry.revision),
+                        );
                     }
-                    None => tracing::warn!(key = entry.key, "cannot read the record of a transaction"),
+                    None => {
+                        tracing::warn!(key = entry.key, "cannot read the record of a transaction")
+                    }
                 }
             }
         }
@@ -132,7 +141,12 @@ impl<L: RecordStore> Sweeping<L> {
     /// Transactions that have no decision after `timeout` are aborted.
     #[must_use]
     pub fn new(record_store: L, connections: Connections, timeout: Duration) -> Sweeping<L> {
-        Sweeping { record_store, connections, sweeper: Sweeper::new(timeout), started: Instant::now() }
+        Sweeping {
+            record_store,
+            connections,
+            sweeper: Sweeper::new(timeout),
+            started: Instant::now(),
+        }
     }
 
     /// Runs one round, and logs what it does.
@@ -143,7 +157,8 @@ impl<L: RecordStore> Sweeping<L> {
         self.logged_round(&BTreeSet::new()).await.pop_first().map_or(Ok(()), Err)
     }
 
-    /// Runs a round every second, and logs what it does. Returns between two rounds, when `stop` is ready.
+    /// Runs a round every second, and logs what it does. Returns between two rounds, when `stop` is
+    /// ready.
     pub async fn run_until<T>(&mut self, stop: impl Future<Output = T>) -> T {
         let mut stop = pin!(stop);
         let mut problems = BTreeSet::new();
@@ -175,7 +190,8 @@ impl<L: RecordStore> Sweeping<L> {
         for _ in 0..2 {
             let findings = self.connections.read(&self.record_store).await?;
             let failures = findings.databases.iter().filter_map(|database| database.as_ref().err());
-            let failures: Vec<Event> = failures.map(|error| Event::Failed(error.to_string())).collect();
+            let failures: Vec<Event> =
+                failures.map(|error| Event::Failed(error.to_string())).collect();
             let now = Time::default() + self.started.elapsed();
             let actions = self.sweeper.step(now, &findings.into());
             let has_aborted = actions.iter().any(|action| matches!(action, Action::Abort { .. }));
@@ -208,9 +224,11 @@ impl<L: RecordStore> Sweeping<L> {
             }
             Action::Report { database, branch } => Some(Event::NoRecord { database, branch }),
             Action::Finish { database, branch, decision } => {
-                self.connections.finish(&database, &branch, decision).await.map(|finished| match finished {
-                    Ok(_) => Event::Finished { database, branch, decision },
-                    Err(error) => Event::Failed(format!("{}: {error}", branch.name())),
+                self.connections.finish(&database, &branch, decision).await.map(|finished| {
+                    match finished {
+                        Ok(_) => Event::Finished { database, branch, decision },
+                        Err(error) => Event::Failed(format!("{}: {error}", branch.name())),
+                    }
                 })
             }
         })
@@ -237,8 +255,9 @@ fn log(event: &Event) -> Option<String> {
 
 impl From<Findings> for Snapshot {
     fn from(findings: Findings) -> Snapshot {
-        let prepared =
-            |found: Vec<InDoubt>| found.into_iter().map(|found| (found.branch, found.age)).collect();
+        let prepared = |found: Vec<InDoubt>| {
+            found.into_iter().map(|found| (found.branch, found.age)).collect()
+        };
         let databases = findings.databases.into_iter().flatten();
         let databases = databases.map(|(database, found)| (database.id, prepared(found))).collect();
         Snapshot { records: findings.records, databases }

@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::{Client, NoTls};
 
-const TABLE: &str = "CREATE TABLE account (owner text PRIMARY KEY, balance int CHECK (balance >= 0));
+const TABLE: &str =
+    "CREATE TABLE account (owner text PRIMARY KEY, balance int CHECK (balance >= 0));
     INSERT INTO account VALUES ('ann', 50)";
 
 async fn connect(url: &str) -> Client {
@@ -45,16 +46,20 @@ async fn both_databases_commit_or_none() {
     let mut to = connect(&to).await;
     let store = Arc::new(MemoryRecordStore::default());
 
-    let participants =
-        vec![Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
+    let participants = vec![
+        Participant::begin(&mut from).await.unwrap(),
+        Participant::begin(&mut to).await.unwrap(),
+    ];
     change(&participants[0], -30).await;
     change(&participants[1], 30).await;
     assert_eq!(commit(&store, participants).await.outcome, Outcome::Committed);
     assert_eq!((balance(&from).await, balance(&to).await), (20, 80));
 
     // PostgreSQL reports no error if it is asked to prepare a transaction that has failed.
-    let participants =
-        vec![Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
+    let participants = vec![
+        Participant::begin(&mut from).await.unwrap(),
+        Participant::begin(&mut to).await.unwrap(),
+    ];
     change(&participants[1], 30).await;
     let refused = participants[0].batch_execute("UPDATE account SET balance = balance - 30").await;
     assert!(refused.is_err());
@@ -91,7 +96,8 @@ async fn statements_cannot_end_the_transaction() {
     }
 
     let store = Arc::new(MemoryRecordStore::default());
-    let begun = [Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
+    let begun =
+        [Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
     let several = "CREATE TABLE note (text text); INSERT INTO note VALUES ('it''s $1; COMMIT')";
     begun[0].batch_execute(several).await.unwrap();
     begun[1].batch_execute(change).await.unwrap();
@@ -100,8 +106,10 @@ async fn statements_cannot_end_the_transaction() {
 
     // A single statement can end it. Then the other database does not commit.
     for after in ["", "BEGIN"] {
-        let begun =
-            [Participant::begin(&mut from).await.unwrap(), Participant::begin(&mut to).await.unwrap()];
+        let begun = [
+            Participant::begin(&mut from).await.unwrap(),
+            Participant::begin(&mut to).await.unwrap(),
+        ];
         begun[0].execute("COMMIT", &[]).await.unwrap();
         begun[0].execute(after, &[]).await.unwrap();
         begun[0].execute(change, &[]).await.unwrap();
@@ -116,7 +124,12 @@ async fn statements_cannot_end_the_transaction() {
     assert!(left.is_empty(), "a prepared transaction would keep its locks");
 }
 
-async fn put(store: &MemoryRecordStore, id: &str, databases: &[Database], decision: Option<Decision>) {
+async fn put(
+    store: &MemoryRecordStore,
+    id: &str,
+    databases: &[Database],
+    decision: Option<Decision>,
+) {
     let record = Record { databases: databases.to_vec(), decision };
     let key = format!("{RECORDS}{id}");
     let value = serde_json::to_vec(&record).unwrap().into();
@@ -133,7 +146,8 @@ async fn a_sweeper_does_what_the_record_says() {
     client.batch_execute("INSERT INTO account VALUES ('bob', 0), ('eve', 0)").await.unwrap();
     let store = MemoryRecordStore::default();
     let mut connections = Connections::new(vec![url.parse().unwrap()], TlsOptions::default());
-    let (database, in_doubt) = connections.read(&store).await.unwrap().databases.pop().unwrap().unwrap();
+    let (database, in_doubt) =
+        connections.read(&store).await.unwrap().databases.pop().unwrap().unwrap();
     assert!(in_doubt.is_empty());
 
     put(&store, "a", from_ref(&database), Some(Decision::Commit)).await;
@@ -146,8 +160,9 @@ async fn a_sweeper_does_what_the_record_says() {
         connect(&url).await.batch_execute(&prepare).await.unwrap();
     }
     let waiting = connect(&url).await;
-    let waiting =
-        tokio::spawn(async move { waiting.batch_execute("DELETE FROM account WHERE owner = 'bob'").await });
+    let waiting = tokio::spawn(async move {
+        waiting.batch_execute("DELETE FROM account WHERE owner = 'bob'").await
+    });
     let in_doubt = loop {
         let found = connections.read(&store).await.unwrap().databases.pop().unwrap().unwrap().1;
         if found.iter().any(|found| found.waiting > 0) {
@@ -163,12 +178,19 @@ async fn a_sweeper_does_what_the_record_says() {
     let mut sweeping = Sweeping::new(store, connections, Duration::ZERO);
     let events = sweeping.sweep().await.unwrap();
     let reports = |id: &str| {
-        events.iter().any(|event| matches!(event, Event::NoRecord { branch, .. } if branch.id == id))
+        events
+            .iter()
+            .any(|event| matches!(event, Event::NoRecord { branch, .. } if branch.id == id))
     };
     assert!(reports("c") && !reports("a") && !reports("b"), "{events:?}");
     waiting.await.unwrap().unwrap();
-    let rows = client.query("SELECT owner, balance FROM account ORDER BY owner", &[]).await.unwrap();
+    let rows =
+        client.query("SELECT owner, balance FROM account ORDER BY owner", &[]).await.unwrap();
     let rows: Vec<(String, i32)> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-    assert_eq!(rows, [("ann".to_owned(), 51), ("eve".to_owned(), 0)], "eve's change is still in doubt");
+    assert_eq!(
+        rows,
+        [("ann".to_owned(), 51), ("eve".to_owned(), 0)],
+        "eve's change is still in doubt"
+    );
     client.batch_execute("ROLLBACK PREPARED 'quorate:c:0'").await.unwrap();
 }

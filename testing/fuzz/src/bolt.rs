@@ -1,6 +1,7 @@
 //! A snapshot of etcd, which is restored.
 //!
-//! Most of a file is padding. So an input has only the start of each page, and [`PAGE_END`] stands for the zeros.
+//! Most of a file is padding. So an input has only the start of each page, and [`PAGE_END`] stands
+//! for the zeros.
 
 use crate::repository;
 use quorate_backup::Backup;
@@ -17,7 +18,9 @@ pub(crate) fn run(input: &[u8]) {
     std::fs::write(file.path(), pages(input)).expect("the disk has space");
     let Ok(backup) = Backup::open(file.path(), true) else { return };
     drop((backup.status(), backup.keyspace()));
-    if let Ok((kv, _)) = backup.fill(Box::new(MemoryTables::new()), None, None, LogIndex(1), Term(1)) {
+    if let Ok((kv, _)) =
+        backup.fill(Box::new(MemoryTables::new()), None, None, LogIndex(1), Term(1))
+    {
         quorate_kv::verify(&kv.view()).expect("a restored store is intact");
     }
 }
@@ -25,7 +28,10 @@ pub(crate) fn run(input: &[u8]) {
 fn pages(mut input: &[u8]) -> Vec<u8> {
     let mut file = Vec::new();
     while !input.is_empty() {
-        let end = input.windows(PAGE_END.len()).position(|bytes| bytes == PAGE_END).unwrap_or(input.len());
+        let end = input
+            .windows(PAGE_END.len())
+            .position(|bytes| bytes == PAGE_END)
+            .unwrap_or(input.len());
         file.extend_from_slice(&input[..end]);
         file.resize((file.len() + usize::from(end == 0)).next_multiple_of(PAGE_LEN_BYTES), 0);
         input = input.get(end + PAGE_END.len()..).unwrap_or_default();
@@ -48,5 +54,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 }
 
 pub(crate) fn words() -> Vec<String> {
-    repository::words("<END> key meta lease auth authUsers authRoles finishedCompactRev scheduledCompactRev")
+    repository::words(
+        "<END> key meta lease auth authUsers authRoles finishedCompactRev scheduledCompactRev",
+    )
 }

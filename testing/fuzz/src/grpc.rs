@@ -1,4 +1,5 @@
-//! The body of a call of the etcd API. Its messages are decoded, and transactions are applied to a store.
+//! The body of a call of the etcd API. Its messages are decoded, and transactions are applied to a
+//! store.
 //!
 //! The first byte selects the form of the rest.
 
@@ -56,7 +57,8 @@ fn execute(request: &quorate_kv::TxnRequest) {
     let mut kv = Kv::open(Box::new(MemoryTables::new())).expect("the tables are empty");
     let grant = Command::LeaseGrant { id: LeaseId(1), ttl_s: 10 };
     for command in std::iter::once(grant).chain(vec![Command::Txn(request.clone()); 3]) {
-        let entry = Envelope::decode(Envelope::from(command).encode()).expect("a follower can read the log");
+        let entry = Envelope::decode(Envelope::from(command).encode())
+            .expect("a follower can read the log");
         kv.apply(kv.applied().0.next(), Term(1), Some(&entry)).expect("memory does not fail");
     }
     let view = kv.commit().expect("memory does not fail").view;
@@ -82,13 +84,15 @@ const REQUESTS: [&str; 6] = [
 ];
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
-    let frame =
-        |flag: u8, message: &[u8]| [&[flag], &(message.len() as u32).to_be_bytes()[..], message].concat();
+    let frame = |flag: u8, message: &[u8]| {
+        [&[flag], &(message.len() as u32).to_be_bytes()[..], message].concat()
+    };
     let mut seeds = Vec::new();
     for request in REQUESTS {
         let message = from_json(request.as_bytes()).expect("the seed is valid");
         let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
-        let compressed = gzip.write_all(&message).and_then(|()| gzip.finish()).expect("memory does not fail");
+        let compressed =
+            gzip.write_all(&message).and_then(|()| gzip.finish()).expect("memory does not fail");
         seeds.push([vec![FRAMES], frame(0, &message), frame(1, &compressed)].concat());
         seeds.push([&[MESSAGE], &message[..]].concat());
         seeds.push([&[JSON], request.as_bytes()].concat());

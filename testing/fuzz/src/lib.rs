@@ -1,10 +1,13 @@
 //! Fuzz targets for everything that parses bytes from outside.
 //!
-//! **Problem.** libFuzzer needs a C++ compiler, but every test run should repeat the inputs that have found a bug.
-//! **Idea.** The targets are plain functions. `cargo xtask fuzz` links them with libFuzzer in `runner/`, which is
-//! outside the workspace. The test of this crate calls them with their seeds, and with the files in `found/`.
+//! **Problem.** libFuzzer needs a C++ compiler, but every test run should repeat the inputs that
+//! have found a bug.
+//! **Idea.** The targets are plain functions. `cargo xtask fuzz` links them with libFuzzer in
+//! `runner/`, which is outside the workspace. The test of this crate calls them with their seeds,
+//! and with the files in `found/`.
 //!
-//! A target panics if it finds a bug. If a format has checksums, the target computes them, because a fuzzer cannot.
+//! A target panics if it finds a bug. If a format has checksums, the target computes them, because
+//! a fuzzer cannot.
 
 #![forbid(unsafe_code)]
 

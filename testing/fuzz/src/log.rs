@@ -1,6 +1,8 @@
-//! The files of the write-ahead log. A log that opens must accept a write, and open again with the same content.
+//! The files of the write-ahead log. A log that opens must accept a write, and open again with the
+//! same content.
 //!
-//! An input is a list of batches: `flags u8 | length u8 | records`. Their headers and checksums are added.
+//! An input is a list of batches: `flags u8 | length u8 | records`. Their headers and checksums are
+//! added.
 
 use crate::repository;
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
@@ -31,12 +33,15 @@ pub(crate) fn run(input: &[u8]) {
     let extent = Path::new(DIRECTORY).join("extent");
     quorate_storage::Disk::create_dir(&disk, Path::new(DIRECTORY)).expect("the disk works");
     quorate_storage::mirrored::write(&disk, &extent, &[0, 0, 0, 100]).expect("the disk works");
-    let options = WalOptions { segment_bytes: 32 << 10, ..WalOptions::new(ClusterId(1), NodeId(1)) };
+    let options =
+        WalOptions { segment_bytes: 32 << 10, ..WalOptions::new(ClusterId(1), NodeId(1)) };
     let open = || Wal::open(Arc::new(disk.clone()), Path::new(DIRECTORY), options);
     let Ok((mut wal, mut recovered)) = open() else { return };
     for (id, group) in &mut recovered.groups {
         let index = wal.last_index(*id);
-        if let Some(location) = group.entries.first().and_then(|first| wal.locate(*id, first.index, index)) {
+        if let Some(location) =
+            group.entries.first().and_then(|first| wal.locate(*id, first.index, index))
+        {
             wal.reader().read(location, 1 << 20).expect("recovered entries can be read");
         }
         let entry = Entry {
@@ -93,7 +98,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     for file in repository::files("store/disk/storage/fixtures/log-2", "") {
         let batches = file.chunks(BLOCK_LEN_BYTES).filter(|block| block.starts_with(b"BTCH"));
         for (place, batch) in batches.enumerate() {
-            let len = batch[BATCH_HEADER_LEN_BYTES - 4].saturating_add(OUTLINE_FIELDS_LEN_BYTES as u8);
+            let len =
+                batch[BATCH_HEADER_LEN_BYTES - 4].saturating_add(OUTLINE_FIELDS_LEN_BYTES as u8);
             seed.extend([if place == 0 { NEW_FILE } else { 0 }, len]);
             seed.extend(&batch[BATCH_HEADER_LEN_BYTES..][..usize::from(len)]);
         }

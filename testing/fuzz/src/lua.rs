@@ -1,6 +1,7 @@
 //! A script or a library of functions. The bytes after the first zero are its argument.
 //!
-//! The fuzzer sees the coverage of the Rust code. Lua's C code is checked only for crashes and timeouts.
+//! The fuzzer sees the coverage of the Rust code. Lua's C code is checked only for crashes and
+//! timeouts.
 
 use crate::replicas::Replicas;
 use crate::repository::{self, NUMBERS};

@@ -1,6 +1,7 @@
 //! Messages that a node receives from other nodes. The first byte selects the layer.
 //!
-//! Messages are only decoded: Raft trusts its members, and stops a node that is sent an impossible one.
+//! Messages are only decoded: Raft trusts its members, and stops a node that is sent an impossible
+//! one.
 
 use crate::repository;
 use quorate_driver::{Sample, fuzzing};
@@ -37,7 +38,8 @@ pub(crate) fn run(input: &[u8]) {
 
 fn check_message(message: &PeerMessage) {
     let encoded = message.encoded();
-    let again: PeerMessage = decode_whole(encoded.clone().into()).expect("a message can be passed on");
+    let again: PeerMessage =
+        decode_whole(encoded.clone().into()).expect("a message can be passed on");
     assert_eq!((again.encoded(), again.data_len_bytes()), (encoded, message.data_len_bytes()));
 }
 
@@ -48,7 +50,8 @@ fn apply(mut rest: Bytes) {
         let index: LogIndex = kv.applied().0.next();
         kv.apply(index, Term(1), Some(&envelope)).expect("memory does not fail");
     }
-    quorate_kv::verify(&kv.commit().expect("memory does not fail").view).expect("the store is intact");
+    quorate_kv::verify(&kv.commit().expect("memory does not fail").view)
+        .expect("the store is intact");
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
@@ -64,8 +67,10 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         seeds.push(vec![MESSAGE, kind, inner, 1, 1, 1, 1, 1, 1]);
     }
     for purpose in [b"QRPEER", b"QRINIT", b"QRFIND"] {
-        seeds
-            .push([&[HANDSHAKE], &purpose[..], &fuzzing::PROTOCOL_VERSION.to_le_bytes(), &[0; 120]].concat());
+        seeds.push(
+            [&[HANDSHAKE], &purpose[..], &fuzzing::PROTOCOL_VERSION.to_le_bytes(), &[0; 120]]
+                .concat(),
+        );
     }
     let put = PutRequest { key: "k".into(), value: "v".into(), ..PutRequest::default() };
     let entry = |command: Command| {
@@ -78,7 +83,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     for (kind, len) in (0..24).flat_map(|kind| (0..6).map(move |len| (kind, len))) {
         let fields = vec![1; usize::from(len)];
         seeds.push(
-            [&[ENTRIES], &start[..], &[tick[0] + len], &tick[1..tick.len() - 1], &[kind], &fields].concat(),
+            [&[ENTRIES], &start[..], &[tick[0] + len], &tick[1..tick.len() - 1], &[kind], &fields]
+                .concat(),
         );
     }
     seeds.extend([vec![FRAMES; 16], [vec![u8::MAX], Sample::default().encoded()].concat()]);

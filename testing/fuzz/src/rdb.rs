@@ -1,4 +1,5 @@
-//! The dump format of Redis: as a file, as the value of `RESTORE`, and as the libraries of `FUNCTION RESTORE`.
+//! The dump format of Redis: as a file, as the value of `RESTORE`, and as the libraries of
+//! `FUNCTION RESTORE`.
 
 use crate::replicas::Replicas;
 use crate::repository;
@@ -36,7 +37,10 @@ pub(crate) fn run(input: &[u8]) {
     if replicas.call(&[b"RESTORE", b"k", b"0", &dumped]).is_some_and(|reply| !reply.is_error()) {
         if let Some(Reply::Bulk(again)) = replicas.call(&[b"DUMP", b"k"]) {
             let reply = replicas.call(&[b"RESTORE", b"copy", b"0", &again]);
-            assert!(!reply.as_ref().is_some_and(Reply::is_error), "a dump cannot be restored: {reply:?}");
+            assert!(
+                !reply.as_ref().is_some_and(Reply::is_error),
+                "a dump cannot be restored: {reply:?}"
+            );
         }
         for command in COMMANDS {
             replicas.call(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
@@ -67,7 +71,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut values = VALUES.map(<[u8]>::to_vec).to_vec();
     for lines in repository::redis_commands("") {
         let mut replicas = Replicas::new();
-        let commands: Vec<_> = lines.iter().filter_map(|line| split_inline(line.as_bytes())).collect();
+        let commands: Vec<_> =
+            lines.iter().filter_map(|line| split_inline(line.as_bytes())).collect();
         let key = commands.first().and_then(|command| command.get(1)).cloned().unwrap_or_default();
         commands.into_iter().for_each(|command| drop(replicas.execute(command)));
         if let Some(Reply::Bulk(dumped)) = replicas.call(&[b"DUMP", &key]) {
@@ -75,15 +80,17 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         }
     }
     let mut stream = Replicas::new();
-    let pending =
-        "XADD k 1-1 a b;XADD k 2-1 c d;XGROUP CREATE k g 0;XREADGROUP GROUP g c COUNT 1 STREAMS k >;DUMP k";
+    let pending = "XADD k 1-1 a b;XADD k 2-1 c d;XGROUP CREATE k g 0;XREADGROUP GROUP g c COUNT 1 STREAMS k >;DUMP k";
     for command in pending.split(';').filter_map(|line| split_inline(line.as_bytes())) {
         if let Some(Reply::Bulk(dumped)) = stream.execute(command) {
-            values.extend(dumped.len().checked_sub(FOOTER_LEN_BYTES).map(|len| dumped[..len].to_vec()));
+            values.extend(
+                dumped.len().checked_sub(FOOTER_LEN_BYTES).map(|len| dumped[..len].to_vec()),
+            );
         }
     }
     // A field, a database and an expiry come first. A checksum of zero is not checked.
     let head = b"REDIS0010\xfa\x01a\x01b\xfe\0\xfb\x01\x01\xfc\0\0\0\0\0\x02\0\0";
-    let file = |value: &Vec<u8>| [head, &value[..1], b"\x01k", &value[1..], b"\xff", &[0; 8]].concat();
+    let file =
+        |value: &Vec<u8>| [head, &value[..1], b"\x01k", &value[1..], b"\xff", &[0; 8]].concat();
     values.iter().map(file).chain(values.iter().cloned()).chain(FILES.map(<[u8]>::to_vec)).collect()
 }

@@ -61,7 +61,8 @@ impl Replicas {
     fn replicate(&mut self, effects: &[Effect]) {
         let mut entry = Vec::new();
         encode_effects(effects, &mut entry);
-        let effects = decode_effects(&mut Reader::new(entry.into())).expect("a follower can read the log");
+        let effects =
+            decode_effects(&mut Reader::new(entry.into())).expect("a follower can read the log");
         self.follower.apply_all(self.now, &effects);
     }
 
@@ -73,7 +74,12 @@ impl Replicas {
         let mut tables = MemoryTables::new();
         self.follower.stage(&mut batch, u64::MAX);
         tables.commit(batch).expect("memory does not fail");
-        let loaded = Dataset::load(&tables, DATABASES).expect("a node can load what it has written");
-        assert_eq!(self.leader.state_hash(), loaded.state_hash(), "the data differs after a restart");
+        let loaded =
+            Dataset::load(&tables, DATABASES).expect("a node can load what it has written");
+        assert_eq!(
+            self.leader.state_hash(),
+            loaded.state_hash(),
+            "the data differs after a restart"
+        );
     }
 }

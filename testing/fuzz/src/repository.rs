@@ -13,7 +13,8 @@ pub(crate) fn files(folder: &str, prefix: &str) -> Vec<Vec<u8>> {
     paths.iter().map(|path| std::fs::read(path).expect("the file can be read")).collect()
 }
 
-/// The paragraphs of the Redis scenarios whose names start with `prefix`, without replies and comments.
+/// The paragraphs of the Redis scenarios whose names start with `prefix`, without replies and
+/// comments.
 pub(crate) fn redis_commands(prefix: &str) -> Vec<Vec<String>> {
     let mut paragraphs = Vec::new();
     for file in files("store/data/redis-data/tests/scenarios", prefix) {

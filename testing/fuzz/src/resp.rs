@@ -2,7 +2,9 @@
 
 use crate::replicas::Replicas;
 use crate::repository::{self, NUMBERS};
-use quorate_resp::{ReplyLimits, ReplyParser, RequestLimits, RequestParser, put_request, split_inline};
+use quorate_resp::{
+    ReplyLimits, ReplyParser, RequestLimits, RequestParser, put_request, split_inline,
+};
 use quorate_types::Bytes;
 use std::collections::BTreeSet;
 
@@ -37,19 +39,23 @@ fn requests(input: &[u8], chunk_len_bytes: usize) -> Vec<Vec<Bytes>> {
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let paragraphs = repository::redis_commands("");
     // Inline commands stay valid if their length changes.
-    let mut seeds: Vec<Vec<u8>> = paragraphs.iter().map(|lines| (lines.join("\n") + "\n").into()).collect();
+    let mut seeds: Vec<Vec<u8>> =
+        paragraphs.iter().map(|lines| (lines.join("\n") + "\n").into()).collect();
     let mut framed = Vec::new();
     for arguments in paragraphs[0].iter().filter_map(|line| split_inline(line.as_bytes())) {
         put_request(&mut framed, &arguments);
     }
     seeds.push(framed);
-    seeds.push(b"%1\r\n+a\r\n~2\r\n:1\r\n,1.5\r\n>1\r\n=5\r\ntxt:a\r\n#t\r\n_\r\n(12\r\n-ERR a\r\n".to_vec());
+    seeds.push(
+        b"%1\r\n+a\r\n~2\r\n:1\r\n,1.5\r\n>1\r\n=5\r\ntxt:a\r\n#t\r\n_\r\n(12\r\n-ERR a\r\n"
+            .to_vec(),
+    );
     // Some commands are in no scenario.
     let data = "SET k 10\nRPUSH l 1 2\nSADD s 1 b\nHSET h 1 2\nZADD z 1 a 2 b\nXADD x 1-1 a b\n";
     for spec in quorate_redis_data::commands() {
         let numbers = " 1".repeat(usize::from(spec.arity.unsigned_abs()).saturating_sub(2));
-        let calls =
-            ["k", "l", "s", "h", "z", "x", "new"].map(|key| format!("{} {key}{numbers}\n", spec.name));
+        let calls = ["k", "l", "s", "h", "z", "x", "new"]
+            .map(|key| format!("{} {key}{numbers}\n", spec.name));
         seeds.push((data.to_owned() + &calls.concat()).into());
     }
     seeds

@@ -1,6 +1,7 @@
 //! A definition of a saga or a choreography. A saga is also run to its end.
 //!
-//! Zeros separate the definition, the input of the saga, and the responses of its services: a status, then JSON.
+//! Zeros separate the definition, the input of the saga, and the responses of its services: a
+//! status, then JSON.
 
 use crate::repository::{self, NUMBERS};
 use quorate_saga::{
@@ -29,7 +30,11 @@ pub(crate) fn run(input: &[u8]) {
 fn respond(text: &str) -> CallResult {
     let (status, body) = text.split_once(' ').unwrap_or_default();
     let Ok(status) = status.parse() else { return CallResult::Lost(text.to_owned()) };
-    CallResult::Response { status, retry_after: None, body: serde_json::from_str(body).unwrap_or_default() }
+    CallResult::Response {
+        status,
+        retry_after: None,
+        body: serde_json::from_str(body).unwrap_or_default(),
+    }
 }
 
 fn drive(definition: Definition, input: Json, mut responses: impl Iterator<Item = CallResult>) {
@@ -52,8 +57,9 @@ fn drive(definition: Definition, input: Json, mut responses: impl Iterator<Item 
         coordinator.step(now, inputs.pop_front().unwrap_or(Input::Tick), &mut effects);
         coordinator.check_invariants();
         if revision == 1 {
-            inputs
-                .extend(coordinator.retention().into_iter().map(|time| Input::Retention { time, lease: 1 }));
+            inputs.extend(
+                coordinator.retention().into_iter().map(|time| Input::Retention { time, lease: 1 }),
+            );
             inputs.push_back(start.clone());
         }
         for effect in effects {
@@ -61,7 +67,11 @@ fn drive(definition: Definition, input: Json, mut responses: impl Iterator<Item 
                 Effect::Commit(_) => inputs.push_back(Input::Committed { revision }),
                 Effect::Call(call) => {
                     let response = responses.next().unwrap_or_else(|| respond("200 {}"));
-                    inputs.push_back(Input::Responded { saga: call.saga, call: call.number, response });
+                    inputs.push_back(Input::Responded {
+                        saga: call.saga,
+                        call: call.number,
+                        response,
+                    });
                 }
                 Effect::Ended(saga) => check_record(&saga),
                 _ => {}
@@ -74,24 +84,31 @@ fn check_record(saga: &Saga) {
     let saved = serde_json::to_vec(saga).expect("a record can be saved");
     let saga: Saga = serde_json::from_slice(&saved).expect("a saved record can be read");
     let filter =
-        Filter { because: Some("…".to_owned()), search: Some("1".to_owned()), ..Filter::default() };
+        Filter {
+            because: Some("…".to_owned()), search: Some("1".to_owned()), ..Filter::default()
+        };
     std::hint::black_box(filter.selects(&saga));
 }
 
 pub(crate) fn seeds() -> Vec<Vec<u8>> {
     let mut texts = repository::files("services/saga/participant", "order.toml");
-    for page in ["docs/using", "docs/reference"].into_iter().flat_map(|dir| repository::files(dir, "saga")) {
+    for page in
+        ["docs/using", "docs/reference"].into_iter().flat_map(|dir| repository::files(dir, "saga"))
+    {
         let page = String::from_utf8_lossy(&page).into_owned();
         let blocks = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next());
         // Some examples show only a step.
-        let head = |block: &str| if block.starts_with("[[step") { "[saga]\nname = \"a\"\n" } else { "" };
+        let head =
+            |block: &str| if block.starts_with("[[step") { "[saga]\nname = \"a\"\n" } else { "" };
         texts.extend(blocks.map(|block| [head(block), block].concat().into_bytes()));
     }
-    let definitions = texts.iter().filter_map(|text| Definition::parse(str::from_utf8(text).ok()?).ok());
-    let as_json: Vec<Vec<u8>> = definitions.filter_map(|parsed| serde_json::to_vec(&parsed).ok()).collect();
-    let input =
-        "\0{\"customer\":\"ä\",\"amount\":1,\"order\":\"o/1\",\"items\":[{\"id\":1}]}\x00200 {\"id\":7}\0";
-    let ends = ["200 {}", "402 {\"error\":\"no 1\"}", "503 {}\0lost"].map(|end| [input, end].concat());
+    let definitions =
+        texts.iter().filter_map(|text| Definition::parse(str::from_utf8(text).ok()?).ok());
+    let as_json: Vec<Vec<u8>> =
+        definitions.filter_map(|parsed| serde_json::to_vec(&parsed).ok()).collect();
+    let input = "\0{\"customer\":\"ä\",\"amount\":1,\"order\":\"o/1\",\"items\":[{\"id\":1}]}\x00200 {\"id\":7}\0";
+    let ends =
+        ["200 {}", "402 {\"error\":\"no 1\"}", "503 {}\0lost"].map(|end| [input, end].concat());
     texts
         .iter()
         .chain(&as_json)

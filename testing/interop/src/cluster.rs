@@ -20,7 +20,8 @@ pub fn empty_dir(dir: &Path) -> Result<(), String> {
 /// # Errors
 /// If it does not exist.
 pub fn signal(target: i64, name: &str) -> Result<(), String> {
-    // The shell's `kill` needs no package, and also accepts the groups of low process IDs, as in a namespace.
+    // The shell's `kill` needs no package, and also accepts the groups of low process IDs, as in a
+    // namespace.
     let line = format!("kill -s {name} -- {target}");
     let sent = Command::new("sh").args(["-c", &line]).stderr(Stdio::null()).status();
     match sent {

@@ -1,9 +1,9 @@
 //! `cargo xtask trial doc-commands`: runs every `sh` block in the README and docs.
 //!
-//! **Problem.** Commands in documents stop working, and new users are the first to notice. **Idea.** This runs the
-//! blocks of each document in order, in one directory, with `quorate` in the path. Servers that a block starts keep
-//! running until the document starts another cluster, or ends. **Invariant.** If a block is not run, a comment before
-//! it says why:
+//! **Problem.** Commands in documents stop working, and new users are the first to notice.
+//! **Idea.** This runs the blocks of each document in order, in one directory, with `quorate` in
+//! the path. Servers that a block starts keep running until the document starts another cluster, or
+//! ends. **Invariant.** If a block is not run, a comment before it says why:
 //!
 //! ```text
 //! <!-- sh: not run: REASON -->   the block needs something that is not here
@@ -36,7 +36,8 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(10);
 /// Files of the repository that commands in documents use.
-const USED: [&str; 7] = ["clients", "examples", "keyspaces.toml", "services", "store", "testing", "tools"];
+const USED: [&str; 7] =
+    ["clients", "examples", "keyspaces.toml", "services", "store", "testing", "tools"];
 /// Other programs. Blocks that need a missing one are skipped, which fails with `CI=true`.
 const TOOLS: [&str; 7] = ["curl", "etcdctl", "node", "openssl", "psql", "python3", "redis-cli"];
 /// These may be missing in CI, too. `cargo xtask compat etcd-programs` tests them.
@@ -101,7 +102,8 @@ fn follow(root: &Path, name: &str, binary: &Path) -> Result<(), String> {
     let dir = root.join("target/doc-commands").join(name.replace('/', "-"));
     empty_dir(&dir)?;
     for used in USED {
-        symlink(root.join(used), dir.join(used)).map_err(|source| format!("cannot link {used}: {source}"))?;
+        symlink(root.join(used), dir.join(used))
+            .map_err(|source| format!("cannot link {used}: {source}"))?;
     }
 
     let built = dir.join(BUILD_DIR);
@@ -145,7 +147,9 @@ impl Reader<'_> {
         for block in blocks(&text).map_err(|reason| format!("{name}:{reason}"))? {
             let place = format!("{name}:{}", block.line);
             let start = Instant::now();
-            let done = self.run(&block).map_err(|reason| format!("{place}: {reason}\n{}", block.commands))?;
+            let done = self
+                .run(&block)
+                .map_err(|reason| format!("{place}: {reason}\n{}", block.commands))?;
             println!("  {place:<36} {done} ({} ms)", start.elapsed().as_millis());
         }
         Ok(())
@@ -153,7 +157,8 @@ impl Reader<'_> {
 
     /// Runs a block, and returns a short result.
     fn run(&mut self, block: &Block) -> Result<String, String> {
-        let missing = TOOLS.iter().chain(&LARGE_TOOLS).find(|tool| block.uses(tool) && !is_there(tool));
+        let missing =
+            TOOLS.iter().chain(&LARGE_TOOLS).find(|tool| block.uses(tool) && !is_there(tool));
         match (&block.run, missing) {
             (Run::Not(reason), _) => Ok(format!("not run: {reason}")),
             (Run::Document, _) => self.follow(&block.commands).map(|()| "done".to_owned()),
@@ -218,7 +223,8 @@ impl Reader<'_> {
         command.spawn().map_err(failed)
     }
 
-    /// Stops running blocks with Ctrl-C. A block that has already ended does not match the document.
+    /// Stops running blocks with Ctrl-C. A block that has already ended does not match the
+    /// document.
     fn stop(&mut self) -> Result<(), String> {
         while let Some(Running { mut process, commands }) = self.running.pop() {
             if let Ok(Some(ended)) = process.try_wait() {

@@ -1,9 +1,11 @@
-//! `cargo xtask compat etcd-suite`: runs the tests of an etcd client library, unmodified, against a Quorate cluster.
+//! `cargo xtask compat etcd-suite`: runs the tests of an etcd client library, unmodified, against a
+//! Quorate cluster.
 //!
-//! The source of the library comes from the package registry, through a temporary package that depends on it. Its tests
-//! expect etcd on the standard port, so a Quorate cluster uses that port. `cases` lists for each test what it needs of
-//! a server; a test without an entry fails the suite, so the table stays complete. A second pass runs the same tests
-//! with TLS, with certificates on both sides.
+//! The source of the library comes from the package registry, through a temporary package that
+//! depends on it. Its tests expect etcd on the standard port, so a Quorate cluster uses that port.
+//! `cases` lists for each test what it needs of a server; a test without an entry fails the suite,
+//! so the table stays complete. A second pass runs the same tests with TLS, with certificates on
+//! both sides.
 
 mod cases;
 mod scene;
@@ -31,17 +33,27 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = match arguments {
         [] => binary::build(root)?,
         [option, binary] if option == "--binary" => binary.into(),
-        _ => return Err("options: --binary FILE   test this binary instead of building one".to_owned()),
+        _ => {
+            return Err(
+                "options: --binary FILE   test this binary instead of building one".to_owned()
+            );
+        }
     };
     let dir = root.join("target/etcd-suite");
-    fs::create_dir_all(&dir).map_err(|source| format!("cannot make {}: {source}", dir.display()))?;
-    // The library compiles protocol files with `protoc` and its standard includes; Quorate does not.
+    fs::create_dir_all(&dir)
+        .map_err(|source| format!("cannot make {}: {source}", dir.display()))?;
+    // The library compiles protocol files with `protoc` and its standard includes; Quorate does
+    // not.
     packages::need(&["protobuf-compiler", "libprotobuf-dev", "etcd-client"])?;
     let suite = source::fetch(&dir)?;
     cases::need_complete_table(&suite)?;
     let hosts = scene::hosts_file(&dir)?;
-    let plain =
-        Stage { binary: &binary, hosts: hosts.as_deref(), data: dir.join("data"), certificates: None };
+    let plain = Stage {
+        binary: &binary,
+        hosts: hosts.as_deref(),
+        data: dir.join("data"),
+        certificates: None,
+    };
     perform(&plain, &suite, &dir)?;
     println!("the same with TLS");
     let certificates = Certificates::make(&dir.join("certificates"))?;
@@ -74,8 +86,11 @@ fn perform(stage: &Stage<'_>, suite: &Path, dir: &Path) -> Result<(), String> {
 fn test(suite: &Path, dir: &Path, chosen: impl Fn(&Case) -> bool) -> Result<(), String> {
     let mut failed = Vec::new();
     for file in FILES {
-        let names: Vec<_> =
-            CASES.iter().filter(|case| case.file == file && chosen(case)).map(|case| case.name).collect();
+        let names: Vec<_> = CASES
+            .iter()
+            .filter(|case| case.file == file && chosen(case))
+            .map(|case| case.name)
+            .collect();
         if names.is_empty() {
             continue;
         }
@@ -86,8 +101,8 @@ fn test(suite: &Path, dir: &Path, chosen: impl Fn(&Case) -> bool) -> Result<(), 
     if failed.is_empty() { Ok(()) } else { Err(failed.join("; ")) }
 }
 
-/// Runs `cargo test` for the package at `suite`. It is compiled before a cluster runs, so that the compiler takes no
-/// time from the nodes.
+/// Runs `cargo test` for the package at `suite`. It is compiled before a cluster runs, so that the
+/// compiler takes no time from the nodes.
 fn cargo_test(suite: &Path, dir: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new("cargo");
     command.arg("test").args(arguments).arg("--manifest-path").arg(suite.join("Cargo.toml"));

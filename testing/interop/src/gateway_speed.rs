@@ -1,8 +1,9 @@
-//! `cargo xtask bench gateway-speed`: measures `quorate service gateway` beside nginx and HAProxy as plain proxies.
+//! `cargo xtask bench gateway-speed`: measures `quorate service gateway` beside nginx and HAProxy
+//! as plain proxies.
 //!
-//! **Problem.** Requests per second depend on how many cores the load generator leaves. **Idea.** Each proxy gets one
-//! thread, the same load and the same web server behind it, and its CPU time for each request is measured, too. Then
-//! the gateway runs again with each of its policies.
+//! **Problem.** Requests per second depend on how many cores the load generator leaves. **Idea.**
+//! Each proxy gets one thread, the same load and the same web server behind it, and its CPU time
+//! for each request is measured, too. Then the gateway runs again with each of its policies.
 
 use quorate_processes::{Process, free_address};
 use std::fs;
@@ -43,7 +44,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = match arguments {
         [] => xtask::binary::build_optimized(root, "dist")?,
         [option, binary] if option == "--binary" => PathBuf::from(binary),
-        _ => return Err("options: --binary FILE   measure this binary instead of building one".to_owned()),
+        _ => {
+            return Err(
+                "options: --binary FILE   measure this binary instead of building one".to_owned()
+            );
+        }
     };
     packages::need(&["haproxy", "nginx-light", "wrk"])?;
     let dir = root.join("target/gateway-speed");
@@ -75,7 +80,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         let config = gateway_config(address, service, policies);
         let server = start(&dir, "gateway.toml", &config, address, |path| {
             let mut command = Command::new(&binary);
-            command.args(["service", "gateway", "--config"]).arg(path).env("TOKIO_WORKER_THREADS", "1");
+            command
+                .args(["service", "gateway", "--config"])
+                .arg(path)
+                .env("TOKIO_WORKER_THREADS", "1");
             command
         })?;
         print(name, &measure(&server, address)?);
@@ -92,7 +100,8 @@ fn start(
     command: impl Fn(&Path) -> Command,
 ) -> Result<Process, String> {
     let path = dir.join(file);
-    fs::write(&path, config).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    fs::write(&path, config)
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
     let mut command = command(&path);
     let mut server = Process::start(command.current_dir(dir), &path.with_extension("log"));
     let deadline = Instant::now() + READY_TIMEOUT;
@@ -161,7 +170,10 @@ fn nginx(name: &str, http: &str) -> String {
 
 fn web_server(address: &str) -> String {
     let name = address.rsplit(':').next().unwrap_or_default();
-    nginx(name, &format!("server {{ listen {address}; location / {{ return 200 \"hello, world\\n\"; }} }}"))
+    nginx(
+        name,
+        &format!("server {{ listen {address}; location / {{ return 200 \"hello, world\\n\"; }} }}"),
+    )
 }
 
 fn nginx_proxy(address: &str, service: &str) -> String {

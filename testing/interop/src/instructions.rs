@@ -1,9 +1,10 @@
-//! `cargo xtask bench instructions`: fails if a Redis command takes more instructions than its limit.
+//! `cargo xtask bench instructions`: fails if a Redis command takes more instructions than its
+//! limit.
 //!
 //! **Problem:** times vary too much to show that a change costs a tenth more.
 //!
-//! **Idea:** Callgrind counts the instructions of all threads of a node, outside the kernel. That count hardly depends
-//! on the load of the machine.
+//! **Idea:** Callgrind counts the instructions of all threads of a node, outside the kernel. That
+//! count hardly depends on the load of the machine.
 
 use crate::process::output;
 use quorate_processes::{Process, free_address, free_port};
@@ -21,17 +22,36 @@ struct Load {
     connections: u32,
     pipeline: u32,
     commands: u64,
-    /// For each command, on x86-64: a tenth above the usual count, which includes the periodic work of the node.
+    /// For each command, on x86-64: a tenth above the usual count, which includes the periodic work
+    /// of the node.
     instructions_max: u64,
 }
 
 const LOADS: [Load; 6] = [
-    Load { command: SET, connections: 50, pipeline: 16, commands: 160_000, instructions_max: 7_100 },
+    Load {
+        command: SET,
+        connections: 50,
+        pipeline: 16,
+        commands: 160_000,
+        instructions_max: 7_100,
+    },
     Load { command: SET, connections: 50, pipeline: 1, commands: 40_000, instructions_max: 18_000 },
     Load { command: SET, connections: 1, pipeline: 1, commands: 2_000, instructions_max: 70_000 },
-    Load { command: GET, connections: 50, pipeline: 16, commands: 160_000, instructions_max: 3_450 },
+    Load {
+        command: GET,
+        connections: 50,
+        pipeline: 16,
+        commands: 160_000,
+        instructions_max: 3_450,
+    },
     Load { command: GET, connections: 50, pipeline: 1, commands: 40_000, instructions_max: 7_900 },
-    Load { command: EVAL, connections: 50, pipeline: 1, commands: 20_000, instructions_max: 44_000 },
+    Load {
+        command: EVAL,
+        connections: 50,
+        pipeline: 1,
+        commands: 20_000,
+        instructions_max: 44_000,
+    },
 ];
 
 /// Counts with the binary given with `--binary`, or with one that it builds with `--release`.
@@ -42,16 +62,22 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = match arguments {
         [] => xtask::binary::build_optimized(root, "release")?,
         [option, binary] if option == "--binary" => PathBuf::from(binary),
-        _ => return Err("options: --binary FILE   measure this binary instead of building one".to_owned()),
+        _ => {
+            return Err(
+                "options: --binary FILE   measure this binary instead of building one".to_owned()
+            );
+        }
     };
     packages::need(&["valgrind"])?;
     let generator = conda::install(root, conda::VALKEY)?.join("valkey-benchmark");
     let dir = root.join("target/instructions");
     let _ = std::fs::remove_dir_all(&dir);
-    std::fs::create_dir_all(&dir).map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
+    std::fs::create_dir_all(&dir)
+        .map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
     let port = free_port().map_err(|error| format!("no port is free: {error}"))?;
     let node = start(&binary, &dir, port);
-    let control = |flag: &str| output(Command::new("callgrind_control").args([flag, &node.id().to_string()]));
+    let control =
+        |flag: &str| output(Command::new("callgrind_control").args([flag, &node.id().to_string()]));
     control("--instr=on")?;
     println!(
         "{:<8}{:>12}{:>10}{:>14}{:>8}  profile",

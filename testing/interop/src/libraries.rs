@@ -16,15 +16,24 @@ impl Libraries {
     /// # Errors
     /// What could not be installed.
     pub fn install(dir: &Path, python: &[&str], javascript: &[&str]) -> Result<Libraries, String> {
-        packages::need(if javascript.is_empty() { &["python3-venv"] } else { &["python3-venv", "npm"] })?;
-        fs::create_dir_all(dir).map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
+        packages::need(if javascript.is_empty() {
+            &["python3-venv"]
+        } else {
+            &["python3-venv", "npm"]
+        })?;
+        fs::create_dir_all(dir)
+            .map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
         let libraries = Libraries { dir: dir.to_owned() };
         if !python.is_empty() {
             let program = libraries.python();
             if !program.exists() {
-                steps::run(Command::new("python3").args(["-m", "venv"]).arg(dir.join("environment")))?;
+                steps::run(
+                    Command::new("python3").args(["-m", "venv"]).arg(dir.join("environment")),
+                )?;
             }
-            steps::run(Command::new(program).args(["-m", "pip", "--quiet", "install"]).args(python))?;
+            steps::run(
+                Command::new(program).args(["-m", "pip", "--quiet", "install"]).args(python),
+            )?;
         }
         if javascript.is_empty() {
             return Ok(libraries);
@@ -38,13 +47,20 @@ impl Libraries {
     ///
     /// # Errors
     /// If one of them failed. Both have run.
-    pub fn run(&self, python: &Path, javascript: &Path, arguments: &[String]) -> Result<(), String> {
+    pub fn run(
+        &self,
+        python: &Path,
+        javascript: &Path,
+        arguments: &[String],
+    ) -> Result<(), String> {
         let python = self.run_python(python, arguments);
         let program = fs::read_to_string(javascript);
-        let program = program.map_err(|error| format!("cannot read {}: {error}", javascript.display()))?;
+        let program =
+            program.map_err(|error| format!("cannot read {}: {error}", javascript.display()))?;
         // A program on the command line finds the libraries of its directory.
         let mut node = Command::new("node");
-        let javascript = steps::run(node.args(["-e", &program]).args(arguments).current_dir(&self.dir));
+        let javascript =
+            steps::run(node.args(["-e", &program]).args(arguments).current_dir(&self.dir));
         python.and(javascript)
     }
 
@@ -56,7 +72,11 @@ impl Libraries {
         let text = fs::read_to_string(program);
         let text = text.map_err(|error| format!("cannot read {}: {error}", program.display()))?;
         let mut node = Command::new("node");
-        let output = node.args(["-e", &text]).args(arguments).current_dir(&self.dir).stderr(Stdio::inherit());
+        let output = node
+            .args(["-e", &text])
+            .args(arguments)
+            .current_dir(&self.dir)
+            .stderr(Stdio::inherit());
         let output = output.output().map_err(|error| format!("cannot run node: {error}"))?;
         if !output.status.success() {
             return Err(format!("{} failed", program.display()));

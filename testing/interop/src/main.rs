@@ -1,8 +1,9 @@
-//! Tests against other systems, and with real faults: `cargo xtask COMMAND` builds and runs this program.
+//! Tests against other systems, and with real faults: `cargo xtask COMMAND` builds and runs this
+//! program.
 //!
-//! **Problem.** It is hard to know from memory what etcd or Redis does, or what happens when a disk is full. **Idea.**
-//! The real programs run beside Quorate, on free ports or in their own namespaces, get the same requests, and the
-//! differences are printed.
+//! **Problem.** It is hard to know from memory what etcd or Redis does, or what happens when a disk
+//! is full. **Idea.** The real programs run beside Quorate, on free ports or in their own
+//! namespaces, get the same requests, and the differences are printed.
 
 #![forbid(unsafe_code)]
 
@@ -113,8 +114,10 @@ mod tests {
     /// With an integration test, `cargo test` would build this large program twice.
     #[test]
     fn xtask_names_every_test() {
-        let named: BTreeSet<&str> =
-            xtask::interop::trials().map(|trial| trial.name).chain([xtask::interop::GAMEDAY]).collect();
+        let named: BTreeSet<&str> = xtask::interop::trials()
+            .map(|trial| trial.name)
+            .chain([xtask::interop::GAMEDAY])
+            .collect();
         assert_eq!(BTreeSet::from(super::COMMANDS.map(|(name, _)| name)), named);
     }
 }

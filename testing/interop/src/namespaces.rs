@@ -1,11 +1,12 @@
 //! Runs programs in namespaces that disappear with the process that created them.
 //!
-//! **Problem.** Networks, mounts and servers that a run leaves behind affect the next run, and the machine. **Idea.**
-//! The command starts itself again inside new network, mount and process namespaces, as their first process. When that
-//! process ends for any reason, the kernel kills everything that it started, unmounts its file systems and removes its
-//! networks. It ends when its standard input closes, so that it does not outlive the command that the user can
-//! interrupt. **Invariant.** Outside, only files under `target/` change, and limits of block devices in control groups
-//! that are named after this run.
+//! **Problem.** Networks, mounts and servers that a run leaves behind affect the next run, and the
+//! machine. **Idea.** The command starts itself again inside new network, mount and process
+//! namespaces, as their first process. When that process ends for any reason, the kernel kills
+//! everything that it started, unmounts its file systems and removes its networks. It ends when its
+//! standard input closes, so that it does not outlive the command that the user can interrupt.
+//! **Invariant.** Outside, only files under `target/` change, and limits of block devices in
+//! control groups that are named after this run.
 
 use std::ffi::OsString;
 use std::io::Read as _;
@@ -17,8 +18,15 @@ pub const INSIDE: &str = "--inside";
 /// The exit code of the process inside when the one outside is gone.
 const INTERRUPTED: i32 = 130;
 /// Mounts in here are not visible outside.
-const NAMESPACES: [&str; 7] =
-    ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation=private"];
+const NAMESPACES: [&str; 7] = [
+    "--mount",
+    "--net",
+    "--pid",
+    "--fork",
+    "--kill-child",
+    "--mount-proc",
+    "--propagation=private",
+];
 /// Each with an argument that has no effect.
 const TOOLS: [(&str, &str); 3] = [("ip", "-V"), ("nft", "--version"), ("mount", "--version")];
 
@@ -30,16 +38,19 @@ pub fn obstacle() -> Option<String> {
     }
     let made = succeeds(unshare().arg("true"));
     (!made).then(|| {
-        "this process may not create network, mount and process namespaces; run it as root".to_owned()
+        "this process may not create network, mount and process namespaces; run it as root"
+            .to_owned()
     })
 }
 
-/// Runs the command `trial` of this program inside, with these arguments, and returns its exit code.
+/// Runs the command `trial` of this program inside, with these arguments, and returns its exit
+/// code.
 ///
 /// # Errors
 /// If it could not be started.
 pub fn enter(trial: &str, arguments: &[OsString]) -> Result<i32, String> {
-    let own = std::env::current_exe().map_err(|source| format!("cannot find this program: {source}"))?;
+    let own =
+        std::env::current_exe().map_err(|source| format!("cannot find this program: {source}"))?;
     let mut command = unshare();
     command.arg("--").arg(own).arg(trial).arg(INSIDE).args(arguments).stdin(Stdio::piped());
     let mut inside = command.spawn().map_err(|source| format!("cannot run unshare: {source}"))?;
@@ -71,7 +82,8 @@ pub fn furnish() -> Result<(), String> {
 /// # Errors
 /// The command line and its output.
 pub fn run(command: &mut Command) -> Result<(), String> {
-    let output = command.stdin(Stdio::null()).output().map_err(|source| format!("{command:?}: {source}"))?;
+    let output =
+        command.stdin(Stdio::null()).output().map_err(|source| format!("{command:?}: {source}"))?;
     match output.status.success() {
         true => Ok(()),
         false => Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim())),

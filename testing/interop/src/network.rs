@@ -1,8 +1,9 @@
 //! Network namespaces for the members, a bridge between them, and partitions between them.
 //!
-//! **Idea.** Each member has a namespace with one interface, whose other end is on a bridge. The clients are on the
-//! host side of the bridge and can always reach all members, like the clients in a data center that is partitioned only
-//! internally. A partition is a packet filter at the receiving member: packets are silently dropped, in one direction.
+//! **Idea.** Each member has a namespace with one interface, whose other end is on a bridge. The
+//! clients are on the host side of the bridge and can always reach all members, like the clients in
+//! a data center that is partitioned only internally. A partition is a packet filter at the
+//! receiving member: packets are silently dropped, in one direction.
 
 use crate::namespaces::run;
 use quorate_processes::{Addresses, Cluster, Launcher};
@@ -81,8 +82,8 @@ pub fn partition(blocked: &[Link], count: usize) -> Result<(), String> {
     senders.into_iter().try_for_each(|(at, from)| filter(at, &from))
 }
 
-/// Blocks the connections that one member opens to another, until the next [`partition`]. Unlike lost packets, this
-/// leaves the other direction intact, because its acknowledgments still arrive.
+/// Blocks the connections that one member opens to another, until the next [`partition`]. Unlike
+/// lost packets, this leaves the other direction intact, because its acknowledgments still arrive.
 ///
 /// # Errors
 /// The error of `nft`.
@@ -101,7 +102,9 @@ pub fn block_connections(from: usize, to: usize) -> Result<(), String> {
 /// The error of `tc`.
 pub fn throttle(at: usize, rate: Option<&str>) -> Result<(), String> {
     let line = match rate {
-        Some(rate) => format!("qdisc add dev port{at} root tbf rate {rate} burst 32k latency 200ms"),
+        Some(rate) => {
+            format!("qdisc add dev port{at} root tbf rate {rate} burst 32k latency 200ms")
+        }
         None => format!("qdisc delete dev port{at} root"),
     };
     run(Command::new("tc").args(line.split(' ')))

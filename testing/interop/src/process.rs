@@ -22,7 +22,9 @@ pub fn output(command: &mut Command) -> Result<String, String> {
 /// # Errors
 /// If it printed no JSON.
 pub fn status(quorate: &Path, endpoints: &str) -> Result<Value, String> {
-    let output = Command::new(quorate).args(["status", "--json", "--endpoints", endpoints]).output();
+    let output =
+        Command::new(quorate).args(["status", "--json", "--endpoints", endpoints]).output();
     let output = output.map_err(|source| format!("cannot run {}: {source}", quorate.display()))?;
-    serde_json::from_slice(&output.stdout).map_err(|source| format!("`quorate status`: {source}: {output:?}"))
+    serde_json::from_slice(&output.stdout)
+        .map_err(|source| format!("`quorate status`: {source}: {output:?}"))
 }

@@ -1,8 +1,10 @@
-//! The clusters on which Quorate is compared with Redis: `redis-diff`, `redis-suite` and `redis-packages` share them.
+//! The clusters on which Quorate is compared with Redis: `redis-diff`, `redis-suite` and
+//! `redis-packages` share them.
 //!
-//! **Problem.** A keyspace must behave like one Redis, however it is stored. **Idea.** The same tests run on the
-//! simplest keyspace, and on the one where a request travels furthest: it has shards, and the client's node has no
-//! replica of any. Nodes are killed in between, and start again with their data.
+//! **Problem.** A keyspace must behave like one Redis, however it is stored. **Idea.** The same
+//! tests run on the simplest keyspace, and on the one where a request travels furthest: it has
+//! shards, and the client's node has no replica of any. Nodes are killed in between, and start
+//! again with their data.
 
 use crate::cluster::empty_dir;
 use crate::process::status;
@@ -19,9 +21,11 @@ use xtask::binary;
 pub const TARGET_USAGE: &str = "  --shards               use 16 shards on six nodes, through a node without a replica (one shard on three nodes)
   --binary FILE          test this binary (a new build)";
 
-const KEYSPACE: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
+const KEYSPACE: &str =
+    "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 const SHARDS: &str = "shards = 16\nreplicas = 3\n";
-/// The weight of all nodes but the first, which has 1. Then its share is much less than one replica.
+/// The weight of all nodes but the first, which has 1. Then its share is much less than one
+/// replica.
 const HEAVY: &str = "100";
 /// All nodes share the cores of one machine, which may be busy.
 const TIMING: [&str; 2] = ["--election-timeout", "1500"];
@@ -56,7 +60,9 @@ impl Target {
         while let Some(argument) = arguments.next() {
             match argument.as_str() {
                 "--shards" => target.kind = Kind::Sharded,
-                "--binary" if arguments.len() > 0 => target.binary = arguments.next().map(PathBuf::from),
+                "--binary" if arguments.len() > 0 => {
+                    target.binary = arguments.next().map(PathBuf::from)
+                }
                 _ => others.push(argument.clone()),
             }
         }
@@ -84,12 +90,21 @@ impl Endpoint {
     ///
     /// # Errors
     /// If the address is invalid, or the cluster does not start.
-    pub fn open(root: &Path, target: &Target, address: Option<&str>, dir: &Path) -> Result<Endpoint, String> {
+    pub fn open(
+        root: &Path,
+        target: &Target,
+        address: Option<&str>,
+        dir: &Path,
+    ) -> Result<Endpoint, String> {
         let Some(text) = address else {
-            return RedisCluster::start(&target.binary(root)?, dir, target.kind, &[]).map(Endpoint::Started);
+            return RedisCluster::start(&target.binary(root)?, dir, target.kind, &[])
+                .map(Endpoint::Started);
         };
         let found = text.to_socket_addrs().ok().and_then(|mut all| all.next());
-        Ok(Endpoint::Given(found.ok_or_else(|| format!("{text:?} is not a valid address"))?, target.kind))
+        Ok(Endpoint::Given(
+            found.ok_or_else(|| format!("{text:?} is not a valid address"))?,
+            target.kind,
+        ))
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -115,21 +130,23 @@ impl Endpoint {
         let count = cluster.addresses.len();
         let is_chosen = |position| round.is_multiple_of(2) || position == (round / 2 + 1) % count;
         let mut nodes = cluster.nodes.cluster();
-        let mut chosen: Vec<_> = nodes.iter_mut().enumerate().filter(|(at, _)| is_chosen(*at)).collect();
+        let mut chosen: Vec<_> =
+            nodes.iter_mut().enumerate().filter(|(at, _)| is_chosen(*at)).collect();
         chosen.iter_mut().for_each(|(_, node)| node.kill());
         chosen.iter_mut().for_each(|(_, node)| node.spawn());
         drop(nodes);
         cluster.wait_until_ready()
     }
 
-    /// Changes the shards: converts the keyspace in every fourth round, beginning with the first, and otherwise splits
-    /// one.
+    /// Changes the shards: converts the keyspace in every fourth round, beginning with the first,
+    /// and otherwise splits one.
     ///
     /// # Errors
     /// The output of the command that failed.
     pub fn reshard(&self, round: u64) -> Result<(), String> {
         let Endpoint::Started(cluster) = self else { return Ok(()) };
-        let convert = format!("keyspace alter redis --replicas 3 --shards {} --yes", 1 + round / 4 % 3);
+        let convert =
+            format!("keyspace alter redis --replicas 3 --shards {} --yes", 1 + round / 4 % 3);
         let line = if round.is_multiple_of(4) { &convert } else { "keyspace split redis" };
         let output = std::process::Command::new(&cluster.binary)
             .args(line.split(' '))
@@ -152,7 +169,8 @@ impl Endpoint {
     }
 }
 
-/// Nodes in separate processes. One that is killed starts again. All are stopped when this is dropped.
+/// Nodes in separate processes. One that is killed starts again. All are stopped when this is
+/// dropped.
 pub struct RedisCluster {
     binary: PathBuf,
     kind: Kind,
@@ -164,15 +182,25 @@ pub struct RedisCluster {
 }
 
 impl RedisCluster {
-    /// Starts a cluster with empty data in `dir`, and more `flags` for each node. Returns when it serves clients.
+    /// Starts a cluster with empty data in `dir`, and more `flags` for each node. Returns when it
+    /// serves clients.
     ///
     /// # Errors
     /// If it does not.
-    pub fn start(binary: &Path, dir: &Path, kind: Kind, flags: &[&str]) -> Result<RedisCluster, String> {
+    pub fn start(
+        binary: &Path,
+        dir: &Path,
+        kind: Kind,
+        flags: &[&str],
+    ) -> Result<RedisCluster, String> {
         let (count, shards) = if kind == Kind::Sharded { (6, SHARDS) } else { (3, "") };
         empty_dir(dir)?;
-        let launcher =
-            Launcher::new(binary).without_logins().nodes(count).dir(dir).config(KEYSPACE).config(shards);
+        let launcher = Launcher::new(binary)
+            .without_logins()
+            .nodes(count)
+            .dir(dir)
+            .config(KEYSPACE)
+            .config(shards);
         let mut nodes = launcher.flags(&TIMING).flags(flags).prepare();
         for (at, node) in nodes.iter_mut().enumerate() {
             node.flag("--weight", if at == 0 { "1" } else { HEAVY }).spawn();
@@ -200,7 +228,9 @@ impl RedisCluster {
     /// Waits until each node gets a reply from all shards, and the first one has no replica.
     fn wait_until_ready(&self) -> Result<(), String> {
         let begun = Instant::now();
-        while !(self.addresses.iter().all(|address| reaches_all_shards(*address)) && self.is_placed()) {
+        while !(self.addresses.iter().all(|address| reaches_all_shards(*address))
+            && self.is_placed())
+        {
             self.check_logs()?;
             if begun.elapsed() > READY_TIMEOUT {
                 let status = status(&self.binary, &self.client_address)?;
@@ -218,7 +248,9 @@ impl RedisCluster {
     fn is_placed(&self) -> bool {
         let is_elsewhere = |shard: &Value| {
             shard["moving_to"].as_array().is_some_and(Vec::is_empty)
-                && shard["replicas"].as_array().is_some_and(|nodes| nodes.iter().all(|node| node != "n1"))
+                && shard["replicas"]
+                    .as_array()
+                    .is_some_and(|nodes| nodes.iter().all(|node| node != "n1"))
         };
         self.kind == Kind::OneShard
             || status(&self.binary, &self.client_address).is_ok_and(|status| {
@@ -237,7 +269,9 @@ impl RedisCluster {
     pub fn check_logs(&self) -> Result<(), String> {
         let nodes = self.nodes.cluster();
         let panicked = nodes.iter().find(|node| node.log().contains("panicked"));
-        panicked.map_or(Ok(()), |node| Err(format!("a node has panicked: see {}", node.log_file().display())))
+        panicked.map_or(Ok(()), |node| {
+            Err(format!("a node has panicked: see {}", node.log_file().display()))
+        })
     }
 }
 

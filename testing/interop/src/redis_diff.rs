@@ -1,12 +1,15 @@
 //! `cargo xtask compat redis-diff`: sends the same commands to Redis 8.8 and to a cluster.
 //!
-//! Random sequences come from seeds (`quorate-redis-oracle`) and are sent with both versions of the protocol. Responses
-//! must have the same bytes. Where Redis leaves the response open, any allowed one is accepted, and counted with the
-//! reason. In the middle of some sequences, nodes are killed and restarted.
+//! Random sequences come from seeds (`quorate-redis-oracle`) and are sent with both versions of the
+//! protocol. Responses must have the same bytes. Where Redis leaves the response open, any allowed
+//! one is accepted, and counted with the reason. In the middle of some sequences, nodes are killed
+//! and restarted.
 
 use crate::redis_cluster::{Endpoint, Kind, TARGET_USAGE, Target};
 use crate::redis_differences::Differences;
-use quorate_redis_oracle::{Connection, Pair, Script, Server, compare, compare_clients, reason, sequence};
+use quorate_redis_oracle::{
+    Connection, Pair, Script, Server, compare, compare_clients, reason, sequence,
+};
 use quorate_resp::Protocol;
 use quorate_types::Rng;
 use std::collections::BTreeMap;
@@ -39,15 +42,25 @@ pub struct Options {
 
 impl Options {
     /// The short form.
-    pub const SMOKE: Options =
-        Options { endpoint: None, sequences: 10, seed: 1, restarts: 1, splits: 0, has_subscribers: false };
+    pub const SMOKE: Options = Options {
+        endpoint: None,
+        sequences: 10,
+        seed: 1,
+        restarts: 1,
+        splits: 0,
+        has_subscribers: false,
+    };
 
     fn parse(arguments: &[String]) -> Result<Options, String> {
-        let mut options = Options { sequences: 1_000, restarts: 6, has_subscribers: true, ..Options::SMOKE };
+        let mut options =
+            Options { sequences: 1_000, restarts: 6, has_subscribers: true, ..Options::SMOKE };
         let usage = format!("{USAGE}\n{TARGET_USAGE}");
         for pair in arguments.chunks(2) {
-            let [name, value] = pair else { return Err(format!("{} needs a value\n{usage}", pair[0])) };
-            let number = || value.parse().map_err(|_| format!("{name}: {value:?} must be a number"));
+            let [name, value] = pair else {
+                return Err(format!("{} needs a value\n{usage}", pair[0]));
+            };
+            let number =
+                || value.parse().map_err(|_| format!("{name}: {value:?} must be a number"));
             match name.as_str() {
                 "--endpoint" => options.endpoint = Some(value.clone()),
                 "--sequences" => options.sequences = number()?,
@@ -73,8 +86,12 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (target, arguments) = Target::take(arguments);
     let options = Options::parse(&arguments)?;
     let redis = start_redis()?;
-    let endpoint =
-        Endpoint::open(root, &target, options.endpoint.as_deref(), &root.join("target/redis-diff"))?;
+    let endpoint = Endpoint::open(
+        root,
+        &target,
+        options.endpoint.as_deref(),
+        &root.join("target/redis-diff"),
+    )?;
     check(&redis, &endpoint, &options)
 }
 
@@ -92,13 +109,21 @@ pub fn start_redis() -> Result<Server, String> {
 /// # Errors
 /// The differences that are not documented.
 pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(), String> {
-    let mut differences = Differences::new(if options.splits > 0 { Kind::Sharded } else { endpoint.kind() });
+    let mut differences =
+        Differences::new(if options.splits > 0 { Kind::Sharded } else { endpoint.kind() });
     for protocol in PROTOCOLS {
         let mut found = compare(Script::Connection, redis.address(), endpoint.address(), protocol);
         if options.has_subscribers {
-            found.extend(compare_clients(redis.address(), endpoint.address(), protocol, MESSAGE_DELAY));
+            found.extend(compare_clients(
+                redis.address(),
+                endpoint.address(),
+                protocol,
+                MESSAGE_DELAY,
+            ));
         }
-        found.iter().for_each(|difference| differences.note(difference, &format!("{protocol:?}: ")));
+        found
+            .iter()
+            .for_each(|difference| differences.note(difference, &format!("{protocol:?}: ")));
     }
     let seeds = || options.seed..options.seed + options.sequences;
     let total = options.sequences * PROTOCOLS.len() as u64;
@@ -113,8 +138,11 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
         let mut ours = Connection::open(endpoint.address(), protocol);
         let mut pair = Pair::new(&mut theirs, protocol).beside(&mut ours);
         let must_restart = number * options.restarts >= (restarts + 1) * total;
-        let pause =
-            if must_restart { RESTART_STEP } else { Rng::new(seed).below(steps.len() as u64) as usize };
+        let pause = if must_restart {
+            RESTART_STEP
+        } else {
+            Rng::new(seed).below(steps.len() as u64) as usize
+        };
         let outcome = pair.run_some(&steps[..pause]);
         if outcome.is_ok() && must_restart {
             endpoint.restart(restarts as usize)?;
@@ -141,7 +169,10 @@ pub fn check(redis: &Server, endpoint: &Endpoint, options: &Options) -> Result<(
         "redis-diff: {compared} responses compared, with {restarts} restarts and {splits} changes of shards"
     );
     for (command, count) in free {
-        println!("  allowed    {count:>5} times: {command}: {}", reason(&command).unwrap_or_default());
+        println!(
+            "  allowed    {count:>5} times: {command}: {}",
+            reason(&command).unwrap_or_default()
+        );
     }
     endpoint.check_logs().and(differences.report())
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask compat redis-smoke`: the short forms of `redis-diff`, `redis-suite` and `redis-packages`.
+//! `cargo xtask compat redis-smoke`: the short forms of `redis-diff`, `redis-suite` and
+//! `redis-packages`.
 //!
 //! Starting a cluster takes longer than they do, so they share one of each kind.
 
@@ -24,14 +25,19 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let libraries = redis_packages::install_smoke(root);
     let libraries =
         libraries.map_err(|error| skip(format!("the libraries cannot be installed: {error}"))).ok();
-    let source =
-        own_tests::fetch(root).map_err(|error| skip(format!("Valkey's tests are missing: {error}"))).ok();
+    let source = own_tests::fetch(root)
+        .map_err(|error| skip(format!("Valkey's tests are missing: {error}")))
+        .ok();
     for kind in [Kind::OneShard, Kind::Sharded] {
         let begun = Instant::now();
         let cluster = RedisCluster::start(&binary, &root.join("target/redis-smoke"), kind, &[])?;
-        libraries.iter().try_for_each(|libraries| redis_packages::smoke(root, libraries, &cluster))?;
+        libraries
+            .iter()
+            .try_for_each(|libraries| redis_packages::smoke(root, libraries, &cluster))?;
         let endpoint = Endpoint::Started(cluster);
-        source.iter().try_for_each(|source| own_tests::run(source, &SMOKE_UNITS, &[], &endpoint))?;
+        source
+            .iter()
+            .try_for_each(|source| own_tests::run(source, &SMOKE_UNITS, &[], &endpoint))?;
         redis_diff::check(&redis, &endpoint, &Options::SMOKE)?;
         println!("{kind:?}: passed in {:.0?}", begun.elapsed());
     }

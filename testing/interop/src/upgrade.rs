@@ -1,10 +1,12 @@
-//! `cargo xtask compat upgrade`: upgrades the members of a cluster one by one, while a client writes.
+//! `cargo xtask compat upgrade`: upgrades the members of a cluster one by one, while a client
+//! writes.
 //!
-//! **Problem.** Tests of one build cannot show that two releases understand each other. **Idea.** The oldest commit
-//! that a node can be upgraded from is built from the repository's history, and three of its nodes are replaced one by
-//! one. The new build supports one more version than the current source, so that there is always a version to upgrade
-//! to. **Invariants.** No acknowledged write is lost. The version in force grows only when the last member is new.
-//! After that, the old release refuses to start.
+//! **Problem.** Tests of one build cannot show that two releases understand each other. **Idea.**
+//! The oldest commit that a node can be upgraded from is built from the repository's history, and
+//! three of its nodes are replaced one by one. The new build supports one more version than the
+//! current source, so that there is always a version to upgrade to. **Invariants.** No acknowledged
+//! write is lost. The version in force grows only when the last member is new. After that, the old
+//! release refuses to start.
 
 use crate::cluster::empty_dir;
 use crate::etcd::{Binaries, Servers, System};
@@ -20,7 +22,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 use xtask::{binary, steps};
 
-/// The protocol between peers. The last commit that changed its version is the oldest one to upgrade from.
+/// The protocol between peers. The last commit that changed its version is the oldest one to
+/// upgrade from.
 const PROTOCOL: &str = "store/node/driver/src/transport/handshake.rs";
 /// For programs and data.
 const DIR: &str = "target/upgrade";
@@ -31,7 +34,8 @@ const STEP: Duration = Duration::from_secs(3);
 /// How long a published version may take until all nodes have it in force.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Upgrades from the oldest commit that supports this, from the given commit, or from one given program to another.
+/// Upgrades from the oldest commit that supports this, from the given commit, or from one given
+/// program to another.
 ///
 /// # Errors
 /// The violated invariant, or the program that could not be built.
@@ -64,18 +68,23 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 }
 
 fn first_commit(root: &Path) -> Result<String, String> {
-    let arguments = ["log", "--follow", "--format=%H", "-G", "^pub const PROTOCOL_VERSION", "--", PROTOCOL];
+    let arguments =
+        ["log", "--follow", "--format=%H", "-G", "^pub const PROTOCOL_VERSION", "--", PROTOCOL];
     let output = Command::new("git").current_dir(root).args(arguments).output();
     let output = output.map_err(|source| format!("cannot run git: {source}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
-    text.lines().next().map(str::to_owned).ok_or_else(|| format!("no commit has changed {PROTOCOL}"))
+    text.lines()
+        .next()
+        .map(str::to_owned)
+        .ok_or_else(|| format!("no commit has changed {PROTOCOL}"))
 }
 
 /// Builds a commit, and this source with one more cluster version.
 fn build_both(root: &Path, commit: &str) -> Result<(PathBuf, PathBuf), String> {
     let source = root.join(DIR).join("source");
-    let git =
-        |dir: &Path, arguments: &[&str]| steps::run(Command::new("git").current_dir(dir).args(arguments));
+    let git = |dir: &Path, arguments: &[&str]| {
+        steps::run(Command::new("git").current_dir(dir).args(arguments))
+    };
     if source.exists() {
         git(&source, &["checkout", "--quiet", "--detach", commit])?;
     } else {
@@ -101,7 +110,9 @@ fn upgrade(servers: &mut Servers, new: &Path, endpoints: &str, before: u64) -> R
         thread::sleep(STEP);
         let versions = versions(endpoints);
         if versions != BTreeSet::from([before]) {
-            return Err(format!("with {at} new nodes, the versions in force are {versions:?}, not {before}"));
+            return Err(format!(
+                "with {at} new nodes, the versions in force are {versions:?}, not {before}"
+            ));
         }
         servers.replace(at, new)?;
         println!("node {} is new", at + 1);
@@ -121,7 +132,8 @@ fn versions(endpoints: &str) -> BTreeSet<u64> {
         socket.write_all(b"GET /version HTTP/1.0\r\nHost: localhost\r\n\r\n").ok()?;
         let mut response = String::new();
         socket.read_to_string(&mut response).ok()?;
-        let page: serde_json::Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
+        let page: serde_json::Value =
+            serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
         page["cluster_version"].as_u64()
     };
     endpoints.split(',').filter_map(version).collect()
@@ -151,7 +163,8 @@ fn connect(endpoints: &str) -> Result<Client, String> {
     Client::connect(Config::new(endpoints.split(','))).map_err(|error| error.to_string())
 }
 
-/// Writes one key after the other until it is over. Returns the numbers of those that were acknowledged.
+/// Writes one key after the other until it is over. Returns the numbers of those that were
+/// acknowledged.
 fn write(endpoints: &str, is_over: &AtomicBool) -> Result<Vec<u64>, String> {
     within_runtime(async {
         let client = connect(endpoints)?;
@@ -174,7 +187,8 @@ fn check(endpoints: &str, acknowledged: &[u64]) -> Result<(), String> {
     within_runtime(async {
         let client = connect(endpoints)?;
         for number in acknowledged {
-            let found = client.get(format!("{PREFIX}{number}")).await.map_err(|error| error.to_string())?;
+            let found =
+                client.get(format!("{PREFIX}{number}")).await.map_err(|error| error.to_string())?;
             if found.is_none_or(|pair| pair.value != number.to_string().as_bytes()) {
                 return Err(format!("the acknowledged write {number} is lost"));
             }

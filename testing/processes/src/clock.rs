@@ -1,7 +1,8 @@
 //! Moves the clocks of single nodes.
 //!
-//! **Idea.** A small library in C (`clock.c`) is compiled on demand and preloaded into each node. It adds offsets from
-//! a file to the kernel's clocks. **Limitation.** This needs Linux and a dynamically linked program, which etcd is not.
+//! **Idea.** A small library in C (`clock.c`) is compiled on demand and preloaded into each node.
+//! It adds offsets from a file to the kernel's clocks. **Limitation.** This needs Linux and a
+//! dynamically linked program, which etcd is not.
 
 use crate::process::succeed;
 use std::fs::{self, File};
@@ -33,7 +34,12 @@ impl ClockOffsets {
 pub(crate) fn compile(dir: &Path) {
     let source = dir.join("clock.c");
     fs::write(&source, include_str!("clock.c")).expect("the directory is writable");
-    succeed(Command::new("cc").args(["-O2", "-shared", "-fPIC", "-o"]).arg(dir.join(LIBRARY)).arg(source));
+    succeed(
+        Command::new("cc")
+            .args(["-O2", "-shared", "-fPIC", "-o"])
+            .arg(dir.join(LIBRARY))
+            .arg(source),
+    );
 }
 
 /// Makes `command` use the library in `dir`, and the offsets in `file`. They begin at zero.

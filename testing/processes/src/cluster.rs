@@ -29,7 +29,8 @@ impl Cluster {
 
     /// Starts all nodes that are down, and waits until they serve clients.
     pub fn start_all(&mut self) {
-        let mut down: Vec<&mut Node> = self.nodes.iter_mut().filter(|node| !node.is_started()).collect();
+        let mut down: Vec<&mut Node> =
+            self.nodes.iter_mut().filter(|node| !node.is_started()).collect();
         // A node is not ready without a leader, which may need the others.
         down.iter_mut().for_each(|node| node.spawn());
         down.into_iter().for_each(Node::wait_until_ready);
@@ -46,7 +47,8 @@ impl Cluster {
         self.nodes.iter_mut().for_each(Node::kill);
     }
 
-    /// Appends a node that joins through the started ones. The test starts it, and runs `quorate member add`.
+    /// Appends a node that joins through the started ones. The test starts it, and runs
+    /// `quorate member add`.
     pub fn add(&mut self) -> &mut Node {
         let at = self.nodes.len();
         let mut node = Node::new(&self.setup, &name(at), self.setup.addresses(at));

@@ -23,7 +23,8 @@ impl SmallDisk {
     #[must_use]
     pub fn is_possible_or_skip() -> bool {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let is_mounted = mount_command(dir.path(), 1).output().is_ok_and(|output| output.status.success());
+        let is_mounted =
+            mount_command(dir.path(), 1).output().is_ok_and(|output| output.status.success());
         if is_mounted {
             drop(SmallDisk(dir.path().to_owned()));
         } else {
@@ -47,7 +48,9 @@ impl SmallDisk {
 
     /// Changes its total size.
     pub fn resize(&self, len_bytes: u64) {
-        succeed(Command::new("mount").args(["-o", &format!("remount,size={len_bytes}")]).arg(&self.0));
+        succeed(
+            Command::new("mount").args(["-o", &format!("remount,size={len_bytes}")]).arg(&self.0),
+        );
     }
 
     /// Takes up this much space, or all that is left.

@@ -1,7 +1,8 @@
 //! Lets Ctrl-C reach the children of a test.
 //!
-//! **Problem.** A script starts its background jobs with `SIGINT` ignored. All their descendants inherit that, and a
-//! shell cannot undo it. **Idea.** A handler is not inherited: the children of a process with one get the default.
+//! **Problem.** A script starts its background jobs with `SIGINT` ignored. All their descendants
+//! inherit that, and a shell cannot undo it. **Idea.** A handler is not inherited: the children of
+//! a process with one get the default.
 
 use signal_hook::consts::SIGINT;
 use std::process::Command;

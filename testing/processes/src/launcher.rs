@@ -7,9 +7,9 @@ use std::path::Path;
 
 /// Describes a cluster, and starts it.
 ///
-/// By default, it has three nodes on free ports of loopback, and a temporary directory that is deleted with it.
-/// The nodes require logins: see [`crate::ROOT_PASSWORD`]. They are set to unequal numbers of cores, unless the
-/// environment has `QUORATE_CORES`.
+/// By default, it has three nodes on free ports of loopback, and a temporary directory that is
+/// deleted with it. The nodes require logins: see [`crate::ROOT_PASSWORD`]. They are set to unequal
+/// numbers of cores, unless the environment has `QUORATE_CORES`.
 #[derive(Clone)]
 #[must_use]
 pub struct Launcher {
@@ -20,13 +20,17 @@ pub struct Launcher {
 impl Launcher {
     /// The nodes run this `quorate` binary.
     pub fn new(program: impl AsRef<Path>) -> Launcher {
-        let options =
-            Options { program: program.as_ref().to_owned(), has_logins: true, ..Options::default() };
+        let options = Options {
+            program: program.as_ref().to_owned(),
+            has_logins: true,
+            ..Options::default()
+        };
         Launcher { count: 3, options }
     }
 
-    /// The nodes run etcd, for comparisons. It does not print when it is ready, so use [`Launcher::prepare`]. Only the
-    /// options for nodes, directory, addresses, flags and disks work with it.
+    /// The nodes run etcd, for comparisons. It does not print when it is ready, so use
+    /// [`Launcher::prepare`]. Only the options for nodes, directory, addresses, flags and disks
+    /// work with it.
     pub fn etcd(program: impl AsRef<Path>) -> Launcher {
         let mut launcher = Launcher::new(program).without_logins();
         launcher.options.is_etcd = true;
@@ -63,19 +67,22 @@ impl Launcher {
         self
     }
 
-    /// Turns on TLS for all ports, with a certificate from `quorate init`. Clients must trust [`Cluster::ca_file`].
+    /// Turns on TLS for all ports, with a certificate from `quorate init`. Clients must trust
+    /// [`Cluster::ca_file`].
     pub fn tls(mut self) -> Launcher {
         self.options.has_tls = true;
         self
     }
 
-    /// Turns off access control: for comparisons with other systems, and for clients that cannot log in.
+    /// Turns off access control: for comparisons with other systems, and for clients that cannot
+    /// log in.
     pub fn without_logins(mut self) -> Launcher {
         self.options.has_logins = false;
         self
     }
 
-    /// Allows [`Cluster::cut`] and [`Cluster::isolate`]. The nodes then use no TLS among themselves.
+    /// Allows [`Cluster::cut`] and [`Cluster::isolate`]. The nodes then use no TLS among
+    /// themselves.
     pub fn cuttable_links(mut self) -> Launcher {
         self.options.has_cuttable_links = true;
         self

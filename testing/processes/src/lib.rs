@@ -1,4 +1,5 @@
-//! Starts servers on this machine: clusters of real nodes ([`Launcher`]), a PostgreSQL, and other processes.
+//! Starts servers on this machine: clusters of real nodes ([`Launcher`]), a PostgreSQL, and other
+//! processes.
 //!
 //! It is only for tests: whatever goes wrong ends the test with a panic.
 

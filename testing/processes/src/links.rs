@@ -1,7 +1,8 @@
 //! Links between nodes that a test can cut, without root.
 //!
-//! **Idea.** A proxy listens on the peer address of each node. The handshake of a connection tells it which node has
-//! dialed. While the link is cut, the proxy forwards nothing. The nodes see silence, as when packets are lost.
+//! **Idea.** A proxy listens on the peer address of each node. The handshake of a connection tells
+//! it which node has dialed. While the link is cut, the proxy forwards nothing. The nodes see
+//! silence, as when packets are lost.
 
 use crate::read::read_some;
 use std::collections::BTreeSet;
@@ -11,8 +12,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread;
 
-/// The fixed part of the handshake in `store/node/driver/src/transport/handshake.rs`. Its last two bytes are the
-/// length of a comma-separated list, which begins with the peer address of the dialer.
+/// The fixed part of the handshake in `store/node/driver/src/transport/handshake.rs`. Its last two
+/// bytes are the length of a comma-separated list, which begins with the peer address of the
+/// dialer.
 const HELLO_LEN_BYTES: usize = 79;
 const BUFFER_LEN_BYTES: usize = 16 << 10;
 
@@ -29,7 +31,10 @@ pub(crate) struct Links {
 impl Links {
     /// Cuts the link between the nodes with these peer addresses.
     pub(crate) fn cut(&self, first: &str, second: &str) {
-        self.cut.lock().expect("no holder panics").insert(Link::from([first, second].map(str::to_owned)));
+        self.cut
+            .lock()
+            .expect("no holder panics")
+            .insert(Link::from([first, second].map(str::to_owned)));
     }
 
     pub(crate) fn heal(&self) {
@@ -91,7 +96,9 @@ impl Proxy {
         let is_over = Arc::new(AtomicBool::new(false));
         let proxy = Proxy { address: address.to_owned(), is_over: is_over.clone() };
         thread::spawn(move || {
-            for dialer in listener.incoming().take_while(|_| !is_over.load(Ordering::SeqCst)).flatten() {
+            for dialer in
+                listener.incoming().take_while(|_| !is_over.load(Ordering::SeqCst)).flatten()
+            {
                 let links = links.clone();
                 let hidden = hidden.clone();
                 // An error closes the connection, and the node dials again.

@@ -34,7 +34,8 @@ pub struct Node {
     pub(crate) join: Vec<String>,
     cores: usize,
     wrapper: Vec<OsString>,
-    // Fields are dropped in this order: the process before its disk, and the disk before the directory.
+    // Fields are dropped in this order: the process before its disk, and the disk before the
+    // directory.
     process: Option<Process>,
     _proxy: Option<Proxy>,
     disk: Option<SmallDisk>,
@@ -64,7 +65,8 @@ impl Node {
         }
     }
 
-    /// Creates a node that joins through this one. The test starts it, and runs `quorate member add`.
+    /// Creates a node that joins through this one. The test starts it, and runs
+    /// `quorate member add`.
     #[must_use]
     pub fn new_member(&self, name: &str, addresses: Addresses) -> Node {
         Node { join: vec![self.addresses.peer.clone()], ..Node::new(&self.setup, name, addresses) }
@@ -72,12 +74,13 @@ impl Node {
 
     /// Adds a flag with a value, only for this node.
     pub fn flag(&mut self, name: &str, value: impl Into<OsString>) -> &mut Node {
-        self.flags.extend([name.to_owned(), value.into().into_string().expect("the value is text")]);
+        self.flags
+            .extend([name.to_owned(), value.into().into_string().expect("the value is text")]);
         self
     }
 
-    /// Runs the node under a command such as `ip netns exec NAME`. That must replace itself with its last arguments,
-    /// so that signals reach the node.
+    /// Runs the node under a command such as `ip netns exec NAME`. That must replace itself with
+    /// its last arguments, so that signals reach the node.
     pub fn wrap(&mut self, wrapper: &Command) {
         self.wrapper =
             [wrapper.get_program()].into_iter().chain(wrapper.get_args()).map(Into::into).collect();
@@ -145,8 +148,8 @@ impl Node {
         self.disk.as_ref().expect("this needs `Launcher::small_disks`")
     }
 
-    /// Runs a command of `quorate` against this node, such as `kv get key`. Returns what it prints. The command uses
-    /// TLS and logs in as root if the cluster needs that.
+    /// Runs a command of `quorate` against this node, such as `kv get key`. Returns what it prints.
+    /// The command uses TLS and logs in as root if the cluster needs that.
     ///
     /// # Panics
     /// If the command fails.
@@ -202,7 +205,12 @@ impl Node {
 
     fn add_quorate_flags(&self, command: &mut Command) {
         command.args(["serve", "--name", &self.name, "--data-dir"]).arg(&self.data);
-        command.args(["--listen-client", &self.addresses.client, "--listen-redis", &self.addresses.redis]);
+        command.args([
+            "--listen-client",
+            &self.addresses.client,
+            "--listen-redis",
+            &self.addresses.redis,
+        ]);
         command.args(["--listen-peer", &self.listen_peer, "--cluster", &self.members]);
         if std::env::var_os(CORES_VARIABLE).is_none() {
             command.env(CORES_VARIABLE, self.cores.to_string());

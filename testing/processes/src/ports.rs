@@ -1,8 +1,9 @@
 //! Ports on loopback that stay free until a test uses them.
 //!
-//! **Problem.** Nobody listens on the port of a node before its start, or after it was killed. Another process that
-//! looks for a free port could take it then. **Idea.** A test process reserves a block of TCP ports by binding the UDP
-//! port with the first number of the block. The system releases it however the process ends.
+//! **Problem.** Nobody listens on the port of a node before its start, or after it was killed.
+//! Another process that looks for a free port could take it then. **Idea.** A test process reserves
+//! a block of TCP ports by binding the UDP port with the first number of the block. The system
+//! releases it however the process ends.
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,11 +12,13 @@ use std::ops::Range;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// The blocks lie between 6697 and 10080, which browsers refuse. That is below the ports for outgoing connections.
+/// The blocks lie between 6697 and 10080, which browsers refuse. That is below the ports for
+/// outgoing connections.
 const FIRST_PORT: u16 = 6_700;
 const BLOCKS: u16 = 105;
 const BLOCK_LEN: u16 = 32;
-/// A process releases its oldest block beyond this number, so that a long run leaves ports for others.
+/// A process releases its oldest block beyond this number, so that a long run leaves ports for
+/// others.
 const RESERVED_BLOCKS_MAX: usize = 16;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -72,7 +75,8 @@ impl Reservations {
 
     fn try_next_block(&mut self) {
         self.attempts += 1;
-        // Processes begin at different blocks, because the servers of the previous one may still be exiting.
+        // Processes begin at different blocks, because the servers of the previous one may still be
+        // exiting.
         let block = (std::process::id() + self.attempts) % u32::from(BLOCKS);
         let first = FIRST_PORT + block as u16 * BLOCK_LEN;
         let Ok(socket) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) else { return };
@@ -84,7 +88,8 @@ impl Reservations {
     }
 }
 
-/// Connects instead of listening. A child that another thread is starting would keep a listener open for a moment.
+/// Connects instead of listening. A child that another thread is starting would keep a listener
+/// open for a moment.
 fn is_free(port: u16) -> bool {
     let connected = TcpStream::connect_timeout(&(Ipv4Addr::LOCALHOST, port).into(), PROBE_TIMEOUT);
     connected.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)

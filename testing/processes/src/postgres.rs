@@ -1,7 +1,7 @@
 //! A temporary PostgreSQL server, for tests.
 //!
-//! All tests of a process share one server, because starting it takes a second. It stops with the process, however that
-//! ends. Whatever goes wrong here ends the test by a panic.
+//! All tests of a process share one server, because starting it takes a second. It stops with the
+//! process, however that ends. Whatever goes wrong here ends the test by a panic.
 
 #![expect(clippy::unwrap_used, reason = "what cannot go on has failed, and the place says why")]
 
@@ -36,7 +36,8 @@ fn start() -> Option<Server> {
     None
 }
 
-/// Creates an empty database and returns its URL, or [skips](crate::skip) the test if PostgreSQL is not installed.
+/// Creates an empty database and returns its URL, or [skips](crate::skip) the test if PostgreSQL is
+/// not installed.
 #[must_use]
 pub fn postgres_database() -> Option<String> {
     static SERVER: OnceLock<Option<Server>> = OnceLock::new();
@@ -48,8 +49,10 @@ pub fn postgres_database() -> Option<String> {
     let name = format!("test{}", LAST.fetch_add(1, Ordering::Relaxed));
     let create = format!("CREATE DATABASE {name}");
     let server = format!("postgres://postgres@127.0.0.1:{port}");
-    let created =
-        Command::new("psql").args([&format!("{server}/postgres"), "-qc", &create]).status().unwrap();
+    let created = Command::new("psql")
+        .args([&format!("{server}/postgres"), "-qc", &create])
+        .status()
+        .unwrap();
     assert!(created.success(), "cannot create a database");
     Some(format!("{server}/{name}"))
 }

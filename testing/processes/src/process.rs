@@ -18,7 +18,8 @@ const SHOWN_LOG_LINES: usize = 30;
 
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn succeed(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+    let output =
+        command.output().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -33,8 +34,8 @@ pub struct Process {
     seen_bytes: usize,
 }
 
-/// A shell that kills a process when its own input ends. Only the test has the other end of this pipe, and the system
-/// closes it however the test ends.
+/// A shell that kills a process when its own input ends. Only the test has the other end of this
+/// pipe, and the system closes it however the test ends.
 struct Watchdog(Child);
 
 impl Watchdog {
@@ -42,7 +43,14 @@ impl Watchdog {
         let mut shell = Command::new("/bin/sh");
         // A signal to the group of the test must not reach it.
         shell.args(["-c", &format!("read line; kill -s KILL {id}")]).process_group(0);
-        Watchdog(shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+        Watchdog(
+            shell
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()
+                .unwrap(),
+        )
     }
 }
 
@@ -63,8 +71,14 @@ impl Process {
         let file = File::options().create(true).append(true).open(log).unwrap();
         let seen_bytes = file.metadata().unwrap().len() as usize;
         command.stdin(Stdio::null()).stdout(file.try_clone().unwrap()).stderr(file);
-        let child = command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-        Process { watchdog: Some(Watchdog::start(child.id())), child, log: log.to_owned(), seen_bytes }
+        let child =
+            command.spawn().unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+        Process {
+            watchdog: Some(Watchdog::start(child.id())),
+            child,
+            log: log.to_owned(),
+            seen_bytes,
+        }
     }
 
     /// Waits until it has printed a line with `part`. Returns all lines since the last call.
@@ -78,7 +92,9 @@ impl Process {
             let log = read(&self.log).unwrap();
             let new = &log[self.seen_bytes..];
             let mut end = 0;
-            for line in new.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
+            for line in
+                new.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"))
+            {
                 end += line.len();
                 if String::from_utf8_lossy(line).contains(part) {
                     self.seen_bytes += end;
@@ -160,14 +176,15 @@ impl Drop for Process {
     }
 }
 
-/// Runs one test of this program in another process. `wrapper` gets the command line as its last arguments, as `env`
-/// does. `name` includes the modules of the test.
+/// Runs one test of this program in another process. `wrapper` gets the command line as its last
+/// arguments, as `env` does. `name` includes the modules of the test.
 ///
 /// # Panics
 /// If the test fails, or does not exist.
 pub fn run_test_in_child(wrapper: &mut Command, name: &str) {
     let program = std::env::current_exe().expect("a running program has a path");
-    let report = succeed(wrapper.arg(program).args(["--exact", name, "--nocapture", "--include-ignored"]));
+    let report =
+        succeed(wrapper.arg(program).args(["--exact", name, "--nocapture", "--include-ignored"]));
     assert!(report.contains(" 1 passed"), "no test is named {name}: {report}");
 }
 

@@ -4,7 +4,8 @@ use std::io::{self, Read};
 
 /// Like [`Read::read`], but tries again after a signal.
 ///
-/// Linux does not restart a read from a socket that has a timeout, and a test gets a signal whenever a child exits.
+/// Linux does not restart a read from a socket that has a timeout, and a test gets a signal
+/// whenever a child exits.
 ///
 /// # Errors
 /// Any other error of the read.

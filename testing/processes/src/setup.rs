@@ -17,7 +17,8 @@ const CONFIG_FILE: &str = "quorate.toml";
 const PASSWORD_FILE: &str = "root-password";
 /// It only ends a test that fails, so it suffices on a busy machine.
 const COMMAND_TIMEOUT: &str = "30s";
-/// What the nodes take for their numbers of cores, in turn. So they have unequal numbers of lanes on any machine.
+/// What the nodes take for their numbers of cores, in turn. So they have unequal numbers of lanes
+/// on any machine.
 const CORES: [usize; 4] = [2, 4, 8, 1];
 
 /// The methods of the launcher describe each option.
@@ -54,7 +55,8 @@ impl Setup {
             temporary.insert(created).path().to_owned()
         });
         fs::create_dir_all(&dir).expect("the directory can be created");
-        let write = |name, text: &str| fs::write(dir.join(name), text).expect("the directory is writable");
+        let write =
+            |name, text: &str| fs::write(dir.join(name), text).expect("the directory is writable");
         if !options.config.is_empty() {
             write(CONFIG_FILE, &options.config);
         }
@@ -63,12 +65,22 @@ impl Setup {
         }
         if options.has_tls {
             // All nodes are on loopback, so one certificate fits them all.
-            succeed(Command::new(&options.program).args(["init", "127.0.0.1", "--dir"]).arg(dir.join("tls")));
+            succeed(
+                Command::new(&options.program)
+                    .args(["init", "127.0.0.1", "--dir"])
+                    .arg(dir.join("tls")),
+            );
         }
         if options.has_movable_clocks {
             clock::compile(&dir);
         }
-        Setup { options, dir, links: Arc::default(), node_count: AtomicUsize::new(0), _temporary: temporary }
+        Setup {
+            options,
+            dir,
+            links: Arc::default(),
+            node_count: AtomicUsize::new(0),
+            _temporary: temporary,
+        }
     }
 
     pub(crate) fn addresses(&self, at: usize) -> Addresses {
@@ -109,7 +121,12 @@ impl Setup {
     /// Runs a command of `quorate` as root, and returns what it prints.
     pub(crate) fn run(&self, line: &str, endpoints: &str) -> String {
         let mut command = Command::new(&self.options.program);
-        command.args(line.split(' ')).args(["--endpoints", endpoints, "--timeout", COMMAND_TIMEOUT]);
+        command.args(line.split(' ')).args([
+            "--endpoints",
+            endpoints,
+            "--timeout",
+            COMMAND_TIMEOUT,
+        ]);
         if self.options.has_tls {
             command.arg("--cacert").arg(self.ca_file());
         }

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 const POLL: Duration = Duration::from_millis(250);
 
-/// A cluster whose nodes start again after a signal has killed them. All are stopped when this is dropped.
+/// A cluster whose nodes start again after a signal has killed them. All are stopped when this is
+/// dropped.
 pub struct Supervisor {
     cluster: Arc<Mutex<Cluster>>,
     stop: mpsc::Sender<()>,
@@ -28,7 +29,8 @@ impl Supervisor {
             while stopped.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
                 for node in supervised.lock().expect("the test has not failed").iter_mut() {
                     if node.has_exited()
-                        && exited_at.entry(node.pid()).or_insert_with(Instant::now).elapsed() >= downtime
+                        && exited_at.entry(node.pid()).or_insert_with(Instant::now).elapsed()
+                            >= downtime
                     {
                         exited_at.remove(&node.pid());
                         node.spawn();

@@ -14,8 +14,9 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a server has to forget the subscriptions of a closed connection.
 const CLOSING: Duration = Duration::from_millis(100);
 
-/// Compares what the clients of both servers receive. Returns the differences, each with its commands first. The
-/// endpoint gets `delay` after each line to deliver messages that Redis does not send.
+/// Compares what the clients of both servers receive. Returns the differences, each with its
+/// commands first. The endpoint gets `delay` after each line to deliver messages that Redis does
+/// not send.
 #[must_use]
 pub fn compare_clients(
     redis: SocketAddr,
@@ -53,8 +54,9 @@ impl<'a> Clients<'a> {
         Clients { server, protocol, open: BTreeMap::new() }
     }
 
-    /// A client sends one or more commands. Returns what has reached each client then. In a cluster, messages
-    /// from other nodes can arrive after the reply, so this waits for as many bytes as are `expected`.
+    /// A client sends one or more commands. Returns what has reached each client then. In a
+    /// cluster, messages from other nodes can arrive after the reply, so this waits for as many
+    /// bytes as are `expected`.
     fn play(
         &mut self,
         line: &'a str,
@@ -91,8 +93,8 @@ impl<'a> Clients<'a> {
     }
 }
 
-/// Waits until the server has noticed that its subscribers have disconnected. The next clients would be counted with
-/// them.
+/// Waits until the server has noticed that its subscribers have disconnected. The next clients
+/// would be counted with them.
 fn until_unsubscribed(server: SocketAddr) {
     let mut stream = connect(server, Protocol::Resp2);
     let begun = Instant::now();

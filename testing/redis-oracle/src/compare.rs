@@ -33,7 +33,11 @@ enum Freedom {
 const FREE: [(&str, Freedom, &str); 26] = [
     ("keys", Freedom::Order, "Redis walks a hash table whose seed is random"),
     ("scan", Freedom::Order, "as `KEYS`"),
-    ("sinter", Freedom::Order, "a table's order; of integers, the order in which Redis looks at the sets"),
+    (
+        "sinter",
+        Freedom::Order,
+        "a table's order; of integers, the order in which Redis looks at the sets",
+    ),
     ("sunion", Freedom::Order, "gathered in a table"),
     ("sdiff", Freedom::Order, "gathered in a table"),
     ("smembers", Freedom::OrderIfLarge, "a table's order, unless all members are integers"),
@@ -48,7 +52,11 @@ const FREE: [(&str, Freedom, &str); 26] = [
     ("zrandmember", Freedom::Choice, "drawn by chance"),
     ("zscan", Freedom::OrderIfLarge, "as `HGETALL`"),
     ("randomkey", Freedom::AnyKey, "drawn by chance"),
-    ("object encoding", Freedom::Embedded, "Redis and Valkey have different limits, which include the key"),
+    (
+        "object encoding",
+        Freedom::Embedded,
+        "Redis and Valkey have different limits, which include the key",
+    ),
     ("object refcount", Freedom::Number, "a queued command counts as a holder of its value"),
     ("dbsize", Freedom::More, "Redis counts keys whose time has come until it removes them"),
     ("ttl", Freedom::Near(CLOCK_SLACK_MS / 1000), "clocks are read one after the other"),
@@ -80,15 +88,18 @@ fn parsed(bytes: &[u8]) -> Reply {
     parser.next_reply().unwrap().unwrap()
 }
 
-/// The reply, with long numbers in their shortest form. The algorithm of Redis, Grisu2, sometimes needs more digits for
-/// the same double, or ends with another one.
+/// The reply, with long numbers in their shortest form. The algorithm of Redis, Grisu2, sometimes
+/// needs more digits for the same double, or ends with another one.
 fn shortest(bytes: &[u8]) -> Reply {
     fn shorten(reply: Reply) -> Reply {
         match reply {
             Reply::Bulk(text) => {
-                let digits =
-                    text.iter().take_while(|byte| **byte != b'e').filter(|byte| byte.is_ascii_digit());
-                let is_long = (16..=17).contains(&digits.skip_while(|digit| **digit == b'0').count());
+                let digits = text
+                    .iter()
+                    .take_while(|byte| **byte != b'e')
+                    .filter(|byte| byte.is_ascii_digit());
+                let is_long =
+                    (16..=17).contains(&digits.skip_while(|digit| **digit == b'0').count());
                 let number = parse_double(&text).filter(|_| is_long && text.contains(&b'.'));
                 Reply::Bulk(number.map_or(text, |number| double_text(number).into()))
             }
@@ -101,7 +112,8 @@ fn shortest(bytes: &[u8]) -> Reply {
 
 pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
     // The reader of `theirs` keeps the value of a double, not its digits.
-    if responses.theirs == responses.ours || shortest(responses.theirs) == shortest(responses.ours) {
+    if responses.theirs == responses.ours || shortest(responses.theirs) == shortest(responses.ours)
+    {
         return Ok(());
     }
     let mut name = String::from_utf8_lossy(&responses.args[0]).to_lowercase();
@@ -117,7 +129,8 @@ pub fn compare(responses: &Responses<'_>) -> Result<(), String> {
         Freedom::Order => sorted(&theirs) == sorted(&ours),
         Freedom::OrderIfLarge => is_large(responses) && sorted(&theirs) == sorted(&ours),
         Freedom::Choice => {
-            shape(&theirs) == shape(&ours) && bulks(&theirs).iter().all(|member| is_member(responses, member))
+            shape(&theirs) == shape(&ours)
+                && bulks(&theirs).iter().all(|member| is_member(responses, member))
         }
         Freedom::AnyKey => {
             let Reply::Bulk(key) = &theirs else { return Err("no key was drawn".to_owned()) };
@@ -185,8 +198,8 @@ fn bulks(reply: &Reply) -> Vec<Bytes> {
     }
 }
 
-/// The reply without times, and without the fields that came after Redis 7.4. A pending entry has its id, perhaps its
-/// consumer, a time, and how often it was delivered.
+/// The reply without times, and without the fields that came after Redis 7.4. A pending entry has
+/// its id, perhaps its consumer, a time, and how often it was delivered.
 fn timeless(reply: &Reply) -> Reply {
     const TIMES: [&str; 5] = ["idle", "inactive", "seen-time", "active-time", "radix-tree-nodes"];
     const NEWER: [&str; 7] = [
@@ -200,15 +213,20 @@ fn timeless(reply: &Reply) -> Reply {
     ];
     let is_newer = |name: &Reply| NEWER.iter().any(|newer| *name == Reply::text(newer));
     // -1 stands for never.
-    let any_time = |time: &Reply| if *time == Reply::Integer(-1) { time.clone() } else { Reply::Null };
+    let any_time =
+        |time: &Reply| if *time == Reply::Integer(-1) { time.clone() } else { Reply::Null };
     let is_time = |name: &Reply| TIMES.iter().any(|time| *name == Reply::text(time));
     match reply {
         Reply::Array(items) => {
-            let is_pending = matches!(&items[..], [Reply::Bulk(_), .., Reply::Integer(_), Reply::Integer(_)])
-                && matches!(items.len(), 3 | 4);
+            let is_pending =
+                matches!(&items[..], [Reply::Bulk(_), .., Reply::Integer(_), Reply::Integer(_)])
+                    && matches!(items.len(), 3 | 4);
             let item = |(at, item): (usize, &Reply)| {
-                let is_time =
-                    if is_pending { at == items.len() - 2 } else { at > 0 && is_time(&items[at - 1]) };
+                let is_time = if is_pending {
+                    at == items.len() - 2
+                } else {
+                    at > 0 && is_time(&items[at - 1])
+                };
                 if is_time { any_time(item) } else { timeless(item) }
             };
             let is_compared = |(at, _): &(usize, &Reply)| !is_newer(&items[at - at % 2]);

@@ -1,4 +1,5 @@
-//! Generates command sequences from a seed. They use few keys, so that each command meets values of every type.
+//! Generates command sequences from a seed. They use few keys, so that each command meets values of
+//! every type.
 
 use crate::compare::reason;
 use bytes::Bytes;
@@ -18,11 +19,11 @@ pub enum Step {
 const STEPS: u64 = 20;
 const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// Command templates with placeholders: K key, V value, F field, M member, I small integer, N any integer, C count, X
-/// number with a fraction, E time to live, B bound of a time to live, T time of expiry, G pattern, L side, S score, R
-/// end of a range of scores, A end of a range of members, Z lowest or highest, P a score and a member, D a stream id, J
-/// an end of a range of ids, Y time to live in milliseconds, H minimum idle time. A star after a placeholder
-/// repeats it.
+/// Command templates with placeholders: K key, V value, F field, M member, I small integer, N any
+/// integer, C count, X number with a fraction, E time to live, B bound of a time to live, T time of
+/// expiry, G pattern, L side, S score, R end of a range of scores, A end of a range of members, Z
+/// lowest or highest, P a score and a member, D a stream id, J an end of a range of ids, Y time to
+/// live in milliseconds, H minimum idle time. A star after a placeholder repeats it.
 const COMMANDS: &str = "\
 SET K V|SET K V|SET K N|SET K X|SET K V NX|SET K V XX|SET K V GET|SET K V XX GET|SET K V NX GET|SET K V EX E|SET K V PX Y|SET K V EXAT T
 SET K V KEEPTTL|SET K V KEEPTTL EX E|SET K V PXAT T|SET K V EX E EX E|SET K V EX E PX Y|SET K V EXAT 1|SET K V EX B
@@ -84,8 +85,9 @@ XTRIM K MAXLEN C ACKED|XTRIM K MAXLEN ~ 1 DELREF|XTRIM K MINID D ACKED|XTRIM K M
 XINFO STREAM K|XINFO STREAM K|XINFO STREAM K FULL|XINFO STREAM K FULL COUNT C|XINFO GROUPS K|XINFO GROUPS K|XINFO CONSUMERS K G1|XINFO CONSUMERS K G2
 TYPE K|OBJECT ENCODING K|COPY K K REPLACE|RENAME K K|SCAN 0 COUNT 1000 TYPE stream|DEL K|SET K V";
 
-/// Templates for bitmaps, geo positions and HyperLogLogs. U is the type of a bit field, O a bit offset, Q a position, W
-/// a unit. `PFCOUNT` with one key is omitted, because Redis stores the result in the key.
+/// Templates for bitmaps, geo positions and HyperLogLogs. U is the type of a bit field, O a bit
+/// offset, Q a position, W a unit. `PFCOUNT` with one key is omitted, because Redis stores the
+/// result in the key.
 const OTHERS: &str = "\
 SETBIT K O 1|SETBIT K O 0|SETBIT K O C|SETBIT K N 1|GETBIT K O|GETBIT K N|BITCOUNT K|BITCOUNT K I I|BITCOUNT K I I BIT|BITCOUNT K I I BYTE|BITCOUNT K I
 BITCOUNT K I I x|BITPOS K 1|BITPOS K 0|BITPOS K C|BITPOS K 1 I|BITPOS K 0 I|BITPOS K 1 I I|BITPOS K 0 I I|BITPOS K 1 I I BIT|BITPOS K 0 I I BIT|BITPOS K 0 I I BYTE
@@ -100,7 +102,8 @@ GEORADIUS K Q E W|GEORADIUS K Q E km WITHDIST WITHCOORD ASC|GEORADIUS K Q E km S
 GEORADIUSBYMEMBER K M E W|GEORADIUSBYMEMBER K M E km STORE K|GEORADIUSBYMEMBER_RO K M E km DESC WITHDIST|GEORADIUS_RO K Q E km STORE K|ZRANGE K 0 -1 WITHSCORES
 PFADD K V*|PFADD K M* V*|PFADD K|PFCOUNT K K K|PFMERGE K K*|PFADD K N I C F V V V|PFCOUNT K K|OBJECT ENCODING K|COPY K K REPLACE|RENAME K K";
 
-/// Templates for hash fields that expire. Their times are absolute, so that replies do not depend on the clock.
+/// Templates for hash fields that expire. Their times are absolute, so that replies do not depend
+/// on the clock.
 const FIELDS: &str = "\
 HSET K F V F V F V|HSET K F I F I|HSET K f 1 g 2 1 x|HSETNX K F V|HDEL K F*|HINCRBY K F I|HINCRBYFLOAT K F I|HLEN K|HMGET K F*
 HEXPIREAT K T FIELDS 1 F|HEXPIREAT K T FIELDS 2 F F|HPEXPIREAT K T FIELDS 3 F F F|HEXPIREAT K T NX FIELDS 2 F F|HEXPIREAT K T XX FIELDS 2 F F
@@ -110,8 +113,8 @@ HGETDEL K FIELDS 2 F F|HGETDEL K FIELDS C F*|HGETEX K FIELDS 1 F|HGETEX K EXAT T
 HSETEX K FIELDS 1 F V|HSETEX K EXAT T FIELDS 2 F V F V|HSETEX K FNX PXAT T FIELDS 1 F V|HSETEX K FXX KEEPTTL FIELDS 2 F V F V|HSETEX K FIELDS C F V
 COPY K K REPLACE|RENAME K K|DEL K|EXPIREAT K T|SET K V";
 
-/// Templates for `SORT`. Sorted sets are omitted, because `SORT` makes Redis convert them to the large encoding.
-/// Without sorting, a set has the order of a hash table.
+/// Templates for `SORT`. Sorted sets are omitted, because `SORT` makes Redis convert them to the
+/// large encoding. Without sorting, a set has the order of a hash table.
 const SORTS: &str = "\
 SORT K|SORT K ALPHA|SORT K DESC|SORT K ALPHA DESC LIMIT C C|SORT K LIMIT I I|SORT K GET # GET *|SORT K STORE K
 SORT K BY *->f GET *->g|SORT K ALPHA STORE K LIMIT C C|SORT K BY nosort STORE K|SORT_RO K ALPHA|SORT_RO K STORE K|SORT K GET x LIMIT 0 C
@@ -146,7 +149,8 @@ const FINAL_READS: [&str; 11] = [
     "EXISTS K",
 ];
 
-/// The same after [`FIELDS`]. Redis changes the order and the encoding of a hash for good when a field gets an expiry.
+/// The same after [`FIELDS`]. Redis changes the order and the encoding of a hash for good when a
+/// field gets an expiry.
 const FINAL_FIELD_READS: [&str; 5] = [
     "TYPE K",
     "HLEN K",
@@ -180,9 +184,11 @@ pub fn sequence(seed: u64) -> Vec<Step> {
     let mut steps = Vec::new();
     if draw.rng.chance(1, 10) && draw.commands != SORTS {
         steps.push(Step::One(draw.large()));
-        // In large sorted sets with different scores, Redis leaves the result of lexicographic ranges unspecified.
+        // In large sorted sets with different scores, Redis leaves the result of lexicographic
+        // ranges unspecified.
         let is_certain = |command: &&str| !command.contains("LEX");
-        draw.commands = draw.commands.split(['|', '\n']).filter(is_certain).collect::<Vec<_>>().join("|");
+        draw.commands =
+            draw.commands.split(['|', '\n']).filter(is_certain).collect::<Vec<_>>().join("|");
     }
     for _ in 0..STEPS {
         steps.push(if draw.rng.chance(1, 12) {
@@ -209,7 +215,9 @@ fn ends_transaction(command: &[Bytes]) -> bool {
         return false;
     }
     let Ok(parsed) = Command::parse(command.to_vec(), 0) else { return true };
-    let Outcome::Reply(reply) = Dataset::new(1).evaluate(UnixMs(0), 0, &parsed).outcome else { return false };
+    let Outcome::Reply(reply) = Dataset::new(1).evaluate(UnixMs(0), 0, &parsed).outcome else {
+        return false;
+    };
     let errors = [&b"ERR wrong number"[..], b"ERR unknown subcommand '"];
     matches!(reply, Reply::Error(text) if errors.iter().any(|error| text.starts_with(error)))
 }
@@ -232,7 +240,9 @@ impl Draw {
         }
         if self.rng.chance(1, 2) {
             // One long member is enough.
-            return ["ZADD".to_owned(), key, self.score(), "m".repeat(65)].map(Bytes::from).to_vec();
+            return ["ZADD".to_owned(), key, self.score(), "m".repeat(65)]
+                .map(Bytes::from)
+                .to_vec();
         }
         let kinds = [("SADD", 1, 512), ("HSET", 2, 512), ("ZADD", 2, 128)];
         let (name, per_item, bound) = kinds[self.rng.below(3) as usize];
@@ -241,7 +251,8 @@ impl Draw {
         [name.to_owned(), key].into_iter().chain(items).map(Bytes::from).collect()
     }
 
-    /// The same command in a script, if its reply is deterministic. Scripts cannot use other databases.
+    /// The same command in a script, if its reply is deterministic. Scripts cannot use other
+    /// databases.
     fn scripted(&mut self, command: Vec<Bytes>) -> Vec<Bytes> {
         let name = String::from_utf8_lossy(&command[0]).to_lowercase();
         let is_other = reason(&name).is_some() || ["object", "move", "copy"].contains(&&name[..]);
@@ -258,18 +269,22 @@ impl Draw {
 
     fn queued(&mut self) -> Vec<Bytes> {
         loop {
-            let from = if self.rng.chance(1, 2) { WAITING.to_owned() } else { self.commands.clone() };
+            let from =
+                if self.rng.chance(1, 2) { WAITING.to_owned() } else { self.commands.clone() };
             let command = self.command(&from);
-            // A command with a wrong number of arguments aborts the transaction before it starts. Commands with random
-            // replies have their own test.
+            // A command with a wrong number of arguments aborts the transaction before it starts.
+            // Commands with random replies have their own test.
             let is_chance = |name: &[u8]| {
-                [&b"SPOP"[..], b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER", b"RANDOMKEY"].contains(&name)
+                [&b"SPOP"[..], b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER", b"RANDOMKEY"]
+                    .contains(&name)
             };
             // The same applies to a subcommand, whose arguments a dataset checks later.
             let is_object = &command[0][..] == b"OBJECT"
-                && (command.len() != 3 || ![&b"ENCODING"[..], b"REFCOUNT"].contains(&&command[1][..]));
-            let is_known =
-                !is_object && !ends_transaction(&command) && Command::parse(command.clone(), 0).is_ok();
+                && (command.len() != 3
+                    || ![&b"ENCODING"[..], b"REFCOUNT"].contains(&&command[1][..]));
+            let is_known = !is_object
+                && !ends_transaction(&command)
+                && Command::parse(command.clone(), 0).is_ok();
             if is_known && !is_chance(&command[0]) {
                 return command;
             }
@@ -317,39 +332,63 @@ impl Draw {
             "M" => self.pick(&["x", "y", "z", "1", "2", "x", "7"]).to_owned(),
             "I" => (self.rng.between(0, 14) as i64 - 7).to_string(),
             "C" => (self.rng.between(0, 8) as i64 - 3).to_string(),
-            "G" => self.pick(&["*", "?", "[a-c]", "[^a]", "x*", "*1*", "a\\*", "[12]", "*e*d"]).to_owned(),
+            "G" => self
+                .pick(&["*", "?", "[a-c]", "[^a]", "x*", "*1*", "a\\*", "[12]", "*e*d"])
+                .to_owned(),
             "Z" => self.pick(&["MIN", "MAX", "max"]).to_owned(),
             "S" => self.score(),
             "R" => match self.rng.below(6) {
-                0 => self.pick(&["-inf", "+inf", "", "(", " 1", "(-inf", "1e400", "(0x1p3"]).to_owned(),
+                0 => self
+                    .pick(&["-inf", "+inf", "", "(", " 1", "(-inf", "1e400", "(0x1p3"])
+                    .to_owned(),
                 1 | 2 => format!("({}", self.score()),
                 _ => self.score(),
             },
             "A" => self
                 .pick(&[
-                    "-", "+", "[x", "(x", "[y", "(1", "[2", "[", "(", "[7", "[zz", "(a", "x", "--", "-", "+",
+                    "-", "+", "[x", "(x", "[y", "(1", "[2", "[", "(", "[7", "[zz", "(a", "x", "--",
+                    "-", "+",
                 ])
                 .to_owned(),
             "D" => match self.rng.below(5) {
                 0 => self
-                    .pick(&["0-0", "0", "+", "-", "x", "5-x", "05", "18446744073709551615-*", "3-", "4-*"])
+                    .pick(&[
+                        "0-0",
+                        "0",
+                        "+",
+                        "-",
+                        "x",
+                        "5-x",
+                        "05",
+                        "18446744073709551615-*",
+                        "3-",
+                        "4-*",
+                    ])
                     .to_owned(),
                 1 => self.rng.between(0, 10).to_string(),
                 _ => format!("{}-{}", self.rng.between(4, 9), self.rng.below(4)),
             },
             "J" => match self.rng.below(4) {
-                0 => self.pick(&["-", "+", "(", "(-", "(18446744073709551615", "(0-0", "(0", "x"]).to_owned(),
+                0 => self
+                    .pick(&["-", "+", "(", "(-", "(18446744073709551615", "(0-0", "(0", "x"])
+                    .to_owned(),
                 1 => format!("({}", self.fill("D")),
                 _ => self.fill("D"),
             },
-            "U" => {
-                self.pick(&["u8", "i8", "u1", "i64", "u63", "i5", "u17", "i33", "u64", "i0", "x"]).to_owned()
+            "U" => self
+                .pick(&["u8", "i8", "u1", "i64", "u63", "i5", "u17", "i33", "u64", "i0", "x"])
+                .to_owned(),
+            "O" => {
+                self.pick(&["0", "7", "8", "13", "100", "3", "#2", "-1", "4294967296"]).to_owned()
             }
-            "O" => self.pick(&["0", "7", "8", "13", "100", "3", "#2", "-1", "4294967296"]).to_owned(),
             "#C" => format!("#{}", self.rng.below(5)),
             "Q" => match self.rng.below(12) {
-                0 => self.pick(&["181", "86", "-85.05112878", "0", "x", "-179.99999", "85"]).to_owned(),
-                _ => format!("{}.{:04}", self.rng.between(0, 80) as i64 - 40, self.rng.below(10_000)),
+                0 => self
+                    .pick(&["181", "86", "-85.05112878", "0", "x", "-179.99999", "85"])
+                    .to_owned(),
+                _ => {
+                    format!("{}.{:04}", self.rng.between(0, 80) as i64 - 40, self.rng.below(10_000))
+                }
             },
             "W" => self.pick(&["m", "km", "KM", "ft", "mi", "km", "parsec"]).to_owned(),
             "L" => self.pick(&["LEFT", "RIGHT", "left"]).to_owned(),
@@ -372,7 +411,13 @@ impl Draw {
                 .to_owned(),
             // Long enough that no key expires while the sequence runs.
             "B" => self
-                .pick(&["9223372036854775807", "-9223372036854775808", "0", "-7", "9223372036854775"])
+                .pick(&[
+                    "9223372036854775807",
+                    "-9223372036854775808",
+                    "0",
+                    "-7",
+                    "9223372036854775",
+                ])
                 .to_owned(),
             "X" => self.number(),
             "V" => self.value(),
@@ -386,7 +431,10 @@ impl Draw {
         let exponent = self.rng.between(0, 60) as i64 - 30;
         match self.rng.below(7) {
             0 => self
-                .pick(&["inf", "-inf", "nan", "1e4930", "-1e4930", "1e-4000", "0x1.8p3", "1e400", ".5", "5."])
+                .pick(&[
+                    "inf", "-inf", "nan", "1e4930", "-1e4930", "1e-4000", "0x1.8p3", "1e400", ".5",
+                    "5.",
+                ])
                 .to_owned(),
             1 => format!("{digits}e{exponent}"),
             2 => format!("-{digits}e{exponent}"),
@@ -399,9 +447,9 @@ impl Draw {
 
     fn score(&mut self) -> String {
         match self.rng.below(12) {
-            0 => {
-                self.pick(&["inf", "-inf", "nan", "-0", "1e400", "0x1.8p3", "1e-400", "1e17", "x"]).to_owned()
-            }
+            0 => self
+                .pick(&["inf", "-inf", "nan", "-0", "1e400", "0x1.8p3", "1e-400", "1e17", "x"])
+                .to_owned(),
             1 => self.number(),
             2 => format!("{}.{}", self.rng.below(3), self.rng.below(100)),
             _ => (self.rng.between(0, 8) as i64 - 3).to_string(),
@@ -415,7 +463,9 @@ impl Draw {
             2 => self.rng.below(20_000).to_string(),
             3 => self.number(),
             4 => format!("{:05}", self.rng.below(100)),
-            _ => self.pick(&["x", "y", "hello", "world", "ohmytext", "mynewtext", "\u{e4}\r\n"]).to_owned(),
+            _ => self
+                .pick(&["x", "y", "hello", "world", "ohmytext", "mynewtext", "\u{e4}\r\n"])
+                .to_owned(),
         }
     }
 }

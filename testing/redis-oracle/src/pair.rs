@@ -1,5 +1,5 @@
-//! Sends the same commands to Redis and to a dataset, and checks a replica that applies the dataset's log. An optional
-//! endpoint gets the same commands, too.
+//! Sends the same commands to Redis and to a dataset, and checks a replica that applies the
+//! dataset's log. An optional endpoint gets the same commands, too.
 
 use crate::compare::{Responses, compare};
 use crate::draw::Step;
@@ -19,7 +19,8 @@ pub struct Pair<'a> {
     endpoint: Option<&'a mut Connection>,
     /// Commands whose replies differed in a permitted way.
     free: Vec<String>,
-    /// The endpoint's wrong replies to reads. They do not end a sequence, because the data may still be equal.
+    /// The endpoint's wrong replies to reads. They do not end a sequence, because the data may
+    /// still be equal.
     wrong_reads: Vec<String>,
     protocol: Protocol,
     dataset: Dataset,
@@ -80,8 +81,8 @@ impl<'a> Pair<'a> {
         self
     }
 
-    /// Sends all steps, and compares the replies one by one. Returns the names of commands whose replies differed in a
-    /// permitted way.
+    /// Sends all steps, and compares the replies one by one. Returns the names of commands whose
+    /// replies differed in a permitted way.
     ///
     /// # Errors
     /// The first difference that is not permitted, with all earlier commands. The
@@ -113,7 +114,8 @@ impl<'a> Pair<'a> {
     /// # Errors
     /// As [`Pair::run`].
     pub fn run_some(&mut self, steps: &[Step]) -> Result<(), String> {
-        // After a command with a random effect, the states are made equal before the next command is sent.
+        // After a command with a random effect, the states are made equal before the next command
+        // is sent.
         for chunk in steps.split_inclusive(is_spop) {
             self.send(chunk);
             for step in chunk {
@@ -156,9 +158,14 @@ impl<'a> Pair<'a> {
             Err(refusal) => return self.compare_all(args, &theirs, &refusal, endpoint.as_ref()),
         };
         let is_spop = command.spec().name == "spop" && !theirs.is_error();
-        let ours =
-            if is_spop { self.dataset.clone().evaluate(now(), 7, &command) } else { self.evaluate(&command) };
-        let Outcome::Reply(ours) = ours.outcome else { return Err(format!("{} waits", shown(args))) };
+        let ours = if is_spop {
+            self.dataset.clone().evaluate(now(), 7, &command)
+        } else {
+            self.evaluate(&command)
+        };
+        let Outcome::Reply(ours) = ours.outcome else {
+            return Err(format!("{} waits", shown(args)));
+        };
         self.compare_all(args, &theirs, &ours, endpoint.as_ref())?;
         if is_spop {
             self.pop_the_same(args, &theirs);
@@ -185,11 +192,13 @@ impl<'a> Pair<'a> {
         }
     }
 
-    /// Restores the members that the endpoint popped at random, and removes those that Redis popped.
+    /// Restores the members that the endpoint popped at random, and removes those that Redis
+    /// popped.
     fn put_right(&mut self, args: &[Bytes], taken: Vec<Bytes>, instead: Vec<Bytes>) {
         let Some(endpoint) = self.endpoint.as_mut().filter(|_| taken != instead) else { return };
         for (name, members) in [("SADD", taken), ("SREM", instead)] {
-            let request = [Bytes::from_static(name.as_bytes()), args[1].clone()].into_iter().chain(members);
+            let request =
+                [Bytes::from_static(name.as_bytes()), args[1].clone()].into_iter().chain(members);
             let response = endpoint.send_request(&request.collect::<Vec<_>>());
             assert!(matches!(response, Reply::Integer(_)), "{response:?}");
         }
@@ -214,7 +223,8 @@ impl<'a> Pair<'a> {
             }
         };
         let theirs = array(self.connection.receive())?;
-        let endpoint = self.endpoint.as_mut().map(|endpoint| array(endpoint.receive())).transpose()?;
+        let endpoint =
+            self.endpoint.as_mut().map(|endpoint| array(endpoint.receive())).transpose()?;
         if endpoint.as_ref().is_some_and(|endpoint| endpoint.len() != theirs.len()) {
             return Err("EXEC returned a different number of replies".to_owned());
         }
@@ -223,7 +233,9 @@ impl<'a> Pair<'a> {
         let before = self.dataset.clone();
         let evaluated = self.dataset.evaluate_transaction(now(), 7, &transaction);
         self.replicate(&evaluated.effects);
-        let Outcome::Reply(Reply::Array(ours)) = evaluated.outcome else { return Err("no array".to_owned()) };
+        let Outcome::Reply(Reply::Array(ours)) = evaluated.outcome else {
+            return Err("no array".to_owned());
+        };
         assert_eq!(theirs.len(), ours.len());
         let after = std::mem::replace(&mut self.dataset, before);
         for (at, ((args, theirs), ours)) in commands.iter().zip(&theirs).zip(ours).enumerate() {
@@ -240,13 +252,16 @@ impl<'a> Pair<'a> {
         encode_effects(effects, &mut log);
         let mut reader = Reader::new(log.into());
         for effect in decode_effects(&mut reader).unwrap() {
-            assert!(self.replica.apply(&effect).changed, "{effect:?} is in the log and changes nothing");
+            assert!(
+                self.replica.apply(&effect).changed,
+                "{effect:?} is in the log and changes nothing"
+            );
         }
         reader.finish().unwrap();
     }
 
-    /// Compares the dataset with Redis, and the endpoint with both. A reply that is not deterministic must still be
-    /// possible.
+    /// Compares the dataset with Redis, and the endpoint with both. A reply that is not
+    /// deterministic must still be possible.
     fn compare_all(
         &mut self,
         args: &[Bytes],
@@ -259,13 +274,15 @@ impl<'a> Pair<'a> {
         if endpoint == theirs {
             return Ok(());
         }
-        let equal =
-            self.compare(args, theirs, endpoint).map_err(|why| format!("the endpoint differs: {why}"));
+        let equal = self
+            .compare(args, theirs, endpoint)
+            .map_err(|why| format!("the endpoint differs: {why}"));
         let possible = || {
             self.compare(args, endpoint, ours)
                 .map_err(|why| format!("the endpoint's reply is not possible: {why}"))
         };
-        let is_read = Command::parse(args.to_vec(), 0).is_ok_and(|command| command.spec().only_reads());
+        let is_read =
+            Command::parse(args.to_vec(), 0).is_ok_and(|command| command.spec().only_reads());
         match equal.and_then(|()| possible()) {
             Ok(()) => self.free.push(String::from_utf8_lossy(&args[0]).to_lowercase()),
             Err(difference) if is_read => self.wrong_reads.push(difference),
@@ -279,8 +296,13 @@ impl<'a> Pair<'a> {
         let mut our_bytes = Vec::new();
         theirs.write(self.protocol, &mut their_bytes);
         ours.write(self.protocol, &mut our_bytes);
-        let responses =
-            Responses { args, theirs: &their_bytes, ours: &our_bytes, dataset: &self.dataset, now: now() };
+        let responses = Responses {
+            args,
+            theirs: &their_bytes,
+            ours: &our_bytes,
+            dataset: &self.dataset,
+            now: now(),
+        };
         compare(&responses).map_err(|why| {
             let text = |bytes: &[u8]| {
                 String::from_utf8_lossy(&bytes[..bytes.len().min(600)]).escape_debug().to_string()

@@ -22,15 +22,22 @@ impl Script {
     }
 }
 
-/// Compares the replies to each line. Returns the differences that are not permitted, each with its line first.
+/// Compares the replies to each line. Returns the differences that are not permitted, each with its
+/// line first.
 #[must_use]
-pub fn compare(script: Script, redis: SocketAddr, endpoint: SocketAddr, protocol: Protocol) -> Vec<String> {
+pub fn compare(
+    script: Script,
+    redis: SocketAddr,
+    endpoint: SocketAddr,
+    protocol: Protocol,
+) -> Vec<String> {
     let mut wrong = Vec::new();
     for block in script.lines().split("\n\n") {
         let mut theirs = Connection::open(redis, protocol);
         let mut ours = Connection::open(endpoint, protocol);
         for line in block.lines().filter(|line| !line.starts_with('#')) {
-            let (line, reason) = line.split_once(" | ").map_or((line, None), |(line, why)| (line, Some(why)));
+            let (line, reason) =
+                line.split_once(" | ").map_or((line, None), |(line, why)| (line, Some(why)));
             let args = split_inline(line.as_bytes()).unwrap();
             let theirs = theirs.send_request(&args);
             let ours = ours.send_request(&args);

@@ -32,8 +32,8 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Starts the Redis whose replies are the reference, or [skips](quorate_processes::skip) the test if it is not
-    /// installed.
+    /// Starts the Redis whose replies are the reference, or [skips](quorate_processes::skip) the
+    /// test if it is not installed.
     #[must_use]
     pub fn reference(settings: &[&str]) -> Option<Server> {
         Server::of_package(conda::REDIS, "redis-server", settings)
@@ -59,8 +59,8 @@ impl Server {
         Some(Server::spawn(&programs.join(program), settings))
     }
 
-    /// Starts the system's server, or [skips](quorate_processes::skip) the test if there is no `redis-server` of
-    /// version 7.0.
+    /// Starts the system's server, or [skips](quorate_processes::skip) the test if there is no
+    /// `redis-server` of version 7.0.
     #[must_use]
     pub fn start() -> Option<Server> {
         Server::start_with(&[])
@@ -70,7 +70,8 @@ impl Server {
     #[must_use]
     pub fn start_with(settings: &[&str]) -> Option<Server> {
         let version = Command::new("redis-server").arg("--version").output();
-        if !version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("v=7.0.")) {
+        if !version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("v=7.0."))
+        {
             quorate_processes::skip("no `redis-server` of version 7.0 is installed");
             return None;
         }
@@ -81,8 +82,18 @@ impl Server {
         let port = quorate_processes::free_port().unwrap();
         let directory = tempfile::tempdir().unwrap();
         let mut process = Command::new(program)
-            .args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--appendonly", "no", "--save", ""])
-            // As in Quorate. Otherwise, the replies of `SLOWLOG` would depend on how busy the machine is.
+            .args([
+                "--bind",
+                "127.0.0.1",
+                "--port",
+                &port.to_string(),
+                "--appendonly",
+                "no",
+                "--save",
+                "",
+            ])
+            // As in Quorate. Otherwise, the replies of `SLOWLOG` would depend on how busy the
+            // machine is.
             .args(["--slowlog-log-slower-than", "-1"])
             .args(settings)
             .current_dir(&directory)
@@ -107,14 +118,16 @@ impl Server {
         self.process.id()
     }
 
-    /// Sends `input` on a new connection, and returns all bytes received until the server closes it.
+    /// Sends `input` on a new connection, and returns all bytes received until the server closes
+    /// it.
     #[must_use]
     pub fn all_for(&self, input: &[u8]) -> Vec<u8> {
         let mut stream = TcpStream::connect(self.address()).unwrap();
         stream.set_read_timeout(Some(END_TIMEOUT)).unwrap();
         stream.write_all(input).unwrap();
         let mut got = Vec::new();
-        // A connection that closes with unread input may be reset. The bytes received before that still count.
+        // A connection that closes with unread input may be reset. The bytes received before that
+        // still count.
         let _ = stream.read_to_end(&mut got);
         got
     }
@@ -143,7 +156,8 @@ impl Connection {
         let parser = ReplyParser::new(ReplyLimits::default());
         let mut connection = Connection { stream, parser };
         if protocol == Protocol::Resp3 {
-            let hello = connection.send_request(&[Bytes::from_static(b"HELLO"), Bytes::from_static(b"3")]);
+            let hello =
+                connection.send_request(&[Bytes::from_static(b"HELLO"), Bytes::from_static(b"3")]);
             assert!(matches!(hello, Reply::Map(_)), "{hello:?}");
         }
         connection

@@ -1,14 +1,15 @@
 //! What the tests of all crates share: the number of random cases, and one build of each library.
 //!
-//! **Random tests** state the count that continuous integration runs. The variable `TEST_SCALE` multiplies all counts,
-//! and `TEST_SEED` selects a single seed.
+//! **Random tests** state the count that continuous integration runs. The variable `TEST_SCALE`
+//! multiplies all counts, and `TEST_SEED` selects a single seed.
 //!
-//! **Libraries.** Cargo enables only the features that the selected crates need. So `cargo run`, `cargo test` and each
-//! `cargo test -p CRATE` would build their own `tokio`, and everything above it. The manifest of this crate has all
-//! libraries with all features in use, and `cargo xtask tidy` checks that the list is complete.
+//! **Libraries.** Cargo enables only the features that the selected crates need. So `cargo run`,
+//! `cargo test` and each `cargo test -p CRATE` would build their own `tokio`, and everything above
+//! it. The manifest of this crate has all libraries with all features in use, and
+//! `cargo xtask tidy` checks that the list is complete.
 //!
-//! **Invariant.** It is only a development dependency. `cargo build -p quorate-cli`, and programs that use one of our
-//! crates, get none of these features.
+//! **Invariant.** It is only a development dependency. `cargo build -p quorate-cli`, and programs
+//! that use one of our crates, get none of these features.
 
 #![forbid(unsafe_code)]
 
@@ -36,7 +37,8 @@ pub fn seeds(full: u64) -> Range<u64> {
     single_seed().map_or(0..scaled(full), |seed| seed..seed + 1)
 }
 
-/// Evenly spaced items of a complete list of cases, such as all crash points. From a scale of 1, these are all items.
+/// Evenly spaced items of a complete list of cases, such as all crash points. From a scale of 1,
+/// these are all items.
 pub fn sample<T>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
     all.into_iter().step_by(scale().recip().ceil() as usize)
 }
@@ -53,8 +55,8 @@ pub fn is_full_scale() -> bool {
     scale() >= 1.0 && single_seed().is_none()
 }
 
-/// Asserts a lower bound for all seeds together, such as that a rare situation has occurred a hundred times. It is
-/// checked only at [full scale](is_full_scale).
+/// Asserts a lower bound for all seeds together, such as that a rare situation has occurred a
+/// hundred times. It is checked only at [full scale](is_full_scale).
 #[macro_export]
 macro_rules! assert_coverage {
     ($($assertion:tt)+) => {
@@ -64,7 +66,8 @@ macro_rules! assert_coverage {
     };
 }
 
-/// Like [`assert_coverage!`], for a figure with an upper bound. More seeds would exceed it, so the scale must be 1.
+/// Like [`assert_coverage!`], for a figure with an upper bound. More seeds would exceed it, so the
+/// scale must be 1.
 #[macro_export]
 macro_rules! assert_distribution {
     ($($assertion:tt)+) => {

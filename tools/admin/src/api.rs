@@ -1,7 +1,7 @@
 //! The client of the HTTP API for all commands, and the one way to repeat a request.
 //!
-//! **Invariant:** a change goes to another node only if the first one has certainly not made it, or if it can be
-//! repeated safely.
+//! **Invariant:** a change goes to another node only if the first one has certainly not made it, or
+//! if it can be repeated safely.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -77,8 +77,9 @@ impl Api {
     /// The same for other endpoints.
     pub(crate) fn at(connection: &ConnectionArgs, endpoints: Vec<String>) -> Result<Api, Failure> {
         let tls = connection.tls.options();
-        let basic =
-            |User { name, password }| format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
+        let basic = |User { name, password }| {
+            format!("Basic {}", STANDARD.encode(format!("{name}:{password}")))
+        };
         Ok(Api {
             tls: tls.clone(),
             client: HttpClient::new(tls.unwrap_or_default(), CONNECT_TIMEOUT),
@@ -90,8 +91,8 @@ impl Api {
         })
     }
 
-    /// A client for the services in the keyspace of `connection`. It logs in once, because a password costs more time
-    /// than such a request.
+    /// A client for the services in the keyspace of `connection`. It logs in once, because a
+    /// password costs more time than such a request.
     pub(crate) async fn for_services(connection: &ConnectionArgs) -> Result<Api, Failure> {
         let login = connection.client()?.login_token().await?;
         Ok(Api { login, keyspace: connection.keyspace.clone(), ..Api::new(connection)? })
@@ -129,7 +130,9 @@ impl Api {
         match self.get(&format!("{path}?fresh")).await {
             Err(Failure::Unreachable(_)) => {
                 let list = self.get(path).await?;
-                eprintln!("warning: no majority responds; this is from one node, and may be out of date");
+                eprintln!(
+                    "warning: no majority responds; this is from one node, and may be out of date"
+                );
                 Ok(list)
             }
             list => list,
@@ -142,7 +145,11 @@ impl Api {
     }
 
     /// Changes some settings, unless the name belongs to another keyspace by now.
-    pub(crate) async fn alter(&self, was: &KeyspaceInfo, settings: &Value) -> Result<KeyspaceInfo, Failure> {
+    pub(crate) async fn alter(
+        &self,
+        was: &KeyspaceInfo,
+        settings: &Value,
+    ) -> Result<KeyspaceInfo, Failure> {
         self.post(&format!("/{}/alter?id={}", was.name, was.id), settings).await
     }
 
@@ -175,7 +182,10 @@ impl Api {
     }
 
     /// Sends a request to one node after the other, and reads the JSON of the first response.
-    pub(crate) async fn call<T: DeserializeOwned>(&self, call: &ApiRequest<'_>) -> Result<T, Failure> {
+    pub(crate) async fn call<T: DeserializeOwned>(
+        &self,
+        call: &ApiRequest<'_>,
+    ) -> Result<T, Failure> {
         decoded(&self.exchange(call).await?)
     }
 
@@ -217,8 +227,11 @@ impl Api {
         call: &ApiRequest<'_>,
     ) -> Result<Response, Unavailable> {
         let unsent = |reason| Unavailable { reason, may_be_done: false };
-        let mut request =
-            Request::builder().method(&call.method).uri(url(endpoint, call.path, self.tls.is_some()));
+        let mut request = Request::builder().method(&call.method).uri(url(
+            endpoint,
+            call.path,
+            self.tls.is_some(),
+        ));
         if let Some(login) = &self.login {
             request = request.header(header::AUTHORIZATION, login);
         }
@@ -263,8 +276,13 @@ pub(crate) fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, Failure> {
 
 fn error_in(response: &Response) -> String {
     let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    let text =
-        || format!("HTTP status {}: {}", response.status(), String::from_utf8_lossy(response.body()).trim());
+    let text = || {
+        format!(
+            "HTTP status {}: {}",
+            response.status(),
+            String::from_utf8_lossy(response.body()).trim()
+        )
+    };
     json["detail"].as_str().map_or_else(text, str::to_owned)
 }
 

@@ -37,8 +37,9 @@ pub struct Args {
 impl Args {
     pub fn run(self) -> Result<(), Failure> {
         let mut records = block_on(self.fetch())?;
-        let fits =
-            |wanted: &Option<String>, found: Option<&str>| wanted.is_none() || wanted.as_deref() == found;
+        let fits = |wanted: &Option<String>, found: Option<&str>| {
+            wanted.is_none() || wanted.as_deref() == found
+        };
         records.retain(|AuditRecord { kind, event, .. }| {
             fits(&self.kind, Some(kind.name()))
                 && fits(&self.by, event.user.as_deref())
@@ -50,8 +51,8 @@ impl Args {
             records.iter().for_each(|record| println!("{}", serde_json::json!(record)));
             return Ok(());
         }
-        let head =
-            ["TIME", "NODE", "USER", "FROM", "KEYSPACE", "ACTION", "OUTCOME", "TARGETS"].map(str::to_owned);
+        let head = ["TIME", "NODE", "USER", "FROM", "KEYSPACE", "ACTION", "OUTCOME", "TARGETS"]
+            .map(str::to_owned);
         let rows = records.into_iter().map(|AuditRecord { time, node, event, .. }| {
             let [user, keyspace] =
                 [event.user, event.keyspace].map(|name| name.unwrap_or_else(|| "-".to_owned()));
@@ -78,7 +79,8 @@ impl Args {
         let is_alone = members.len() == 1;
         let mut records = Vec::new();
         for member in members {
-            let endpoints = if is_alone { self.connection.endpoints() } else { member.client_ur_ls };
+            let endpoints =
+                if is_alone { self.connection.endpoints() } else { member.client_ur_ls };
             match Api::at(&self.connection, endpoints)?.get::<Vec<AuditRecord>>("/v1/audit").await {
                 Ok(some) => records.extend(some),
                 Err(Failure::Unreachable(why)) if !is_alone => {

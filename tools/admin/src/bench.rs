@@ -14,9 +14,10 @@ use quorate_command::failure::Failure;
 
 /// Generate load for any etcd v3 server, and measure throughput, latency and CPU time
 ///
-/// Keeps a fixed number of requests in flight on each connection, for a given time or number of requests. Workloads
-/// that read first write every key once. For meaningful results, run the server on other CPU cores than this program,
-/// and compare only runs with equal settings on the same machine.
+/// Keeps a fixed number of requests in flight on each connection, for a given time or number of
+/// requests. Workloads that read first write every key once. For meaningful results, run the server
+/// on other CPU cores than this program, and compare only runs with equal settings on the same
+/// machine.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
 Examples:
@@ -161,8 +162,8 @@ impl Args {
         let token = self.login_token()?;
         let report = bench::run(&Options { token, ..self.options() })?;
         if json {
-            let value =
-                serde_json::to_value(&report).expect("a report holds only numbers, strings and lists");
+            let value = serde_json::to_value(&report)
+                .expect("a report holds only numbers, strings and lists");
             quorate_command::output::print_json(&value)?;
         } else {
             use std::io::Write;
@@ -175,7 +176,8 @@ impl Args {
     fn login_token(&self) -> Result<Option<String>, Failure> {
         let Some(user) = &self.user else { return Ok(None) };
         let mut config = Config::new(self.endpoints.iter().cloned());
-        (config.tls, config.user) = (self.tls.options(), Some(login(user, self.password.as_deref())?));
+        (config.tls, config.user) =
+            (self.tls.options(), Some(login(user, self.password.as_deref())?));
         block_on(async { Ok(Client::connect(config)?.login_token().await?) })
     }
 
@@ -187,7 +189,9 @@ impl Args {
                 Kind::GetSerializable => Workload::GetSerializable,
                 Kind::Txn => Workload::Txn,
                 Kind::Mixed => Workload::Mixed { read_percent: self.read_percent },
-                Kind::Watch => Workload::Watch { watchers: self.watchers, puts_per_second: self.rate },
+                Kind::Watch => {
+                    Workload::Watch { watchers: self.watchers, puts_per_second: self.rate }
+                }
                 Kind::Fill => Workload::Fill { puts_per_txn: self.batch },
                 Kind::Count => Workload::Count,
                 Kind::Page => Workload::Page { limit: self.limit },

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 /// How often to poll the process's memory.
 const MEMORY_POLL_INTERVAL_MS: u64 = 20;
-/// How much a process that is already over its limit may grow during a phase. The allocator returns memory of earlier
-/// phases late.
+/// How much a process that is already over its limit may grow during a phase. The allocator returns
+/// memory of earlier phases late.
 const RETAINED_SLACK_BYTES: u64 = 64 << 20;
 /// A history may take half of the memory: sorting and checking it take about as much again.
 const READING_PARTS: u64 = 2;
@@ -35,7 +35,8 @@ pub struct Meter {
     /// When the current phase must end, in milliseconds from the start.
     phase_end_ms: AtomicU64,
     memory_poll_ms: AtomicU64,
-    /// Memory of the process when the phase began. It may include memory that earlier phases have released.
+    /// Memory of the process when the phase began. It may include memory that earlier phases have
+    /// released.
     phase_memory_bytes: AtomicU64,
     phase: Mutex<String>,
 }
@@ -70,7 +71,8 @@ impl Meter {
         self.phase_end_ms.store(self.end_ms.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
-    /// Whether the process exceeds its memory limit. It polls only now and then, because that costs a system call.
+    /// Whether the process exceeds its memory limit. It polls only now and then, because that costs
+    /// a system call.
     fn is_over_memory(&self, now_ms: u64, limit_bytes: u64) -> bool {
         if now_ms < self.memory_poll_ms.load(Ordering::Relaxed) {
             return false;
@@ -100,7 +102,8 @@ impl Allowance for Meter {
     fn budget(&self, phase: &str, share: Share) -> Budget<'_> {
         self.begin(phase);
         let held = resident_bytes().unwrap_or(0);
-        let retained = if held > self.memory_bytes { held.saturating_add(RETAINED_SLACK_BYTES) } else { 0 };
+        let retained =
+            if held > self.memory_bytes { held.saturating_add(RETAINED_SLACK_BYTES) } else { 0 };
         self.phase_memory_bytes.store(retained, Ordering::Relaxed);
         if share == Share::Part {
             let elapsed = millis(self.started.elapsed());

@@ -1,6 +1,7 @@
 //! `quorate status --check`: looks for what causes trouble later, and says how to fix it.
 //!
-//! It prints the findings of the cluster. On the machine of a node, further checks read its configuration file.
+//! It prints the findings of the cluster. On the machine of a node, further checks read its
+//! configuration file.
 
 mod machine;
 mod report;
@@ -26,16 +27,22 @@ pub(crate) struct Checkup {
 }
 
 impl Checkup {
-    pub(crate) fn run(&self, mut connection: ConnectionArgs, json: bool) -> Result<ExitCode, Failure> {
+    pub(crate) fn run(
+        &self,
+        mut connection: ConnectionArgs,
+        json: bool,
+    ) -> Result<ExitCode, Failure> {
         let mut report = Report::default();
         let machine = Machine::read(self.config.as_deref(), self.backups.as_deref());
         machine.check(&mut report);
-        let is_elsewhere = self.config.is_none() && !local_endpoints(Path::new(DATA_DIR)).is_empty();
+        let is_elsewhere =
+            self.config.is_none() && !local_endpoints(Path::new(DATA_DIR)).is_empty();
         if connection.endpoints.is_empty() && !is_elsewhere {
             connection.endpoints.extend(machine.endpoint());
         }
-        let survey =
-            block_on(async { Ok(Survey::take(&connection).await.with_redis_ports(&connection).await) })?;
+        let survey = block_on(async {
+            Ok(Survey::take(&connection).await.with_redis_ports(&connection).await)
+        })?;
         survey.check_login()?;
         // The findings say whether a continuous backup works.
         if survey.health.keyspaces.iter().all(|keyspace| keyspace.restorable.is_none()) {

@@ -10,7 +10,9 @@ use quorate_http::{JSON, Request, Response, json_response, response};
 use quorate_proto::traces::any_value::Value as Any;
 use quorate_proto::traces::status::StatusCode as SpanStatus;
 use quorate_proto::traces::trace_service_server::{TraceService, TraceServiceServer};
-use quorate_proto::traces::{ExportTraceServiceRequest, ExportTraceServiceResponse, ResourceSpans, Span};
+use quorate_proto::traces::{
+    ExportTraceServiceRequest, ExportTraceServiceResponse, ResourceSpans, Span,
+};
 use quorate_serve::serving::StopSignals;
 use quorate_types::Lock;
 use serde_json::json;
@@ -40,8 +42,11 @@ type Shared = Arc<Mutex<Spans>>;
 pub async fn receive(address: SocketAddr, time: Option<Duration>) -> Result<Spans, Failure> {
     let mut stop = StopSignals::listen()?;
     let listener = TcpListener::bind(address).await;
-    let listener = listener.map_err(|error| Failure::new(format!("cannot listen on {address}: {error}")))?;
-    eprintln!("Send traces to http://{address} over gRPC or HTTP. Press Ctrl-C when the incident is over.");
+    let listener =
+        listener.map_err(|error| Failure::new(format!("cannot listen on {address}: {error}")))?;
+    eprintln!(
+        "Send traces to http://{address} over gRPC or HTTP. Press Ctrl-C when the incident is over."
+    );
     let shared = Shared::default();
     let over = async {
         match time {
@@ -61,8 +66,8 @@ pub async fn receive(address: SocketAddr, time: Option<Duration>) -> Result<Span
 
 /// Adds everything that arrives to `spans`, until it is dropped.
 async fn collect(listener: TcpListener, spans: Shared) {
-    let grpc =
-        TraceServiceServer::new(Collector(spans.clone())).max_decoding_message_size(BODY_LEN_MAX_BYTES);
+    let grpc = TraceServiceServer::new(Collector(spans.clone()))
+        .max_decoding_message_size(BODY_LEN_MAX_BYTES);
     let capacity = Arc::new(Semaphore::new(REQUESTS_MAX));
     let respond = move |request: Request| {
         let mut grpc = grpc.clone();
@@ -98,8 +103,13 @@ impl TraceService for Collector {
 
 fn respond(spans: &Shared, request: &Request) -> Response {
     let refused = |status, text: &str| json_response(status, &json!({ "message": text }));
-    if request.method() != Method::POST || !["/v1/traces", "/api/v2/spans"].contains(&request.uri().path()) {
-        return refused(StatusCode::NOT_FOUND, "send OTLP to /v1/traces, or Zipkin's JSON to /api/v2/spans");
+    if request.method() != Method::POST
+        || !["/v1/traces", "/api/v2/spans"].contains(&request.uri().path())
+    {
+        return refused(
+            StatusCode::NOT_FOUND,
+            "send OTLP to /v1/traces, or Zipkin's JSON to /api/v2/spans",
+        );
     }
     if request.headers().contains_key(header::CONTENT_ENCODING) {
         return refused(StatusCode::UNSUPPORTED_MEDIA_TYPE, "send the traces without compression");
@@ -173,8 +183,10 @@ mod tests {
 
     fn request() -> ExportTraceServiceRequest {
         let value = Some(AnyValue { value: Some(Any::StringValue("shop".to_owned())) });
-        let resource = Resource { attributes: vec![KeyValue { key: "service.name".to_owned(), value }] };
-        let span = Span { trace_id: vec![1, 0xab].into(), name: "GET /".to_owned(), ..Span::default() };
+        let resource =
+            Resource { attributes: vec![KeyValue { key: "service.name".to_owned(), value }] };
+        let span =
+            Span { trace_id: vec![1, 0xab].into(), name: "GET /".to_owned(), ..Span::default() };
         let span = Bytes::from(span.encode_to_vec());
         let scope_spans = vec![ScopeSpans { scope: None, spans: vec![span.clone(), span] }];
         ExportTraceServiceRequest {
@@ -188,7 +200,8 @@ mod tests {
         let address = listener.local_addr().expect("it listens");
         let spans = Shared::default();
         tokio::spawn(collect(listener, spans.clone()));
-        let mut client = TraceServiceClient::connect(format!("http://{address}")).await.expect("it listens");
+        let mut client =
+            TraceServiceClient::connect(format!("http://{address}")).await.expect("it listens");
         client.export(request()).await.expect("valid");
         assert_eq!(spans.hold().read_count(), 2);
         let body = request().encode_to_vec();

@@ -1,7 +1,8 @@
 //! `quorate init`: writes the files for a cluster on several machines.
 //!
-//! **Invariant.** Existing files are never changed. So the command can be repeated, for example for another node: the
-//! new files fit to the old ones. Only certificates and the copies of a changed secret are replaced.
+//! **Invariant.** Existing files are never changed. So the command can be repeated, for example for
+//! another node: the new files fit to the old ones. Only certificates and the copies of a changed
+//! secret are replaced.
 
 mod cluster;
 mod files;
@@ -27,8 +28,8 @@ use std::path::{Path, PathBuf};
 
 Copy the directory of each node to /etc/quorate on its machine, and start the service. The nodes use TLS, and clients have to log in: the password of the user root is in the file root-password. Only the owner of the files can read them. Existing files are not changed, except certificates on request. If you have changed one copy of peer-secret, the others get its content.")]
 pub struct Args {
-    /// IP addresses or DNS names of the machines, as clients and other nodes reach them. Without names, the nodes are
-    /// n1, n2, …
+    /// IP addresses or DNS names of the machines, as clients and other nodes reach them. Without
+    /// names, the nodes are n1, n2, …
     #[arg(required = true, value_name = "[NAME=]HOST")]
     nodes: Vec<String>,
     /// Directory for the files
@@ -37,7 +38,8 @@ pub struct Args {
     /// Replace the certificates of all nodes. Running nodes use the new ones without a restart
     #[arg(long)]
     renew: bool,
-    /// A further DNS name or IP address for all certificates, such as a load balancer's. Replaces them if it is new
+    /// A further DNS name or IP address for all certificates, such as a load balancer's. Replaces
+    /// them if it is new
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = node::certificate_name)]
     certificate_name: Vec<String>,
     /// Change to a new certificate authority: first `add`, then --renew, then `retire`
@@ -67,8 +69,9 @@ impl Args {
             return Ok(());
         }
         println!("wrote {} to {}/", counted(written.len(), "file", "files"), self.dir.display());
-        let is_new =
-            |node: &&Node| written.iter().any(|path| path.ends_with(Path::new(&node.name).join(CONFIG_FILE)));
+        let is_new = |node: &&Node| {
+            written.iter().any(|path| path.ends_with(Path::new(&node.name).join(CONFIG_FILE)))
+        };
         let joining: Vec<&Node> =
             nodes.iter().filter(|node| is_new(node) && !cluster.starts_with(node)).collect();
         if let Some(step) = self.authority {
@@ -86,7 +89,9 @@ impl Args {
             self.print_joining(&joining);
             for file in directory.outdated(&written) {
                 let dir = self.dir.display();
-                println!("{dir}/{file} does not name the new nodes: delete it, and repeat this command.");
+                println!(
+                    "{dir}/{file} does not name the new nodes: delete it, and repeat this command."
+                );
             }
         }
         Ok(())
@@ -109,7 +114,10 @@ impl Args {
     fn print_joining(&self, nodes: &[&Node]) {
         println!("\nNext:");
         for node in nodes {
-            println!("  quorate member add http://{}    # or `quorate member replace`", node.at(PEER_PORT));
+            println!(
+                "  quorate member add http://{}    # or `quorate member replace`",
+                node.at(PEER_PORT)
+            );
         }
         self.print_copies(nodes.iter().copied(), "*");
         println!("  systemctl enable --now --no-block quorate    # there, too");

@@ -1,4 +1,5 @@
-//! `quorate job`: lists, shows and cancels the jobs of a cluster. The commands that start a job follow it here.
+//! `quorate job`: lists, shows and cancels the jobs of a cluster. The commands that start a job
+//! follow it here.
 
 use crate::api::{Api, repeated};
 use crate::time_text::rounded;
@@ -16,7 +17,8 @@ use tokio::sync::Mutex;
 /// How long each request waits for the end of a job, before the progress is shown again.
 const POLL_MS: u64 = 250;
 
-/// List, follow and cancel operations that the cluster runs, such as conversions, restores and imports
+/// List, follow and cancel operations that the cluster runs, such as conversions, restores and
+/// imports
 #[derive(clap::Args, Debug)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:
@@ -74,13 +76,17 @@ impl Args {
             let api = Api::new(&self.connection)?;
             let job = match self.command {
                 Command::List => return list(&api, self.json).await,
-                Command::Show { id, follow: false, .. } => api.get(&format!("/v1/jobs/{id}")).await?,
+                Command::Show { id, follow: false, .. } => {
+                    api.get(&format!("/v1/jobs/{id}")).await?
+                }
                 Command::Show { id, wait, .. } => {
                     follow(&api, api.get(&format!("/v1/jobs/{id}")).await?, wait).await?
                 }
                 Command::Cancel { id } => {
-                    repeated(async || api.send(&format!("/v1/jobs/{id}/cancel"), Some(&json!({}))).await)
-                        .await?
+                    repeated(async || {
+                        api.send(&format!("/v1/jobs/{id}/cancel"), Some(&json!({}))).await
+                    })
+                    .await?
                 }
             };
             if self.json {
@@ -142,21 +148,31 @@ fn progress(job: &JobInfo) -> String {
     {
         return String::new();
     }
-    let skipped =
-        if job.skipped > 0 { format!(", {} left behind", grouped(job.skipped)) } else { String::new() };
+    let skipped = if job.skipped > 0 {
+        format!(", {} left behind", grouped(job.skipped))
+    } else {
+        String::new()
+    };
     let keys = format!("{} {}", grouped(job.keys), if job.keys == 1 { "key" } else { "keys" });
     match job.phase {
-        JobPhase::Done if job.kind != JobKind::Convert || job.skipped == 0 => format!("{keys}{skipped}"),
+        JobPhase::Done if job.kind != JobKind::Convert || job.skipped == 0 => {
+            format!("{keys}{skipped}")
+        }
         JobPhase::Done => format!("{keys}{skipped} with the old data"),
-        _ if job.compared > 0 => format!("compared {} of about {keys}{skipped}", grouped(job.compared)),
+        _ if job.compared > 0 => {
+            format!("compared {} of about {keys}{skipped}", grouped(job.compared))
+        }
         _ => format!("copied {} of about {keys}{skipped}", grouped(job.loaded)),
     }
 }
 
 /// What a job that is done has copied and checked, and what that has cost clients.
 pub(crate) fn result(job: &JobInfo) -> String {
-    let pause =
-        if job.pause_ms > 0 { format!("; requests waited for {} ms", job.pause_ms) } else { String::new() };
+    let pause = if job.pause_ms > 0 {
+        format!("; requests waited for {} ms", job.pause_ms)
+    } else {
+        String::new()
+    };
     format!("copied and compared {}{pause}", progress(job))
 }
 
@@ -164,7 +180,9 @@ pub(crate) fn result(job: &JobInfo) -> String {
 ///
 /// # Errors
 /// Those of the request. [`Failure::OutcomeUnknown`] if the user interrupts it.
-pub(crate) async fn start<T>(request: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) async fn start<T>(
+    request: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     let text = "interrupted. If its job has started, it continues in the cluster: `quorate job list` shows it, and `quorate \
                 job cancel` undoes it";
     tokio::select! {
@@ -174,7 +192,8 @@ pub(crate) async fn start<T>(request: impl Future<Output = Result<T, Failure>>) 
     }
 }
 
-/// Returns at a signal to stop. All calls share one listener, so a signal between two of them is not lost.
+/// Returns at a signal to stop. All calls share one listener, so a signal between two of them is
+/// not lost.
 pub(crate) async fn interrupted() -> Result<(), Failure> {
     static SIGNALS: Mutex<Option<StopSignals>> = Mutex::const_new(None);
     let mut signals = SIGNALS.lock().await;
@@ -185,8 +204,13 @@ pub(crate) async fn interrupted() -> Result<(), Failure> {
 /// Shows the progress of a job until it is done, but no longer than `wait`.
 ///
 /// # Errors
-/// If it has failed or was canceled. [`Failure::OutcomeUnknown`] if it continues without this command.
-pub(crate) async fn follow(api: &Api, job: JobInfo, wait: Option<Duration>) -> Result<JobInfo, Failure> {
+/// If it has failed or was canceled. [`Failure::OutcomeUnknown`] if it continues without this
+/// command.
+pub(crate) async fn follow(
+    api: &Api,
+    job: JobInfo,
+    wait: Option<Duration>,
+) -> Result<JobInfo, Failure> {
     let id = job.id;
     let cancel = if job.kind == JobKind::Recover {
         String::new()
@@ -207,7 +231,9 @@ pub(crate) async fn follow(api: &Api, job: JobInfo, wait: Option<Duration>) -> R
     };
     match job.phase {
         JobPhase::Done => Ok(job),
-        JobPhase::Canceled => Err(Failure::new(format!("job {id} was canceled, and has been undone"))),
+        JobPhase::Canceled => {
+            Err(Failure::new(format!("job {id} was canceled, and has been undone")))
+        }
         _ => Err(Failure::new(format!("job {id} has failed: {}", job.note.unwrap_or_default()))),
     }
 }
@@ -230,7 +256,8 @@ async fn until_end(api: &Api, mut job: JobInfo, wait: Option<Duration>) -> Resul
             return Err(format!("the job has not ended after {} s{note}", wait.as_secs()));
         }
         line.set_message(format!("{} {}", job.phase.name(), progress(&job)));
-        job = repeated(async || api.get(&path).await).await.map_err(|failure| failure.to_string())?;
+        job =
+            repeated(async || api.get(&path).await).await.map_err(|failure| failure.to_string())?;
     }
     Ok(job)
 }

@@ -1,4 +1,5 @@
-//! Reads and writes Redis data over HTTP, for `quorate kv`. Several keys are not read at one moment.
+//! Reads and writes Redis data over HTTP, for `quorate kv`. Several keys are not read at one
+//! moment.
 
 use crate::api::{Api, ApiRequest};
 use crate::survey::first_status;
@@ -49,7 +50,8 @@ impl Entry {
 }
 
 impl RedisKeys {
-    /// The keyspace of `connection`, or the only one that its user sees. `None` unless it has Redis data.
+    /// The keyspace of `connection`, or the only one that its user sees. `None` unless it has Redis
+    /// data.
     ///
     /// # Errors
     /// If no node lists its keyspaces.
@@ -59,7 +61,9 @@ impl RedisKeys {
     ) -> Result<Option<RedisKeys>, Failure> {
         let (position, status) = first_status(connection).await?;
         let mut all = status.keyspaces;
-        all.retain(|keyspace| connection.keyspace.as_ref().is_none_or(|name| *name == keyspace.name));
+        all.retain(|keyspace| {
+            connection.keyspace.as_ref().is_none_or(|name| *name == keyspace.name)
+        });
         let [keyspace] = &all[..] else { return Ok(None) };
         let query = database.map(|number| format!("?database={number}")).unwrap_or_default();
         let path = format!("/v1/keyspaces/{}/commands{query}", keyspace.name);
@@ -77,15 +81,20 @@ impl RedisKeys {
     /// # Errors
     /// If the cluster refuses a read, or does not respond.
     pub async fn scan(&self, prefix: &str, limit: usize) -> Result<(Vec<Value>, bool), Failure> {
-        let escape = |letter: char| "*?[]\\".contains(letter).then_some('\\').into_iter().chain([letter]);
+        let escape =
+            |letter: char| "*?[]\\".contains(letter).then_some('\\').into_iter().chain([letter]);
         let pattern: String = prefix.chars().flat_map(escape).chain(['*']).collect();
         // A scan can return a key twice.
         let mut keys = BTreeMap::new();
         let mut cursor = json!("0");
         loop {
-            let page =
-                self.send(&[json!(["SCAN", cursor, "MATCH", pattern, "COUNT", 5000])]).await?.remove(0);
-            keys.extend(page[1].as_array().into_iter().flatten().map(|key| (key.to_string(), key.clone())));
+            let page = self
+                .send(&[json!(["SCAN", cursor, "MATCH", pattern, "COUNT", 5000])])
+                .await?
+                .remove(0);
+            keys.extend(
+                page[1].as_array().into_iter().flatten().map(|key| (key.to_string(), key.clone())),
+            );
             cursor = page[0].clone();
             let has_more = keys.len() > limit;
             if cursor == "0" || has_more {
@@ -104,7 +113,9 @@ impl RedisKeys {
             let commands: Vec<_> =
                 keys.iter().flat_map(|key| [json!(["TYPE", key]), json!(["PTTL", key])]).collect();
             for (key, replies) in keys.iter().zip(self.send(&commands).await?.chunks(2)) {
-                let Some(kind) = replies[0].as_str().filter(|kind| *kind != "none") else { continue };
+                let Some(kind) = replies[0].as_str().filter(|kind| *kind != "none") else {
+                    continue;
+                };
                 entries.push(Entry {
                     key: key.clone(),
                     kind: kind.to_owned(),
@@ -117,7 +128,8 @@ impl RedisKeys {
         let rules = json!({ "base64": STANDARD.encode(RULES_FIELD) });
         let mut hashes: Vec<_> = entries.iter_mut().filter(|entry| entry.kind == "hash").collect();
         for hashes in hashes.chunks_mut(KEYS_PER_REQUEST) {
-            let commands: Vec<_> = hashes.iter().map(|entry| json!(["HEXISTS", entry.key, rules])).collect();
+            let commands: Vec<_> =
+                hashes.iter().map(|entry| json!(["HEXISTS", entry.key, rules])).collect();
             for (entry, _) in
                 hashes.iter_mut().zip(self.send(&commands).await?).filter(|(_, found)| *found == 1)
             {
@@ -134,10 +146,12 @@ impl RedisKeys {
     /// Sends one command that changes data, and returns its result.
     ///
     /// # Errors
-    /// If the cluster refuses it, or does not respond. Only after [`Failure::OutcomeUnknown`] may it have been applied.
+    /// If the cluster refuses it, or does not respond. Only after [`Failure::OutcomeUnknown`] may
+    /// it have been applied.
     pub async fn write(&self, command: &[&[u8]]) -> Result<Value, Failure> {
         // As text, a control character would take six bytes of the limited body.
-        let command: Value = command.iter().map(|word| json!({ "base64": STANDARD.encode(word) })).collect();
+        let command: Value =
+            command.iter().map(|word| json!({ "base64": STANDARD.encode(word) })).collect();
         let body = command.to_string().into();
         let request = ApiRequest {
             method: Method::POST,
@@ -150,7 +164,8 @@ impl RedisKeys {
         match self.api.call::<Value>(&request).await {
             Ok(mut outcome) => Ok(outcome["result"].take()),
             Err(Failure::OutcomeUnknown(_)) => Err(Failure::OutcomeUnknown(
-                "the write may or may not have been applied; read the key before you try again".to_owned(),
+                "the write may or may not have been applied; read the key before you try again"
+                    .to_owned(),
             )),
             Err(failure) => Err(failure),
         }
@@ -161,14 +176,19 @@ impl RedisKeys {
         let body = json!(commands).to_string().into();
         let mut outcomes: Value = self
             .api
-            .call(&ApiRequest { method: Method::POST, body, ..ApiRequest::get(&self.path, self.timeout) })
+            .call(&ApiRequest {
+                method: Method::POST,
+                body,
+                ..ApiRequest::get(&self.path, self.timeout)
+            })
             .await?;
-        let result = |at: usize| match outcomes.get_mut(at).and_then(|outcome| outcome.get_mut("result")) {
-            Some(result) => Ok(result.take()),
-            None => {
-                Err(Failure::new(outcomes[at]["error"].as_str().unwrap_or("the response lacks a result")))
-            }
-        };
+        let result =
+            |at: usize| match outcomes.get_mut(at).and_then(|outcome| outcome.get_mut("result")) {
+                Some(result) => Ok(result.take()),
+                None => Err(Failure::new(
+                    outcomes[at]["error"].as_str().unwrap_or("the response lacks a result"),
+                )),
+            };
         (0..commands.len()).map(result).collect()
     }
 }

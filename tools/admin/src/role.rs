@@ -47,7 +47,9 @@ enum Command {
         name: String,
     },
     /// Add a permission, or replace the one for the same keys
-    #[command(after_help = "Example:\n  quorate role grant readers read --keyspace shop --prefix public/")]
+    #[command(
+        after_help = "Example:\n  quorate role grant readers read --keyspace shop --prefix public/"
+    )]
     Grant {
         /// Name of the role
         name: String,
@@ -57,7 +59,9 @@ enum Command {
         keys: KeyArgs,
     },
     /// Remove the permission for exactly these keys
-    #[command(after_help = "Example:\n  quorate role revoke readers --keyspace shop --prefix public/")]
+    #[command(
+        after_help = "Example:\n  quorate role revoke readers --keyspace shop --prefix public/"
+    )]
     Revoke {
         /// Name of the role
         name: String,
@@ -98,7 +102,8 @@ struct KeyArgs {
 
 impl KeyArgs {
     fn permission(self, kind: Type) -> Permission {
-        let keys = self.exact.map(Keys::one).or(self.prefix.map(Keys::prefix)).unwrap_or_else(Keys::all);
+        let keys =
+            self.exact.map(Keys::one).or(self.prefix.map(Keys::prefix)).unwrap_or_else(Keys::all);
         Permission { perm_type: kind.into(), key: keys.key, range_end: keys.range_end }
     }
 }
@@ -119,14 +124,25 @@ impl Args {
                     vec![name]
                 }
                 Command::Revoke { name, keys } => {
-                    revoke(&client, name.clone(), keys.keyspace.clone(), keys.permission(Type::Read)).await?;
+                    revoke(
+                        &client,
+                        name.clone(),
+                        keys.keyspace.clone(),
+                        keys.permission(Type::Read),
+                    )
+                    .await?;
                     vec![name]
                 }
                 Command::Delete { name, confirmation } => {
-                    let role = client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
-                    let permissions =
-                        counted(role.perm.len() + role.keyspace_perm.len(), "permission", "permissions");
-                    confirmation.ask(&format!("All users with role {name} lose its {permissions}."))?;
+                    let role =
+                        client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
+                    let permissions = counted(
+                        role.perm.len() + role.keyspace_perm.len(),
+                        "permission",
+                        "permissions",
+                    );
+                    confirmation
+                        .ask(&format!("All users with role {name} lose its {permissions}."))?;
                     client.role_delete(pb::AuthRoleDeleteRequest { role: name.clone() }).await?;
                     return deleted("role", &name, self.json);
                 }
@@ -154,7 +170,8 @@ async fn grant(
     let owner = access == Access::Owner;
     if owner && (keyspace.is_none() || keys.prefix.is_some() || keys.exact.is_some()) {
         return Err(Failure::Usage(
-            "an owner has all keys of one keyspace: use --keyspace, without --prefix or --exact".to_owned(),
+            "an owner has all keys of one keyspace: use --keyspace, without --prefix or --exact"
+                .to_owned(),
         ));
     }
     let perm = Some(keys.permission(match access {
@@ -179,7 +196,8 @@ async fn revoke(
     perm: Permission,
 ) -> Result<(), Failure> {
     let Some(keyspace) = keyspace else {
-        let request = pb::AuthRoleRevokePermissionRequest { role, key: perm.key, range_end: perm.range_end };
+        let request =
+            pb::AuthRoleRevokePermissionRequest { role, key: perm.key, range_end: perm.range_end };
         return Ok(client.role_revoke_permission(request).await.map(drop)?);
     };
     let perm = Some(KeyspacePermission { keyspace, perm: Some(perm), owner: false });
@@ -207,14 +225,18 @@ async fn show(client: &Client, names: Vec<String>, json: bool) -> Result<(), Fai
     for name in names {
         let role = client.role_get(pb::AuthRoleGetRequest { role: name.clone() }).await?;
         let unnamed = role.perm.iter().map(|perm| (None, describe(Some(perm))));
-        let named = role
-            .keyspace_perm
-            .iter()
-            .map(|permission| (Some(permission.keyspace.clone()), describe(permission.perm.as_ref())));
+        let named = role.keyspace_perm.iter().map(|permission| {
+            (Some(permission.keyspace.clone()), describe(permission.perm.as_ref()))
+        });
         let mut permissions = Vec::new();
         for (keyspace, [access, keys]) in unnamed.chain(named) {
             permissions.push(json!({ "keyspace": keyspace, "access": access, "keys": keys }));
-            rows.push([name.clone(), keyspace.unwrap_or_else(|| "(home)".to_owned()), access, keys]);
+            rows.push([
+                name.clone(),
+                keyspace.unwrap_or_else(|| "(home)".to_owned()),
+                access,
+                keys,
+            ]);
         }
         rows.extend(permissions.is_empty().then(|| [&name, "-", "-", "-"].map(str::to_owned)));
         roles.push(json!({ "name": name, "permissions": permissions }));

@@ -65,7 +65,8 @@ enum Command {
         /// The input, as JSON
         #[arg(default_value = "{}")]
         input: String,
-        /// The id of the saga: starting it again with the same id has no effect [default: a new one]
+        /// The id of the saga: starting it again with the same id has no effect [default: a new
+        /// one]
         #[arg(long)]
         id: Option<String>,
         /// Wait up to this time until the saga has ended
@@ -134,8 +135,8 @@ enum Command {
     },
     /// Declare that a step did not happen and never will; the earlier steps are undone
     ///
-    /// The step is the one that the saga is at: say which one with --step. First make sure that its service has not
-    /// done it.
+    /// The step is the one that the saga is at: say which one with --step. First make sure that its
+    /// service has not done it.
     #[command(after_help = "Examples:
   quorate saga not-done order-1 --step charge --reason 'the bank has declined it'
   quorate saga not-done order-1 --step confirm --undone charge --reason 'refunded by hand'
@@ -146,7 +147,8 @@ enum Command {
         /// Why, for the record
         #[arg(long)]
         reason: String,
-        /// Earlier steps that the saga cannot undo, and that somebody has undone by hand; comma-separated
+        /// Earlier steps that the saga cannot undo, and that somebody has undone by hand;
+        /// comma-separated
         #[arg(long, value_name = "STEP,...", value_delimiter = ',')]
         undone: Vec<String>,
     },
@@ -269,7 +271,8 @@ impl Args {
             Command::Count { filter } => self.count(api, filter).await,
             Command::Show { id } => self.show(&api.get(&path_of(id)).await?),
             Command::Cancel { target, reason } => {
-                self.operate(api, target, "cancel", [("reason", reason.as_str().into())].into()).await
+                self.operate(api, target, "cancel", [("reason", reason.as_str().into())].into())
+                    .await
             }
             Command::Retry { target } => self.operate(api, target, "retry", Fields::new()).await,
             Command::Done { target, reason, result } => {
@@ -293,23 +296,32 @@ impl Args {
             }
             Command::Alter { id, input, reason } => {
                 let body = object(
-                    [("input", parse("the input", input)?), ("reason", reason.as_str().into())].into(),
+                    [("input", parse("the input", input)?), ("reason", reason.as_str().into())]
+                        .into(),
                 );
                 self.show(&api.post(&format!("{}/edit", path_of(id)), &body).await?)
             }
             Command::Signal { id, step, result, refused } => {
                 let refused = refused.as_ref().map(|why| format!("?refused={}", escaped(why)));
-                let path = format!("{}/signal/{}{}", path_of(id), escaped(step), refused.unwrap_or_default());
+                let path = format!(
+                    "{}/signal/{}{}",
+                    path_of(id),
+                    escaped(step),
+                    refused.unwrap_or_default()
+                );
                 self.show(&api.post(&path, &parse("the result", result)?).await?)
             }
-            Command::Upgrade { target } => self.operate(api, target, "upgrade", Fields::new()).await,
+            Command::Upgrade { target } => {
+                self.operate(api, target, "upgrade", Fields::new()).await
+            }
             Command::Pause { target } => self.operate(api, target, "pause", Fields::new()).await,
             Command::Resume { target } => self.operate(api, target, "resume", Fields::new()).await,
         }
     }
 
     async fn define(&self, api: &Sagas, file: &Path) -> Result<(), Failure> {
-        let in_file = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
+        let in_file =
+            |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| in_file(&error))?;
         let definition = quorate_saga::Definition::parse(&text).map_err(|error| in_file(&error))?;
         let path = definition_path(definition.name(), None);
@@ -328,9 +340,11 @@ impl Args {
         version: Option<u32>,
         confirmation: Confirmation,
     ) -> Result<(), Failure> {
-        let versions = version.map_or("all versions".to_owned(), |version| format!("version {version}"));
-        confirmation
-            .ask(&format!("This deletes {versions} of definition {name}. Running sagas continue."))?;
+        let versions =
+            version.map_or("all versions".to_owned(), |version| format!("version {version}"));
+        confirmation.ask(&format!(
+            "This deletes {versions} of definition {name}. Running sagas continue."
+        ))?;
         let deleted: Value =
             api.send(Method::DELETE, &definition_path(name, version), "", DELETE_TIMEOUT).await?;
         if self.json {
@@ -339,7 +353,8 @@ impl Args {
         for (field, what) in
             [("removed", "removed"), ("in_use", "closed for new sagas, but running ones use it")]
         {
-            let versions = Some(print::versions(&deleted[field])).filter(|versions| !versions.is_empty());
+            let versions =
+                Some(print::versions(&deleted[field])).filter(|versions| !versions.is_empty());
             versions.into_iter().for_each(|versions| println!("{name} version {versions}: {what}"));
         }
         Ok(())
@@ -359,7 +374,11 @@ impl Args {
         let mut sagas = Vec::new();
         let mut next = Some(String::new());
         while let Some(after) = next.take_if(|_| sagas.len() < limit) {
-            let path = format!("/v1/sagas?limit={}{filter}&after={}", limit - sagas.len(), escaped(&after));
+            let path = format!(
+                "/v1/sagas?limit={}{filter}&after={}",
+                limit - sagas.len(),
+                escaped(&after)
+            );
             let mut page: Value = api.get(&path).await?;
             next = page["next"].as_str().map(str::to_owned);
             if let Value::Array(found) = page["sagas"].take() {
@@ -371,7 +390,9 @@ impl Args {
         }
         print::list(&sagas);
         if next.is_some() {
-            eprintln!("There are more: use --limit, or `quorate saga count` with the same options.");
+            eprintln!(
+                "There are more: use --limit, or `quorate saga count` with the same options."
+            );
         }
         Ok(())
     }
@@ -393,11 +414,14 @@ impl Args {
         if let Some(wait) = wait {
             let until = Instant::now() + wait;
             loop {
-                let left =
-                    until.saturating_duration_since(Instant::now()).clamp(Duration::from_secs(1), WAIT_MAX);
+                let left = until
+                    .saturating_duration_since(Instant::now())
+                    .clamp(Duration::from_secs(1), WAIT_MAX);
                 let path = format!("{path}&wait={}", left.as_secs());
                 let saga: Json = api.send(Method::POST, &path, &input, left).await?;
-                if !matches!(outcome(&saga), Err(Failure::OutcomeUnknown(_))) || Instant::now() >= until {
+                if !matches!(outcome(&saga), Err(Failure::OutcomeUnknown(_)))
+                    || Instant::now() >= until
+                {
                     self.show(&saga)?;
                     return outcome(&saga);
                 }
@@ -476,7 +500,8 @@ fn object(fields: Fields) -> Json {
 }
 
 fn parse(what: &str, text: &str) -> Result<Json, Failure> {
-    serde_json::from_str(text).map_err(|error| Failure::Usage(format!("{what} is not JSON: {error}")))
+    serde_json::from_str(text)
+        .map_err(|error| Failure::Usage(format!("{what} is not JSON: {error}")))
 }
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
-/// Further findings of the same kind get one line each, so that the tables of a large cluster stay in sight.
+/// Further findings of the same kind get one line each, so that the tables of a large cluster stay
+/// in sight.
 const DETAILS_MAX: usize = 3;
 
 /// Show what is wrong in a cluster, which nodes respond, and what each keyspace can lose
@@ -45,7 +46,8 @@ pub struct Args {
     /// Also show the newest slow requests of each node, and its busiest clients
     #[arg(long)]
     clients: bool,
-    /// Also check the configuration, secrets, disk and backups of this machine. List all findings, and fail on warnings
+    /// Also check the configuration, secrets, disk and backups of this machine. List all findings,
+    /// and fail on warnings
     #[arg(long, conflicts_with_all = ["usage", "events", "clients"])]
     check: bool,
     #[command(flatten)]
@@ -88,7 +90,9 @@ impl Args {
 
 fn print(survey: &Survey) {
     println!("{}", survey.health.summary);
-    findings::paragraphs(&survey.health, DETAILS_MAX).iter().for_each(|paragraph| println!("{paragraph}"));
+    findings::paragraphs(&survey.health, DETAILS_MAX)
+        .iter()
+        .for_each(|paragraph| println!("{paragraph}"));
     println!();
     print_columns(&node_rows(survey));
     println!();
@@ -96,8 +100,11 @@ fn print(survey: &Survey) {
     if let Some(version) = survey.statuses().map(|status| status.cluster_version).max() {
         println!("\ncluster version {version} (all nodes run this version or newer)");
     }
-    let caches = survey.health.keyspaces.iter().filter_map(|keyspace| cache(survey, &keyspace.name));
-    caches.chain(survey.health.keyspaces.iter().filter_map(omission)).for_each(|line| println!("{line}"));
+    let caches =
+        survey.health.keyspaces.iter().filter_map(|keyspace| cache(survey, &keyspace.name));
+    caches
+        .chain(survey.health.keyspaces.iter().filter_map(omission))
+        .for_each(|line| println!("{line}"));
 }
 
 /// The timeline, or a line that says whether it is worth a look.
@@ -125,7 +132,9 @@ fn print_events(health: &Health, is_wanted: bool) {
     };
     let header = ["WHEN", "EVENT", "WHAT"].map(str::to_owned);
     println!();
-    print_columns(&std::iter::once(header).chain(health.events.iter().rev().map(row)).collect::<Vec<_>>());
+    print_columns(
+        &std::iter::once(header).chain(health.events.iter().rev().map(row)).collect::<Vec<_>>(),
+    );
 }
 
 fn print_clients(survey: &Survey) {
@@ -133,14 +142,16 @@ fn print_clients(survey: &Survey) {
         ["SLOW REQUEST", "KEY", "TOOK", "CAUSE", "WHEN", "NODE", "CLIENT", "USER", "KEYSPACE"]
             .map(str::to_owned),
     ];
-    let mut busy = vec![["BUSY CLIENT", "REQUESTS/S", "NODE", "USER", "KEYSPACE"].map(str::to_owned)];
+    let mut busy =
+        vec![["BUSY CLIENT", "REQUESTS/S", "NODE", "USER", "KEYSPACE"].map(str::to_owned)];
     // Clients choose some of these texts, so they must not control the terminal.
     let printable = |cell: String| cell.replace(char::is_control, "?");
     for status in survey.statuses() {
         for SlowRequest { unix_s, command, key, client, took_us, cause, .. } in
             status.slow_requests.iter().cloned()
         {
-            let when = format!("{} ago", time(survey.health.unix_s.saturating_sub(unix_s).max(1) * 1000));
+            let when =
+                format!("{} ago", time(survey.health.unix_s.saturating_sub(unix_s).max(1) * 1000));
             let took = format!("{} ms", took_us / 1000);
             slow.push(
                 [
@@ -188,8 +199,9 @@ fn print_usage(status: &NodeStatus) {
         [name, memory, disk, history, quota]
     };
     let in_memory = |name: &str, len_bytes| row(name.to_owned(), [len_bytes, None, None, None]);
-    let mut rows =
-        vec![[&format!("ON {}", status.name), "MEMORY", "DISK", "HISTORY", "QUOTA"].map(str::to_owned)];
+    let mut rows = vec![
+        [&format!("ON {}", status.name), "MEMORY", "DISK", "HISTORY", "QUOTA"].map(str::to_owned),
+    ];
     for keyspace in &status.keyspaces {
         let history = keyspace.history.as_ref().map(|history| history.len_bytes);
         let data = history.is_none().then_some(keyspace.live_len_bytes);
@@ -200,13 +212,17 @@ fn print_usage(status: &NodeStatus) {
         ));
     }
     for user in &memory.users {
-        let owner = user.name.as_ref().map_or("without a login".to_owned(), |name| format!("of user {name}"));
+        let owner = user
+            .name
+            .as_ref()
+            .map_or("without a login".to_owned(), |name| format!("of user {name}"));
         rows.push(in_memory(
             &format!("{} {owner}", counted(user.connections as usize, "connection", "connections")),
             Some(user.memory_bytes),
         ));
     }
-    let known = memory.data_bytes + memory.storage_bytes + memory.request_bytes + memory.client_bytes;
+    let known =
+        memory.data_bytes + memory.storage_bytes + memory.request_bytes + memory.client_bytes;
     rows.push(in_memory("long requests and responses", Some(memory.request_bytes)));
     rows.push(in_memory("log, write buffers and cache", Some(memory.storage_bytes)));
     rows.push(in_memory(
@@ -262,7 +278,8 @@ fn node_rows(survey: &Survey) -> Vec<[String; 9]> {
 /// The state of a member, with the error of its endpoint.
 fn state(node: &NodeHealth, error: Option<&str>) -> String {
     // No other member misses it yet, but nothing shows that it runs.
-    let state = if node.state == NodeState::Up && !node.responds { "unknown" } else { node.state.name() };
+    let state =
+        if node.state == NodeState::Up && !node.responds { "unknown" } else { node.state.name() };
     error.map_or(state.to_owned(), |error| format!("{state}, does not respond here: {error}"))
 }
 
@@ -290,7 +307,8 @@ fn keyspace_rows(health: &Health) -> Vec<[String; 8]> {
 }
 
 fn leaders(keyspace: &KeyspaceHealth) -> String {
-    let all: Vec<&str> = keyspace.shards.iter().filter_map(|shard| shard.leader.as_deref()).collect();
+    let all: Vec<&str> =
+        keyspace.shards.iter().filter_map(|shard| shard.leader.as_deref()).collect();
     let missing = keyspace.shards.len() - all.len();
     let nodes = match Vec::from_iter(BTreeSet::from_iter(all))[..] {
         _ if !keyspace.level.has_leader() => return "-".to_owned(),
@@ -304,7 +322,8 @@ fn leaders(keyspace: &KeyspaceHealth) -> String {
 /// How well a keyspace works as a cache, summed over the nodes that respond.
 fn cache(survey: &Survey, name: &str) -> Option<String> {
     let reports = || survey.statuses().filter_map(|status| status.keyspace(name));
-    let eviction = reports().next()?.declaration.eviction().filter(|eviction| eviction.policy.evicts())?;
+    let eviction =
+        reports().next()?.declaration.eviction().filter(|eviction| eviction.policy.evicts())?;
     let sum = |count: fn(&LookupStatus) -> u64| -> u64 {
         reports().filter_map(|report| report.lookups.as_ref()).map(count).sum()
     };
@@ -312,7 +331,9 @@ fn cache(survey: &Survey, name: &str) -> Option<String> {
     let evicted = sum(|lookups| lookups.evicted_keys);
     let rate = match hits + sum(|lookups| lookups.misses) {
         0 => "no reads yet".to_owned(),
-        reads => format!("{:.1} % of {reads} reads found their key", hits as f64 * 100.0 / reads as f64),
+        reads => {
+            format!("{:.1} % of {reads} reads found their key", hits as f64 * 100.0 / reads as f64)
+        }
     };
     let policy = eviction.policy.name();
     let limit = bytes(eviction.max_memory_bytes);
@@ -371,8 +392,15 @@ mod tests {
             status: Some(status(name, silent_ms)),
             error: None,
         };
-        let gone = Endpoint { endpoint: "n3:1".to_owned(), status: None, error: Some("refused".to_owned()) };
-        Survey::new(vec![gone, up("n2:1", "n2"), up("localhost:1", "n1"), up("n1:1", "n1")], relayed)
+        let gone = Endpoint {
+            endpoint: "n3:1".to_owned(),
+            status: None,
+            error: Some("refused".to_owned()),
+        };
+        Survey::new(
+            vec![gone, up("n2:1", "n2"), up("localhost:1", "n1"), up("n1:1", "n1")],
+            relayed,
+        )
     }
 
     #[test]
@@ -384,8 +412,16 @@ mod tests {
             ["n3", "n3:1", "", "-", "2", "0", "-", "-", "down, does not respond here: refused"],
         ];
         assert_eq!(node_rows(&survey)[1..], expect);
-        let expect =
-            ["players", "linearizable", "2", "2 nodes", "20", "200 B", "0", "It cannot lose another node."];
+        let expect = [
+            "players",
+            "linearizable",
+            "2",
+            "2 nodes",
+            "20",
+            "200 B",
+            "0",
+            "It cannot lose another node.",
+        ];
         assert_eq!(keyspace_rows(&survey.health)[1..], [expect]);
     }
 

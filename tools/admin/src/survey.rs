@@ -1,8 +1,8 @@
 //! Collects the statuses of all members for `quorate status` and `quorate status --check`.
 //!
-//! **Idea:** the endpoints name the other members, and all are asked at the same time. If a member does not respond,
-//! another one relays its status. A node relays a status for some seconds after its sender has stopped, so a relayed
-//! status counts only if a newer one follows.
+//! **Idea:** the endpoints name the other members, and all are asked at the same time. If a member
+//! does not respond, another one relays its status. A node relays a status for some seconds after
+//! its sender has stopped, so a relayed status counts only if a newer one follows.
 //!
 //! **Invariant:** it draws no conclusion; [`assess`] does.
 
@@ -33,7 +33,8 @@ const REPEATS_MAX: usize = 2;
 pub struct Survey {
     #[serde(flatten)]
     pub health: Health,
-    /// Those that were asked, sorted by the names of their nodes. Each node that has responded appears once.
+    /// Those that were asked, sorted by the names of their nodes. Each node that has responded
+    /// appears once.
     pub endpoints: Vec<Endpoint>,
     /// Of the members that have responded only to other members.
     pub relayed: Vec<NodeStatus>,
@@ -55,12 +56,14 @@ impl Endpoint {
         }
     }
 
-    /// The TCP port of its node for Redis clients, unless that serves only another machine than this one.
+    /// The TCP port of its node for Redis clients, unless that serves only another machine than
+    /// this one.
     fn redis_address(&self) -> Option<&str> {
         let is_local = |address: &str| {
             ["127.", "[::1]", "localhost:", "unix"].iter().any(|prefix| address.starts_with(prefix))
         };
-        let redis = self.status.as_ref()?.redis_address.as_deref().filter(|redis| !redis.contains('/'))?;
+        let redis =
+            self.status.as_ref()?.redis_address.as_deref().filter(|redis| !redis.contains('/'))?;
         (!is_local(redis) || is_local(address(&self.endpoint))).then_some(redis)
     }
 
@@ -114,7 +117,8 @@ impl Survey {
         Survey { health: health_of(&endpoints, &relayed, Vec::new()), endpoints, relayed }
     }
 
-    /// Also connects to the Redis ports of the nodes that have responded. A node cannot see a firewall in front of it.
+    /// Also connects to the Redis ports of the nodes that have responded. A node cannot see a
+    /// firewall in front of it.
     pub(crate) async fn with_redis_ports(self, connection: &ConnectionArgs) -> Survey {
         let limit = connection.timeout.unwrap_or(TIMEOUT);
         let try_port = async |address: &str| {
@@ -124,8 +128,11 @@ impl Survey {
             };
             Some(Unreached { endpoint: address.to_owned(), error })
         };
-        let tried = join_all(self.endpoints.iter().filter_map(Endpoint::redis_address).map(&try_port)).await;
-        let health = health_of(&self.endpoints, &self.relayed, tried.into_iter().flatten().collect());
+        let tried =
+            join_all(self.endpoints.iter().filter_map(Endpoint::redis_address).map(&try_port))
+                .await;
+        let health =
+            health_of(&self.endpoints, &self.relayed, tried.into_iter().flatten().collect());
         Survey { health, ..self }
     }
 
@@ -139,7 +146,8 @@ impl Survey {
         self.statuses().next().is_some()
     }
 
-    /// Fails if nothing is known because a node has refused the login, or its certificate is not trusted.
+    /// Fails if nothing is known because a node has refused the login, or its certificate is not
+    /// trusted.
     pub(crate) fn check_login(&self) -> Result<(), Failure> {
         for Endpoint { endpoint, error, .. } in self.endpoints.iter().filter(|_| !self.is_known()) {
             match error.as_deref() {
@@ -167,7 +175,9 @@ impl Survey {
 
     /// The statuses that the node with the most connections gets from the others.
     async fn ask_for_relayed(&self, connection: &ConnectionArgs) -> Vec<NodeStatus> {
-        let heard = |status: &NodeStatus| status.members.iter().filter(|member| !member.is_suspected).count();
+        let heard = |status: &NodeStatus| {
+            status.members.iter().filter(|member| !member.is_suspected).count()
+        };
         let responding = self
             .endpoints
             .iter()
@@ -178,7 +188,11 @@ impl Survey {
 }
 
 /// `unreached` has the other addresses that were tried in vain.
-fn health_of(endpoints: &[Endpoint], relayed: &[NodeStatus], mut unreached: Vec<Unreached>) -> Health {
+fn health_of(
+    endpoints: &[Endpoint],
+    relayed: &[NodeStatus],
+    mut unreached: Vec<Unreached>,
+) -> Health {
     let direct = endpoints.iter().filter_map(|endpoint| endpoint.status.as_ref());
     let statuses: Vec<NodeStatus> = direct.chain(relayed).cloned().collect();
     let failed = |endpoint: &Endpoint| {
@@ -196,7 +210,8 @@ fn is_newer(status: &NodeStatus, earlier: &[NodeStatus]) -> bool {
 /// Asks the given endpoints, and the members that they name.
 async fn discover(connection: &ConnectionArgs) -> Vec<Endpoint> {
     let given = connection.endpoints();
-    let mut asked: BTreeSet<String> = given.iter().map(|endpoint| address(endpoint).to_owned()).collect();
+    let mut asked: BTreeSet<String> =
+        given.iter().map(|endpoint| address(endpoint).to_owned()).collect();
     let mut waiting: FuturesUnordered<_> =
         given.iter().map(|endpoint| Endpoint::ask(connection, endpoint.clone())).collect();
     // The client addresses of the nodes that have responded, possibly at another address.
@@ -210,7 +225,10 @@ async fn discover(connection: &ConnectionArgs) -> Vec<Endpoint> {
                 if member.id == status.node_id {
                     responding.insert(address(url).to_owned());
                 } else if is_new {
-                    waiting.push(Endpoint::ask(connection, url.trim_start_matches("http://").to_owned()));
+                    waiting.push(Endpoint::ask(
+                        connection,
+                        url.trim_start_matches("http://").to_owned(),
+                    ));
                 }
             }
         }
@@ -236,7 +254,9 @@ pub(crate) async fn keyspaces(connection: &ConnectionArgs) -> Result<Vec<Keyspac
 ///
 /// # Errors
 /// As [`keyspaces`].
-pub(crate) async fn first_status(connection: &ConnectionArgs) -> Result<(usize, NodeStatus), Failure> {
+pub(crate) async fn first_status(
+    connection: &ConnectionArgs,
+) -> Result<(usize, NodeStatus), Failure> {
     let mut failure = String::new();
     for (position, endpoint) in connection.endpoints().iter().enumerate() {
         match page::<NodeStatus>(connection, endpoint, "/v1/status").await {
@@ -275,9 +295,9 @@ pub(crate) async fn redis_address_of(
     let endpoint = node.endpoint;
     Err(match node.error {
         Some(error) if is_refused_login(&error) => Failure::new(error),
-        Some(error) => {
-            Failure::Unreachable(format!("{endpoint}: {error}; `quorate status` checks the connection"))
-        }
+        Some(error) => Failure::Unreachable(format!(
+            "{endpoint}: {error}; `quorate status` checks the connection"
+        )),
         None => Failure::Unreachable(format!(
             "{endpoint} names no Redis port that this machine can reach: use --to, or start the node with \
              --listen-redis"
@@ -295,9 +315,10 @@ async fn page<T: DeserializeOwned>(
     let call = ApiRequest::get(path, connection.timeout.unwrap_or(TIMEOUT));
     let response = api.send_to(endpoint, &call).await.map_err(|failure| failure.reason)?;
     match response.status() {
-        StatusCode::OK | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            api.body_of(&response).and_then(|body| decoded(&body)).map_err(|failure| failure.to_string())
-        }
+        StatusCode::OK | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => api
+            .body_of(&response)
+            .and_then(|body| decoded(&body))
+            .map_err(|failure| failure.to_string()),
         status => Err(format!("HTTP status {}: is this a Quorate server?", status.as_u16())),
     }
 }
@@ -325,22 +346,29 @@ mod tests {
     async fn a_closed_redis_port_is_found() {
         let check = async |endpoint: &str, redis: &str, expect: &str| {
             let members = vec![MemberStatus { name: "n1".to_owned(), ..Default::default() }];
-            let status = NodeStatus { redis_address: Some(redis.to_owned()), members, ..Default::default() };
-            let endpoint = Endpoint { endpoint: endpoint.to_owned(), status: Some(status), error: None };
+            let status =
+                NodeStatus { redis_address: Some(redis.to_owned()), members, ..Default::default() };
+            let endpoint =
+                Endpoint { endpoint: endpoint.to_owned(), status: Some(status), error: None };
             let connection = Options::parse_from(["status"]).connection;
-            let survey = Survey::new(vec![endpoint], Vec::new()).with_redis_ports(&connection).await;
+            let survey =
+                Survey::new(vec![endpoint], Vec::new()).with_redis_ports(&connection).await;
             assert!(survey.health.summary.starts_with(expect), "{}", survey.health.summary);
         };
         let open = TcpListener::bind("127.0.0.1:0").unwrap();
         check("127.0.0.1:2379", &open.local_addr().unwrap().to_string(), "Everything works").await;
-        check("127.0.0.1:2379", "127.0.0.1:1", "n1 runs, but its Redis port cannot be reached").await;
+        check("127.0.0.1:2379", "127.0.0.1:1", "n1 runs, but its Redis port cannot be reached")
+            .await;
         check("10.0.0.1:2379", "127.0.0.1:1", "Everything works").await;
     }
 
     #[test]
     fn a_relayed_status_counts_only_if_it_has_changed() {
-        let status =
-            |id: &str, uptime_ms| NodeStatus { node_id: id.to_owned(), uptime_ms, ..Default::default() };
+        let status = |id: &str, uptime_ms| NodeStatus {
+            node_id: id.to_owned(),
+            uptime_ms,
+            ..Default::default()
+        };
         let earlier = [status("a", 5000), status("b", 6000)];
         let later = [status("a", 5000), status("a", 6000), status("b", 200), status("c", 5000)];
         assert_eq!(later.map(|status| is_newer(&status, &earlier)), [false, true, true, true]);

@@ -52,7 +52,8 @@ enum Command {
         /// At most one with etcd keys, and one with Redis data
         #[arg(value_name = "KEYSPACE", required_unless_present = "none")]
         homes: Vec<String>,
-        /// Remove the homes, so that the user has the shared keyspaces, and sees the state of the cluster
+        /// Remove the homes, so that the user has the shared keyspaces, and sees the state of the
+        /// cluster
         #[arg(long, conflicts_with = "homes")]
         none: bool,
     },
@@ -152,16 +153,23 @@ impl Args {
                 }
                 Command::Show { name } => (name, None),
                 Command::Home { name, homes, .. } => {
-                    client.user_set_homes(pb::AuthUserSetHomesRequest { name: name.clone(), homes }).await?;
+                    client
+                        .user_set_homes(pb::AuthUserSetHomesRequest { name: name.clone(), homes })
+                        .await?;
                     (name, None)
                 }
                 Command::Grant { name, role } => {
-                    client.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.clone(), role }).await?;
+                    client
+                        .user_grant_role(pb::AuthUserGrantRoleRequest { user: name.clone(), role })
+                        .await?;
                     (name, None)
                 }
                 Command::Revoke { name, role } => {
                     client
-                        .user_revoke_role(pb::AuthUserRevokeRoleRequest { name: name.clone(), role })
+                        .user_revoke_role(pb::AuthUserRevokeRoleRequest {
+                            name: name.clone(),
+                            role,
+                        })
                         .await?;
                     (name, None)
                 }
@@ -215,12 +223,20 @@ impl Create {
         let (name, password, drawn) = credentials(&self.login)?;
         let options = Some(UserAddOptions { no_password: self.no_password });
         client
-            .user_add(pb::AuthUserAddRequest { name: name.clone(), password, options, ..Default::default() })
+            .user_add(pb::AuthUserAddRequest {
+                name: name.clone(),
+                password,
+                options,
+                ..Default::default()
+            })
             .await?;
         if let Err(failure) = self.equip(client, &name).await {
             let undone = client.user_delete(pb::AuthUserDeleteRequest { name: name.clone() }).await;
-            let state =
-                if undone.is_ok() { "was not added" } else { "is incomplete: delete it, and try again" };
+            let state = if undone.is_ok() {
+                "was not added"
+            } else {
+                "is incomplete: delete it, and try again"
+            };
             return Err(Failure::new(format!("{failure}; user {name} {state}")));
         }
         Ok((name, drawn.filter(|_| !self.no_password)))
@@ -229,11 +245,17 @@ impl Create {
     /// The homes come first: without them, the roles would count in the shared keyspaces.
     async fn equip(&self, client: &Client, name: &str) -> Result<(), Failure> {
         let grant = |role: &str| {
-            client.user_grant_role(pb::AuthUserGrantRoleRequest { user: name.into(), role: role.into() })
+            client.user_grant_role(pb::AuthUserGrantRoleRequest {
+                user: name.into(),
+                role: role.into(),
+            })
         };
         if !self.homes.is_empty() {
             client
-                .user_set_homes(pb::AuthUserSetHomesRequest { name: name.into(), homes: self.homes.clone() })
+                .user_set_homes(pb::AuthUserSetHomesRequest {
+                    name: name.into(),
+                    homes: self.homes.clone(),
+                })
                 .await?;
         }
         for role in &self.roles {
@@ -242,16 +264,18 @@ impl Create {
         if !self.owner {
             return Ok(());
         }
-        let advice =
-            format!("--owner creates the role {name}: if it exists, use --role {name}, or delete it first");
+        let advice = format!(
+            "--owner creates the role {name}: if it exists, use --role {name}, or delete it first"
+        );
         client
             .role_add(pb::AuthRoleAddRequest { name: name.into() })
             .await
             .map_err(|error| Failure::new(format!("{error}; {advice}")))?;
         for keyspace in self.homes.iter().cloned() {
             let perm = Some(KeyspacePermission { keyspace, perm: None, owner: true });
-            if let Err(error) =
-                client.role_grant_keyspace(pb::AuthRoleKeyspaceRequest { role: name.into(), perm }).await
+            if let Err(error) = client
+                .role_grant_keyspace(pb::AuthRoleKeyspaceRequest { role: name.into(), perm })
+                .await
             {
                 drop(client.role_delete(pb::AuthRoleDeleteRequest { role: name.into() }).await);
                 return Err(error.into());
@@ -264,9 +288,9 @@ impl Create {
 /// The name and the password. The password is also the third value if it is random.
 fn credentials(login: &str) -> Result<(String, String, Option<String>), Failure> {
     match login.split_once(':') {
-        Some((_, "")) => {
-            Err(Failure::Usage("the password is empty: leave out the colon to get a random one".to_owned()))
-        }
+        Some((_, "")) => Err(Failure::Usage(
+            "the password is empty: leave out the colon to get a random one".to_owned(),
+        )),
         Some((name, password)) => Ok((name.to_owned(), password.to_owned(), None)),
         None => {
             let mut random = [0; 18];
@@ -296,7 +320,8 @@ fn print(user: &Value, json: bool) -> Result<(), Failure> {
     if json {
         return Ok(print_json(user)?);
     }
-    let fields = ["name", "homes", "roles", "password"].into_iter().filter(|field| !user[field].is_null());
+    let fields =
+        ["name", "homes", "roles", "password"].into_iter().filter(|field| !user[field].is_null());
     print_columns(&fields.map(|field| [field.to_owned(), cell(&user[field])]).collect::<Vec<_>>());
     Ok(())
 }
@@ -311,7 +336,10 @@ async fn list(client: &Client, json: bool) -> Result<(), Failure> {
     }
     let rows = users.iter().map(|user| ["name", "homes", "roles"].map(|field| cell(&user[field])));
     print_columns(
-        &[["NAME", "HOMES", "ROLES"].map(str::to_owned)].into_iter().chain(rows).collect::<Vec<_>>(),
+        &[["NAME", "HOMES", "ROLES"].map(str::to_owned)]
+            .into_iter()
+            .chain(rows)
+            .collect::<Vec<_>>(),
     );
     Ok(())
 }

@@ -55,7 +55,9 @@ pub(crate) enum ApiError {
 impl ApiError {
     pub(crate) fn status(&self) -> StatusCode {
         match self {
-            ApiError::Body(_) | ApiError::Missing(_) | ApiError::Toxic(_) => StatusCode::BAD_REQUEST,
+            ApiError::Body(_) | ApiError::Missing(_) | ApiError::Toxic(_) => {
+                StatusCode::BAD_REQUEST
+            }
             ApiError::Listed(error, _) => error.status(),
             ApiError::NoProxy | ApiError::NoToxic | ApiError::NoPage => StatusCode::NOT_FOUND,
             ApiError::ProxyExists | ApiError::ToxicExists => StatusCode::CONFLICT,
@@ -77,7 +79,8 @@ impl Proxies {
         let method = request.method();
         let body = request.body();
         let parts = request.uri().path().split('/').filter(|part| !part.is_empty());
-        let parts: Vec<_> = parts.map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
+        let parts: Vec<_> =
+            parts.map(|part| percent_decode_str(part).decode_utf8_lossy()).collect();
         let parts: Vec<&str> = parts.iter().map(|part| &**part).collect();
         // Old clients use POST for changes.
         let is_change = matches!(*method, Method::POST | Method::PATCH);
@@ -135,11 +138,16 @@ impl Proxies {
         Ok(json)
     }
 
-    /// Creates several proxies. Those that exist with the same addresses are left alone, others are replaced.
-    /// If one is invalid, nothing changes.
-    async fn populate(&self, proxies: &mut BTreeMap<String, Proxy>, body: &[u8]) -> Result<Response> {
+    /// Creates several proxies. Those that exist with the same addresses are left alone, others are
+    /// replaced. If one is invalid, nothing changes.
+    async fn populate(
+        &self,
+        proxies: &mut BTreeMap<String, Proxy>,
+        body: &[u8],
+    ) -> Result<Response> {
         let bodies: Vec<Value> = serde_json::from_value(read(body)?)?;
-        let listed = |(at, body)| parse(body).map_err(|error| ApiError::Listed(error.into(), at + 1));
+        let listed =
+            |(at, body)| parse(body).map_err(|error| ApiError::Listed(error.into(), at + 1));
         let all = bodies.iter().enumerate().map(listed).collect::<Result<Vec<_>>>()?;
         let mut created = Vec::new();
         for (new, toxics) in all {
@@ -238,7 +246,8 @@ async fn change(proxy: &mut Proxy, body: &Value) -> Result<Response> {
 
 fn toxics(proxy: &mut Proxy, method: &Method, rest: &[&str], body: &[u8]) -> Result<Response> {
     let mut toxics = Vec::clone(&proxy.toxics());
-    let position = |name: &str| toxics.iter().position(|toxic| &*toxic.name == name).ok_or(ApiError::NoToxic);
+    let position =
+        |name: &str| toxics.iter().position(|toxic| &*toxic.name == name).ok_or(ApiError::NoToxic);
     let toxic = match (method, rest) {
         (&Method::GET, []) => return Ok(ok(&toxics.iter().map(Toxic::json).collect())),
         (&Method::GET, [name]) => return Ok(ok(&toxics[position(name)?].json())),
@@ -281,7 +290,11 @@ fn effects(proxies: &BTreeMap<String, Proxy>) -> Value {
         };
         toxics.iter().map(of_toxic).collect::<Map<_, _>>().into()
     };
-    proxies.iter().map(|(name, proxy)| (name.clone(), of_proxy(proxy))).collect::<Map<_, _>>().into()
+    proxies
+        .iter()
+        .map(|(name, proxy)| (name.clone(), of_proxy(proxy)))
+        .collect::<Map<_, _>>()
+        .into()
 }
 
 /// The metrics of a server without proxies: only names, types and descriptions.
@@ -300,10 +313,14 @@ fn metrics(proxies: &BTreeMap<String, Proxy>) -> MetricsText {
             }
         }
     };
-    family("quorate_chaos_toxic_connections_total", "Connections that a toxic has affected.", |effects| {
-        &effects.connections
+    family(
+        "quorate_chaos_toxic_connections_total",
+        "Connections that a toxic has affected.",
+        |effects| &effects.connections,
+    );
+    family("quorate_chaos_toxic_bytes_total", "Bytes that a toxic has affected.", |effects| {
+        &effects.bytes
     });
-    family("quorate_chaos_toxic_bytes_total", "Bytes that a toxic has affected.", |effects| &effects.bytes);
     text
 }
 
@@ -329,7 +346,10 @@ mod tests {
             "start_after": null, "duration": null, "attributes": { "latency": 5, "jitter": null },
         });
         let toxic = send_request("/proxies/a/toxics", toxic).await;
-        assert_eq!((&toxic["name"], &toxic["toxicity"]), (&json!("latency_downstream"), &json!(1.0)));
+        assert_eq!(
+            (&toxic["name"], &toxic["toxicity"]),
+            (&json!("latency_downstream"), &json!(1.0))
+        );
         let change = json!({ "toxicity": null, "attributes": { "latency": null, "jitter": 2 } });
         let changed = send_request("/proxies/a/toxics/latency_downstream", change).await;
         assert_eq!(changed["attributes"], json!({ "latency": 5, "jitter": 2 }));

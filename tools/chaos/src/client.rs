@@ -51,7 +51,8 @@ impl ApiClient {
 
     /// Creates an enabled proxy.
     pub async fn create(&self, proxy: &str, listen: &str, upstream: &str) -> Response {
-        let body = json!({ "name": proxy, "listen": listen, "upstream": upstream, "enabled": true });
+        let body =
+            json!({ "name": proxy, "listen": listen, "upstream": upstream, "enabled": true });
         self.send("POST", "/proxies", Some(body)).await
     }
 
@@ -90,15 +91,19 @@ impl ApiClient {
 
     async fn send(&self, method: &str, path: &str, body: Option<Value>) -> Response {
         let body = body.map(|body| body.to_string()).unwrap_or_default();
-        let request =
-            Request::builder().method(method).uri(format!("{}{path}", self.url)).body(body.into())?;
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.url))
+            .body(body.into())?;
         let response = HttpClient::default().send(request, TIMEOUT, RESPONSE_LEN_MAX_BYTES).await;
         let response = response.map_err(|error| ApiClientError::Unreachable(error.to_string()))?;
         let value: Value = serde_json::from_slice(response.body()).unwrap_or_default();
         if response.status().is_success() {
             return Ok(value);
         }
-        Err(ApiClientError::Rejected(value["error"].as_str().unwrap_or("the API rejects this").to_owned()))
+        Err(ApiClientError::Rejected(
+            value["error"].as_str().unwrap_or("the API rejects this").to_owned(),
+        ))
     }
 }
 

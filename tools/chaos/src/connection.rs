@@ -27,8 +27,8 @@ enum Ended {
     Reset,
 }
 
-/// Connects a client with the upstream until both have finished, or a toxic closes the connection. `rngs` decide what
-/// happens in each direction.
+/// Connects a client with the upstream until both have finished, or a toxic closes the connection.
+/// `rngs` decide what happens in each direction.
 ///
 /// # Errors
 /// If there is no connection to the upstream.
@@ -46,8 +46,10 @@ pub(crate) async fn carry(
         let (from_client, to_client) = client.split();
         let (from_server, to_server) = server.split();
         let [up, down] = rngs;
-        let mut up = Box::pin(flow(from_client, to_server, Link::new(up), Stream::Upstream, toxics.clone()));
-        let mut down = Box::pin(flow(from_server, to_client, Link::new(down), Stream::Downstream, toxics));
+        let mut up =
+            Box::pin(flow(from_client, to_server, Link::new(up), Stream::Upstream, toxics.clone()));
+        let mut down =
+            Box::pin(flow(from_server, to_client, Link::new(down), Stream::Downstream, toxics));
         let (ended, other) = tokio::select! {
             ended = &mut up => (ended, down),
             ended = &mut down => (ended, up),

@@ -1,9 +1,9 @@
 //! One direction of a connection, and the toxics that act on it.
 //!
-//! **Problem.** A fault must be the same in each run, and its timing testable without waiting. **Idea.** A link is a
-//! state machine: bytes go in with the time of their arrival, and come out when the last toxic releases them. Each
-//! toxic is a queue whose entries have a time. **Invariant.** Bytes keep their order, and only toxics that say so lose
-//! any.
+//! **Problem.** A fault must be the same in each run, and its timing testable without waiting.
+//! **Idea.** A link is a state machine: bytes go in with the time of their arrival, and come out
+//! when the last toxic releases them. Each toxic is a queue whose entries have a time.
+//! **Invariant.** Bytes keep their order, and only toxics that say so lose any.
 
 use crate::matcher::Matcher;
 use crate::toxic::{ALL, Kind, Toxic};
@@ -63,9 +63,11 @@ impl Link {
         Link { stages: Vec::new(), out: VecDeque::new(), waiting_len_bytes: 0, rng }
     }
 
-    /// Changes the toxics. Those that stay the same keep their state. Data that wait in removed ones continue at once.
+    /// Changes the toxics. Those that stay the same keep their state. Data that wait in removed
+    /// ones continue at once.
     pub(crate) fn set_toxics(&mut self, now: Time, toxics: impl Iterator<Item = Toxic>) {
-        let mut old: Vec<Option<Stage>> = std::mem::take(&mut self.stages).into_iter().map(Some).collect();
+        let mut old: Vec<Option<Stage>> =
+            std::mem::take(&mut self.stages).into_iter().map(Some).collect();
         // The new positions of the toxics that stay.
         let mut positions = vec![None; old.len()];
         for (new_place, toxic) in toxics.enumerate() {
@@ -86,7 +88,8 @@ impl Link {
         // The last toxic has the oldest data. They continue at the next one that stays.
         for (position, stage) in old.into_iter().enumerate().rev() {
             let Some(stage) = stage else { continue };
-            let next = positions[position..].iter().flatten().next().copied().unwrap_or(self.stages.len());
+            let next =
+                positions[position..].iter().flatten().next().copied().unwrap_or(self.stages.len());
             // A connection without its data is of no use.
             let has_lost_data = stage.acts && matches!(stage.toxic.kind, Kind::Timeout { .. });
             let close = has_lost_data.then_some((now, Item::Close));
@@ -98,7 +101,8 @@ impl Link {
     /// Whether the link takes more input now.
     pub(crate) fn has_capacity(&self) -> bool {
         let delays = |stage: &Stage| stage.acts && matches!(stage.toxic.kind, Kind::Latency { .. });
-        let max = if self.stages.iter().any(delays) { DELAYED_LEN_BYTES } else { BUFFERED_LEN_BYTES };
+        let max =
+            if self.stages.iter().any(delays) { DELAYED_LEN_BYTES } else { BUFFERED_LEN_BYTES };
         self.waiting_len_bytes < max
     }
 
@@ -189,9 +193,12 @@ impl Stage {
         }
         let arrived = len(&item);
         match (self.toxic.kind.clone(), item) {
-            (Kind::SlowClose { delay }, Item::End) => return self.delay(now, now, delay, Item::End),
+            (Kind::SlowClose { delay }, Item::End) => {
+                return self.delay(now, now, delay, Item::End);
+            }
             // The toxic does nothing to these.
-            (Kind::SlowClose { .. }, item) | (_, item @ (Item::End | Item::Close | Item::Reset)) => {
+            (Kind::SlowClose { .. }, item)
+            | (_, item @ (Item::End | Item::Close | Item::Reset)) => {
                 self.release(now, item);
                 return 0;
             }
@@ -201,7 +208,9 @@ impl Stage {
                 return 0;
             }
             // Time begins with the connection.
-            (Kind::SlowOpen { delay }, item) => return self.delay(now, Time::default(), delay, item),
+            (Kind::SlowOpen { delay }, item) => {
+                return self.delay(now, Time::default(), delay, item);
+            }
             (Kind::Latency { latency, jitter }, item) => {
                 let shift = rng.below(2 * jitter + 1);
                 return self.delay(now, now, (latency + shift).saturating_sub(jitter), item);
@@ -246,7 +255,8 @@ impl Stage {
         0
     }
 
-    /// Lets an item pass `delay_ms` after `from`. If that is over, the toxic does not act. Nothing is lost.
+    /// Lets an item pass `delay_ms` after `from`. If that is over, the toxic does not act. Nothing
+    /// is lost.
     fn delay(&mut self, now: Time, from: Time, delay_ms: u64, item: Item) -> usize {
         let at = from + Duration::from_millis(delay_ms);
         if at > now {
@@ -256,7 +266,8 @@ impl Stage {
         0
     }
 
-    /// Whether the toxic acts on this item. It acts on the end of a stream if it has acted on its data.
+    /// Whether the toxic acts on this item. It acts on the end of a stream if it has acted on its
+    /// data.
     fn matches(&mut self, item: &Item) -> bool {
         match (&mut self.matcher, item) {
             (None, _) => true,
@@ -365,8 +376,11 @@ mod tests {
             let now = Time::from_millis(*at_ms);
             text += &output(&mut link, last, now);
             last = now;
-            let item =
-                if sent.is_empty() { Item::End } else { Item::Data(Bytes::from_static(sent.as_bytes())) };
+            let item = if sent.is_empty() {
+                Item::End
+            } else {
+                Item::Data(Bytes::from_static(sent.as_bytes()))
+            };
             link.push(now, item);
         }
         text + &output(&mut link, last, Time(u64::MAX))
@@ -410,7 +424,8 @@ mod tests {
 
     #[test]
     fn a_toxic_can_wait_for_a_text() {
-        let slow = json!({ "type": "latency", "attributes": { "latency": 100 }, "contains": "pay" });
+        let slow =
+            json!({ "type": "latency", "attributes": { "latency": 100 }, "contains": "pay" });
         let toxic = Toxic::parse(&slow).expect("valid");
         let arrivals = [(0, "get"), (10, "pay"), (20, "get"), (200, "get")];
         assert_eq!(run(&[toxic], &arrivals).trim_end(), "0:get 110:pay 110:get 200:get");
@@ -472,7 +487,10 @@ mod tests {
         };
         let count = (0..1000).filter(|seed| closed(*seed)).count();
         assert!((400..600).contains(&count), "{count}");
-        assert_eq!(half.effects.connections.load(std::sync::atomic::Ordering::Relaxed), count as u64);
+        assert_eq!(
+            half.effects.connections.load(std::sync::atomic::Ordering::Relaxed),
+            count as u64
+        );
         assert_eq!(closed(7), closed(7));
     }
 }

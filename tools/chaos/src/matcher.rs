@@ -19,8 +19,9 @@ impl Matcher {
         // What was found before must not be found again.
         let start = chunk.len().min(len - 1);
         self.tail.extend(&chunk[..start]);
-        let is_found =
-            [&self.tail[..], chunk].iter().any(|chunk| chunk.windows(len).any(|at| at == self.text));
+        let is_found = [&self.tail[..], chunk]
+            .iter()
+            .any(|chunk| chunk.windows(len).any(|at| at == self.text));
         self.tail.extend(&chunk[start..]);
         self.tail.drain(..self.tail.len().saturating_sub(len - 1));
         is_found

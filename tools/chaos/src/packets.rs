@@ -1,8 +1,9 @@
 //! Drops and delays packets of this machine, with the kernel's help.
 //!
-//! **Problem.** A rule of a firewall that stays behind after a test breaks the machine. **Idea.** Another process holds
-//! the fault, and ends when its input closes, however this process ends. For dropped packets, that is `nft`: the kernel
-//! removes its table together with it. **Invariant.** The fault is over when [`Running`] is gone.
+//! **Problem.** A rule of a firewall that stays behind after a test breaks the machine. **Idea.**
+//! Another process holds the fault, and ends when its input closes, however this process ends. For
+//! dropped packets, that is `nft`: the kernel removes its table together with it. **Invariant.**
+//! The fault is over when [`Running`] is gone.
 
 use std::net::IpAddr;
 use std::process::Stdio;
@@ -25,7 +26,8 @@ echo ready; cat >/dev/null; tc qdisc del dev "$device" root"#;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum PacketFault {
     Drop(DroppedPackets),
-    /// All packets that leave through a network device are late. Needs the kernel module `sch_netem`.
+    /// All packets that leave through a network device are late. Needs the kernel module
+    /// `sch_netem`.
     Delay {
         device: String,
         delay: Duration,
@@ -138,7 +140,8 @@ impl DroppedPackets {
             let family = if host.is_ipv4() { "ip" } else { "ip6" };
             format!("{family} {peer}addr {host} ")
         });
-        let hosts: Vec<String> = if self.hosts.is_empty() { vec![String::new()] } else { hosts.collect() };
+        let hosts: Vec<String> =
+            if self.hosts.is_empty() { vec![String::new()] } else { hosts.collect() };
         let ports: Vec<String> = self.ports.iter().map(ToString::to_string).collect();
         let ports = match ports.join(", ") {
             none if none.is_empty() => vec![String::new()],
@@ -146,18 +149,28 @@ impl DroppedPackets {
                 .map(|side| format!("meta l4proto {{ tcp, udp }} th {side}port {{ {some} }} "))
                 .to_vec(),
         };
-        hosts.iter().flat_map(|host| ports.iter().map(move |port| format!("{host}{port}"))).collect()
+        hosts
+            .iter()
+            .flat_map(|host| ports.iter().map(move |port| format!("{host}{port}")))
+            .collect()
     }
 }
 
 impl Running {
-    fn spawn(program: &'static str, package: &'static str, script: &[&str]) -> Result<Running, PacketError> {
+    fn spawn(
+        program: &'static str,
+        package: &'static str,
+        script: &[&str],
+    ) -> Result<Running, PacketError> {
         let mut command = Command::new("sh");
         command.arg("-c").args(script).stdin(Stdio::piped()).stdout(Stdio::piped());
         // Ctrl-C must not end it before this process has read what it did.
         let spawned = command.process_group(0).spawn();
-        let missing =
-            |error: std::io::Error| PacketError::Missing { program, package, reason: error.to_string() };
+        let missing = |error: std::io::Error| PacketError::Missing {
+            program,
+            package,
+            reason: error.to_string(),
+        };
         let mut process = spawned.map_err(missing)?;
         let (Some(input), Some(output)) = (process.stdin.take(), process.stdout.take()) else {
             unreachable!("both were asked for")
@@ -179,9 +192,10 @@ impl Running {
     async fn line(&mut self) -> Result<Option<String>, PacketError> {
         match timeout(TIMEOUT, self.output.next_line()).await {
             Ok(line) => line.map_err(|error| PacketError::Failed(self.program, error.to_string())),
-            Err(_) => {
-                Err(PacketError::Failed(self.program, format!("it does not respond within {TIMEOUT:?}")))
-            }
+            Err(_) => Err(PacketError::Failed(
+                self.program,
+                format!("it does not respond within {TIMEOUT:?}"),
+            )),
         }
     }
 
@@ -234,8 +248,9 @@ impl Running {
 
 /// The number in `counter packets 3 bytes 180 drop`.
 fn packets(line: &str) -> u64 {
-    let number =
-        line.split_once("counter packets ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+    let number = line
+        .split_once("counter packets ")
+        .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
     number.unwrap_or(0)
 }
 
@@ -247,13 +262,26 @@ mod tests {
     fn rules_name_hosts_and_ports() {
         let check = |hosts: &[&str], ports: &[u16], direction, expect: &[&str], rules: usize| {
             let hosts = hosts.iter().map(|host| host.parse().expect("an address")).collect();
-            let table = DroppedPackets { hosts, ports: ports.to_vec(), percent: 30, direction }.table();
+            let table =
+                DroppedPackets { hosts, ports: ports.to_vec(), percent: 30, direction }.table();
             assert!(expect.iter().all(|part| table.contains(part)), "{table}");
             assert_eq!(table.matches("mod 100 < 30 counter drop").count(), rules, "{table}");
         };
-        check(&["10.0.0.7"], &[], Direction::Both, &["ip saddr 10.0.0.7 ", "ip daddr 10.0.0.7 "], 2);
+        check(
+            &["10.0.0.7"],
+            &[],
+            Direction::Both,
+            &["ip saddr 10.0.0.7 ", "ip daddr 10.0.0.7 "],
+            2,
+        );
         check(&["::1"], &[], Direction::In, &["hook input", "ip6 saddr ::1 "], 1);
-        check(&[], &[80, 81], Direction::Out, &["hook output", "th sport { 80, 81 }", "th dport"], 2);
+        check(
+            &[],
+            &[80, 81],
+            Direction::Out,
+            &["hook output", "th sport { 80, 81 }", "th dport"],
+            2,
+        );
         check(&["10.0.0.7", "10.0.0.8"], &[80], Direction::Both, &[], 8);
     }
 

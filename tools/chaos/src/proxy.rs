@@ -59,8 +59,10 @@ impl Proxy {
     /// `seed` decides everything that is random.
     pub(crate) fn new(description: Description, toxics: Vec<Toxic>, seed: u64) -> Proxy {
         // Proxies of one server must not make the same choices.
-        let own =
-            description.name.bytes().fold(seed, |seed, byte| Rng::new(seed ^ u64::from(byte)).next_u64());
+        let own = description
+            .name
+            .bytes()
+            .fold(seed, |seed, byte| Rng::new(seed ^ u64::from(byte)).next_u64());
         let mut proxy = Proxy {
             description: Description { enabled: false, ..description },
             toxics: watch::Sender::default(),
@@ -81,15 +83,21 @@ impl Proxy {
             return Ok(());
         }
         let listen = with_host(&self.description.listen);
-        let failed =
-            |source: io::Error| io::Error::new(source.kind(), format!("listen tcp {listen}: {source}"));
+        let failed = |source: io::Error| {
+            io::Error::new(source.kind(), format!("listen tcp {listen}: {source}"))
+        };
         let listener = TcpListener::bind(&*listen).await.map_err(failed)?;
         self.description.listen = listener.local_addr()?.to_string();
         let upstream = self.description.upstream.clone();
         let toxics = self.toxics.subscribe();
         let name = self.description.name.clone();
-        self.task =
-            Some(tokio::spawn(accept(Listener::new(listener), name, upstream, toxics, Rng::new(self.seed))));
+        self.task = Some(tokio::spawn(accept(
+            Listener::new(listener),
+            name,
+            upstream,
+            toxics,
+            Rng::new(self.seed),
+        )));
         self.description.enabled = true;
         Ok(())
     }

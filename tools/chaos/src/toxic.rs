@@ -44,7 +44,8 @@ pub(crate) enum Kind {
         #[serde(default)]
         delay: u64,
     },
-    /// No data passes, and the connection is closed after this time without new data. 0 never closes it.
+    /// No data passes, and the connection is closed after this time without new data. 0 never
+    /// closes it.
     Timeout {
         #[serde(default)]
         timeout: u64,
@@ -180,10 +181,13 @@ impl Toxic {
         if !TYPES.contains(&sent.kind.as_str()) {
             return Err(ToxicError::Type);
         }
-        let name = if sent.name.is_empty() { format!("{}_{stream_name}", sent.kind) } else { sent.name };
+        let name =
+            if sent.name.is_empty() { format!("{}_{stream_name}", sent.kind) } else { sent.name };
         let kind = kind(&sent.kind, &sent.attributes.unwrap_or_default())?;
         if sent.contains.len() > TEXT_LEN_MAX_BYTES {
-            return Err(ToxicError::Body(format!("contains is longer than {TEXT_LEN_MAX_BYTES} bytes")));
+            return Err(ToxicError::Body(format!(
+                "contains is longer than {TEXT_LEN_MAX_BYTES} bytes"
+            )));
         }
         let start_after = sent.start_after.unwrap_or(0);
         if start_after.max(sent.duration.unwrap_or(0)) > VALUE_MAX {
@@ -203,7 +207,8 @@ impl Toxic {
         })
     }
 
-    /// The same toxic with other attributes or another toxicity. Attributes that are not named stay.
+    /// The same toxic with other attributes or another toxicity. Attributes that are not named
+    /// stay.
     ///
     /// # Errors
     /// [`ToxicError`].
@@ -247,13 +252,15 @@ fn kind(name: &str, attributes: &Map<String, Value>) -> Result<Kind, ToxicError>
         return Err(ToxicError::Body(format!("{name} is above {VALUE_MAX}")));
     }
     let text = |error: serde_json::Error| ToxicError::Body(error.to_string());
-    let kind = serde_json::from_value(json!({ "type": name, "attributes": attributes })).map_err(text)?;
+    let kind =
+        serde_json::from_value(json!({ "type": name, "attributes": attributes })).map_err(text)?;
     // A misspelled attribute would leave the default, which often does nothing.
     let known = serde_json::to_value::<&Kind>(&kind).map_err(text)?;
     let known = known["attributes"].as_object().into_iter().flat_map(Map::keys).map(String::as_str);
     let known: Vec<&str> = known.collect();
     if let Some(unknown) = attributes.keys().find(|name| !known.contains(&name.as_str())) {
-        let others = if known.is_empty() { String::new() } else { format!(", only {}", known.join(", ")) };
+        let others =
+            if known.is_empty() { String::new() } else { format!(", only {}", known.join(", ")) };
         return Err(ToxicError::Body(format!("{name} has no attribute {unknown}{others}")));
     }
     Ok(kind)
@@ -270,15 +277,16 @@ mod tests {
 
     #[test]
     fn a_toxic_has_the_defaults_of_toxiproxy() {
-        let toxic =
-            Toxic::parse(&json!({ "type": "latency", "attributes": { "latency": 5 } })).expect("valid");
+        let toxic = Toxic::parse(&json!({ "type": "latency", "attributes": { "latency": 5 } }))
+            .expect("valid");
         let expect = json!({
             "name": "latency_downstream", "type": "latency", "stream": "downstream", "toxicity": 1.0,
             "attributes": { "latency": 5, "jitter": 0 },
         });
         assert_eq!(toxic.json(), expect);
-        let changed =
-            toxic.changed(&json!({ "attributes": { "jitter": 2 }, "toxicity": 0.5 })).expect("valid");
+        let changed = toxic
+            .changed(&json!({ "attributes": { "jitter": 2 }, "toxicity": 0.5 }))
+            .expect("valid");
         assert_eq!(changed.kind, Kind::Latency { latency: 5, jitter: 2 });
         assert_eq!(changed.toxicity, 500_000);
     }

@@ -27,9 +27,14 @@ fn the_fault_ends_with_its_process() {
         let mut probe =
             in_network("ip link set lo up && echo 'table inet probe { flags owner; }' | nft -f -");
         if !probe.status().is_ok_and(|status| status.success()) {
-            return quorate_processes::skip("this process may not create a network namespace with nftables");
+            return quorate_processes::skip(
+                "this process may not create a network namespace with nftables",
+            );
         }
-        quorate_processes::run_test_in_child(&mut in_network(r#"ip link set lo up && exec "$0" "$@""#), NAME);
+        quorate_processes::run_test_in_child(
+            &mut in_network(r#"ip link set lo up && exec "$0" "$@""#),
+            NAME,
+        );
         return;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

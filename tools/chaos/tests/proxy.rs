@@ -34,8 +34,9 @@ async fn call(api: &Chaos, request: &str, body: Value) -> (u16, Value) {
 
 /// Sends a message through a proxy, and reads until it is closed or comes back.
 async fn exchange(proxy: &Value) -> String {
-    let mut socket =
-        TcpStream::connect(proxy["listen"].as_str().expect("an address")).await.expect("it listens");
+    let mut socket = TcpStream::connect(proxy["listen"].as_str().expect("an address"))
+        .await
+        .expect("it listens");
     socket.write_all(b"hello").await.expect("open");
     let mut echoed = vec![0; 5];
     match socket.read_exact(&mut echoed).await {
@@ -56,7 +57,10 @@ async fn toxics_act_on_connections_and_count_them() {
     assert_eq!(exchange(&proxy).await, "UnexpectedEof");
     let effects = call(&api, "GET /effects", Value::Null).await.1;
     assert_eq!(effects["p"]["limit_data_downstream"]["connections"], 1, "{effects}");
-    assert_eq!(call(&api, "DELETE /proxies/p/toxics/limit_data_downstream", Value::Null).await.0, 204);
+    assert_eq!(
+        call(&api, "DELETE /proxies/p/toxics/limit_data_downstream", Value::Null).await.0,
+        204
+    );
     assert_eq!(exchange(&proxy).await, "hello");
     let reset = json!({ "type": "reset_peer", "stream": "upstream", "attributes": {} });
     assert_eq!(call(&api, "POST /proxies/p/toxics", reset).await.0, 200);
@@ -69,7 +73,10 @@ async fn a_disabled_proxy_refuses_connections_until_the_reset() {
     let api = Chaos::new(1);
     let upstream = echo().await;
     let proxy = call(&api, "POST /proxies", json!({ "name": "p", "upstream": upstream })).await.1;
-    assert_eq!(call(&api, "POST /proxies/p", json!({ "enabled": false })).await.1["enabled"], json!(false));
+    assert_eq!(
+        call(&api, "POST /proxies/p", json!({ "enabled": false })).await.1["enabled"],
+        json!(false)
+    );
     let address = proxy["listen"].as_str().expect("an address").to_owned();
     assert!(TcpStream::connect(&address).await.is_err());
     assert_eq!(call(&api, "POST /reset", Value::Null).await.0, 204);
@@ -82,19 +89,24 @@ async fn a_disabled_proxy_refuses_connections_until_the_reset() {
 async fn populating_again_leaves_equal_proxies_alone() {
     let api = Chaos::new(1);
     let upstream = echo().await;
-    let proxy =
-        call(&api, "POST /populate", json!([{ "name": "p", "upstream": upstream }])).await.1["proxies"][0]
-            .clone();
+    let proxy = call(&api, "POST /populate", json!([{ "name": "p", "upstream": upstream }]))
+        .await
+        .1["proxies"][0]
+        .clone();
     let toxic = json!({ "type": "latency", "attributes": { "latency": 1 } });
     assert_eq!(call(&api, "POST /proxies/p/toxics", toxic).await.0, 200);
     let again = json!([{ "name": "p", "listen": proxy["listen"], "upstream": upstream }]);
     assert_eq!(
-        call(&api, "POST /populate", again).await.1["proxies"][0]["toxics"].as_array().map(Vec::len),
+        call(&api, "POST /populate", again).await.1["proxies"][0]["toxics"]
+            .as_array()
+            .map(Vec::len),
         Some(1)
     );
     // The client's configuration file has the name of the host, not its address.
-    let port = proxy["listen"].as_str().and_then(|listen| listen.rsplit(':').next()).expect("an address");
-    let named = json!([{ "name": "p", "listen": format!("localhost:{port}"), "upstream": upstream }]);
+    let port =
+        proxy["listen"].as_str().and_then(|listen| listen.rsplit(':').next()).expect("an address");
+    let named =
+        json!([{ "name": "p", "listen": format!("localhost:{port}"), "upstream": upstream }]);
     let again = call(&api, "POST /populate", named.clone()).await.1["proxies"][0].clone();
     assert_eq!(again["toxics"].as_array().map(Vec::len), Some(1));
     let mut open = TcpStream::connect(format!("127.0.0.1:{port}")).await.expect("it listens");
@@ -110,7 +122,8 @@ async fn a_port_without_a_host_means_all_interfaces() {
     let api = Chaos::new(1);
     let upstream = echo().await;
     let (status, proxy) =
-        call(&api, "POST /proxies", json!({ "name": "p", "listen": ":0", "upstream": upstream })).await;
+        call(&api, "POST /proxies", json!({ "name": "p", "listen": ":0", "upstream": upstream }))
+            .await;
     assert_eq!(status, 201, "{proxy}");
     let listen = proxy["listen"].as_str().expect("an address");
     let port = listen.strip_prefix("0.0.0.0:").expect("all interfaces");
@@ -128,6 +141,9 @@ async fn populating_with_an_invalid_proxy_changes_nothing() {
     let proxy = call(&api, "POST /proxies", json!({ "name": "p", "upstream": upstream })).await.1;
     let body = json!([{ "name": "new", "upstream": upstream }, { "name": "p" }]);
     let (status, error) = call(&api, "POST /populate", body).await;
-    assert_eq!((status, &error["error"]), (400, &json!("missing required field: upstream at proxy 2")));
+    assert_eq!(
+        (status, &error["error"]),
+        (400, &json!("missing required field: upstream at proxy 2"))
+    );
     assert_eq!(call(&api, "GET /proxies", Value::Null).await.1, json!({ "p": proxy }));
 }

@@ -1,7 +1,8 @@
 //! A hash table of numbers that refer to data elsewhere.
 //!
-//! **Idea.** Open addressing with pairs of a short hash and a number. The caller compares the data itself. So equality
-//! is exact, and data of any shape, such as a slice of a flat array, can be found without copying it into a key.
+//! **Idea.** Open addressing with pairs of a short hash and a number. The caller compares the data
+//! itself. So equality is exact, and data of any shape, such as a slice of a flat array, can be
+//! found without copying it into a key.
 
 use crate::limits::{Budget, Exhausted, Held};
 use rustc_hash::FxHasher;
@@ -114,7 +115,10 @@ mod tests {
             for number in 0..1000u32 {
                 assert_eq!(index.find(hash_of(&number), |found| found == number), Some(number));
             }
-            assert_eq!((index.len(), index.find(hash_of(&1000), |found| found == 1000)), (1000, None));
+            assert_eq!(
+                (index.len(), index.find(hash_of(&1000), |found| found == 1000)),
+                (1000, None)
+            );
             index.clear();
         }
     }

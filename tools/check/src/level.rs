@@ -1,16 +1,21 @@
 //! The consistency models, and which model implies which.
 //!
-//! **Idea.** There is one lattice for both families of models. If a history satisfies a level, it satisfies all weaker
-//! ones. If it violates a level, it violates all stronger ones. So a few decisions give the results for many levels.
+//! **Idea.** There is one lattice for both families of models. If a history satisfies a level, it
+//! satisfies all weaker ones. If it violates a level, it violates all stronger ones. So a few
+//! decisions give the results for many levels.
 //!
-//! **Operations on objects**, for any sequential specification. Linearizable: Herlihy & Wing 1990. Sequential: Lamport
-//! 1979. Causal memory, causal convergence and (weak) causal consistency: Bouajjani, Enea, Guerraoui & Hamza, POPL 2017
-//! (CM, CCv, CC). PRAM: Lipton & Sandberg 1988. The four session guarantees: Terry et al. 1994, with one view per
-//! session: session `s` has an order of all writes, and each of its operations sees some of them.
+//! **Operations on objects**, for any sequential specification. Linearizable: Herlihy & Wing 1990.
+//! Sequential: Lamport
+//! 1979. Causal memory, causal convergence and (weak) causal consistency: Bouajjani, Enea,
+//!       Guerraoui & Hamza, POPL 2017
+//! (CM, CCv, CC). PRAM: Lipton & Sandberg 1988. The four session guarantees: Terry et al. 1994,
+//! with one view per session: session `s` has an order of all writes, and each of its operations
+//! sees some of them.
 //!
-//! **Transactions.** Read committed, read atomic and (transactional) causal consistency: Biswas & Enea, OOPSLA 2019.
-//! Snapshot isolation and serializability: Adya 1999, in the existential form: there is a version order that satisfies
-//! the definition. `strong session` adds the order within sessions, `strong` and `strict` add the real-time order.
+//! **Transactions.** Read committed, read atomic and (transactional) causal consistency: Biswas &
+//! Enea, OOPSLA 2019. Snapshot isolation and serializability: Adya 1999, in the existential form:
+//! there is a version order that satisfies the definition. `strong session` adds the order within
+//! sessions, `strong` and `strict` add the real-time order.
 
 use std::fmt;
 use std::str::FromStr;
@@ -46,24 +51,27 @@ pub enum Level {
     StrongSnapshotIsolation,
     /// Snapshot isolation that respects the order within sessions.
     StrongSessionSnapshotIsolation,
-    /// Each transaction reads a snapshot. If two transactions write the same key, one of them saw the other.
+    /// Each transaction reads a snapshot. If two transactions write the same key, one of them saw
+    /// the other.
     SnapshotIsolation,
     /// Transactions see the complete effects of their causes.
     TransactionalCausal,
     /// The effects of each transaction are visible completely or not at all.
     ReadAtomic,
-    /// Transactions read no uncommitted or intermediate values, and later reads of a transaction never see less than
-    /// earlier ones.
+    /// Transactions read no uncommitted or intermediate values, and later reads of a transaction
+    /// never see less than earlier ones.
     ReadCommitted,
-    /// The invariant of a workload that is not a consistency model, for example the total of the bank.
+    /// The invariant of a workload that is not a consistency model, for example the total of the
+    /// bank.
     Invariant,
 }
 
 use Level::{
-    Causal, CausalConvergence, CausalMemory, Invariant, Linearizable, MonotonicReads, MonotonicWrites, Pram,
-    ReadAtomic, ReadCommitted, ReadYourWrites, Sequential, Serializable, SnapshotIsolation,
-    StrictSerializable, StrongSessionSerializable, StrongSessionSnapshotIsolation, StrongSnapshotIsolation,
-    TransactionalCausal, WritesFollowReads,
+    Causal, CausalConvergence, CausalMemory, Invariant, Linearizable, MonotonicReads,
+    MonotonicWrites, Pram, ReadAtomic, ReadCommitted, ReadYourWrites, Sequential, Serializable,
+    SnapshotIsolation, StrictSerializable, StrongSessionSerializable,
+    StrongSessionSnapshotIsolation, StrongSnapshotIsolation, TransactionalCausal,
+    WritesFollowReads,
 };
 
 /// The levels of operations on objects, strongest first.
@@ -200,7 +208,10 @@ mod tests {
         for levels in [&OBJECT_LEVELS[..], &TXN_LEVELS] {
             for (at, level) in levels.iter().enumerate() {
                 assert!(levels[0].is_at_least(*level), "{level}");
-                assert!(levels[..at].iter().all(|stronger| !level.is_at_least(*stronger)), "{level}");
+                assert!(
+                    levels[..at].iter().all(|stronger| !level.is_at_least(*stronger)),
+                    "{level}"
+                );
             }
         }
     }

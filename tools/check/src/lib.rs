@@ -1,8 +1,8 @@
 //! Checks whether histories satisfy consistency models.
 //!
-//! A history is what clients of a system observed: which operations they called, when, and with what results. This
-//! crate reads histories in the usual formats. For each consistency model it decides whether an execution of the model
-//! could have produced the history.
+//! A history is what clients of a system observed: which operations they called, when, and with
+//! what results. This crate reads histories in the usual formats. For each consistency model it
+//! decides whether an execution of the model could have produced the history.
 //!
 //! Each module uses only the modules above it in this table:
 //!
@@ -23,11 +23,12 @@
 //! | [`explain`] | finds, describes and draws the smallest part of a history that shows a violation; verifies proofs independently |
 //! | [`judge`] | runs all checks for a history and finds the strongest level that holds |
 //!
-//! **Invariant:** every `Holds` or `Violated` has a proof. A check that reaches its time or memory limit returns
-//! `Unknown`.
+//! **Invariant:** every `Holds` or `Violated` has a proof. A check that reaches its time or memory
+//! limit returns `Unknown`.
 //!
-//! **Invariant:** this crate reads no clocks, files or environment variables, and starts no threads. The caller
-//! provides time, memory and parallelism ([`limits::Budget`], [`limits::Runner`]).
+//! **Invariant:** this crate reads no clocks, files or environment variables, and starts no
+//! threads. The caller provides time, memory and parallelism ([`limits::Budget`],
+//! [`limits::Runner`]).
 
 #![forbid(unsafe_code)]
 

@@ -1,8 +1,9 @@
 //! Limits for the time and memory of a decision, and its distribution over threads.
 //!
-//! **Idea.** Deciding consistency takes exponential time in the worst case. So every search regularly asks a [`Budget`]
-//! whether to continue. The budget counts steps and bytes itself. The caller provides the clock and the threads as
-//! functions, so the same run with the same limits gives the same result.
+//! **Idea.** Deciding consistency takes exponential time in the worst case. So every search
+//! regularly asks a [`Budget`] whether to continue. The budget counts steps and bytes itself. The
+//! caller provides the clock and the threads as functions, so the same run with the same limits
+//! gives the same result.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
@@ -85,8 +86,8 @@ impl<'a> Budget<'a> {
         Budget::new(Limits { steps, ..Limits::default() })
     }
 
-    /// Counts search steps. This is cheap enough for every step of an inner loop. Loops with tiny steps can count many
-    /// at once.
+    /// Counts search steps. This is cheap enough for every step of an inner loop. Loops with tiny
+    /// steps can count many at once.
     ///
     /// # Errors
     /// If the budget is exhausted. The caller must stop immediately.
@@ -181,7 +182,8 @@ impl Drop for Held<'_, '_> {
 
 /// Runs independent jobs, possibly in parallel.
 pub trait Runner: Sync {
-    /// Calls `job` once for each number below `count`, in any order. Returns after all calls have returned.
+    /// Calls `job` once for each number below `count`, in any order. Returns after all calls have
+    /// returned.
     fn run(&self, count: usize, job: &(dyn Fn(usize) + Sync));
 }
 

@@ -1,7 +1,7 @@
 //! Sorts numbers by a key.
 //!
-//! The sort functions of the standard library are large and are compiled separately for each closure. This one is
-//! compiled once.
+//! The sort functions of the standard library are large and are compiled separately for each
+//! closure. This one is compiled once.
 
 /// Sorts numbers by `key`. The sort is stable.
 pub fn sort_by_key(numbers: &mut [u32], key: &dyn Fn(u32) -> u64) {

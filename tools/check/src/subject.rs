@@ -1,11 +1,11 @@
 //! Detects what kind of data a history describes.
 //!
-//! **Problem.** Users have a history but rarely specify its model. **Idea.** The function names and the shape of the
-//! values distinguish most models. If several fit, the table at [`Subject::infer`] determines the choice. The result
-//! includes the reason.
+//! **Problem.** Users have a history but rarely specify its model. **Idea.** The function names and
+//! the shape of the values distinguish most models. If several fit, the table at [`Subject::infer`]
+//! determines the choice. The result includes the reason.
 //!
-//! **Invariant:** detection only selects the model, it never influences the result. Callers can always specify another
-//! model.
+//! **Invariant:** detection only selects the model, it never influences the result. Callers can
+//! always specify another model.
 
 use crate::history::{History, Op, Value};
 use crate::model::{Kind, NoSuchKind};
@@ -119,7 +119,9 @@ impl Subject {
         functions.dedup();
         let transactions = infer_transactions(history, &functions);
         let inferred = transactions.or_else(|| infer_by_function(history, &functions));
-        inferred.ok_or_else(|| NotInferred { functions: functions.into_iter().map(str::to_owned).collect() })
+        inferred.ok_or_else(|| NotInferred {
+            functions: functions.into_iter().map(str::to_owned).collect(),
+        })
     }
 }
 
@@ -132,7 +134,9 @@ fn micro_operations(op: &Op) -> Option<impl Iterator<Item = &str>> {
     let is_micro = |mop: &Value| {
         mop.as_list().is_some_and(|mop| matches!(mop, [f, _, _] | [f, _] if f.as_word().is_some()))
     };
-    list.iter().all(is_micro).then(|| list.iter().filter_map(|mop| mop.as_list()?.first()?.as_word()))
+    list.iter()
+        .all(is_micro)
+        .then(|| list.iter().filter_map(|mop| mop.as_list()?.first()?.as_word()))
 }
 
 /// Whether a transaction has read a list.
@@ -164,7 +168,8 @@ fn infer_transactions(history: &History, functions: &[&str]) -> Option<Inferred>
             None => return None,
         }
     }
-    let writes = words.iter().any(|word| matches!(*word, "w" | "write")) || functions.contains(&"write");
+    let writes =
+        words.iter().any(|word| matches!(*word, "w" | "write")) || functions.contains(&"write");
     let (kind, because) = if words.contains(&"append") {
         (txn::Kind::ListAppend, "transactions that append to lists")
     } else if !writes && history.ops.iter().any(reads_list) {
@@ -190,7 +195,8 @@ fn infer_by_function(history: &History, functions: &[&str]) -> Option<Inferred> 
     };
     let objects = |kind, because| Some(Inferred { subject: Subject::Objects(kind), because });
     let workload = |kind, because| Some(Inferred { subject: Subject::Workload(kind), because });
-    let gives_tokens = || outputs(&["acquire", "lock"]).any(|v| matches!(v, Value::Int(_) | Value::Map(_)));
+    let gives_tokens =
+        || outputs(&["acquire", "lock"]).any(|v| matches!(v, Value::Int(_) | Value::Map(_)));
     if is(&["transfer", "read"]) && has(&["transfer"]) {
         workload(Workload::Bank, "transfers, and reads of all accounts")
     } else if is(&["generate", "generate-id", "next-id"]) {
@@ -207,7 +213,8 @@ fn infer_by_function(history: &History, functions: &[&str]) -> Option<Inferred> 
         "write-with-token",
         "guarded-write",
     ]) {
-        let is_fenced = has(&["expire", "guarded", "write-with-token", "guarded-write"]) || gives_tokens();
+        let is_fenced =
+            has(&["expire", "guarded", "write-with-token", "guarded-write"]) || gives_tokens();
         if is_fenced {
             objects(Kind::FencedLock, "a lock that gives tokens")
         } else {
@@ -234,14 +241,17 @@ fn is_entry(value: &Value) -> bool {
 }
 
 fn history_enqueues_entries(history: &History) -> bool {
-    let mut enqueued = history.ops.iter().filter(|op| matches!(&*op.f, "enqueue" | "enq")).peekable();
+    let mut enqueued =
+        history.ops.iter().filter(|op| matches!(&*op.f, "enqueue" | "enq")).peekable();
     enqueued.peek().is_some() && enqueued.all(|op| is_entry(&op.input))
 }
 
 fn infer_queue(is_drained: bool, has_priorities: bool) -> Option<Inferred> {
     let (subject, because) = match (is_drained, has_priorities) {
         (true, _) => (Subject::Workload(Workload::TotalQueue), "a queue that is drained"),
-        (false, true) => (Subject::Objects(Kind::PriorityQueue), "a queue of pairs [priority value]"),
+        (false, true) => {
+            (Subject::Objects(Kind::PriorityQueue), "a queue of pairs [priority value]")
+        }
         (false, false) => (Subject::Objects(Kind::Queue), "enqueues and dequeues"),
     };
     Some(Inferred { subject, because })
@@ -254,7 +264,8 @@ fn infer_data<'a>(functions: &[&str], read: impl Iterator<Item = &'a Value>) -> 
     let (kind, because) =
         if has(&["rank", "top", "score", "zadd", "zscore", "zrevrank", "zrevrange", "top-n"]) {
             (Kind::Leaderboard, "scores, ranks and tops")
-        } else if is(&[&["read", "r", "get", "add"], &INCREMENTS[..]].concat()) && has(&INCREMENTS) {
+        } else if is(&[&["read", "r", "get", "add"], &INCREMENTS[..]].concat()) && has(&INCREMENTS)
+        {
             (Kind::Counter, "increments and reads")
         } else if is(&["read", "read-all", "members", "add", "remove", "contains"])
             && (has(&["add", "remove", "contains"])
@@ -268,7 +279,18 @@ fn infer_data<'a>(functions: &[&str], read: impl Iterator<Item = &'a Value>) -> 
             && (has(&["append", "put"]) || is(&["get"]) && read.peek() == Some(&&Value::text("")))
         {
             (Kind::Kv, "gets and puts of texts by key")
-        } else if is(&["read", "r", "get", "write", "w", "set", "put", "cas", "compare-and-set", "delete"]) {
+        } else if is(&[
+            "read",
+            "r",
+            "get",
+            "write",
+            "w",
+            "set",
+            "put",
+            "cas",
+            "compare-and-set",
+            "delete",
+        ]) {
             (
                 Kind::Register,
                 if has(&["cas", "compare-and-set"]) {
@@ -295,7 +317,9 @@ impl FromStr for Subject {
     fn from_str(given: &str) -> Result<Self, NoSuchSubject> {
         let named = Subject::all().find(|subject| subject.name() == given);
         let known_by_alias = || given.parse().map(Subject::Objects);
-        named.map_or_else(known_by_alias, Ok).map_err(|NoSuchKind { given }| NoSuchSubject { given })
+        named
+            .map_or_else(known_by_alias, Ok)
+            .map_err(|NoSuchKind { given }| NoSuchSubject { given })
     }
 }
 
@@ -327,7 +351,11 @@ mod tests {
 
     fn check(ops: &[(&str, Value, Value)], expect: &str) {
         let inferred = Subject::infer(&history(ops));
-        assert_eq!(inferred.as_ref().map_or("", |inferred| inferred.subject.name()), expect, "{ops:?}");
+        assert_eq!(
+            inferred.as_ref().map_or("", |inferred| inferred.subject.name()),
+            expect,
+            "{ops:?}"
+        );
     }
 
     #[test]
@@ -360,8 +388,9 @@ mod tests {
         check(&[ops("generate", &nil, &one)], "unique-ids");
         let mop = Value::list([Value::list([Value::Keyword("w".into()), one.clone(), one])]);
         check(&[ops("write", &mop, &mop)], "rw-register");
-        let read =
-            |seen: Value| Value::list([Value::list([Value::Keyword("r".into()), Value::Int(1), seen])]);
+        let read = |seen: Value| {
+            Value::list([Value::list([Value::Keyword("r".into()), Value::Int(1), seen])])
+        };
         check(&[ops("txn", &nil, &read(Value::list([])))], "list-append");
         check(&[ops("txn", &nil, &read(nil.clone()))], "rw-register");
         check(&[ops("dance", &nil, &nil)], "");

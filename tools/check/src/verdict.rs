@@ -1,7 +1,7 @@
 //! The result of a check (holds, violated or unknown) and its proof.
 //!
-//! **Invariant:** every `Holds` or `Violated` has a certificate that can be verified from the history alone, without
-//! trusting the checker. [`crate::explain`] does this.
+//! **Invariant:** every `Holds` or `Violated` has a certificate that can be verified from the
+//! history alone, without trusting the checker. [`crate::explain`] does this.
 
 use crate::history::{OpId, SessionId};
 use crate::level::Level;
@@ -49,8 +49,8 @@ impl fmt::Display for VerdictKind {
 /// The proof that a level holds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Witness {
-    /// An order of the operations for each scope: one for all objects, or one per object. Missing operations had an
-    /// unknown result and never happened.
+    /// An order of the operations for each scope: one for all objects, or one per object. Missing
+    /// operations had an unknown result and never happened.
     Orders(Vec<Sequence>),
     /// An order for each session or operation that needs its own.
     Views(Vec<View>),
@@ -73,8 +73,8 @@ pub struct View {
     pub session: SessionId,
     /// The operation, or `None` for all operations of the session.
     pub op: Option<OpId>,
-    /// The observed operations in order. For operations of other sessions, only their effects matter, not their
-    /// results.
+    /// The observed operations in order. For operations of other sessions, only their effects
+    /// matter, not their results.
     pub order: Vec<OpId>,
 }
 
@@ -82,7 +82,8 @@ pub struct View {
 pub struct Violation {
     /// The name of the anomaly in the literature: `stale read`, `G-single`, `lost update`, …
     pub anomaly: &'static str,
-    /// The operations involved, in ascending order. Without any other operations, they still violate the level.
+    /// The operations involved, in ascending order. Without any other operations, they still
+    /// violate the level.
     pub ops: Vec<OpId>,
     pub reason: String,
     pub refutation: Refutation,
@@ -126,7 +127,8 @@ pub enum Refutation {
     Cycle(Vec<Edge>),
     /// A search has tried every order.
     Stuck(Stuck),
-    /// The operations contradict the model directly, for example with a value that nobody wrote or a wrong total.
+    /// The operations contradict the model directly, for example with a value that nobody wrote or
+    /// a wrong total.
     Direct,
     Implied(Level),
 }
@@ -212,7 +214,9 @@ impl fmt::Display for Unknown {
             Cause::NoRealTime => f.write_str("the history has no real-time order")?,
             Cause::NotPursued => f.write_str("not checked")?,
             Cause::NoMethod => f.write_str("this check does not decide it")?,
-            Cause::NoSuccess => f.write_str("no operation succeeded, so there is nothing to check")?,
+            Cause::NoSuccess => {
+                f.write_str("no operation succeeded, so there is nothing to check")?
+            }
         }
         if self.progress.is_empty() { Ok(()) } else { write!(f, "; {}", self.progress) }
     }

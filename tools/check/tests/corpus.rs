@@ -1,8 +1,8 @@
-//! Checks every history of the corpus like the command line does, and compares the verdicts with those in its first
-//! lines.
+//! Checks every history of the corpus like the command line does, and compares the verdicts with
+//! those in its first lines.
 //!
-//! A header line is `;; LEVEL: VERDICT (ANOMALY)` with an optional anomaly, `;; model: NAME`, or `;; finding: ANOMALY`.
-//! The independent verifier checks each proof.
+//! A header line is `;; LEVEL: VERDICT (ANOMALY)` with an optional anomaly, `;; model: NAME`, or
+//! `;; finding: ANOMALY`. The independent verifier checks each proof.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -54,7 +54,9 @@ fn header(text: &str) -> Header {
             ("finding", _) => header.findings.push(value.trim().to_owned()),
             (_, Ok(level)) => {
                 let (word, anomaly) = match value.split_once(" (") {
-                    Some((word, rest)) => (word, rest.split_once(')').map(|(name, _)| name.to_owned())),
+                    Some((word, rest)) => {
+                        (word, rest.split_once(')').map(|(name, _)| name.to_owned()))
+                    }
                     None => (value, None),
                 };
                 header.levels.push((level, word.trim().to_owned(), anomaly));
@@ -110,7 +112,8 @@ fn compare(header: &Header, report: &Report, complain: &mut dyn FnMut(String)) {
     }
     for finding in &header.findings {
         if !report.findings.iter().any(|found| found.violation.anomaly == finding) {
-            let names: Vec<_> = report.findings.iter().map(|found| found.violation.anomaly).collect();
+            let names: Vec<_> =
+                report.findings.iter().map(|found| found.violation.anomaly).collect();
             complain(format!("{finding} was not found, but {names:?}"));
         }
     }

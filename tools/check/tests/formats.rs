@@ -1,7 +1,9 @@
-//! Reads small files of every format from `fixtures/formats`, writes and reads them again, and tests truncated and
-//! corrupted input.
+//! Reads small files of every format from `fixtures/formats`, writes and reads them again, and
+//! tests truncated and corrupted input.
 
-use quorate_check::format::{self, Format, Loaded, read, read_as, split_keys, write_edn, write_jsonl};
+use quorate_check::format::{
+    self, Format, Loaded, read, read_as, split_keys, write_edn, write_jsonl,
+};
 use quorate_check::history::{History, OpId, Order, Point};
 use quorate_testkit::sample;
 use std::fs;
@@ -17,13 +19,21 @@ fn load(name: &str) -> Loaded {
 
 /// Describes each operation with its interval, then each fault.
 fn show(history: &History) -> Vec<String> {
-    let until = |point: Point| if point == Point::NEVER { "…".to_owned() } else { point.0.to_string() };
+    let until =
+        |point: Point| if point == Point::NEVER { "…".to_owned() } else { point.0.to_string() };
     let ops = history.iter().map(|(id, op)| {
         let session = &history.sessions[op.session.0 as usize];
         format!("{}..{} {session}: {}", op.call.0, until(op.ret), history.describe(id))
     });
     let faults = history.faults.iter().map(|fault| {
-        format!("{}..{} {} {}{}", fault.from.0, until(fault.until), fault.f, fault.value, fault.lines)
+        format!(
+            "{}..{} {} {}{}",
+            fault.from.0,
+            until(fault.until),
+            fault.f,
+            fault.value,
+            fault.lines
+        )
     });
     ops.chain(faults).collect()
 }
@@ -72,7 +82,10 @@ fn jepsen_edn() {
         "unsorted.edn",
         Format::Edn,
         Order::RealTime,
-        &["0..1 0: process 0: write 1 → 1 (lines 3, 4)", "2..3 1: process 1: read → 1 (lines 1, 2)"],
+        &[
+            "0..1 0: process 0: write 1 → 1 (lines 3, 4)",
+            "2..3 1: process 1: read → 1 (lines 1, 2)",
+        ],
     );
     check(
         "kv.log",
@@ -91,7 +104,10 @@ fn json() {
         "elle.json",
         Format::Json,
         Order::RealTime,
-        &["0..1 0: process 0: txn → [[\"append\" 1 2] [\"r\" 1 [2]]] (lines 2, 3)", "2..… kill nil (line 4)"],
+        &[
+            "0..1 0: process 0: txn → [[\"append\" 1 2] [\"r\" 1 [2]]] (lines 2, 3)",
+            "2..… kill nil (line 4)",
+        ],
     );
     check(
         "own.jsonl",
@@ -144,12 +160,19 @@ fn porcupine_logs() {
 
 #[test]
 fn transactions() {
-    let two_sessions =
-        ["0..1 0: process 0: txn → [[:w 0 1] [:r 1 nil]]", "2..3 1: process 1: txn [[:r 0 1]] failed"];
+    let two_sessions = [
+        "0..1 0: process 0: txn → [[:w 0 1] [:r 1 nil]]",
+        "2..3 1: process 1: txn [[:r 0 1]] failed",
+    ];
     check("dbcop.bincode", Format::DbcopBincode, Order::Sessions, &two_sessions);
     let [first, second] = two_sessions;
     let with_lines = [format!("{first} (line 2)"), format!("{second} (line 3)")];
-    check("dbcop.json", Format::DbcopJson, Order::Sessions, &with_lines.each_ref().map(String::as_str));
+    check(
+        "dbcop.json",
+        Format::DbcopJson,
+        Order::Sessions,
+        &with_lines.each_ref().map(String::as_str),
+    );
     check(
         "dbcop.hist",
         Format::DbcopText,
@@ -222,8 +245,8 @@ fn written_histories_are_read_back() {
         let [edn, jsonl] = write(&history);
         for (format, bytes) in [(Format::Edn, edn), (Format::JsonLines, jsonl)] {
             let text = String::from_utf8_lossy(&bytes);
-            let again =
-                read(name, &bytes).unwrap_or_else(|error| panic!("{name} as {format}: {error}\n{text}"));
+            let again = read(name, &bytes)
+                .unwrap_or_else(|error| panic!("{name} as {format}: {error}\n{text}"));
             assert_eq!(again.format, format, "{name}");
             assert_eq!(
                 without_lines(again.history),
@@ -283,11 +306,20 @@ fn errors_name_the_line_and_the_problem() {
     check("", "h: the file is empty");
     check(" \n", "h: the file is empty");
     check("hello", &format!("h:1: cannot detect the format; name it with --format: {}", names()));
-    check("{:type :ok, :process 0}", "h:1: the operation has no `f`: write what was called, such as read");
-    check("\n\n{:process 0, :f :read}", "h:3: the operation has no `type`: write invoke, ok, fail or info");
+    check(
+        "{:type :ok, :process 0}",
+        "h:1: the operation has no `f`: write what was called, such as read",
+    );
+    check(
+        "\n\n{:process 0, :f :read}",
+        "h:3: the operation has no `type`: write invoke, ok, fail or info",
+    );
     check("{:type :okay, :f :read}", "h:1: `type` is :okay, expected invoke, ok, fail or info");
     check("{:type :ok, :f 3}", "h:1: `f` is 3, expected a word such as read");
-    check("{:type :ok, :f :read, :process [1]}", "h:1: `process` is [1], expected a number or a name");
+    check(
+        "{:type :ok, :f :read, :process [1]}",
+        "h:1: `process` is [1], expected a number or a name",
+    );
     check("{:type :ok, :f :read, :index \"a\"}", "h:1: `index` is \"a\", expected a whole number");
     check(
         &format!("{invoke}{{:type :ok, :process 0, :f :read"),
@@ -296,8 +328,14 @@ fn errors_name_the_line_and_the_problem() {
     check(&format!("{invoke}{{:type :ok, :process 0, :f ]}}"), "h:2: found `]`, expected a value");
     check(&format!("{invoke}17"), "h:2: found `17`, expected a map like {:type :invoke, …}");
     check(&format!("[{invoke}"), "h:2: the list of operations has no closing bracket");
-    check(&format!("[{invoke}] {{}}"), "h:2: found `{`, expected nothing more after the list of operations");
-    check(&format!("{invoke}{invoke}"), "h:2: process 0 calls again before its call on line 1 has returned");
+    check(
+        &format!("[{invoke}] {{}}"),
+        "h:2: found `{`, expected nothing more after the list of operations",
+    );
+    check(
+        &format!("{invoke}{invoke}"),
+        "h:2: process 0 calls again before its call on line 1 has returned",
+    );
     check(
         &format!("{invoke}{{:type :ok, :process 1, :f :read}}"),
         "h:2: process 1 returns, and has nothing called",
@@ -310,7 +348,10 @@ fn errors_name_the_line_and_the_problem() {
         "{:type :invoke, :f :read}\n{:type :invoke, :f :read}\n{:type :ok, :f :read}",
         "h:3: a completion without `process`, while 2 calls without `process` are open: name the process",
     );
-    check("{\"type\": \"ok\", \"f\": \"read\" 1}", "h:1: found `1`, expected a comma or the closing bracket");
+    check(
+        "{\"type\": \"ok\", \"f\": \"read\" 1}",
+        "h:1: found `1`, expected a comma or the closing bracket",
+    );
     check(
         "{\"f\":\"read\",\"start\":1}",
         "h:1: the operation has no `end`: an operation with `start` needs it too, unless its type is info",
@@ -327,7 +368,10 @@ fn errors_name_the_line_and_the_problem() {
         "{:process :nemesis, :fault :end, :id 3, :type :info}\n{:type :ok, :f :read}",
         "h:1: the end of fault 3, which is not open",
     );
-    check("INFO jepsen.util - 0\t:invoke\tread", "h:1: found `read`, expected an operation such as :read");
+    check(
+        "INFO jepsen.util - 0\t:invoke\tread",
+        "h:1: found `read`, expected an operation such as :read",
+    );
     check(
         "{\"f\":\"read\",\"process\":1,\"start\":2,\"end\":3}\n{\"f\":\"read\",\"process\":1,\"start\":3,\"end\":4}",
         "h:2: session 1 has two operations at once, on lines 1 and 2",
@@ -340,7 +384,8 @@ fn names() -> String {
 
 #[test]
 fn calls_without_a_process_are_paired_one_by_one() {
-    let text = "{:type :invoke, :f :read} {:type :ok, :f :read, :value 1} {:type :invoke, :f :read}";
+    let text =
+        "{:type :invoke, :f :read} {:type :ok, :f :read, :value 1} {:type :invoke, :f :read}";
     let history = read("h", text.as_bytes()).unwrap().history;
     assert_eq!(
         show(&history),
@@ -384,7 +429,8 @@ fn the_corpus_is_read() {
     names.sort();
     for path in &names {
         let bytes = fs::read(path).unwrap_or_else(|error| panic!("{path:?}: {error}"));
-        let loaded = read(&path.display().to_string(), &bytes).unwrap_or_else(|error| panic!("{error}"));
+        let loaded =
+            read(&path.display().to_string(), &bytes).unwrap_or_else(|error| panic!("{error}"));
         assert!(!loaded.history.ops.is_empty(), "{path:?}");
     }
     assert!(names.len() > 5);

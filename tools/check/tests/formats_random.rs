@@ -6,8 +6,16 @@ use quorate_check::history::{Builder, History, Invoke, Order, Outcome, Return, S
 
 /// Any value. The text of special EDN values is as EDN would write it.
 fn value() -> impl Strategy<Value = Value> {
-    let written =
-        ["1.5", "-2e9", "1/3", "\\a", "##Inf", "#inst \"2020\"", "99999999999999999999", "#a [1 #{:b}]"];
+    let written = [
+        "1.5",
+        "-2e9",
+        "1/3",
+        "\\a",
+        "##Inf",
+        "#inst \"2020\"",
+        "99999999999999999999",
+        "#a [1 #{:b}]",
+    ];
     let leaf = prop_oneof![
         Just(Value::Nil),
         any::<bool>().prop_map(Value::Bool),
@@ -57,14 +65,25 @@ fn build(order: Order, happenings: &[Happening]) -> History {
             let input = input.clone();
             let f = ["read", "put it", ":f", "txn-x"][usize::from(*more) % 4].into();
             let time = (more % 5 == 0).then_some(i64::from(*more));
-            let call = Invoke { process: name, session, node, f, key, input, at: Stamp::Next, line: 0, time };
+            let call = Invoke {
+                process: name,
+                session,
+                node,
+                f,
+                key,
+                input,
+                at: Stamp::Next,
+                line: 0,
+                time,
+            };
             builder.call(call).expect("nothing is open");
             if order == Order::RealTime {
                 continue;
             }
         }
         let request = open.unwrap_or_else(|| input.clone());
-        // The value of a failure that only repeats that of its call, and the value of an unknown outcome, are not kept.
+        // The value of a failure that only repeats that of its call, and the value of an unknown
+        // outcome, are not kept.
         let (outcome, output) = match end % 4 {
             0 if request == *output => (Outcome::Fail, Value::Nil),
             0 => (Outcome::Fail, output.clone()),

@@ -1,6 +1,8 @@
 //! Compares the linearizability search with a reference that tries every order.
 
-use crate::linear_models::{Counter, Few, Plan, Queue, Switches, random_items, random_run, register};
+use crate::linear_models::{
+    Counter, Few, Plan, Queue, Switches, random_items, random_run, register,
+};
 use quorate_check::history::{OpId, Point, SessionId};
 use quorate_check::limits::{Budget, Exhausted, InTurn, Limits, Runner};
 use quorate_check::linear::{self, SearchOptions};
@@ -43,11 +45,21 @@ fn try_from<M: Model>(
     false
 }
 
-/// The verdict by search alone. [`compare`] compares it with that of the methods without search, which also have their
-/// own tests.
-fn search<M: Model>(model: &M, items: &[Item<M::Call>], budget: &Budget<'_>, runner: &dyn Runner) -> Verdict {
+/// The verdict by search alone. [`compare`] compares it with that of the methods without search,
+/// which also have their own tests.
+fn search<M: Model>(
+    model: &M,
+    items: &[Item<M::Call>],
+    budget: &Budget<'_>,
+    runner: &dyn Runner,
+) -> Verdict {
     let calls = Calls::new(model.clone(), items.to_vec());
-    linear::decide_with(SearchOptions { direct: false, ..SearchOptions::default() }, &calls, budget, runner)
+    linear::decide_with(
+        SearchOptions { direct: false, ..SearchOptions::default() },
+        &calls,
+        budget,
+        runner,
+    )
 }
 
 /// Checks the proof of a verdict, using only the items.
@@ -79,7 +91,11 @@ fn confirm<M: Model>(model: &M, items: &[Item<M::Call>], verdict: &Verdict) {
                 items.iter().filter(|item| violation.ops.contains(&item.id)).cloned().collect();
             if core.len() < items.len() {
                 let again = search(model, &core, &Budget::unlimited(), &InTurn);
-                assert_eq!(again.kind(), VerdictKind::Violated, "the operations alone violate it too");
+                assert_eq!(
+                    again.kind(),
+                    VerdictKind::Violated,
+                    "the operations alone violate it too"
+                );
             }
         }
         other => panic!("nothing to confirm in {other:?}"),
@@ -105,7 +121,8 @@ fn confirm_order<M: Model>(model: &M, items: &[Item<M::Call>], ops: &[OpId]) {
     }
 }
 
-/// Compares verdicts on many random histories. Returns how many were linearizable and how many were not.
+/// Compares verdicts on many random histories. Returns how many were linearizable and how many were
+/// not.
 fn compare<M: Model>(
     seeds: std::ops::Range<u64>,
     make: impl Fn(&mut Rng) -> (M, Vec<Item<M::Call>>),
@@ -113,14 +130,11 @@ fn compare<M: Model>(
     let mut count = [0, 0];
     for seed in seeds {
         let (model, items) = make(&mut Rng::new(seed));
-        let efforts = [(usize::MAX, 0), (0, usize::MAX), (0, 0), (2, 3)].map(|(deep, broad)| SearchOptions {
-            deep,
-            broad,
-            direct: false,
-        });
+        let efforts = [(usize::MAX, 0), (0, usize::MAX), (0, 0), (2, 3)]
+            .map(|(deep, broad)| SearchOptions { deep, broad, direct: false });
         let calls = Calls::new(model.clone(), items.clone());
-        let [verdict, others @ ..] =
-            efforts.map(|effort| linear::decide_with(effort, &calls, &Budget::unlimited(), &InTurn));
+        let [verdict, others @ ..] = efforts
+            .map(|effort| linear::decide_with(effort, &calls, &Budget::unlimited(), &InTurn));
         for other in others {
             assert_eq!(verdict.kind(), other.kind(), "seed {seed}: {items:#?}");
             confirm(&model, &items, &other);
@@ -271,8 +285,13 @@ fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
     let mut unknowns = 0;
     for seed in seeds(40) {
         let mut model = register(5);
-        let plan =
-            Plan { ops: 300, processes: 12, keys: 1, doubtful: 20, garbled: [0, 5][seed as usize % 2] };
+        let plan = Plan {
+            ops: 300,
+            processes: 12,
+            keys: 1,
+            doubtful: 20,
+            garbled: [0, 5][seed as usize % 2],
+        };
         let items = random_run(&mut model, &mut Rng::new(seed), plan);
         let truth = verdict_kind(&model, &items);
         let tight = (0..14).map(|power| Limits { steps: 1 << power, ..Limits::default() });
@@ -283,7 +302,8 @@ fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
             assert!(budget.bytes_peak() <= limits.memory_bytes);
             match &verdict {
                 Verdict::Unknown(unknown) => {
-                    let wanted = if limits.steps < u64::MAX { Exhausted::Steps } else { Exhausted::Memory };
+                    let wanted =
+                        if limits.steps < u64::MAX { Exhausted::Steps } else { Exhausted::Memory };
                     assert_eq!(unknown.cause, Cause::Exhausted(wanted));
                     assert!(unknown.progress.ends_with("of 300 operations placed"), "{unknown}");
                     unknowns += 1;
@@ -316,27 +336,39 @@ fn items(calls: &[Timed]) -> Vec<Item<<Few as Model>::Call>> {
 fn anomalies_have_names() {
     let check = |calls: &[Timed], expect: &str| {
         let model = register(5);
-        let Verdict::Violated(violation) = search(&model, &items(calls), &Budget::unlimited(), &InTurn)
+        let Verdict::Violated(violation) =
+            search(&model, &items(calls), &Budget::unlimited(), &InTurn)
         else {
             panic!("{expect}: not violated")
         };
         assert_eq!(violation.anomaly, expect);
         let Refutation::Stuck(stuck) = &violation.refutation else { panic!("{violation:?}") };
-        assert!(violation.reason.contains(&format!("the state is {}", stuck.state)), "{}", violation.reason);
+        assert!(
+            violation.reason.contains(&format!("the state is {}", stuck.state)),
+            "{}",
+            violation.reason
+        );
     };
     let m = &mut register(5);
-    check(&[(m.write(0, 1), 1, 2), (m.write(0, 2), 3, 4), (m.read(0, Some(1)), 5, 6)], "stale read");
+    check(
+        &[(m.write(0, 1), 1, 2), (m.write(0, 2), 3, 4), (m.read(0, Some(1)), 5, 6)],
+        "stale read",
+    );
     check(&[(m.write(0, 1), 1, 2), (m.read(0, None), 3, 4)], "stale read");
     let inversion = [(m.write(0, 1), 1, 9), (m.read(0, Some(1)), 2, 3), (m.read(0, None), 4, 5)];
     check(&inversion, "stale read");
-    check(&[(m.write(0, 1), 1, 2), (m.read(0, Some(4)), 3, 4)], "read of a value that was never written");
+    check(
+        &[(m.write(0, 1), 1, 2), (m.read(0, Some(4)), 3, 4)],
+        "read of a value that was never written",
+    );
     let late = [(m.read(0, Some(1)), 1, 2), (m.write(0, 1), 3, 4)];
     check(&late, "not linearizable");
 }
 
 #[test]
 fn operations_of_unknown_outcome_may_take_effect_late_or_never() {
-    let check = |calls: &[Timed], expect| assert_eq!(verdict_kind(&register(5), &items(calls)), expect);
+    let check =
+        |calls: &[Timed], expect| assert_eq!(verdict_kind(&register(5), &items(calls)), expect);
     let m = &mut register(5);
     let [w1, w2, r1, r2] = [m.write(0, 1), m.write(0, 2), m.read(0, Some(1)), m.read(0, Some(2))];
     check(&[(w1, 1, 0), (w2, 2, 3), (r2, 4, 5), (r1, 6, 7)], VerdictKind::Holds);

@@ -1,11 +1,13 @@
-//! Compares streaming checks with the definitions on whole histories, and checks that their memory does not grow with
-//! the history.
+//! Compares streaming checks with the definitions on whole histories, and checks that their memory
+//! does not grow with the history.
 
 use quorate_check::format::{events, read};
 use quorate_check::history::{History, Op, Outcome, Value};
 use quorate_check::level::Level;
 use quorate_check::limits::{Budget, Exhausted, Limits};
-use quorate_check::stream::{Check, CounterCheck, RegisterCheck, Sessions, SetCheck, Stop, Versions, run};
+use quorate_check::stream::{
+    Check, CounterCheck, RegisterCheck, Sessions, SetCheck, Stop, Versions, run,
+};
 use quorate_check::verdict::{Cause, Report, Verdict, VerdictKind};
 use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::Rng;
@@ -13,7 +15,8 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 
 fn judge<C: Check>(text: &str, check: Result<C, Stop>, budget: &Budget<'_>) -> Report {
-    let events = events("h", text.as_bytes(), None).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    let events =
+        events("h", text.as_bytes(), None).unwrap_or_else(|error| panic!("{error}\n{text}"));
     let check = check.unwrap_or_else(|stop| panic!("{stop}"));
     run(events, "h", check, budget).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
@@ -27,7 +30,8 @@ fn whole(text: &str) -> History {
     read("h", text.as_bytes()).unwrap_or_else(|error| panic!("{error}\n{text}")).history
 }
 
-/// Clients that call and return at random. `call` chooses the function and argument, `result` the result.
+/// Clients that call and return at random. `call` chooses the function and argument, `result` the
+/// result.
 fn random(
     rng: &mut Rng,
     op_count: usize,
@@ -45,11 +49,13 @@ fn random(
                 1 => ("fail", input),
                 _ => ("ok", result(rng, f, &input)),
             };
-            let _ = writeln!(text, "{{:type :{kind}, :process {process}, :f :{f}, :value {value}}}");
+            let _ =
+                writeln!(text, "{{:type :{kind}, :process {process}, :f :{f}, :value {value}}}");
         } else if called < op_count {
             called += 1;
             let (f, input) = call(rng);
-            let _ = writeln!(text, "{{:type :invoke, :process {process}, :f :{f}, :value {input}}}");
+            let _ =
+                writeln!(text, "{{:type :invoke, :process {process}, :f :{f}, :value {input}}}");
             open[process] = Some((f, input));
         } else if open.iter().all(Option::is_none) || rng.below(4) == 0 {
             return text;
@@ -78,7 +84,8 @@ fn can_follow(history: &History, done: u32, state: &Value) -> bool {
             ("cas", Some((old, new))) => {
                 let fits = old == state;
                 let claims = op.output != Value::Bool(false);
-                (!is_ok(op) || claims == fits).then(|| if fits { new.clone() } else { state.clone() })
+                (!is_ok(op) || claims == fits)
+                    .then(|| if fits { new.clone() } else { state.clone() })
             }
             _ => Some(op.input.clone()),
         };
@@ -110,7 +117,11 @@ fn registers_agree_with_every_order_tried() {
         let report = judge(&text, RegisterCheck::new(&budget), &budget);
         let expect = can_follow(&whole(&text), 0, &Value::Nil);
         let expect = if expect { VerdictKind::Holds } else { VerdictKind::Violated };
-        assert_eq!(verdict_kind(&report, Level::Linearizable), expect, "seed {seed}\n{text}\n{report:?}");
+        assert_eq!(
+            verdict_kind(&report, Level::Linearizable),
+            expect,
+            "seed {seed}\n{text}\n{report:?}"
+        );
         counts[usize::from(expect == VerdictKind::Holds)] += 1;
     }
     assert_coverage!(counts.iter().all(|count| *count > 100), "{counts:?}");
@@ -128,8 +139,10 @@ fn each_key_is_checked_separately() {
         let text = format!("{good}{{:type :ok, :process 1, :f :read, :value {end}}}");
         let report = judge(&text, RegisterCheck::new(&budget), &budget);
         assert_eq!(verdict_kind(&report, Level::Linearizable), expect);
-        let violations: Vec<&str> = report.findings.iter().map(|found| &*found.violation.reason).collect();
-        let reason = "operation 2 read nil, which no order of the operations of :x allows (found on line 5)";
+        let violations: Vec<&str> =
+            report.findings.iter().map(|found| &*found.violation.reason).collect();
+        let reason =
+            "operation 2 read nil, which no order of the operations of :x allows (found on line 5)";
         assert_eq!(violations, if expect == VerdictKind::Violated { vec![reason] } else { vec![] });
     }
 }
@@ -140,17 +153,27 @@ fn each_key_is_checked_separately() {
 fn set_by_definition(history: &History) -> Option<[bool; 3]> {
     let adds: Vec<&Op> = history.ops.iter().filter(|op| &*op.f == "add").collect();
     let reads: Vec<&Op> = history.ops.iter().filter(|op| &*op.f == "read" && is_ok(op)).collect();
-    let has = |read: &Op, element: &Value| read.output.elements().is_some_and(|all| all.contains(element));
-    let lacks =
-        |read: &Op| adds.iter().any(|add| is_ok(add) && add.ret < read.call && !has(read, &add.input));
+    let has = |read: &Op, element: &Value| {
+        read.output.elements().is_some_and(|all| all.contains(element))
+    };
+    let lacks = |read: &Op| {
+        adds.iter().any(|add| is_ok(add) && add.ret < read.call && !has(read, &add.input))
+    };
     let explained = |read: &Op, element: &Value| {
-        adds.iter().any(|add| add.input == *element && add.outcome != Outcome::Fail && add.call < read.ret)
+        adds.iter()
+            .any(|add| add.input == *element && add.outcome != Outcome::Fail && add.call < read.ret)
     };
     let is_unexpected = |read: &Op| {
-        read.output.elements().is_some_and(|all| all.iter().any(|element| !explained(read, element)))
+        read.output
+            .elements()
+            .is_some_and(|all| all.iter().any(|element| !explained(read, element)))
     };
     let last = reads.last()?;
-    Some([lacks(last), reads.iter().any(|read| is_unexpected(read)), reads.iter().any(|read| lacks(read))])
+    Some([
+        lacks(last),
+        reads.iter().any(|read| is_unexpected(read)),
+        reads.iter().any(|read| lacks(read)),
+    ])
 }
 
 #[test]
@@ -178,11 +201,19 @@ fn sets_agree_with_the_definition() {
         let (invariant, linearizable) = match set_by_definition(&whole(&text)) {
             None => (VerdictKind::Unknown, VerdictKind::Unknown),
             Some([lost, unexpected, stale]) => {
-                let bad = |is_bad, otherwise| if is_bad { VerdictKind::Violated } else { otherwise };
-                (bad(lost || unexpected, VerdictKind::Holds), bad(unexpected || stale, VerdictKind::Unknown))
+                let bad =
+                    |is_bad, otherwise| if is_bad { VerdictKind::Violated } else { otherwise };
+                (
+                    bad(lost || unexpected, VerdictKind::Holds),
+                    bad(unexpected || stale, VerdictKind::Unknown),
+                )
             }
         };
-        assert_eq!(verdict_kind(&report, Level::Invariant), invariant, "seed {seed}\n{text}\n{report:?}");
+        assert_eq!(
+            verdict_kind(&report, Level::Invariant),
+            invariant,
+            "seed {seed}\n{text}\n{report:?}"
+        );
         assert_eq!(
             verdict_kind(&report, Level::Linearizable),
             linearizable,
@@ -213,7 +244,8 @@ fn counters_agree_with_the_definition() {
             },
         );
         let history = whole(&text);
-        let adds = || history.ops.iter().filter(|op| &*op.f == "add" && op.outcome != Outcome::Fail);
+        let adds =
+            || history.ops.iter().filter(|op| &*op.f == "add" && op.outcome != Outcome::Fail);
         let mut reads = history.ops.iter().filter(|op| &*op.f == "read" && is_ok(op));
         let is_fine = reads.all(|read| {
             let mut low = 0;
@@ -229,7 +261,11 @@ fn counters_agree_with_the_definition() {
         let budget = Budget::unlimited();
         let report = judge(&text, CounterCheck::new(&budget), &budget);
         let expect = if is_fine { VerdictKind::Holds } else { VerdictKind::Violated };
-        assert_eq!(verdict_kind(&report, Level::Invariant), expect, "seed {seed}\n{text}\n{report:?}");
+        assert_eq!(
+            verdict_kind(&report, Level::Invariant),
+            expect,
+            "seed {seed}\n{text}\n{report:?}"
+        );
         counts[usize::from(is_fine)] += 1;
     }
     assert_coverage!(counts.iter().all(|count| *count > 100), "{counts:?}");
@@ -237,8 +273,8 @@ fn counters_agree_with_the_definition() {
 
 // ---- sessions
 
-/// Whether, for each session, an order of the writes explains its reads of one key under this guarantee. Tries all
-/// orders.
+/// Whether, for each session, an order of the writes explains its reads of one key under this
+/// guarantee. Tries all orders.
 fn session_holds(history: &History, level: Level) -> bool {
     let writes: Vec<&Op> =
         history.ops.iter().filter(|op| &*op.f == "write" && op.outcome != Outcome::Fail).collect();
@@ -255,19 +291,21 @@ fn session_holds(history: &History, level: Level) -> bool {
                 rank.map_or(-1, |rank| rank as i64)
             };
             let mut floor = -1;
-            history.ops.iter().filter(|op| op.session.0 as usize == session).all(|op| match (&*op.f, level) {
-                ("read", _) if is_ok(op) => {
-                    let fits = rank(&op.output) >= floor;
-                    if level == Level::MonotonicReads {
-                        floor = floor.max(rank(&op.output));
+            history.ops.iter().filter(|op| op.session.0 as usize == session).all(|op| {
+                match (&*op.f, level) {
+                    ("read", _) if is_ok(op) => {
+                        let fits = rank(&op.output) >= floor;
+                        if level == Level::MonotonicReads {
+                            floor = floor.max(rank(&op.output));
+                        }
+                        fits
                     }
-                    fits
+                    ("write", Level::ReadYourWrites) if op.outcome != Outcome::Fail => {
+                        floor = floor.max(rank(&op.input));
+                        true
+                    }
+                    _ => true,
                 }
-                ("write", Level::ReadYourWrites) if op.outcome != Outcome::Fail => {
-                    floor = floor.max(rank(&op.input));
-                    true
-                }
-                _ => true,
             })
         })
     })
@@ -312,8 +350,11 @@ fn sessions_never_contradict_the_definition() {
         let report = judge(&text, Sessions::new(Versions::Unordered, &budget), &budget);
         for (at, level) in [Level::ReadYourWrites, Level::MonotonicReads].into_iter().enumerate() {
             let found = verdict_kind(&report, level);
-            let expect =
-                if session_holds(&history, level) { VerdictKind::Holds } else { VerdictKind::Violated };
+            let expect = if session_holds(&history, level) {
+                VerdictKind::Holds
+            } else {
+                VerdictKind::Violated
+            };
             assert!(
                 found == expect || found == VerdictKind::Unknown,
                 "seed {seed}: {level} {found}\n{text}\n{report:?}"
@@ -341,22 +382,50 @@ fn session_guarantees_one_by_one() {
         let text: String = ops.iter().map(|(process, f, value)| op(*process, f, value)).collect();
         let budget = Budget::unlimited();
         let report = judge(&text, Sessions::new(versions, &budget), &budget);
-        let found: Vec<VerdictKind> = report.levels.iter().map(|(_, verdict)| verdict.kind()).collect();
+        let found: Vec<VerdictKind> =
+            report.levels.iter().map(|(_, verdict)| verdict.kind()).collect();
         assert_eq!(found, expect, "{text}\n{report:?}");
     };
-    let all_fine =
-        [(0, "write", "1"), (0, "read", "1"), (1, "read", "1"), (1, "write", "2"), (0, "read", "2")];
+    let all_fine = [
+        (0, "write", "1"),
+        (0, "read", "1"),
+        (1, "read", "1"),
+        (1, "write", "2"),
+        (0, "read", "2"),
+    ];
     check(&all_fine, Versions::Unordered, [Holds; 4]);
     check(&[(0, "read", "9")], Versions::Unordered, [Violated; 4]);
-    check(&[(0, "read", "9"), (1, "write", "9")], Versions::Unordered, [Holds, Holds, Holds, Unknown]);
-    check(&[(0, "write", "1"), (0, "read", "nil")], Versions::Unordered, [Violated, Holds, Holds, Holds]);
+    check(
+        &[(0, "read", "9"), (1, "write", "9")],
+        Versions::Unordered,
+        [Holds, Holds, Holds, Unknown],
+    );
+    check(
+        &[(0, "write", "1"), (0, "read", "nil")],
+        Versions::Unordered,
+        [Violated, Holds, Holds, Holds],
+    );
     let back = [(0, "write", "1"), (0, "write", "2"), (1, "read", "2"), (1, "read", "1")];
     check(&back, Versions::Unordered, [Holds, Unknown, Holds, Holds]);
     check(&back, Versions::Growing, [Holds, Violated, Holds, Holds]);
-    let again = [(0, "write", "1"), (0, "write", "2"), (1, "read", "1"), (1, "read", "2"), (1, "read", "1")];
+    let again = [
+        (0, "write", "1"),
+        (0, "write", "2"),
+        (1, "read", "1"),
+        (1, "read", "2"),
+        (1, "read", "1"),
+    ];
     check(&again, Versions::Unordered, [Holds, Violated, Holds, Holds]);
-    check(&[(0, "write", "2"), (0, "write", "1")], Versions::Unordered, [Holds, Holds, Unknown, Unknown]);
-    check(&[(0, "write", "2"), (0, "write", "1")], Versions::Growing, [Holds, Holds, Violated, Unknown]);
+    check(
+        &[(0, "write", "2"), (0, "write", "1")],
+        Versions::Unordered,
+        [Holds, Holds, Unknown, Unknown],
+    );
+    check(
+        &[(0, "write", "2"), (0, "write", "1")],
+        Versions::Growing,
+        [Holds, Holds, Violated, Unknown],
+    );
     let follow = [(0, "write", "2"), (1, "read", "2"), (1, "write", "1")];
     check(&follow, Versions::Growing, [Holds, Holds, Unknown, Violated]);
     check(&[(0, "write", "1"), (1, "write", "1")], Versions::Unordered, [Unknown; 4]);
@@ -442,7 +511,9 @@ fn verdicts_are_unknown_if_memory_is_exhausted() {
 fn unsupported_histories_are_errors_or_unknown() {
     let budget = Budget::unlimited();
     let report = judge("{:type :ok, :process 0, :f :read}", RegisterCheck::new(&budget), &budget);
-    assert!(matches!(&report.levels[0].1, Verdict::Unknown(unknown) if unknown.cause == Cause::NoRealTime));
+    assert!(
+        matches!(&report.levels[0].1, Verdict::Unknown(unknown) if unknown.cause == Cause::NoRealTime)
+    );
     let report = judge("{:type :invoke, :process 0, :f :pop}", SetCheck::new(&budget), &budget);
     assert!(report.levels.iter().all(|(_, verdict)| verdict.kind() == VerdictKind::Unknown));
 
@@ -450,7 +521,8 @@ fn unsupported_histories_are_errors_or_unknown() {
         let report = judge(text, Sessions::new(Versions::Growing, &budget), &budget);
         verdict_kind(&report, Level::ReadYourWrites)
     };
-    // Operations without a process belong to separate sessions, as do those before and after an unknown outcome.
+    // Operations without a process belong to separate sessions, as do those before and after an
+    // unknown outcome.
     let nobody = "{:type :invoke, :f :write, :value 1}\n{:type :ok, :f :write}\n{:type :invoke, :f :read}\n{:type :ok, :f :read}";
     assert_eq!(sessions(nobody), VerdictKind::Holds);
     assert_eq!(sessions(&nobody.replace(":type", ":process 1, :type")), VerdictKind::Violated);
@@ -466,7 +538,8 @@ fn unsupported_histories_are_errors_or_unknown() {
         let check = SetCheck::new(&budget).expect("nothing is limited");
         run(events, "h", check, &budget).expect_err("it is bad").to_string()
     };
-    let stamps = "h:1: an operation with `start`: with streaming, calls and returns must be separate events";
+    let stamps =
+        "h:1: an operation with `start`: with streaming, calls and returns must be separate events";
     assert_eq!(fails("{\"f\":\"add\",\"start\":1,\"end\":2,\"input\":1}"), stamps);
     assert_eq!(
         fails("{:type :invoke, :process 0, :f :add, :value 1}\n{:type :ok, :process 1, :f :add}"),

@@ -1,5 +1,5 @@
-//! Compares the methods for unique values with brute force: verdicts must be equal, orders must be valid, and
-//! violations must be complete.
+//! Compares the methods for unique values with brute force: verdicts must be equal, orders must be
+//! valid, and violations must be complete.
 
 use quorate_check::history::{Op, OpId, Point, SessionId};
 use quorate_check::limits::Budget;
@@ -21,7 +21,8 @@ enum TinyCall {
     Saw(Vec<u32>),
 }
 
-/// Any discipline, implemented with a vector of values and priorities. A register contains at most one value.
+/// Any discipline, implemented with a vector of values and priorities. A register contains at most
+/// one value.
 #[derive(Clone)]
 struct Tiny(Discipline);
 
@@ -32,7 +33,11 @@ impl Model for Tiny {
     const NAME: &'static str = "tiny";
 
     fn parse(&mut self, op: &Op) -> Result<TinyCall, UnsupportedOp> {
-        Err(UnsupportedOp::UnknownFunction { model: Self::NAME, f: op.f.to_string(), known: "nothing" })
+        Err(UnsupportedOp::UnknownFunction {
+            model: Self::NAME,
+            f: op.f.to_string(),
+            known: "nothing",
+        })
     }
 
     fn object(&self, _: &TinyCall) -> Option<u32> {
@@ -78,7 +83,9 @@ impl Model for Tiny {
                 }
                 true
             }
-            TinyCall::Saw(values) => state.iter().map(|(value, _)| *value).eq(values.iter().copied()),
+            TinyCall::Saw(values) => {
+                state.iter().map(|(value, _)| *value).eq(values.iter().copied())
+            }
         };
         (legal || !seen).then_some(next)
     }
@@ -163,8 +170,10 @@ fn generate(discipline: Discipline, rng: &mut Rng, count: usize) -> Vec<Item<Tin
     for place in 0..count {
         let at = 1000 + 10 * place as u64;
         let call = next_call(discipline, swaps, rng, place as u32, &state);
-        let can_doubt =
-            matches!(call, TinyCall::Write(_) | TinyCall::Insert(..) | TinyCall::Add(_) | TinyCall::Read(_));
+        let can_doubt = matches!(
+            call,
+            TinyCall::Write(_) | TinyCall::Insert(..) | TinyCall::Add(_) | TinyCall::Read(_)
+        );
         let certain = !(can_doubt && rng.chance(1, 6));
         if certain || rng.chance(1, 2) {
             state = model.step(&state, &call, certain).expect("the call was made for this state");
@@ -199,11 +208,15 @@ fn next_call(
         Discipline::Register if does_change => TinyCall::Write(fresh),
         Discipline::Register => TinyCall::Read(value_at(state, 0)),
         Discipline::Set | Discipline::List if does_change => TinyCall::Add(fresh),
-        Discipline::Set | Discipline::List => TinyCall::Saw(state.iter().map(|(value, _)| *value).collect()),
+        Discipline::Set | Discipline::List => {
+            TinyCall::Saw(state.iter().map(|(value, _)| *value).collect())
+        }
         _ if does_change => TinyCall::Insert(fresh, rng.below(3) as i64),
         Discipline::Fifo => TinyCall::Remove(value_at(state, 0)),
         Discipline::Lifo => TinyCall::Remove(state.last().map(|(value, _)| *value)),
-        _ => TinyCall::Remove(state.iter().min_by_key(|(_, priority)| *priority).map(|(value, _)| *value)),
+        _ => TinyCall::Remove(
+            state.iter().min_by_key(|(_, priority)| *priority).map(|(value, _)| *value),
+        ),
     }
 }
 
@@ -211,8 +224,9 @@ fn next_call(
 fn mutate(rng: &mut Rng, drafts: &mut [GraphBuilder]) {
     let [a, b] = [0; 2].map(|_| rng.below(drafts.len() as u64) as usize);
     let shift = rng.below(40);
-    let is_result =
-        |call: &TinyCall| matches!(call, TinyCall::Read(_) | TinyCall::Remove(_) | TinyCall::Saw(_));
+    let is_result = |call: &TinyCall| {
+        matches!(call, TinyCall::Read(_) | TinyCall::Remove(_) | TinyCall::Saw(_))
+    };
     match rng.below(6) {
         0 | 1 if drafts[a].certain && drafts[b].certain => {
             let call = drafts[a].call.clone();
@@ -275,7 +289,10 @@ fn assert_witness(model: &Tiny, items: &[Item<TinyCall>], witness: &Witness, con
     assert_eq!((sequences.len(), &*sequences[0].scope), (1, "it"), "{context}");
     let order: Vec<&Item<TinyCall>> = sequences[0].ops.iter().map(|id| by_id(items, *id)).collect();
     let times = |item: &Item<TinyCall>| order.iter().filter(|other| other.id == item.id).count();
-    assert!(items.iter().all(|item| times(item) == 1 || !item.certain && times(item) == 0), "{context}");
+    assert!(
+        items.iter().all(|item| times(item) == 1 || !item.certain && times(item) == 0),
+        "{context}"
+    );
     let mut state = model.initial();
     let mut latest = Point(0);
     for item in &order {
@@ -286,7 +303,8 @@ fn assert_witness(model: &Tiny, items: &[Item<TinyCall>], witness: &Witness, con
     }
 }
 
-/// Checks that the named operations have no legal order by themselves, and that real-time edges are correct.
+/// Checks that the named operations have no legal order by themselves, and that real-time edges are
+/// correct.
 fn assert_violation(model: &Tiny, items: &[Item<TinyCall>], violation: &Violation, context: &str) {
     let ops = &violation.ops;
     assert!(ops.is_sorted_by(|a, b| a < b) && !ops.is_empty(), "{violation:?} {context}");
@@ -299,7 +317,10 @@ fn assert_violation(model: &Tiny, items: &[Item<TinyCall>], violation: &Violatio
             assert_eq!(edge.to, next.from, "{violation:#?} {context}");
             assert!(ops.contains(&edge.from), "{violation:#?} {context}");
             let [from, to] = [edge.from, edge.to].map(|id| by_id(items, id));
-            assert!(edge.relation != Relation::RealTime || from.until < to.from, "{violation:#?} {context}");
+            assert!(
+                edge.relation != Relation::RealTime || from.until < to.from,
+                "{violation:#?} {context}"
+            );
         }
     }
 }
@@ -310,7 +331,8 @@ fn agree(discipline: Discipline) {
     let mut held = 0;
     let mut violated = 0;
     let mut declined = 0;
-    // Regression test: for seed 16,023, a register's violation named operations that did not contradict each other.
+    // Regression test: for seed 16,023, a register's violation named operations that did not
+    // contradict each other.
     for seed in seeds(SEEDS).chain([16_023]) {
         let mut rng = Rng::new(seed);
         let count = if rng.chance(1, 8) { rng.between(1, 4) } else { rng.between(6, 8) } as usize;
@@ -334,7 +356,10 @@ fn agree(discipline: Discipline) {
         }
     }
     let counts = format!("{discipline:?}: {held} held, {violated} violated, {declined} declined");
-    assert_distribution!(held > SEEDS / 5 && violated > SEEDS / 5 && declined < SEEDS / 4, "{counts}");
+    assert_distribution!(
+        held > SEEDS / 5 && violated > SEEDS / 5 && declined < SEEDS / 4,
+        "{counts}"
+    );
 }
 
 #[test]

@@ -1,9 +1,11 @@
-//! Measures how often the diagnosis names the right service in public traces with injected CPU and network faults.
+//! Measures how often the diagnosis names the right service in public traces with injected CPU and
+//! network faults.
 //!
 //! `cargo run -p quorate-diagnose --example nezha -- DIR [DAY]…`
 //!
-//! `DIR` is a checkout of <https://github.com/IntelligentDDS/Nezha>. Each case is the last recorded minute of a fault,
-//! with the healthy sample of the same day moved to just before it. Cases with a missing file are skipped.
+//! `DIR` is a checkout of <https://github.com/IntelligentDDS/Nezha>. Each case is the last recorded
+//! minute of a fault, with the healthy sample of the same day moved to just before it. Cases with a
+//! missing file are skipped.
 
 use quorate_diagnose::{Metrics, Received, Spans, Unknown, diagnose};
 use serde_json::Value;
@@ -22,7 +24,9 @@ const FAULTS: [&str; 3] = ["cpu_contention", "cpu_consumed", "network_delay"];
 fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let (dir, days) = arguments.split_first().ok_or("specify the directory of the data")?;
-    for day in DAYS.into_iter().filter(|day| days.is_empty() || days.iter().any(|chosen| chosen == day)) {
+    for day in
+        DAYS.into_iter().filter(|day| days.is_empty() || days.iter().any(|chosen| chosen == day))
+    {
         evaluate(Path::new(dir), day)?;
     }
     Ok(())
@@ -36,9 +40,11 @@ fn evaluate(dir: &Path, day: &str) -> Result<()> {
     };
     let healthy = fs::read_to_string(sample?.path())?;
     let healthy = parse(&healthy)?;
-    let list: Value =
-        serde_json::from_slice(&fs::read(dir.join(format!("rca_data/{day}/{day}-fault_list.json")))?)?;
-    let faults = list.as_object().ok_or("no list of faults")?.values().filter_map(Value::as_array).flatten();
+    let list: Value = serde_json::from_slice(&fs::read(
+        dir.join(format!("rca_data/{day}/{day}-fault_list.json")),
+    )?)?;
+    let faults =
+        list.as_object().ok_or("no list of faults")?.values().filter_map(Value::as_array).flatten();
     let mut cases = 0;
     let mut right_with_window = 0;
     let mut right_alone = 0;
@@ -47,7 +53,11 @@ fn evaluate(dir: &Path, day: &str) -> Result<()> {
         let kind = field("inject_type")?;
         let time = field("inject_time")?;
         let minute = time[11..13].parse::<u32>()? * 60 + time[14..16].parse::<u32>()? + 2;
-        let path = dir.join(format!("rca_data/{day}/trace/{:02}_{:02}_trace.csv", minute / 60, minute % 60));
+        let path = dir.join(format!(
+            "rca_data/{day}/trace/{:02}_{:02}_trace.csv",
+            minute / 60,
+            minute % 60
+        ));
         if !FAULTS.contains(&kind) || !path.exists() {
             continue;
         }
@@ -103,15 +113,20 @@ fn join<'a>(healthy: &[Received<'a>], faulty: &[Received<'a>]) -> (Vec<Received<
     };
     let before = time(healthy);
     let during = time(faulty);
-    let moved =
-        |span: &Received<'a>| Received { start_ns: span.start_ns + during.start - before.end, ..*span };
+    let moved = |span: &Received<'a>| Received {
+        start_ns: span.start_ns + during.start - before.end,
+        ..*span
+    };
     let all = healthy.iter().map(moved).chain(faulty.iter().copied()).collect();
     let from_s = (before.end - before.start) as f64 / 1e9;
     (all, from_s..from_s + (during.end - during.start) as f64 / 1e9)
 }
 
 /// The service of the first origin.
-fn cause(all: &[Received<'_>], window: Option<&Range<f64>>) -> std::result::Result<String, Unknown> {
+fn cause(
+    all: &[Received<'_>],
+    window: Option<&Range<f64>>,
+) -> std::result::Result<String, Unknown> {
     let mut spans = Spans::default();
     all.iter().for_each(|span| spans.receive(*span));
     let found = diagnose(&mut spans, &Metrics::default(), window)?;

@@ -1,9 +1,10 @@
 //! Finds where an incident began, and what keeps it alive.
 //!
-//! **Problem.** In a cascade, every service reports errors, and the loudest one is rarely the cause. **Idea.** A span
-//! that only waits for a slow call, or fails because of a bad one, is a consequence. What remains are the places where
-//! trouble begins ([`crate::places`]), and [`crate::origins`] ranks them. **Invariant.** Without a healthy time before,
-//! or with few requests, there is no answer, but the reason why.
+//! **Problem.** In a cascade, every service reports errors, and the loudest one is rarely the
+//! cause. **Idea.** A span that only waits for a slow call, or fails because of a bad one, is a
+//! consequence. What remains are the places where trouble begins ([`crate::places`]), and
+//! [`crate::origins`] ranks them. **Invariant.** Without a healthy time before, or with few
+//! requests, there is no answer, but the reason why.
 
 use crate::clocks;
 use crate::errors;
@@ -73,12 +74,14 @@ pub enum Unknown {
     NoBaseline(usize),
     #[error("there are only {0} requests during the incident: add more traces")]
     TooFew(usize),
-    #[error("no service was unusually slow or failed in this time: the cause is outside of the traces")]
+    #[error(
+        "no service was unusually slow or failed in this time: the cause is outside of the traces"
+    )]
     Outside,
 }
 
-/// Finds the cause of the incident in these spans and metrics. `window` is its time since the first span, in seconds;
-/// otherwise, the diagnosis finds it.
+/// Finds the cause of the incident in these spans and metrics. `window` is its time since the first
+/// span, in seconds; otherwise, the diagnosis finds it.
 ///
 /// # Errors
 /// Why it does not know.
@@ -91,14 +94,19 @@ pub fn diagnose(
     let spans = &*spans;
     let start = spans.all.iter().map(|span| span.start_ns).min().ok_or(Unknown::NoSpans)?;
     let parents = parents(&spans.all);
-    // The parent of a span can be missing. If none has begun a trace, all parents are outside of the data.
+    // The parent of a span can be missing. If none has begun a trace, all parents are outside of
+    // the data.
     let has_beginnings = spans.all.iter().any(|span| span.parent == 0);
-    let is_root = |at: usize| if has_beginnings { spans.all[at].parent == 0 } else { parents[at].is_none() };
-    let roots: Vec<&Span> = (0..spans.all.len()).filter(|at| is_root(*at)).map(|at| &spans.all[at]).collect();
+    let is_root =
+        |at: usize| if has_beginnings { spans.all[at].parent == 0 } else { parents[at].is_none() };
+    let roots: Vec<&Span> =
+        (0..spans.all.len()).filter(|at| is_root(*at)).map(|at| &spans.all[at]).collect();
     let places = Places::new(&spans.all, &parents);
 
     let window = match window {
-        Some(Range { start: from, end: to }) => start + (from * 1e9) as u64..start + (to * 1e9) as u64,
+        Some(Range { start: from, end: to }) => {
+            start + (from * 1e9) as u64..start + (to * 1e9) as u64
+        }
         None => {
             let is_unusual = errors::unusual(&spans.all, &(0..u64::MAX), None);
             // A failure that no user notices is no incident.
@@ -129,10 +137,14 @@ pub fn diagnose(
     let first = origins.first();
     let ms = |ns: u64| ns / 1_000_000;
     let trouble = first.map_or(window.start, |first| start + (first.since_s * 1e9) as u64);
-    let times =
-        Times { first_span: ms(start), incident: ms(window.start)..ms(window.end), trouble: ms(trouble) };
+    let times = Times {
+        first_span: ms(start),
+        incident: ms(window.start)..ms(window.end),
+        trouble: ms(trouble),
+    };
     let (saturated, compared_resources) = saturation::find(metrics, &times, &order);
-    let bottleneck = saturation::bottleneck(&saturated, first.map(|first| &*first.service)).cloned();
+    let bottleneck =
+        saturation::bottleneck(&saturated, first.map(|first| &*first.service)).cloned();
     if origins.is_empty() && bottleneck.is_none() {
         return Err(Unknown::Outside);
     }
@@ -152,7 +164,8 @@ pub fn diagnose(
 
 /// Sorts the spans by trace and time, with corrected clocks.
 fn sort_and_correct(spans: &mut [Span]) {
-    let sort = |all: &mut [Span]| all.sort_unstable_by_key(|span| (span.trace, span.start_ns, span.id));
+    let sort =
+        |all: &mut [Span]| all.sort_unstable_by_key(|span| (span.trace, span.start_ns, span.id));
     sort(spans);
 
     let callers = parents(spans);
@@ -169,7 +182,8 @@ fn parents(spans: &[Span]) -> Vec<Option<u32>> {
     for trace in spans.chunk_by(|left, right| left.trace == right.trace) {
         places.clear();
         places.extend(trace.iter().enumerate().map(|(at, span)| (span.id, (first + at) as u32)));
-        let known = |span: &Span| places.get(&span.parent).copied().filter(|_| span.parent != span.id);
+        let known =
+            |span: &Span| places.get(&span.parent).copied().filter(|_| span.parent != span.id);
         parents.extend(trace.iter().map(known));
         first += trace.len();
     }
@@ -185,11 +199,15 @@ fn usual(spans: &[Span], end: u64) -> HashMap<ServiceOperation, Baseline> {
     durations.into_iter().filter_map(|(place, all)| Some((place, Baseline::of(all)?))).collect()
 }
 
-/// For each span, whether it has an unusual error, or succeeded more slowly than those before `healthy_end`.
+/// For each span, whether it has an unusual error, or succeeded more slowly than those before
+/// `healthy_end`.
 fn bad_spans(spans: &[Span], is_unusual: &[bool], healthy_end: u64) -> Vec<bool> {
     let usual = usual(spans, healthy_end);
-    let is_slow = |span: &Span| usual.get(&span.place).is_some_and(|usual| span.duration_ns > usual.slow_ns);
-    let is_bad = |(span, is_unusual): (&Span, &bool)| if span.is_error { *is_unusual } else { is_slow(span) };
+    let is_slow =
+        |span: &Span| usual.get(&span.place).is_some_and(|usual| span.duration_ns > usual.slow_ns);
+    let is_bad = |(span, is_unusual): (&Span, &bool)| {
+        if span.is_error { *is_unusual } else { is_slow(span) }
+    };
     spans.iter().zip(is_unusual).map(is_bad).collect()
 }
 
@@ -244,9 +262,14 @@ fn affected(
 }
 
 /// Calls of the same place by the same span are attempts of one request.
-fn amplifications(spans: &Spans, parents: &[Option<u32>], window: &Range<u64>) -> Vec<Amplification> {
+fn amplifications(
+    spans: &Spans,
+    parents: &[Option<u32>],
+    window: &Range<u64>,
+) -> Vec<Amplification> {
     // For each caller and callee: the calls and the requests, before and during the incident.
-    let mut edges: BTreeMap<(ServiceOperation, ServiceOperation), [(u64, u64); 2]> = BTreeMap::new();
+    let mut edges: BTreeMap<(ServiceOperation, ServiceOperation), [(u64, u64); 2]> =
+        BTreeMap::new();
     let mut seen: HashSet<(u32, ServiceOperation)> = HashSet::new();
     for (span, parent) in spans.all.iter().zip(parents) {
         let Some(parent) = parent else { continue };

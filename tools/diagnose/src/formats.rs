@@ -191,7 +191,10 @@ impl Spans {
         let documents = serde_json::Deserializer::new(text);
         if is_zipkin {
             for spans in documents.into_iter::<Vec<ZipkinSpan>>() {
-                spans.map_err(|source| self.mistake(source))?.iter().for_each(|span| self.add_zipkin(span));
+                spans
+                    .map_err(|source| self.mistake(source))?
+                    .iter()
+                    .for_each(|span| self.add_zipkin(span));
             }
             return Ok(());
         }
@@ -213,7 +216,8 @@ impl Spans {
     fn add_otlp(&mut self, part: &Resource<'_>) {
         let is_service = |attribute: &&Attribute| attribute.key == "service.name";
         let service = part.resource.attributes.iter().find(is_service);
-        let service = service.and_then(|service| service.value["stringValue"].as_str()).unwrap_or("unknown");
+        let service =
+            service.and_then(|service| service.value["stringValue"].as_str()).unwrap_or("unknown");
         for span in part.scope_spans.iter().flat_map(|scope| &scope.spans) {
             let start_ns = span.start_time_unix_nano.0;
             let code = &span.status.code;
@@ -234,7 +238,8 @@ impl Spans {
         for span in &trace.spans {
             let process = trace.processes.get(&span.process_id);
             let service = process.map_or("unknown", |process| &process.service_name);
-            let is_error = |tag: &Attribute| tag.key == "error" && (tag.value == true || tag.value == "true");
+            let is_error =
+                |tag: &Attribute| tag.key == "error" && (tag.value == true || tag.value == "true");
             self.receive(Received {
                 trace: hex(&span.trace_id),
                 id: hex(&span.span_id) as u64,
@@ -268,8 +273,10 @@ impl Spans {
 
 /// An identifier. Those of other forms get a number, too, as long as equal ones get the same.
 fn hex(text: &str) -> u128 {
-    let other =
-        || text.bytes().fold(7_u128, |hash, byte| hash.wrapping_mul(1_099_511_628_211) ^ u128::from(byte));
+    let other = || {
+        text.bytes()
+            .fold(7_u128, |hash, byte| hash.wrapping_mul(1_099_511_628_211) ^ u128::from(byte))
+    };
     if text.is_empty() { 0 } else { u128::from_str_radix(text, 16).unwrap_or_else(|_| other()) }
 }
 

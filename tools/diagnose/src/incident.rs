@@ -6,7 +6,8 @@ use std::ops::Range;
 
 /// Minimum number of requests before the incident and during it.
 pub(crate) const REQUESTS_MIN: usize = 20;
-/// The healthy time is not known. So the first half of the requests is tried as it, the first quarter, and so on.
+/// The healthy time is not known. So the first half of the requests is tried as it, the first
+/// quarter, and so on.
 const HEALTHY_DIVISORS: [usize; 4] = [2, 4, 8, 16];
 /// The evidence for an incident. It is more than an origin needs, because all times are searched.
 const EVIDENCE_MIN: f64 = 16.0;
@@ -24,8 +25,10 @@ pub(crate) fn find(places: &Places<'_>, roots: &[&Span], roles: &[Role]) -> Opti
         let healthy_end = *starts.get((starts.len() / divisor).max(REQUESTS_MIN))?;
         let mut troubles = places.troubles(healthy_end, &(0..u64::MAX), roles);
         troubles.retain(is_incident);
-        let clearest = troubles.iter().max_by(|left, right| left.evidence.total_cmp(&right.evidence))?;
-        let overlaps = |time: &&Range<u64>| time.start < clearest.time.end && clearest.time.start < time.end;
+        let clearest =
+            troubles.iter().max_by(|left, right| left.evidence.total_cmp(&right.evidence))?;
+        let overlaps =
+            |time: &&Range<u64>| time.start < clearest.time.end && clearest.time.start < time.end;
         let times = troubles.iter().map(|trouble| &trouble.time).filter(overlaps);
         let from = times.clone().map(|time| time.start).min()?;
         let to = times.map(|time| time.end).max()?;

@@ -1,8 +1,9 @@
 //! Finds the origin of an incident in traces and metrics.
 //!
-//! **Problem.** During a cascade, every dashboard is red. **Idea.** Compare the traces of the incident with those
-//! before it, and follow the failures down to where they began ([`diagnose`]). [`Metrics`] show which resource was
-//! saturated at that time. **Invariant.** If the data do not show the cause, the answer says so.
+//! **Problem.** During a cascade, every dashboard is red. **Idea.** Compare the traces of the
+//! incident with those before it, and follow the failures down to where they began ([`diagnose`]).
+//! [`Metrics`] show which resource was saturated at that time. **Invariant.** If the data do not
+//! show the cause, the answer says so.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,5 @@
-//! Reads metrics: the text format of Prometheus, OpenMetrics, and the JSON of Prometheus's query API.
+//! Reads metrics: the text format of Prometheus, OpenMetrics, and the JSON of Prometheus's query
+//! API.
 
 use crate::resources::{Labels, is_irrelevant, metric_names};
 use serde::Deserialize;
@@ -9,7 +10,8 @@ const SAMPLES_MAX: usize = 4_000_000;
 const LABELS_LEN_MAX_BYTES: usize = 100 << 20;
 /// About what a map needs for a label, besides its text.
 const LABEL_LEN_BYTES: usize = 150;
-/// OpenMetrics has seconds, and Prometheus milliseconds. As seconds, this is the year 5138, as milliseconds 1973.
+/// OpenMetrics has seconds, and Prometheus milliseconds. As seconds, this is the year 5138, as
+/// milliseconds 1973.
 const SECONDS_MAX: f64 = 1e11;
 
 /// Values by their time, in milliseconds since 1970.
@@ -35,7 +37,9 @@ pub struct Scrape<'a> {
 pub enum MetricsError {
     #[error("line {0} is not in the text format of Prometheus")]
     Syntax(usize),
-    #[error("line {0} has no timestamp: a single page of /metrics does not show when something changed")]
+    #[error(
+        "line {0} has no timestamp: a single page of /metrics does not show when something changed"
+    )]
     NoTime(usize),
     #[error("this is no response of Prometheus to a query for a range of time: {0}")]
     Json(#[from] serde_json::Error),
@@ -76,9 +80,11 @@ impl Metrics {
                 line.split_at(line.find(['{', ' ', '\t']).ok_or(MetricsError::Syntax(number))?);
             let Some(name) = known(name) else { continue };
             let (mut labels, value, time) = sample(rest).ok_or(MetricsError::Syntax(number))?;
-            let unix_ms = time.map(|time| if time < SECONDS_MAX { time * 1e3 } else { time }.round() as u64);
             let unix_ms =
-                unix_ms.or(scrape.map(|scrape| scrape.unix_ms)).ok_or(MetricsError::NoTime(number))?;
+                time.map(|time| if time < SECONDS_MAX { time * 1e3 } else { time }.round() as u64);
+            let unix_ms = unix_ms
+                .or(scrape.map(|scrape| scrape.unix_ms))
+                .ok_or(MetricsError::NoTime(number))?;
             labels.extend(scrape.map(|scrape| ("instance".to_owned(), scrape.instance.to_owned())));
             self.add(name, labels, [(unix_ms, value)])?;
         }
@@ -107,7 +113,8 @@ impl Metrics {
         }
         let all = self.all.entry(name).or_default();
         if !all.contains_key(&labels) {
-            let len_bytes = |(name, value): (&String, &String)| name.len() + value.len() + LABEL_LEN_BYTES;
+            let len_bytes =
+                |(name, value): (&String, &String)| name.len() + value.len() + LABEL_LEN_BYTES;
             self.labels_len_bytes += labels.iter().map(len_bytes).sum::<usize>();
             if self.labels_len_bytes > LABELS_LEN_MAX_BYTES {
                 return Err(MetricsError::TooMany);
@@ -186,8 +193,16 @@ mod tests {
             None,
             expect,
         );
-        check("process_open_fds { instance = \"a:1\" } 7e0 1700000000.5 # {a=\"b\"} 1\n# EOF", None, expect);
-        check("process_open_fds 7", Some(Scrape { instance: "a:1", unix_ms: 1_700_000_000_500 }), expect);
+        check(
+            "process_open_fds { instance = \"a:1\" } 7e0 1700000000.5 # {a=\"b\"} 1\n# EOF",
+            None,
+            expect,
+        );
+        check(
+            "process_open_fds 7",
+            Some(Scrape { instance: "a:1", unix_ms: 1_700_000_000_500 }),
+            expect,
+        );
         check(r#"process_open_fds{a="}# \"\\",b=""} 7 1"#, None, r#"{"a": "}# \"\\", "b": ""}"#);
         check("node_cpu_seconds_total{mode=\"user\"} 7 1", None, "[]");
     }
@@ -195,10 +210,15 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         check("up 1\nprocess_open_fds 7", None, "line 2 has no timestamp");
-        for rest in ["", " x", " 7 x", "{", "{a} 7 1", "{a=\"b} 7 1", "{a=\"\\", "{a=b} 7 1", "{}"] {
+        for rest in ["", " x", " 7 x", "{", "{a} 7 1", "{a=\"b} 7 1", "{a=\"\\", "{a=b} 7 1", "{}"]
+        {
             check(&format!("process_open_fds{rest}"), None, "line 1 is not in the text format");
         }
-        check(r#"{"data": {"result": [{"metric": {}, "value": [1, "1"]}]}}"#, None, "range of time");
+        check(
+            r#"{"data": {"result": [{"metric": {}, "value": [1, "1"]}]}}"#,
+            None,
+            "range of time",
+        );
         let mut full = Metrics { sample_count: SAMPLES_MAX, ..Metrics::default() };
         assert!(
             full.read("process_open_fds 7 1", None)

@@ -1,7 +1,8 @@
 //! Decides which of the places in trouble is the cause.
 //!
-//! **Idea.** The service whose own time rose most is the cause, unless another place was clearly in trouble before
-//! it: in a cascade, those that wait for the cause can suffer more than the cause itself.
+//! **Idea.** The service whose own time rose most is the cause, unless another place was clearly in
+//! trouble before it: in a cascade, those that wait for the cause can suffer more than the cause
+//! itself.
 
 use crate::places::{Places, Trouble};
 use crate::span::{Name, Spans};
@@ -11,10 +12,11 @@ use std::collections::BTreeMap;
 
 /// The evidence that an origin needs.
 const EVIDENCE_MIN: f64 = 12.0;
-/// A slow call counts fully for the callee, and with this percentage for the caller. So the caller is the cause only if
-/// it has more trouble than this call.
+/// A slow call counts fully for the callee, and with this percentage for the caller. So the caller
+/// is the cause only if it has more trouble than this call.
 const CALLER_PERCENT: u64 = 75;
-/// A place followed another one if this many pairs of its bad spans would have fit between their beginnings.
+/// A place followed another one if this many pairs of its bad spans would have fit between their
+/// beginnings.
 const FOLLOWED_PAIRS: f64 = 5.0;
 /// A place does not explain a rise that is this many times larger than its own.
 const FOLLOWED_RISE_FACTOR: u64 = 50;
@@ -26,7 +28,8 @@ const SHOWN_MAX: usize = 5;
 /// Where trouble began.
 #[derive(Clone, PartialEq, Debug, Serialize)]
 pub struct Origin {
-    /// `service: operation`. For the time between a call and its callee, `service: operation → callee`.
+    /// `service: operation`. For the time between a call and its callee,
+    /// `service: operation → callee`.
     pub place: String,
     /// The service to look at. For a call, it is the caller or the callee.
     pub service: String,
@@ -54,7 +57,11 @@ pub(crate) fn rank(
     let rises_ns = rises_ns(&troubles);
     let suspect = |trouble: &Trouble| {
         let caller = trouble.place.operation.service;
-        trouble.place.callee.filter(|callee| rises_ns[callee] >= rises_ns[&caller]).unwrap_or(caller)
+        trouble
+            .place
+            .callee
+            .filter(|callee| rises_ns[callee] >= rises_ns[&caller])
+            .unwrap_or(caller)
     };
     troubles.retain(|trouble| trouble.evidence >= EVIDENCE_MIN);
     troubles.sort_by_key(|trouble| Reverse((rises_ns[&suspect(trouble)], trouble.rise_ns)));
@@ -69,7 +76,8 @@ pub(crate) fn rank(
 
 /// Whether `later` was clearly still well when `earlier` began, and can be its consequence.
 fn has_followed(places: &Places<'_>, later: &Trouble, earlier: &Trouble) -> bool {
-    // Trouble begins with two bad spans in a row. If few spans are bad, this takes a while by mere chance.
+    // Trouble begins with two bad spans in a row. If few spans are bad, this takes a while by mere
+    // chance.
     let bad_share = later.bad.len() as f64 / places.during(later.place, &later.time).len() as f64;
     let between = places.during(later.place, &(earlier.time.start..later.time.start));
     between.len() as f64 * bad_share * bad_share >= FOLLOWED_PAIRS
@@ -93,9 +101,16 @@ fn rises_ns(troubles: &[Trouble]) -> BTreeMap<Name, u64> {
     rises_ns
 }
 
-fn describe(spans: &Spans, places: &Places<'_>, trouble: &Trouble, service: Name, start: u64) -> Origin {
+fn describe(
+    spans: &Spans,
+    places: &Places<'_>,
+    trouble: &Trouble,
+    service: Name,
+    start: u64,
+) -> Origin {
     // Later ones can be very short, because an overloaded service refuses them.
-    let mut own_ns: Vec<u64> = trouble.bad.iter().take(FIRST).map(|at| places.own_ns(*at)).collect();
+    let mut own_ns: Vec<u64> =
+        trouble.bad.iter().take(FIRST).map(|at| places.own_ns(*at)).collect();
     own_ns.sort_unstable();
     let bad = trouble.bad.iter().map(|at| &spans.all[*at]);
     let mut traces: Vec<u128> = bad.clone().map(|span| span.trace).collect();

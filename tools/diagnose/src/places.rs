@@ -1,9 +1,10 @@
 //! Measures the time that each place uses by itself, and finds the places where it has risen.
 //!
-//! **Problem.** The duration of a span includes everything that it calls. And one name often stands for requests that
-//! differ a lot, such as all pages of a site. **Idea.** Compare the *own time* of spans: the part that no call covers.
-//! A bad span adds evidence to its place, and a good one takes some away. The run of spans with the highest sum is the
-//! time of the trouble (Page's CUSUM). It counts spans and not seconds, so it works for any traffic.
+//! **Problem.** The duration of a span includes everything that it calls. And one name often stands
+//! for requests that differ a lot, such as all pages of a site. **Idea.** Compare the *own time* of
+//! spans: the part that no call covers. A bad span adds evidence to its place, and a good one takes
+//! some away. The run of spans with the highest sum is the time of the trouble (Page's CUSUM). It
+//! counts spans and not seconds, so it works for any traffic.
 
 use crate::span::{Name, ServiceOperation, Span};
 use std::collections::BTreeMap;
@@ -11,15 +12,18 @@ use std::ops::Range;
 
 /// A span is slow if it exceeds the 95th percentile from before the incident by this factor.
 const SLOW_FACTOR: u64 = 2;
-/// A percentile of few spans is often too low. So the factor grows by this number, divided by their number.
+/// A percentile of few spans is often too low. So the factor grows by this number, divided by their
+/// number.
 const FEW_SPANS: u64 = 20;
 /// A slow span must also be at least this much longer.
 const SLOW_MIN_NS: u64 = 2_000_000;
-/// The evidence of a failure, and the most for a slow span. A good span counts -1, so a tenth of failures adds up.
+/// The evidence of a failure, and the most for a slow span. A good span counts -1, so a tenth of
+/// failures adds up.
 const EVIDENCE_MAX: f64 = 10.0;
 /// A failure weighs as much as this delay.
 const FAILURE_NS: u64 = 1_000_000_000;
-/// Good spans that are assumed for each place, so that one outlier of a rare operation does not look like its mean.
+/// Good spans that are assumed for each place, so that one outlier of a rare operation does not
+/// look like its mean.
 const ASSUMED_SPANS: u64 = 2;
 
 /// A place: an operation, and the service that it calls if it is the client's side of a call.
@@ -36,7 +40,8 @@ pub(crate) enum Role {
     Timed,
     /// It is bad because it failed.
     Failure,
-    /// It has one of the usual errors. Its time says nothing either: such an error can be a timeout.
+    /// It has one of the usual errors. Its time says nothing either: such an error can be a
+    /// timeout.
     Ignored,
 }
 
@@ -90,7 +95,10 @@ impl<'a> Places<'a> {
     pub(crate) fn new(spans: &'a [Span], parents: &[Option<u32>]) -> Places<'a> {
         let mut positions: BTreeMap<OperationAndCallee, Vec<usize>> = BTreeMap::new();
         for (at, callee) in callees(spans, parents).into_iter().enumerate() {
-            positions.entry(OperationAndCallee { operation: spans[at].place, callee }).or_default().push(at);
+            positions
+                .entry(OperationAndCallee { operation: spans[at].place, callee })
+                .or_default()
+                .push(at);
         }
         for all in positions.values_mut() {
             all.sort_unstable_by_key(|at| spans[*at].start_ns);
@@ -109,10 +117,18 @@ impl<'a> Places<'a> {
         &all[before(time.start)..before(time.end.max(time.start))]
     }
 
-    /// The trouble of each place that has a bad span in `time`, compared with the spans that end before `healthy_end`.
-    /// `roles` has an entry for each span.
-    pub(crate) fn troubles(&self, healthy_end: u64, time: &Range<u64>, roles: &[Role]) -> Vec<Trouble> {
-        self.positions.keys().filter_map(|place| self.trouble(*place, healthy_end, time, roles)).collect()
+    /// The trouble of each place that has a bad span in `time`, compared with the spans that end
+    /// before `healthy_end`. `roles` has an entry for each span.
+    pub(crate) fn troubles(
+        &self,
+        healthy_end: u64,
+        time: &Range<u64>,
+        roles: &[Role],
+    ) -> Vec<Trouble> {
+        self.positions
+            .keys()
+            .filter_map(|place| self.trouble(*place, healthy_end, time, roles))
+            .collect()
     }
 
     fn trouble(
@@ -122,7 +138,8 @@ impl<'a> Places<'a> {
         time: &Range<u64>,
         roles: &[Role],
     ) -> Option<Trouble> {
-        let is_healthy = |at: &&usize| self.spans[**at].end_ns() < healthy_end && !self.spans[**at].is_error;
+        let is_healthy =
+            |at: &&usize| self.spans[**at].end_ns() < healthy_end && !self.spans[**at].is_error;
         let healthy = self.during(place, &(0..healthy_end)).iter().filter(is_healthy);
         let baseline = Baseline::of(healthy.map(|at| self.own_ns[*at]).collect());
         let evidence = |at: &usize| match &baseline {
@@ -146,14 +163,16 @@ impl<'a> Places<'a> {
             let delay_ns = self.own_ns[*at].saturating_sub(usual_ns);
             if roles[*at] == Role::Failure { delay_ns.max(FAILURE_NS) } else { delay_ns }
         };
-        let rise_ns =
-            bad.iter().map(added_ns).fold(0, u64::saturating_add) / (all.len() as u64 + ASSUMED_SPANS);
-        let time = self.spans[*bad.first()?].start_ns..self.spans[*bad.last()?].start_ns.saturating_add(1);
+        let rise_ns = bad.iter().map(added_ns).fold(0, u64::saturating_add)
+            / (all.len() as u64 + ASSUMED_SPANS);
+        let time =
+            self.spans[*bad.first()?].start_ns..self.spans[*bad.last()?].start_ns.saturating_add(1);
         Some(Trouble { place, time, bad, evidence: sum, rise_ns, usual_ns })
     }
 }
 
-/// The consecutive values with the highest sum, and this sum (Kadane's algorithm). `None` if no value is positive.
+/// The consecutive values with the highest sum, and this sum (Kadane's algorithm). `None` if no
+/// value is positive.
 pub(crate) fn best_run(values: impl Iterator<Item = f64>) -> Option<(Range<usize>, f64)> {
     let mut best: Option<(Range<usize>, f64)> = None;
     let mut first = 0;
@@ -186,8 +205,11 @@ fn own_ns(spans: &[Span], parents: &[Option<u32>]) -> Vec<u64> {
         let Some(parent) = parents[at].map(|parent| parent as usize) else { continue };
         cover(parent, span);
         let sibling = last_children[parent].map(|sibling| sibling as usize);
-        // Asynchronous code often records a call beside the span that waits for it, and not below it.
-        if let Some(sibling) = sibling.filter(|sibling| spans[*sibling].place.service == span.place.service) {
+        // Asynchronous code often records a call beside the span that waits for it, and not below
+        // it.
+        if let Some(sibling) =
+            sibling.filter(|sibling| spans[*sibling].place.service == span.place.service)
+        {
             cover(sibling, span);
         }
         if sibling.is_none_or(|sibling| spans[sibling].end_ns() < span.end_ns()) {
@@ -197,8 +219,9 @@ fn own_ns(spans: &[Span], parents: &[Option<u32>]) -> Vec<u64> {
     own_ns
 }
 
-/// For each span that is the client's side of a call, the service that it calls. Not all traces have the kind of a
-/// span, so the shape decides: its parent is in the same service, and its only child is in another one.
+/// For each span that is the client's side of a call, the service that it calls. Not all traces
+/// have the kind of a span, so the shape decides: its parent is in the same service, and its only
+/// child is in another one.
 fn callees(spans: &[Span], parents: &[Option<u32>]) -> Vec<Option<Name>> {
     let service = |at: u32| spans[at as usize].place.service;
     let mut callees = vec![None; spans.len()];
@@ -206,7 +229,8 @@ fn callees(spans: &[Span], parents: &[Option<u32>]) -> Vec<Option<Name>> {
     for (span, parent) in spans.iter().zip(parents) {
         let Some(caller) = *parent else { continue };
         let is_first = !std::mem::replace(&mut has_child[caller as usize], true);
-        let is_inner = parents[caller as usize].is_some_and(|outer| service(outer) == service(caller));
+        let is_inner =
+            parents[caller as usize].is_some_and(|outer| service(outer) == service(caller));
         let is_call = is_first && is_inner && span.place.service != service(caller);
         callees[caller as usize] = is_call.then_some(span.place.service);
     }

@@ -1,7 +1,7 @@
 //! Reads files on all processors.
 //!
-//! **Idea.** Collectors write one document on each line. So a file is cut into blocks of whole lines, which threads
-//! parse at the same time. A file with a single document is parsed by one.
+//! **Idea.** Collectors write one document on each line. So a file is cut into blocks of whole
+//! lines, which threads parse at the same time. A file with a single document is parsed by one.
 
 use crate::formats::ReadError;
 use crate::span::Spans;
@@ -37,7 +37,11 @@ impl Spans {
         }
         let is_zipkin = first == b'[';
         let mut line = Vec::new();
-        reader.by_ref().take(LINE_LEN_MAX_BYTES).read_until(b'\n', &mut line).map_err(ReadError::File)?;
+        reader
+            .by_ref()
+            .take(LINE_LEN_MAX_BYTES)
+            .read_until(b'\n', &mut line)
+            .map_err(ReadError::File)?;
         let is_document = serde_json::from_slice::<serde::de::IgnoredAny>(&line).is_ok();
         if !is_document {
             return self.read_documents(IoRead::new(line.chain(reader)), is_zipkin);
@@ -75,7 +79,8 @@ impl Spans {
                 };
             };
             drop(blocks);
-            let parsed = workers.into_iter().map(|worker| worker.join().expect("parsing does not panic"));
+            let parsed =
+                workers.into_iter().map(|worker| worker.join().expect("parsing does not panic"));
             parsed.fold(end, |result, (spans, parsed)| {
                 self.append(spans);
                 result.and(parsed)

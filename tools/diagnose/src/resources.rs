@@ -1,4 +1,5 @@
-//! The metrics that show whether a resource is saturated, under the names that the usual exporters give them.
+//! The metrics that show whether a resource is saturated, under the names that the usual exporters
+//! give them.
 
 use Measure::{Busy, Free, Growth, Idle, Share, TimeSpent};
 use ResourceKind::{Cpu, Gc, Memory, Pool, Queue};
@@ -51,7 +52,8 @@ pub(crate) enum Measure {
     Share { of: &'static str, full: f64 },
     /// It is the part of another metric that is still free.
     Free { of: &'static str },
-    /// It is the part of the time that goes to overhead. It is far above the usual one, and at least `least`.
+    /// It is the part of the time that goes to overhead. It is far above the usual one, and at
+    /// least `least`.
     TimeSpent { least: f64 },
     /// The capacity is unknown. The value is far above the usual one, and at least `least`.
     Growth { least: f64 },
@@ -153,9 +155,13 @@ pub(crate) fn is_irrelevant(name: &str, labels: &Labels) -> bool {
         "node_cpu_seconds_total" => labels.get("mode").is_some_and(|mode| mode != "idle"),
         // The pools for young objects fill up before every collection.
         _ if name.starts_with("jvm_memory_") => {
-            let is_young =
-                |pool: &String| ["Eden", "Survivor", "Young"].iter().any(|word| pool.contains(word));
-            ["id", "jvm_memory_pool_name"].iter().filter_map(|label| labels.get(*label)).any(is_young)
+            let is_young = |pool: &String| {
+                ["Eden", "Survivor", "Young"].iter().any(|word| pool.contains(word))
+            };
+            ["id", "jvm_memory_pool_name"]
+                .iter()
+                .filter_map(|label| labels.get(*label))
+                .any(is_young)
         }
         _ => false,
     }

@@ -1,9 +1,10 @@
 //! Finds the resources that became saturated during an incident.
 //!
-//! **Problem.** Traces show where requests wait, but not for what. Metrics show many full resources, and most of them
-//! are consequences. **Idea.** Compare the time when a resource became saturated with the time when the trouble began.
-//! **Invariant.** A resource that was also saturated in healthy times is no evidence. The order of two events is stated
-//! only if a sample lies between them.
+//! **Problem.** Traces show where requests wait, but not for what. Metrics show many full
+//! resources, and most of them are consequences. **Idea.** Compare the time when a resource became
+//! saturated with the time when the trouble began.
+//! **Invariant.** A resource that was also saturated in healthy times is no evidence. The order of
+//! two events is stated only if a sample lies between them.
 
 use crate::metrics::{Metrics, Series};
 use crate::resources::Labels;
@@ -39,8 +40,8 @@ pub struct Saturation {
     /// The first sample that shows it, in seconds since the first span.
     pub since_s: f64,
     pub onset: Onset,
-    /// Whether the values are parts of a capacity or of the time, from 0 to 1. Otherwise, they are cores, lengths,
-    /// bytes, or collections per second.
+    /// Whether the values are parts of a capacity or of the time, from 0 to 1. Otherwise, they are
+    /// cores, lengths, bytes, or collections per second.
     pub is_share: bool,
     /// The median before the incident, and the highest value while it was saturated.
     pub usual: f64,
@@ -48,7 +49,8 @@ pub struct Saturation {
 }
 
 impl Saturation {
-    /// More memory and more collections often do no harm. Only a known limit, or lost time, shows that they do.
+    /// More memory and more collections often do no harm. Only a known limit, or lost time, shows
+    /// that they do.
     fn is_weak_evidence(&self) -> bool {
         matches!(self.kind, ResourceKind::Memory | ResourceKind::Gc) && !self.is_share
     }
@@ -62,9 +64,13 @@ pub(crate) struct Times {
     pub(crate) trouble: u64,
 }
 
-/// The saturated resources, the earliest first. Also returns how many resources have samples before the incident and in
-/// it.
-pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Vec<Saturation>, usize) {
+/// The saturated resources, the earliest first. Also returns how many resources have samples before
+/// the incident and in it.
+pub(crate) fn find(
+    metrics: &Metrics,
+    times: &Times,
+    services: &[String],
+) -> (Vec<Saturation>, usize) {
     let mut found = Vec::new();
     let mut compared = BTreeSet::new();
     for &(kind, name, measure) in RESOURCES {
@@ -84,14 +90,17 @@ pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Ve
             let full = match measure {
                 Measure::Busy | Measure::Idle | Measure::Free { .. } => FULL,
                 Measure::Share { full, .. } => full,
-                Measure::Growth { least } | Measure::TimeSpent { least } => least.max(usual * GROWTH_FACTOR),
+                Measure::Growth { least } | Measure::TimeSpent { least } => {
+                    least.max(usual * GROWTH_FACTOR)
+                }
             };
             let Some((began, peak)) =
                 saturated(&series, full, times, is_counter(name)).filter(|_| usual < full)
             else {
                 continue;
             };
-            let shown: Vec<String> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+            let shown: Vec<String> =
+                labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
             let mut named = SERVICE_LABELS.iter().filter_map(|name| labels.get(*name));
             found.push(Saturation {
                 kind,
@@ -109,33 +118,48 @@ pub(crate) fn find(metrics: &Metrics, times: &Times, services: &[String]) -> (Ve
             });
         }
     }
-    found.sort_by(|left, right| left.onset.cmp(&right.onset).then(left.since_s.total_cmp(&right.since_s)));
+    found.sort_by(|left, right| {
+        left.onset.cmp(&right.onset).then(left.since_s.total_cmp(&right.since_s))
+    });
     (found, compared.len())
 }
 
-/// The resource that explains the trouble in the service `origin`, if one does. Its own resources come first, then
-/// those that no service has for itself, such as a machine or a database. Weak evidence counts only if there is
-/// no other.
-pub(crate) fn bottleneck<'a>(all: &'a [Saturation], origin: Option<&str>) -> Option<&'a Saturation> {
+/// The resource that explains the trouble in the service `origin`, if one does. Its own resources
+/// come first, then those that no service has for itself, such as a machine or a database. Weak
+/// evidence counts only if there is no other.
+pub(crate) fn bottleneck<'a>(
+    all: &'a [Saturation],
+    origin: Option<&str>,
+) -> Option<&'a Saturation> {
     let is_own = |found: &Saturation| origin.is_none() || found.service.as_deref() == origin;
     let early = all.iter().filter(|found| found.onset != Onset::After);
     let candidates = early.filter(|found| is_own(found) || found.service.is_none());
     candidates.min_by_key(|found| (found.is_weak_evidence(), !is_own(found)))
 }
 
-/// The first run of values from `full` on that reaches into the incident: between which times it began, and its highest
-/// value.
-fn saturated(series: &Series, full: f64, times: &Times, is_rate: bool) -> Option<(Range<u64>, f64)> {
+/// The first run of values from `full` on that reaches into the incident: between which times it
+/// began, and its highest value.
+fn saturated(
+    series: &Series,
+    full: f64,
+    times: &Times,
+    is_rate: bool,
+) -> Option<(Range<u64>, f64)> {
     let samples: Vec<(u64, f64)> = series.iter().map(|(at, value)| (*at, *value)).collect();
     // One sample can be a coincidence, but a short incident has no more.
     let len_min = series.range(times.incident.clone()).count().min(2);
     let mut first: usize = 0;
     for run in samples.chunk_by(|left, right| (left.1 >= full) == (right.1 >= full)) {
-        let overlaps = run[0].0 < times.incident.end && run[run.len() - 1].0 >= times.incident.start;
+        let overlaps =
+            run[0].0 < times.incident.end && run[run.len() - 1].0 >= times.incident.start;
         if run[0].1 >= full && run.len() >= len_min && overlaps {
             // A rate is a mean, so the last low one may already contain the beginning.
-            let earliest = first.checked_sub(1 + usize::from(is_rate)).map_or(0, |at| samples[at].0);
-            return Some((earliest..run[0].0, run.iter().map(|(_, value)| *value).fold(0.0, f64::max)));
+            let earliest =
+                first.checked_sub(1 + usize::from(is_rate)).map_or(0, |at| samples[at].0);
+            return Some((
+                earliest..run[0].0,
+                run.iter().map(|(_, value)| *value).fold(0.0, f64::max),
+            ));
         }
         first += run.len();
     }
@@ -143,7 +167,12 @@ fn saturated(series: &Series, full: f64, times: &Times, is_rate: bool) -> Option
 }
 
 /// How much of each resource of this metric is in use.
-fn levels(metrics: &Metrics, kind: ResourceKind, name: &str, measure: Measure) -> BTreeMap<Labels, Series> {
+fn levels(
+    metrics: &Metrics,
+    kind: ResourceKind,
+    name: &str,
+    measure: Measure,
+) -> BTreeMap<Labels, Series> {
     let mut all = totals(metrics, kind, name, matches!(measure, Measure::Idle));
     if let Some(of) = measure.capacity() {
         let capacities = totals(metrics, kind, of, false);
@@ -152,7 +181,8 @@ fn levels(metrics: &Metrics, kind: ResourceKind, name: &str, measure: Measure) -
             let is_shared = |(fewer, _): &(&Labels, &Series)| {
                 fewer.iter().all(|(name, value)| labels.get(name) == Some(value))
             };
-            let capacity = capacities.get_key_value(labels).or_else(|| capacities.iter().find(is_shared));
+            let capacity =
+                capacities.get_key_value(labels).or_else(|| capacities.iter().find(is_shared));
             series.retain(|at, value| {
                 let latest = capacity.and_then(|(_, capacity)| capacity.range(..=*at).next_back());
                 // 0 and -1 mean that there is no limit.
@@ -168,9 +198,14 @@ fn levels(metrics: &Metrics, kind: ResourceKind, name: &str, measure: Measure) -
     all
 }
 
-/// The values of a metric, or the rates of a counter, with the parts of each resource added. With `is_idle`, it is the
-/// mean time in which the parts are not idle.
-fn totals(metrics: &Metrics, kind: ResourceKind, name: &str, is_idle: bool) -> BTreeMap<Labels, Series> {
+/// The values of a metric, or the rates of a counter, with the parts of each resource added. With
+/// `is_idle`, it is the mean time in which the parts are not idle.
+fn totals(
+    metrics: &Metrics,
+    kind: ResourceKind,
+    name: &str,
+    is_idle: bool,
+) -> BTreeMap<Labels, Series> {
     let mut sums: BTreeMap<Labels, BTreeMap<u64, (f64, f64)>> = BTreeMap::new();
     for (labels, series) in metrics.all.get(name).into_iter().flatten() {
         let mut labels = labels.clone();
@@ -192,7 +227,8 @@ fn totals(metrics: &Metrics, kind: ResourceKind, name: &str, is_idle: bool) -> B
             add(*to, (new - old) * 1e3 / (to - from) as f64);
         }
     }
-    let total = |(at, (sum, count)): (u64, (f64, f64))| (at, if is_idle { 1.0 - sum / count } else { sum });
+    let total =
+        |(at, (sum, count)): (u64, (f64, f64))| (at, if is_idle { 1.0 - sum / count } else { sum });
     sums.into_iter().map(|(labels, sums)| (labels, sums.into_iter().map(total).collect())).collect()
 }
 
@@ -211,7 +247,11 @@ mod tests {
             ("0001000", None),
         ] {
             let series = (0..).zip(values.bytes().map(|digit| f64::from(digit - b'0'))).collect();
-            assert_eq!(saturated(&series, 1.0, &times, false).map(|(began, _)| began), expect, "{values}");
+            assert_eq!(
+                saturated(&series, 1.0, &times, false).map(|(began, _)| began),
+                expect,
+                "{values}"
+            );
         }
     }
 }

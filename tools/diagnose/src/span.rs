@@ -77,8 +77,8 @@ pub struct Received<'a> {
     pub is_error: bool,
 }
 
-/// Spans that were read. They need 80 bytes each. If there are too many, only a part of the traces is kept, chosen by
-/// their ids, so that these stay complete.
+/// Spans that were read. They need 80 bytes each. If there are too many, only a part of the traces
+/// is kept, chosen by their ids, so that these stay complete.
 #[derive(Debug)]
 pub struct Spans {
     pub(crate) names: Names,
@@ -131,7 +131,8 @@ impl Spans {
 
     /// Adds a span.
     pub fn receive(&mut self, received: Received<'_>) {
-        let Received { trace, id, parent, service, name, start_ns, duration_ns, is_error } = received;
+        let Received { trace, id, parent, service, name, start_ns, duration_ns, is_error } =
+            received;
         let place = self.place(service, name);
         self.add(Span { trace, id, parent, place, start_ns, duration_ns, is_error });
     }
@@ -146,7 +147,8 @@ impl Spans {
 
     /// Adds everything that another reader has read.
     pub(crate) fn append(&mut self, other: Spans) {
-        let numbers: Vec<Name> = other.names.all.iter().map(|name| self.names.number(name)).collect();
+        let numbers: Vec<Name> =
+            other.names.all.iter().map(|name| self.names.number(name)).collect();
         self.read += other.read;
         if other.halvings > self.halvings {
             self.keep_one_of(other.halvings);
@@ -176,7 +178,10 @@ impl Spans {
     }
 
     pub(crate) fn place(&mut self, service: &str, operation: &str) -> ServiceOperation {
-        ServiceOperation { service: self.names.number(service), operation: self.names.number(operation) }
+        ServiceOperation {
+            service: self.names.number(service),
+            operation: self.names.number(operation),
+        }
     }
 
     /// As `service: operation`.
@@ -216,14 +221,30 @@ mod tests {
         spans.place("a", "x");
         for number in 0..20_000 {
             let trace = u128::from(number / 4_u64);
-            let span =
-                Span { trace, id: number, parent: 0, place, start_ns: 0, duration_ns: 0, is_error: false };
+            let span = Span {
+                trace,
+                id: number,
+                parent: 0,
+                place,
+                start_ns: 0,
+                duration_ns: 0,
+                is_error: false,
+            };
             other.add(span);
         }
         spans.append(other);
         let kept = spans.all.len();
-        assert!((300..=1_000).contains(&kept) && spans.one_of() >= 20, "{kept} of {}", spans.one_of());
-        assert!(spans.all.chunk_by(|left, right| left.trace == right.trace).all(|trace| trace.len() == 4));
+        assert!(
+            (300..=1_000).contains(&kept) && spans.one_of() >= 20,
+            "{kept} of {}",
+            spans.one_of()
+        );
+        assert!(
+            spans
+                .all
+                .chunk_by(|left, right| left.trace == right.trace)
+                .all(|trace| trace.len() == 4)
+        );
         assert_eq!((spans.name(spans.all[0].place).as_str(), spans.read_count()), ("b: x", 20_000));
     }
 }

@@ -85,7 +85,8 @@ impl AccessLog {
             }
             AccessLog::Combined(file) => {
                 let line = entry.combined(SystemTime::now());
-                let written = file.lock().unwrap_or_else(PoisonError::into_inner).write(line.as_bytes());
+                let written =
+                    file.lock().unwrap_or_else(PoisonError::into_inner).write(line.as_bytes());
                 if let Err(error) = written {
                     tracing::warn!(%error, "a request cannot be logged");
                 }
@@ -112,7 +113,10 @@ impl Entry {
             log,
             client: String::from_utf8_lossy(origin.client(headers)).into_owned(),
             method: request.method().to_string(),
-            target: request.uri().path_and_query().map_or_else(|| "*".to_owned(), ToString::to_string),
+            target: request
+                .uri()
+                .path_and_query()
+                .map_or_else(|| "*".to_owned(), ToString::to_string),
             version: match request.version() {
                 http::Version::HTTP_2 => "HTTP/2.0",
                 http::Version::HTTP_10 => "HTTP/1.0",
@@ -147,7 +151,9 @@ impl Drop for Entry {
 }
 
 fn text(headers: &HeaderMap, name: &HeaderName) -> String {
-    headers.get(name).map_or_else(String::new, |value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+    headers
+        .get(name)
+        .map_or_else(String::new, |value| String::from_utf8_lossy(value.as_bytes()).into_owned())
 }
 
 /// A text between quotes, as nginx writes it.
@@ -192,8 +198,13 @@ mod tests {
         let path = dir.path().join("access.log");
         let log = Arc::new(AccessLog::combined(&path).expect("it can be written"));
         let request = Request::get("/a?b=%20").header("user-agent", "\"me\"");
-        let request = request.header("x-forwarded-for", "10.9.9.9, 10.0.0.1").body(()).expect("valid");
-        let origin = Origin { address: HeaderValue::from_static("10.0.0.2"), has_tls: false, is_proxy: true };
+        let request =
+            request.header("x-forwarded-for", "10.9.9.9, 10.0.0.1").body(()).expect("valid");
+        let origin = Origin {
+            address: HeaderValue::from_static("10.0.0.2"),
+            has_tls: false,
+            is_proxy: true,
+        };
         let mut entry = Entry::new(log, &request, &origin);
         entry.status = StatusCode::NOT_FOUND;
         entry.sent_len_bytes = 12;

@@ -10,10 +10,15 @@ use std::sync::atomic::Ordering;
 /// Handles a request on the port for operators.
 pub(crate) fn respond(table: &Table, request: &Request) -> Response {
     match (request.method(), request.uri().path()) {
-        (&Method::GET, "/v1/gateway") => response(StatusCode::OK, JSON, format!("{:#}\n", state(table))),
+        (&Method::GET, "/v1/gateway") => {
+            response(StatusCode::OK, JSON, format!("{:#}\n", state(table)))
+        }
         (&Method::GET, "/metrics") => metrics(table).into_response(),
         (&Method::GET, "/health") => text_response(StatusCode::OK, "ok\n"),
-        _ => text_response(StatusCode::NOT_FOUND, "there are GET /v1/gateway, /metrics and /health\n"),
+        _ => text_response(
+            StatusCode::NOT_FOUND,
+            "there are GET /v1/gateway, /metrics and /health\n",
+        ),
     }
 }
 
@@ -113,11 +118,17 @@ fn hosts(text: &mut MetricsText, table: &Table) {
             }
         }
     };
-    family("quorate_gateway_in_flight", "Requests without a response.", |host| Some(host.in_flight.into()));
-    family("quorate_gateway_limit", "How many requests may be in flight.", |host| host.limit.map(Into::into));
-    family("quorate_gateway_breaker_closed", "Whether the circuit breaker lets all requests pass.", |host| {
-        host.breaker.map(|state| u64::from(state == BreakerState::Closed))
+    family("quorate_gateway_in_flight", "Requests without a response.", |host| {
+        Some(host.in_flight.into())
     });
+    family("quorate_gateway_limit", "How many requests may be in flight.", |host| {
+        host.limit.map(Into::into)
+    });
+    family(
+        "quorate_gateway_breaker_closed",
+        "Whether the circuit breaker lets all requests pass.",
+        |host| host.breaker.map(|state| u64::from(state == BreakerState::Closed)),
+    );
     family(
         "quorate_gateway_blocked_paths",
         "Paths and URLs that their own circuit breakers block.",

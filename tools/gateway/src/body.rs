@@ -11,8 +11,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-/// Bodies up to this size are read before they are sent, so that a request can be repeated and a slow client does not
-/// keep an upstream waiting.
+/// Bodies up to this size are read before they are sent, so that a request can be repeated and a
+/// slow client does not keep an upstream waiting.
 const BUFFERED_LEN_BYTES: u64 = 64 << 10;
 /// A body must continue within this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,8 +21,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) enum Body {
     Whole(Option<Bytes>),
     Streamed(Streamed),
-    /// A stream that the attempts of a request share. The first one that reads takes it, so one without a connection
-    /// leaves it to the next.
+    /// A stream that the attempts of a request share. The first one that reads takes it, so one
+    /// without a connection leaves it to the next.
     Shared(Arc<Mutex<Option<Streamed>>>),
 }
 
@@ -70,8 +70,9 @@ impl Body {
 
     /// Whether the body is known to be small, so that it should be read before it is sent.
     pub(crate) fn is_small_stream(&self) -> bool {
-        let is_small =
-            |body: &Streamed| body.incoming.size_hint().upper().is_some_and(|len| len <= BUFFERED_LEN_BYTES);
+        let is_small = |body: &Streamed| {
+            body.incoming.size_hint().upper().is_some_and(|len| len <= BUFFERED_LEN_BYTES)
+        };
         matches!(self, Body::Streamed(body) if is_small(body))
     }
 
@@ -80,11 +81,15 @@ impl Body {
     /// # Errors
     /// If the client does not send all of it.
     pub(crate) async fn read(self) -> Result<Body, BodyError> {
-        let whole = timeout(IDLE_TIMEOUT, Limited::new(self, BUFFERED_LEN_BYTES as usize).collect()).await;
-        Ok(Body::Whole(Some(whole.map_err(|_| BodyError::Idle)?.map_err(BodyError::Incomplete)?.to_bytes())))
+        let whole =
+            timeout(IDLE_TIMEOUT, Limited::new(self, BUFFERED_LEN_BYTES as usize).collect()).await;
+        Ok(Body::Whole(Some(
+            whole.map_err(|_| BodyError::Idle)?.map_err(BodyError::Incomplete)?.to_bytes(),
+        )))
     }
 
-    /// Prepares the body of a request for several attempts. Returns its progress, if it is streamed.
+    /// Prepares the body of a request for several attempts. Returns its progress, if it is
+    /// streamed.
     pub(crate) fn share(&mut self) -> Option<Arc<Upload>> {
         let Body::Streamed(body) = self else { return None };
         let upload = body.upload.insert(Arc::default()).clone();
@@ -113,11 +118,15 @@ impl Body {
 
 impl Streamed {
     /// The next frame, or an error if it does not come in time.
-    fn poll_in_time(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_in_time(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if self.left_len_bytes == Some(0) {
             return Poll::Ready(None);
         }
-        let mut frame = Pin::new(&mut self.incoming).poll_frame(context).map_err(BodyError::Connection);
+        let mut frame =
+            Pin::new(&mut self.incoming).poll_frame(context).map_err(BodyError::Connection);
         if let (Some(left), Poll::Ready(Some(Ok(frame)))) = (&mut self.left_len_bytes, &mut frame)
             && let Some(data) = frame.data_mut()
         {
@@ -180,7 +189,9 @@ impl HttpBody for Body {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Body::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Body::Whole(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
+            }
             Body::Shared(shared) => {
                 shared.hold().as_ref().map(|body| body.incoming.size_hint()).unwrap_or_default()
             }

@@ -19,18 +19,21 @@ const WEBSOCKET_IDLE_S: NonZeroU32 = NonZeroU32::new(600).expect("not zero");
 pub struct Config {
     /// The address for clients.
     pub listen: SocketAddr,
-    /// The address for state and metrics. Anybody who reaches it can read them, so it is not the one for clients.
+    /// The address for state and metrics. Anybody who reaches it can read them, so it is not the
+    /// one for clients.
     pub admin: Option<SocketAddr>,
     /// Clients use HTTPS. Changed certificates take effect by themselves.
     pub tls: Option<TlsConfig>,
-    /// All clients are proxies, such as a load balancer, which say who sends a request and whether it used TLS
-    /// (`X-Forwarded-…`). Otherwise, these headers are removed, because anybody can send them.
+    /// All clients are proxies, such as a load balancer, which say who sends a request and whether
+    /// it used TLS (`X-Forwarded-…`). Otherwise, these headers are removed, because anybody can
+    /// send them.
     #[serde(default)]
     pub behind_proxy: bool,
     /// How many connections may have requests. As many again may be open without one.
     #[serde(default = "connections_max")]
     pub connections_max: usize,
-    /// A WebSocket connection is closed after this time without a message. It counts towards `connections_max`.
+    /// A WebSocket connection is closed after this time without a message. It counts towards
+    /// `connections_max`.
     #[serde(default = "websocket_idle_s")]
     pub websocket_idle_s: NonZeroU32,
     /// Logs a line for each request: `true`, or the path of a file in the format of nginx.
@@ -116,7 +119,8 @@ pub struct StoreConfig {
     #[serde(default, deserialize_with = "switch")]
     pub tls: Option<ClientTlsConfig>,
     pub user: Option<String>,
-    /// Contains the password of `user`. Errors quote the configuration, so it must contain no secret.
+    /// Contains the password of `user`. Errors quote the configuration, so it must contain no
+    /// secret.
     pub password_file: Option<PathBuf>,
 }
 
@@ -132,14 +136,15 @@ pub struct UpstreamConfig {
     /// The hosts use TLS: `true`, or a table with files.
     #[serde(default, deserialize_with = "switch")]
     pub tls: Option<ClientTlsConfig>,
-    /// A path that is requested from each host every second. A host that does not respond with a status from 200 to 399
-    /// gets no requests, unless most hosts fail.
+    /// A path that is requested from each host every second. A host that does not respond with a
+    /// status from 200 to 399 gets no requests, unless most hosts fail.
     pub health: Option<String>,
     #[serde(default)]
     pub policy: Policy,
 }
 
-/// Which requests go to which upstream. The most specific route counts: first by host, then by the length of the path.
+/// Which requests go to which upstream. The most specific route counts: first by host, then by the
+/// length of the path.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RouteConfig {
@@ -193,7 +198,8 @@ pub struct RateLimitConfig {
     pub strict: bool,
 }
 
-/// The key of a rule, and the header that contains the value. Without a header, the value is the client's address.
+/// The key of a rule, and the header that contains the value. Without a header, the value is the
+/// client's address.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DescriptorConfig {
@@ -266,7 +272,13 @@ impl Config {
     #[must_use]
     pub fn needs_restart(&self, started: &Config) -> bool {
         let fixed = |config: &Config| {
-            (config.listen, config.admin, config.tls.clone(), config.connections_max, config.behind_proxy)
+            (
+                config.listen,
+                config.admin,
+                config.tls.clone(),
+                config.connections_max,
+                config.behind_proxy,
+            )
         };
         fixed(self) != fixed(started)
     }
@@ -292,13 +304,15 @@ impl Config {
                 let upstream = route.upstream.clone();
                 return Err(ConfigError::UnknownUpstream { path, upstream });
             }
-            if config.store.is_none() && (route.rate_limit.is_some() || route.idempotency.is_some()) {
+            if config.store.is_none() && (route.rate_limit.is_some() || route.idempotency.is_some())
+            {
                 return Err(ConfigError::NoStore(route.path.clone()));
             }
             if route.admit_percent > 100 {
                 return Err(ConfigError::Percent(route.path.clone()));
             }
-            let is_same = |other: &RouteConfig| other.host == route.host && other.path == route.path;
+            let is_same =
+                |other: &RouteConfig| other.host == route.host && other.path == route.path;
             if config.routes[..place].iter().any(is_same) {
                 return Err(ConfigError::SameRoute(route.path.clone()));
             }
@@ -335,8 +349,12 @@ mod tests {
     fn mistakes_are_named() {
         let check = |rest: &str, expect: &str| {
             let text = format!("listen = \"127.0.0.1:0\"\n{rest}");
-            let verdict = Config::parse(&text).err().map(|error| error.to_string()).unwrap_or_default();
-            assert!(verdict.contains(expect) && verdict.is_empty() == expect.is_empty(), "{rest}: {verdict}");
+            let verdict =
+                Config::parse(&text).err().map(|error| error.to_string()).unwrap_or_default();
+            assert!(
+                verdict.contains(expect) && verdict.is_empty() == expect.is_empty(),
+                "{rest}: {verdict}"
+            );
         };
         let good = "upstream.a.hosts = [\"127.0.0.1:1\"]\n[[route]]\nupstream = \"a\"\n";
         check(good, "");
@@ -345,7 +363,10 @@ mod tests {
         check(&good.replace("upstream = \"a\"", "upstream = \"b\""), "`b`, which is not declared");
         check(&good.replace("127.0.0.1:1", "127.0.0.1"), "is not `host:port`");
         check(&good.replace("\"127.0.0.1:1\"", ""), "has no hosts");
-        check(&good.replace("upstream = \"a\"", "upstream = \"a\"\npath = \"x\""), "must begin with `/`");
+        check(
+            &good.replace("upstream = \"a\"", "upstream = \"a\"\npath = \"x\""),
+            "must begin with `/`",
+        );
         check(&format!("upstream.a.health = \"x\"\n{good}"), "must begin with `/`");
         check(
             &format!("upstream.a.policy.attempt_timeout_ms = 0\n{good}"),

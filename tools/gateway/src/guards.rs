@@ -1,4 +1,5 @@
-//! What happens to a request before it is sent: it may be repeated, over a limit, or equal to one in flight.
+//! What happens to a request before it is sent: it may be repeated, over a limit, or equal to one
+//! in flight.
 
 use crate::access_log::Entry;
 use crate::body::Body;
@@ -28,17 +29,25 @@ use tower_service::Service;
 const SHARED_LEN_MAX_BYTES: u64 = 1 << 20;
 /// When a client may try a closed route again.
 const CLOSED_RETRY: Duration = Duration::from_secs(29);
-/// These differ between equal requests. They are not sent, so that no client decides what others get.
-const NOT_SHARED: [&str; 6] =
-    ["traceparent", "tracestate", "x-request-id", "x-forwarded-for", "request-timeout-ms", "grpc-timeout"];
+/// These differ between equal requests. They are not sent, so that no client decides what others
+/// get.
+const NOT_SHARED: [&str; 6] = [
+    "traceparent",
+    "tracestate",
+    "x-request-id",
+    "x-forwarded-for",
+    "request-timeout-ms",
+    "grpc-timeout",
+];
 
-/// Handles a request from `client`. Errors are responses, too. Also returns the entry in the access log and the span,
-/// which end with the response.
+/// Handles a request from `client`. Errors are responses, too. Also returns the entry in the access
+/// log and the span, which end with the response.
 pub(crate) async fn respond(
     client: &Client,
     mut request: Box<Request<Body>>,
 ) -> (Response<Body>, Option<Box<Entry>>, Option<Box<OpenSpan>>) {
-    let mut span = client.proxy.tracer.as_ref().and_then(|tracer| trace::open_request(tracer, &mut request));
+    let mut span =
+        client.proxy.tracer.as_ref().and_then(|tracer| trace::open_request(tracer, &mut request));
     let log = client.proxy.access_log();
     let mut entry = log.map(|log| Box::new(Entry::new(log, &*request, &client.origin)));
     let response = choose(client, request, entry.as_deref_mut(), span.as_deref_mut()).await;
@@ -78,7 +87,11 @@ async fn choose(
     response
 }
 
-async fn receive(client: &Client, route: &Arc<Route>, mut request: Box<Request<Body>>) -> Response<Body> {
+async fn receive(
+    client: &Client,
+    route: &Arc<Route>,
+    mut request: Box<Request<Body>>,
+) -> Response<Body> {
     if !route.admits(client.origin.client(request.headers())) {
         let text = "this service is closed for a while, or for a part of its clients";
         let status = StatusCode::SERVICE_UNAVAILABLE;
@@ -122,7 +135,8 @@ impl Guarded {
     async fn respond(self, request: Request<Body>) -> Response<Body> {
         let is_once = [Method::POST, Method::PATCH].contains(request.method());
         let once = self.route.once.clone().filter(|_| is_once);
-        let is_required = self.route.config.idempotency.as_ref().is_some_and(|config| config.required);
+        let is_required =
+            self.route.config.idempotency.as_ref().is_some_and(|config| config.required);
         let caller = self.route.config.idempotency.as_ref().map_or("", |config| &config.caller);
         match once.filter(|_| is_required || key_of(request.headers()).is_some()) {
             Some(_) if !request.headers().contains_key(caller) => {
@@ -142,7 +156,8 @@ impl Guarded {
 
     /// Refuses a request that is over a rate limit.
     async fn limit(&self, request: Request<Body>) -> Response<Body> {
-        let Some((limit, store)) = self.route.config.rate_limit.as_ref().zip(self.route.store.as_ref())
+        let Some((limit, store)) =
+            self.route.config.rate_limit.as_ref().zip(self.route.store.as_ref())
         else {
             return self.share(request).await;
         };
@@ -151,7 +166,8 @@ impl Guarded {
         let mut response = match counted {
             Some(counted) if !counted.admitted => {
                 // The refusal adds a second, so that nobody comes too early.
-                let retry_after = Duration::from_secs(counted.retry_s.unwrap_or(1).saturating_sub(1));
+                let retry_after =
+                    Duration::from_secs(counted.retry_s.unwrap_or(1).saturating_sub(1));
                 let status = StatusCode::TOO_MANY_REQUESTS;
                 refused(is_grpc(request.headers()), status, "too many requests", Some(retry_after))
             }

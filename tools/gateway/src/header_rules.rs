@@ -17,7 +17,10 @@ impl HeaderRules {
         let rule = |(name, value): (&String, Option<&String>)| {
             let is_fixed = known(&name.replace('_', "-")).is_some_and(|known| {
                 known.is_hop_by_hop()
-                    || matches!(known, KnownHeader::ContentLength | KnownHeader::Host | KnownHeader::Timeout)
+                    || matches!(
+                        known,
+                        KnownHeader::ContentLength | KnownHeader::Host | KnownHeader::Timeout
+                    )
             });
             let parsed = name.parse::<HeaderName>().ok().filter(|_| !is_fixed);
             let value = value.map(|value| HeaderValue::from_str(value)).transpose().ok();
@@ -29,8 +32,11 @@ impl HeaderRules {
     /// Applies the rules.
     pub(crate) fn apply(&self, headers: &mut HeaderMap) {
         for (name, value) in &self.0 {
-            let changed: Vec<HeaderName> =
-                headers.keys().filter(|found| is_same(found.as_str().as_bytes(), name)).cloned().collect();
+            let changed: Vec<HeaderName> = headers
+                .keys()
+                .filter(|found| is_same(found.as_str().as_bytes(), name))
+                .cloned()
+                .collect();
             changed.iter().for_each(|name| drop(headers.remove(name)));
             value.iter().for_each(|value| drop(headers.insert(name, value.clone())));
         }
@@ -50,7 +56,8 @@ mod tests {
     use http::HeaderMap;
 
     fn rules(set: &[(&str, &str)], remove: &[&str]) -> Result<HeaderRules, String> {
-        let set = set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let set =
+            set.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         HeaderRules::new(&HeaderConfig {
             set,
             remove: remove.iter().map(|name| (*name).to_owned()).collect(),

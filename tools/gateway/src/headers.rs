@@ -22,7 +22,8 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 pub(crate) const PRIORITY: HeaderName = HeaderName::from_static("priority");
 
-/// These describe one connection, and not the message. The first ones of [`KnownHeader`], in the same order.
+/// These describe one connection, and not the message. The first ones of [`KnownHeader`], in the
+/// same order.
 static HOP_BY_HOP: [HeaderName; 9] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -66,18 +67,16 @@ pub(crate) enum KnownHeader {
     Timeout,
 }
 
-/// Which of the known headers a message has. Most have few of them, and looking through all names once costs less than
-/// looking for each one.
+/// Which of the known headers a message has. Most have few of them, and looking through all names
+/// once costs less than looking for each one.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Present(u32);
 
 impl Present {
     pub(crate) fn of(headers: &HeaderMap) -> Present {
-        Present(
-            headers.keys().fold(0, |all, name| {
-                all | known_lowercase(name.as_str().as_bytes()).map_or(0, KnownHeader::bit)
-            }),
-        )
+        Present(headers.keys().fold(0, |all, name| {
+            all | known_lowercase(name.as_str().as_bytes()).map_or(0, KnownHeader::bit)
+        }))
     }
 
     pub(crate) fn has(self, header: KnownHeader) -> bool {
@@ -149,7 +148,8 @@ fn is_claim(name: &[u8]) -> bool {
     const PREFIX: &[u8] = b"x-forwarded";
     match name.first() {
         Some(b'x' | b'X') => {
-            is(name, b"x-real-ip") || name.get(..PREFIX.len()).is_some_and(|start| is(start, PREFIX))
+            is(name, b"x-real-ip")
+                || name.get(..PREFIX.len()).is_some_and(|start| is(start, PREFIX))
         }
         Some(b'f' | b'F') => is(name, b"forwarded"),
         _ => false,
@@ -166,8 +166,8 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// Adds the forwarding headers for the upstream. `present` are the claims of a proxy before the gateway, which
-    /// stay, and `earlier` the addresses that this proxy has named.
+    /// Adds the forwarding headers for the upstream. `present` are the claims of a proxy before the
+    /// gateway, which stay, and `earlier` the addresses that this proxy has named.
     fn introduce(
         &self,
         host: &[u8],
@@ -199,14 +199,16 @@ impl Origin {
         if self.is_proxy {
             return;
         }
-        let is_claim =
-            |name: &&HeaderName| known_lowercase(name.as_str().as_bytes()).is_some_and(KnownHeader::is_claim);
+        let is_claim = |name: &&HeaderName| {
+            known_lowercase(name.as_str().as_bytes()).is_some_and(KnownHeader::is_claim)
+        };
         let claims: Vec<HeaderName> = headers.keys().filter(is_claim).cloned().collect();
         claims.iter().for_each(|name| drop(headers.remove(name)));
     }
 }
 
-/// The address in `X-Forwarded-For` that the last proxy added. Clients can choose the ones before it.
+/// The address in `X-Forwarded-For` that the last proxy added. Clients can choose the ones before
+/// it.
 fn last_address(addresses: &[u8]) -> Option<&[u8]> {
     let last = addresses.rsplit(|byte| *byte == b',').next()?.trim_ascii();
     str::from_utf8(last).ok()?.parse::<IpAddr>().ok().map(|_| last)
@@ -247,8 +249,8 @@ impl Coding {
     }
 }
 
-/// Makes sure that everybody sees the same end of a response. Returns whether it is clear. Equal lengths become one
-/// (RFC 9110, section 8.6).
+/// Makes sure that everybody sees the same end of a response. Returns whether it is clear. Equal
+/// lengths become one (RFC 9110, section 8.6).
 pub(crate) fn end(response: &mut Response<Body>, present: Present) -> bool {
     let mut length = None;
     let mut count = 0;
@@ -294,7 +296,9 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, present: Present) -> Pr
     let reads_trailers =
         present.has(KnownHeader::Te) && headers.get(TE).is_some_and(|value| value == "trailers");
     let has_named = present.has(KnownHeader::Connection) && remove_named(headers);
-    for (_, name) in HOP_BY_HOP.iter().enumerate().filter(|(position, _)| present.0 & 1 << position != 0) {
+    for (_, name) in
+        HOP_BY_HOP.iter().enumerate().filter(|(position, _)| present.0 & 1 << position != 0)
+    {
         headers.remove(name);
     }
     if reads_trailers {
@@ -305,7 +309,8 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, present: Present) -> Pr
 
 /// Removes the headers that `Connection` names. Returns whether there are any.
 fn remove_named(headers: &mut HeaderMap) -> bool {
-    // Some are options, and not headers. `Keep-Alive` is removed anyway. A request without `Host` would be invalid.
+    // Some are options, and not headers. `Keep-Alive` is removed anyway. A request without `Host`
+    // would be invalid.
     let is_skipped =
         |name: &str| ["keep-alive", "close", "host"].iter().any(|it| name.eq_ignore_ascii_case(it));
     let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
@@ -330,12 +335,20 @@ pub(crate) fn forward<B>(request: &mut Request<B>, present: Present, client: &Or
     let host = headers.get(HOST).cloned();
     let earlier: Vec<HeaderValue> = headers.get_all(FORWARDED_FOR).iter().cloned().collect();
     let earlier: Vec<&[u8]> = earlier.iter().map(HeaderValue::as_bytes).collect();
-    client.introduce(host.as_ref().map_or(b"", HeaderValue::as_bytes), present, &earlier, |name, value| {
-        HeaderValue::from_bytes(value).into_iter().for_each(|value| drop(headers.insert(&name, value)));
-    });
+    client.introduce(
+        host.as_ref().map_or(b"", HeaderValue::as_bytes),
+        present,
+        &earlier,
+        |name, value| {
+            HeaderValue::from_bytes(value)
+                .into_iter()
+                .for_each(|value| drop(headers.insert(&name, value)));
+        },
+    );
     // HTTP/2 may split the cookies, HTTP/1.1 may not (RFC 9113, section 8.2.3).
     if present.has(KnownHeader::Cookie) && headers.get_all(COOKIE).iter().nth(1).is_some() {
-        let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
+        let cookies: Vec<&[u8]> =
+            headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
         if let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..])) {
             headers.insert(COOKIE, joined);
         }
@@ -384,8 +397,8 @@ pub(crate) fn set_time_left(headers: &mut HeaderMap, left: Duration, is_grpc: bo
     }
 }
 
-/// The priority of a request: that of its route, or a lower one if the client does not wait for the response (RFC
-/// 9218).
+/// The priority of a request: that of its route, or a lower one if the client does not wait for the
+/// response (RFC 9218).
 pub(crate) fn priority(value: Option<&str>, route: Priority) -> Priority {
     let urgency = value
         .unwrap_or_default()
@@ -398,7 +411,11 @@ pub(crate) fn priority(value: Option<&str>, route: Priority) -> Priority {
 }
 
 /// What a response says about the upstream.
-pub(crate) fn outcome(status: StatusCode, grpc_status: Option<&[u8]>, has_retry_after: bool) -> Outcome {
+pub(crate) fn outcome(
+    status: StatusCode,
+    grpc_status: Option<&[u8]>,
+    has_retry_after: bool,
+) -> Outcome {
     match (status.as_u16(), grpc_status) {
         (429, _) | (200, Some(b"8")) => Outcome::Rejected,
         (503, _) if has_retry_after => Outcome::Rejected,
@@ -510,7 +527,11 @@ mod tests {
             for host in hosts {
                 request = request.header("host", *host);
             }
-            assert_eq!(has_host(&request.body(()).expect("valid")), expect, "{uri} {version:?} {hosts:?}");
+            assert_eq!(
+                has_host(&request.body(()).expect("valid")),
+                expect,
+                "{uri} {version:?} {hosts:?}"
+            );
         };
         check("/", Version::HTTP_11, &["shop_1:80"], true);
         check("/", Version::HTTP_11, &["[::1]:80"], true);
@@ -540,7 +561,10 @@ mod tests {
         assert_eq!(time_left(&all), Some(Duration::from_millis(70)));
         set_time_left(&mut all, Duration::from_secs(200_000), true);
         assert_eq!(time_left(&all), Some(Duration::from_secs(200_000)));
-        assert_eq!(time_left(&headers(&[("request-timeout-ms", "80")])), Some(Duration::from_millis(80)));
+        assert_eq!(
+            time_left(&headers(&[("request-timeout-ms", "80")])),
+            Some(Duration::from_millis(80))
+        );
     }
 
     #[test]
@@ -560,7 +584,11 @@ mod tests {
         let check = |status, grpc_status: &str, has_retry_after, expect| {
             let status = StatusCode::from_u16(status).expect("valid");
             let grpc_status = Some(grpc_status.as_bytes()).filter(|status| !status.is_empty());
-            assert_eq!(outcome(status, grpc_status, has_retry_after), expect, "{status} {grpc_status:?}");
+            assert_eq!(
+                outcome(status, grpc_status, has_retry_after),
+                expect,
+                "{status} {grpc_status:?}"
+            );
         };
         check(200, "", false, Outcome::Succeeded);
         check(404, "", false, Outcome::Succeeded);

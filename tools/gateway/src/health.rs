@@ -35,7 +35,9 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
                         });
                     }
                     // The path may have been removed from the configuration.
-                    None if host.is_down => drop(upstream.caller.upstream().set_down(&host.host, false)),
+                    None if host.is_down => {
+                        drop(upstream.caller.upstream().set_down(&host.host, false))
+                    }
                     None => {}
                 }
             }
@@ -46,7 +48,11 @@ pub(crate) async fn run(proxy: Weak<Proxy>) {
             let name = &suspect.0;
             let host = &suspect.1;
             if (is_well || is_down) && upstream.caller.upstream().set_down(host, is_down) {
-                let text = if is_down { "a host fails its health check" } else { "a host is healthy again" };
+                let text = if is_down {
+                    "a host fails its health check"
+                } else {
+                    "a host is healthy again"
+                };
                 tracing::info!(upstream = name, %host, "{text}");
             }
             if is_well {
@@ -65,6 +71,8 @@ async fn is_well(upstream: &Upstream, host: &str, path: &str) -> bool {
     let Ok(request) = request else { return false };
     let response = timeout(TIMEOUT, upstream.request(host, request)).await;
     response.is_ok_and(|response| {
-        response.is_ok_and(|response| response.status().is_success() || response.status().is_redirection())
+        response.is_ok_and(|response| {
+            response.status().is_success() || response.status().is_redirection()
+        })
     })
 }

@@ -2,9 +2,9 @@
 
 use std::borrow::Cow;
 
-/// The path as services may read it, so that no other spelling evades a route: decoded, without parameters, and with
-/// one slash between segments. `None` if a segment is `.` or `..`: for some services, that is another path. Browsers
-/// and libraries never send it.
+/// The path as services may read it, so that no other spelling evades a route: decoded, without
+/// parameters, and with one slash between segments. `None` if a segment is `.` or `..`: for some
+/// services, that is another path. Browsers and libraries never send it.
 pub(crate) fn plain(path: &str) -> Option<Cow<'_, [u8]>> {
     let path = path.as_bytes();
     let mut last = 0;

@@ -19,7 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// What a client gets instead of a response of the service: a status, a text, and when to try again.
+/// What a client gets instead of a response of the service: a status, a text, and when to try
+/// again.
 type Explanation = (StatusCode, String, Option<Duration>);
 
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
@@ -67,9 +68,12 @@ impl Proxy {
         let upload = request.body_mut().share();
         let options = Options { upload, ..options(&request, present, route) };
         let upgrade = present.has(KnownHeader::Upgrade) && request.version() == Version::HTTP_11;
-        // With another protocol, such as h2c, a client could send requests past the routes and their limits.
-        let is_websocket = |protocol: &&HeaderValue| protocol.as_bytes().eq_ignore_ascii_case(b"websocket");
-        let upgrade = upgrade.then(|| request.headers().get(UPGRADE).filter(is_websocket).cloned()).flatten();
+        // With another protocol, such as h2c, a client could send requests past the routes and
+        // their limits.
+        let is_websocket =
+            |protocol: &&HeaderValue| protocol.as_bytes().eq_ignore_ascii_case(b"websocket");
+        let upgrade =
+            upgrade.then(|| request.headers().get(UPGRADE).filter(is_websocket).cloned()).flatten();
         let client_side = upgrade.is_some().then(|| hyper::upgrade::on(&mut *request));
         let context = request.extensions().get::<TraceContext>().copied();
         request.extensions_mut().clear();
@@ -84,7 +88,9 @@ impl Proxy {
         }
         let mut response = match self.send(route, options, request, is_grpc, context).await {
             Ok(response) => response,
-            Err((status, text, retry_after)) => return refused(is_grpc, status, &text, retry_after),
+            Err((status, text, retry_after)) => {
+                return refused(is_grpc, status, &text, retry_after);
+            }
         };
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return response;
@@ -112,7 +118,8 @@ impl Proxy {
         let is_upload = options.upload.is_some();
         let reply = route.upstream.caller.call(options, |attempt| {
             let copy = request.as_deref().filter(|_| attempt.may_repeat).and_then(copy);
-            let mut request = copy.or_else(|| request.take()).expect("only this attempt uses the request");
+            let mut request =
+                copy.or_else(|| request.take()).expect("only this attempt uses the request");
             // An upload has as much time as it needs, unless the client says otherwise.
             if !is_upload {
                 headers::set_time_left(request.headers_mut(), attempt.time_left, is_grpc);
@@ -166,11 +173,13 @@ fn options(request: &Request<Body>, present: Present, route: &Route) -> Options 
     Options { deadline, priority, repeat, operation, target, upload: None }
 }
 
-/// Removes what belongs to the connection to the upstream. Returns what the response says about the upstream.
+/// Removes what belongs to the connection to the upstream. Returns what the response says about the
+/// upstream.
 fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
     match response {
         Ok(response) => {
-            // With the version of an HTTP/1.0 upstream, the client would get no chunks, and miss a truncated body.
+            // With the version of an HTTP/1.0 upstream, the client would get no chunks, and miss a
+            // truncated body.
             *response.version_mut() = Version::HTTP_11;
             let present = Present::of(response.headers());
             if !headers::end(response, present) {
@@ -180,12 +189,16 @@ fn receive(response: &mut Result<Response<Body>, HttpError>) -> Outcome {
             }
             let status = response.status();
             let has_retry_after = present.has(KnownHeader::RetryAfter);
-            let grpc_status =
-                present.has(KnownHeader::GrpcStatus).then(|| response.headers().get(GRPC_STATUS)).flatten();
-            let outcome = headers::outcome(status, grpc_status.map(HeaderValue::as_bytes), has_retry_after);
+            let grpc_status = present
+                .has(KnownHeader::GrpcStatus)
+                .then(|| response.headers().get(GRPC_STATUS))
+                .flatten();
+            let outcome =
+                headers::outcome(status, grpc_status.map(HeaderValue::as_bytes), has_retry_after);
             if status != StatusCode::SWITCHING_PROTOCOLS {
                 // Over HTTP/1.1, hyper sends only the trailers that the response declares.
-                let declared = present.has(KnownHeader::Trailer).then(|| response.headers().get_all(TRAILER));
+                let declared =
+                    present.has(KnownHeader::Trailer).then(|| response.headers().get_all(TRAILER));
                 let declared: Vec<HeaderValue> = declared.into_iter().flatten().cloned().collect();
                 headers::remove_hop_by_hop(response.headers_mut(), present);
                 response.headers_mut().extend(declared.into_iter().map(|names| (TRAILER, names)));
@@ -209,7 +222,11 @@ fn explain(
     let no_response = match response {
         Ok(Ok(response)) => return Ok(response),
         Ok(Err(error)) => {
-            tracing::debug!(upstream = route.config.upstream, ?error, "an upstream did not respond");
+            tracing::debug!(
+                upstream = route.config.upstream,
+                ?error,
+                "an upstream did not respond"
+            );
             let text = "the service cannot be reached, or closed the connection";
             return Err((StatusCode::BAD_GATEWAY, text.to_owned(), None));
         }
@@ -219,7 +236,9 @@ fn explain(
         NoResponse::TimedOut | NoResponse::Refused(Refusal::DeadlineExceeded) => {
             (StatusCode::GATEWAY_TIMEOUT, None)
         }
-        NoResponse::Refused(Refusal::Overloaded) => (StatusCode::SERVICE_UNAVAILABLE, Some(Duration::ZERO)),
+        NoResponse::Refused(Refusal::Overloaded) => {
+            (StatusCode::SERVICE_UNAVAILABLE, Some(Duration::ZERO))
+        }
         NoResponse::Refused(Refusal::BreakerOpen { retry_after }) => {
             (StatusCode::SERVICE_UNAVAILABLE, Some(retry_after))
         }
@@ -252,9 +271,12 @@ pub(crate) fn refused(
     }
     let mut response = Response::new(Body::text(format!("{text}\n")));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
     if let Some(retry_after) = retry_after {
-        // Whole seconds, and at least one: it also tells proxies before this one not to repeat the request.
+        // Whole seconds, and at least one: it also tells proxies before this one not to repeat the
+        // request.
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(retry_after.as_secs() + 1));
     }
     response

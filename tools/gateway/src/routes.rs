@@ -51,11 +51,14 @@ impl Route {
         let once = config.idempotency.as_ref().zip(store.clone()).map(|(config, store)| {
             let header = config.caller.clone();
             let caller = move |parts: &Parts| {
-                let value = parts.headers.get(&header).map(HeaderValue::as_bytes).unwrap_or_default();
+                let value =
+                    parts.headers.get(&header).map(HeaderValue::as_bytes).unwrap_or_default();
                 String::from_utf8_lossy(value).into_owned()
             };
-            let layer =
-                IdempotencyLayer::new(Keys::new(Arc::new(store)).with_prefix(crate::store::RECORDS), caller);
+            let layer = IdempotencyLayer::new(
+                Keys::new(Arc::new(store)).with_prefix(crate::store::RECORDS),
+                caller,
+            );
             let has_tokens = config.caller.eq_ignore_ascii_case("authorization");
             Arc::new(if has_tokens { layer.with_changing_callers() } else { layer })
         });
@@ -87,7 +90,8 @@ impl Route {
         }
     }
 
-    /// Whether this client may use the route. An admitted client stays admitted while the share grows, at all gateways.
+    /// Whether this client may use the route. An admitted client stays admitted while the share
+    /// grows, at all gateways.
     pub(crate) fn admits(&self, client: &[u8]) -> bool {
         let mut hasher = DefaultHasher::new();
         hasher.write(client);
@@ -118,7 +122,8 @@ pub(crate) struct Table {
 }
 
 impl Table {
-    /// Builds the table of a configuration. Upstreams and routes that are in `old` keep their state.
+    /// Builds the table of a configuration. Upstreams and routes that are in `old` keep their
+    /// state.
     ///
     /// # Errors
     /// If the policy of an upstream would do harm, or a certificate cannot be read.
@@ -128,10 +133,13 @@ impl Table {
             let kept = old.and_then(|old| old.upstreams.get(name));
             upstreams.insert(name.clone(), Upstream::new(name, new, kept)?);
         }
-        let health =
-            config.upstreams.iter().filter_map(|(name, new)| Some((name.clone(), new.health.clone()?)));
-        let kept =
-            old.and_then(|old| old.store.as_ref()).filter(|(old, _)| Some(old) == config.store.as_ref());
+        let health = config
+            .upstreams
+            .iter()
+            .filter_map(|(name, new)| Some((name.clone(), new.health.clone()?)));
+        let kept = old
+            .and_then(|old| old.store.as_ref())
+            .filter(|(old, _)| Some(old) == config.store.as_ref());
         let is_same_store = kept.is_some() || config.store.is_none();
         let store = match (kept, &config.store) {
             (Some(kept), _) => Some(kept.clone()),
@@ -151,13 +159,18 @@ impl Table {
                 None => Arc::new(Route::new(config, upstream, client)?),
             });
         }
-        routes.sort_by_key(|route| (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len())));
+        routes.sort_by_key(|route| {
+            (route.config.host.is_none(), std::cmp::Reverse(route.prefix.len()))
+        });
         let access_log = match &config.access_log {
             AccessLogConfig::Off => None,
             AccessLogConfig::Events => Some(AccessLog::Events),
             AccessLogConfig::Combined(path) => {
                 let opened = AccessLog::combined(path);
-                Some(opened.map_err(|source| ConfigError::AccessLog { path: path.clone(), source })?)
+                Some(
+                    opened
+                        .map_err(|source| ConfigError::AccessLog { path: path.clone(), source })?,
+                )
             }
         };
         let access_log = access_log.map(Arc::new);
@@ -175,7 +188,8 @@ impl Table {
         let path = plain(request.uri().path())?;
         self.routes.iter().find(|route| {
             let name = route.config.host.as_ref();
-            name.is_none_or(|name| name.eq_ignore_ascii_case(host)) && is_below(&path, &route.prefix)
+            name.is_none_or(|name| name.eq_ignore_ascii_case(host))
+                && is_below(&path, &route.prefix)
         })
     }
 }
@@ -233,7 +247,11 @@ mod tests {
         let check = |host, path, expect: (Option<&str>, &str)| {
             let request = Request::get(path).header("host", host).body(()).expect("valid");
             let route = table.route(&request).expect("there is a route for everything");
-            assert_eq!((route.config.host.as_deref(), route.config.path.as_str()), expect, "{host}{path}");
+            assert_eq!(
+                (route.config.host.as_deref(), route.config.path.as_str()),
+                expect,
+                "{host}{path}"
+            );
         };
         check("x", "/", (None, "/"));
         check("x", "/b", (None, "/b/"));
@@ -246,7 +264,9 @@ mod tests {
         for path in ["/%62/c", "//b/c", "/b%2Fc", "/b;x=1/c", "/b/c;x", "/b\\c", "/b/%63/.d"] {
             check("x", path, (None, "/b/c"));
         }
-        for path in ["/a/../b", "/a/%2e%2E/b", "/a/..;/b", "/a%2f..%2fb", "/a\\..\\b", "/./b", "/b/.."] {
+        for path in
+            ["/a/../b", "/a/%2e%2E/b", "/a/..;/b", "/a%2f..%2fb", "/a\\..\\b", "/./b", "/b/.."]
+        {
             let request = Request::get(path).body(()).expect("valid");
             assert!(table.route(&request).is_none(), "{path}");
         }
@@ -256,7 +276,11 @@ mod tests {
     fn a_reload_keeps_upstreams_and_routes() {
         let old = Table::new(&config(10_000), None).expect("valid");
         let new = Table::new(&config(20_000), Some(&old)).expect("valid");
-        assert!(old.upstreams.iter().all(|(name, upstream)| Arc::ptr_eq(upstream, &new.upstreams[name])));
+        assert!(
+            old.upstreams
+                .iter()
+                .all(|(name, upstream)| Arc::ptr_eq(upstream, &new.upstreams[name]))
+        );
         assert!(old.routes.iter().zip(&new.routes).all(|(old, new)| Arc::ptr_eq(old, new)));
     }
 }

@@ -66,8 +66,9 @@ pub struct Gateway {
 pub struct Control(Arc<Proxy>);
 
 impl Control {
-    /// Uses another configuration for new requests. Connections and requests in progress continue, and upstreams keep
-    /// what their policies have learned. Changes of addresses and of `connections_max` need a restart.
+    /// Uses another configuration for new requests. Connections and requests in progress continue,
+    /// and upstreams keep what their policies have learned. Changes of addresses and of
+    /// `connections_max` need a restart.
     ///
     /// # Errors
     /// If the configuration would do harm.
@@ -84,7 +85,9 @@ impl Gateway {
     pub async fn bind(config: &Config, tracer: Option<Tracer>) -> Result<Gateway, GatewayError> {
         let control = Control(Arc::new(Proxy::new(config, tracer)?));
         let listen = async |address: SocketAddr| {
-            TcpListener::bind(address).await.map_err(|source| GatewayError::Listen { address, source })
+            TcpListener::bind(address)
+                .await
+                .map_err(|source| GatewayError::Listen { address, source })
         };
         let admin = match config.admin {
             Some(address) => Some(listen(address).await?),
@@ -119,7 +122,8 @@ impl Gateway {
         self.run_boxed(Box::pin(shutdown))
     }
 
-    /// Has no type parameters, so that all that serves requests is compiled in this crate, with its optimization.
+    /// Has no type parameters, so that all that serves requests is compiled in this crate, with its
+    /// optimization.
     fn run_boxed<'a>(
         self,
         shutdown: Pin<Box<dyn Future<Output = ()> + Send + 'a>>,
@@ -128,8 +132,14 @@ impl Gateway {
     }
 
     async fn run(self, shutdown: Pin<Box<dyn Future<Output = ()> + Send + '_>>) {
-        let Gateway { listener, admin, tls, connections_max, is_behind_proxy, control: Control(proxy) } =
-            self;
+        let Gateway {
+            listener,
+            admin,
+            tls,
+            connections_max,
+            is_behind_proxy,
+            control: Control(proxy),
+        } = self;
         let mut others = JoinSet::new();
         others.spawn(health::run(Arc::downgrade(&proxy)));
         if let Some(admin) = admin {
@@ -145,7 +155,12 @@ impl Gateway {
             let address = address.expect("addresses are ASCII");
             let origin = Origin { address, has_tls: tls.is_some(), is_proxy: is_behind_proxy };
             let slot = slots.slot();
-            let client = Client { proxy: proxy.clone(), origin, slot: slot.clone(), tunnel: OnceLock::new() };
+            let client = Client {
+                proxy: proxy.clone(),
+                origin,
+                slot: slot.clone(),
+                tunnel: OnceLock::new(),
+            };
             slots.serve(slot, serve(socket, client, tls.clone(), stop.clone()))
         };
         let clients = accept(listener, stop.clone(), serve);
@@ -157,7 +172,12 @@ impl Gateway {
     }
 }
 
-async fn serve(socket: TcpStream, client: Client, tls: Option<Acceptor>, stop: watch::Receiver<bool>) {
+async fn serve(
+    socket: TcpStream,
+    client: Client,
+    tls: Option<Acceptor>,
+    stop: watch::Receiver<bool>,
+) {
     let Some(tls) = tls else { return serve_connection(socket, client, stop).await };
     match tls.accept(socket, HANDSHAKE_TIMEOUT).await {
         Ok(accepted) => serve_connection(accepted.stream, client, stop).await,
@@ -194,7 +214,8 @@ where
         .max_concurrent_streams(STREAMS_MAX)
         .keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT);
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut connection =
+        pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let ending = async {
         tokio::select! {
             () = stopped(&mut stop) => {}
@@ -288,8 +309,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn idle_connections_are_closed_but_lose_no_request() {
-        let request =
-            || Request::get("http://b/").header("host", "b").body(Empty::<Bytes>::new()).expect("valid");
+        let request = || {
+            Request::get("http://b/")
+                .header("host", "b")
+                .body(Empty::<Bytes>::new())
+                .expect("valid")
+        };
         let pause = Duration::from_secs(70);
 
         let (stream, served) = connect();
@@ -304,7 +329,8 @@ mod tests {
         served.await.expect("no panic");
 
         let (stream, served) = connect();
-        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
+        let (mut sender, connection) =
+            http2::handshake(TokioExecutor::new(), stream).await.expect("HTTP/2");
         let connection = tokio::spawn(connection);
         for _ in 0..5 {
             let response = sender.send_request(request()).await.expect("a response");

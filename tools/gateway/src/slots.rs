@@ -1,8 +1,9 @@
 //! Limits how many connections are open.
 //!
-//! **Problem.** If a server only limited the number of its connections, anybody could open that many, send nothing, and
-//! keep all others out. **Idea.** A connection takes a slot with its first request, and loses it when no others follow.
-//! If too many connections have no slot, the oldest of them is closed.
+//! **Problem.** If a server only limited the number of its connections, anybody could open that
+//! many, send nothing, and keep all others out. **Idea.** A connection takes a slot with its first
+//! request, and loses it when no others follow. If too many connections have no slot, the oldest of
+//! them is closed.
 
 use crate::access_log::Entry;
 use http_body::{Body, Frame, SizeHint};
@@ -44,7 +45,13 @@ impl ConnectionSlot {
     pub(crate) fn new(all: Arc<Semaphore>) -> ConnectionSlot {
         let taken = OnceCell::new();
         let is_taken = Notify::new();
-        ConnectionSlot { all, taken, is_taken, waiting: AtomicUsize::new(0), is_used: AtomicBool::new(false) }
+        ConnectionSlot {
+            all,
+            taken,
+            is_taken,
+            waiting: AtomicUsize::new(0),
+            is_used: AtomicBool::new(false),
+        }
     }
 
     /// A request begins. The first one waits for a free slot for its connection.
@@ -62,12 +69,14 @@ impl ConnectionSlot {
         self.is_used.store(true, Ordering::Relaxed);
     }
 
-    /// Waits until the connection should be closed: for a while, no request has waited for its response, and the client
-    /// has read no chunk of a response.
+    /// Waits until the connection should be closed: for a while, no request has waited for its
+    /// response, and the client has read no chunk of a response.
     pub(crate) async fn idle(&self) {
         loop {
             sleep(IDLE_TIMEOUT).await;
-            if !self.is_used.swap(false, Ordering::Relaxed) && self.waiting.load(Ordering::Relaxed) == 0 {
+            if !self.is_used.swap(false, Ordering::Relaxed)
+                && self.waiting.load(Ordering::Relaxed) == 0
+            {
                 return;
             }
         }
@@ -129,7 +138,8 @@ impl Slots {
         Arc::new(ConnectionSlot::new(self.all.clone()))
     }
 
-    /// Serves a connection. It is closed if it has not taken its slot when too many others are open.
+    /// Serves a connection. It is closed if it has not taken its slot when too many others are
+    /// open.
     pub(crate) fn serve<F: Future<Output = ()>>(
         &self,
         slot: Arc<ConnectionSlot>,

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 /// Longer than any healthy cluster needs. Clients wait for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// The keys of gateways start with this. So their user needs no permission for the idempotency keys of services.
+/// The keys of gateways start with this. So their user needs no permission for the idempotency keys
+/// of services.
 pub(crate) const RECORDS: &str = "idempotency/gateway/";
 /// The state of a limit, for clients.
 pub(crate) const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
@@ -26,8 +27,12 @@ pub(crate) fn connect(config: &StoreConfig) -> Result<Client, ConfigError> {
     let user = match (&config.user, &config.password_file) {
         (Some(name), Some(path)) => {
             let text = std::fs::read_to_string(path);
-            let text = text.map_err(|source| ConfigError::PasswordFile { path: path.clone(), source })?;
-            Some(User { name: name.clone(), password: text.trim_end_matches(['\r', '\n']).to_owned() })
+            let text =
+                text.map_err(|source| ConfigError::PasswordFile { path: path.clone(), source })?;
+            Some(User {
+                name: name.clone(),
+                password: text.trim_end_matches(['\r', '\n']).to_owned(),
+            })
         }
         (None, None) => None,
         _ => return Err(ConfigError::Login),
@@ -76,6 +81,7 @@ pub(crate) async fn count(
 
 /// The state of a limit as a header (draft-ietf-httpapi-ratelimit-headers).
 pub(crate) fn header(limit: &RateLimitConfig, counted: &Counted) -> Option<HeaderValue> {
-    let time = counted.retry_s.or(counted.reset_s).map(|time| format!(";t={time}")).unwrap_or_default();
+    let time =
+        counted.retry_s.or(counted.reset_s).map(|time| format!(";t={time}")).unwrap_or_default();
     HeaderValue::try_from(format!("\"{}\";r={}{time}", limit.domain, counted.left?)).ok()
 }

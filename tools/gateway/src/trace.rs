@@ -1,7 +1,7 @@
 //! The spans of a request: one for the request, and one for each attempt.
 //!
-//! **Invariant.** A request that is not traced keeps its `traceparent` as it is. No span contains a path, a query or
-//! the value of a header, because these can contain secrets.
+//! **Invariant.** A request that is not traced keeps its `traceparent` as it is. No span contains a
+//! path, a query or the value of a header, because these can contain secrets.
 
 use crate::body::Body;
 use crate::routes::Route;
@@ -17,7 +17,8 @@ const STATUS: &str = "http.response.status_code";
 /// Clients can invent methods of any length.
 const METHOD_LEN_MAX_BYTES: usize = 16;
 
-/// Opens the span of a request, if it is traced. The request gets the [`TraceContext`] as an extension.
+/// Opens the span of a request, if it is traced. The request gets the [`TraceContext`] as an
+/// extension.
 pub(crate) fn open_request(tracer: &Tracer, request: &mut Request<Body>) -> Option<Box<OpenSpan>> {
     let given = request.headers().get(TRACEPARENT).map(HeaderValue::as_bytes);
     let mut span = tracer.open("gateway request", SpanKind::Server, given)?;
@@ -25,7 +26,8 @@ pub(crate) fn open_request(tracer: &Tracer, request: &mut Request<Body>) -> Opti
         // It does not belong to the new trace.
         request.headers_mut().remove("tracestate");
     }
-    let method = Some(request.method().as_str()).filter(|method| method.len() <= METHOD_LEN_MAX_BYTES);
+    let method =
+        Some(request.method().as_str()).filter(|method| method.len() <= METHOD_LEN_MAX_BYTES);
     span.set_text("http.request.method", method.unwrap_or("_OTHER"));
     request.extensions_mut().insert(span.context());
     Some(Box::new(span))
@@ -72,7 +74,11 @@ impl AttemptSpan {
         Some(Box::new(AttemptSpan { span, deadline: Some(attempt.deadline) }))
     }
 
-    pub(crate) fn set_result(&mut self, response: &Result<Response<Body>, HttpError>, outcome: Outcome) {
+    pub(crate) fn set_result(
+        &mut self,
+        response: &Result<Response<Body>, HttpError>,
+        outcome: Outcome,
+    ) {
         self.deadline = None;
         match response {
             Ok(response) => {

@@ -22,10 +22,11 @@ pub(crate) struct Tunnel {
 }
 
 impl Tunnel {
-    /// Joins both sides until one of them closes, or none has sent anything for a while. When `stop` completes, the
-    /// tunnel is closed as soon as it is silent.
+    /// Joins both sides until one of them closes, or none has sent anything for a while. When
+    /// `stop` completes, the tunnel is closed as soon as it is silent.
     pub(crate) async fn join(&self, stop: impl Future<Output = ()>) {
-        let (client, upstream) = match tokio::try_join!(self.client.clone(), self.upstream.clone()) {
+        let (client, upstream) = match tokio::try_join!(self.client.clone(), self.upstream.clone())
+        {
             Ok((client, upstream)) => (TokioIo::new(client), TokioIo::new(upstream)),
             Err(error) => return tracing::debug!(%error, "a connection did not become a tunnel"),
         };

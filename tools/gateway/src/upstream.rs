@@ -28,7 +28,8 @@ pub(crate) struct Upstream {
 }
 
 impl Upstream {
-    /// Creates an upstream. If `old` has the same connections, it keeps them, and all that its policies have learned.
+    /// Creates an upstream. If `old` has the same connections, it keeps them, and all that its
+    /// policies have learned.
     pub(crate) fn new(
         name: &str,
         new: &UpstreamConfig,
@@ -43,7 +44,8 @@ impl Upstream {
             return Ok(old.clone());
         }
         let tls = new.tls.as_ref().map(ClientTlsConfig::options);
-        let invalid = |source| ConfigError::Tls { upstream: name.to_owned(), source: Box::new(source) };
+        let invalid =
+            |source| ConfigError::Tls { upstream: name.to_owned(), source: Box::new(source) };
         let pool = Pool::new(tls.as_ref(), new.http2, CONNECT_TIMEOUT).map_err(invalid)?;
         Ok(Arc::new(Upstream {
             caller: Caller::new(new.policy.clone(), &hosts, seed()).map_err(harmful)?,
@@ -65,7 +67,8 @@ impl Upstream {
         Operation(hasher.finish())
     }
 
-    /// Which requests repeat each other: those with the same method and the same URL, including its host and query.
+    /// Which requests repeat each other: those with the same method and the same URL, including its
+    /// host and query.
     pub(crate) fn target<B>(&self, request: &Request<B>) -> Target {
         Target(self.hashes.hash_one((request.method(), request.headers().get(HOST), request.uri())))
     }
@@ -80,7 +83,11 @@ impl Upstream {
         mut request: Request<Body>,
     ) -> impl Future<Output = Result<Response<Body>, HttpError>> + use<> {
         let scheme = if self.config.tls.is_some() { Scheme::HTTPS } else { Scheme::HTTP };
-        let path = request.uri().path_and_query().cloned().unwrap_or_else(|| PathAndQuery::from_static("/"));
+        let path = request
+            .uri()
+            .path_and_query()
+            .cloned()
+            .unwrap_or_else(|| PathAndQuery::from_static("/"));
         let uri = Uri::builder().scheme(scheme).authority(host).path_and_query(path).build();
         *request.uri_mut() = uri.expect("hosts and paths were checked");
         *request.version_mut() = if self.config.http2 { Version::HTTP_2 } else { Version::HTTP_11 };
@@ -89,8 +96,8 @@ impl Upstream {
     }
 }
 
-/// Whether a segment of a path is the id of something: at least every fourth character is a digit. So `42`, `order-17`
-/// and UUIDs are ids, and `shop.v1.Orders` is none.
+/// Whether a segment of a path is the id of something: at least every fourth character is a digit.
+/// So `42`, `order-17` and UUIDs are ids, and `shop.v1.Orders` is none.
 fn is_id(segment: &str) -> bool {
     let digits = segment.bytes().filter(u8::is_ascii_digit).count();
     digits > 0 && digits * 4 >= segment.len()

@@ -34,7 +34,8 @@ async fn respond(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
         let body = body.collect().await?.to_bytes();
         let text = format!("{} {} {:?}\n", parts.method, parts.uri.path(), parts.headers);
         let body = Full::new(Bytes::from([text.as_bytes(), &body].concat()));
-        let trailers = HeaderMap::from_iter([("grpc-status".parse().expect("valid"), HeaderValue::from(0))]);
+        let trailers =
+            HeaderMap::from_iter([("grpc-status".parse().expect("valid"), HeaderValue::from(0))]);
         let body = body.with_trailers(std::future::ready(Some(Ok(trailers))));
         Ok::<_, hyper::Error>(Response::new(body))
     });
@@ -87,7 +88,10 @@ async fn requests_reach_their_upstream_without_the_connection_headers() {
         response.contains("hello") && response.contains("\"x-forwarded-for\": \"127.0.0.1\""),
         "{response}"
     );
-    assert!(response.contains("request-timeout-ms") && !response.contains("\"connection\""), "{response}");
+    assert!(
+        response.contains("request-timeout-ms") && !response.contains("\"connection\""),
+        "{response}"
+    );
     assert!(send(clients, "GET /b", "").await.starts_with("HTTP/1.1 404"));
     // Only WebSocket gets a tunnel.
     let response = send(clients, "GET /a HTTP/1.1\r\nupgrade: h2c\r\nx-rest:", "").await;
@@ -98,10 +102,13 @@ async fn requests_reach_their_upstream_without_the_connection_headers() {
 async fn dead_hosts_cost_no_request() {
     let large = "x".repeat(100 << 10);
     for http2 in [false, true] {
-        let hosts = [echo().await, nobody(), nobody(), nobody(), nobody()].map(|host| host.to_string());
-        // Nothing was sent to a dead host, so this is safe for a POST, and for a body that is streamed.
+        let hosts =
+            [echo().await, nobody(), nobody(), nobody(), nobody()].map(|host| host.to_string());
+        // Nothing was sent to a dead host, so this is safe for a POST, and for a body that is
+        // streamed.
         for body in ["x", &large] {
-            let (clients, admin, _) = start(&config(&format!("hosts = {hosts:?}\nhttp2 = {http2}"))).await;
+            let (clients, admin, _) =
+                start(&config(&format!("hosts = {hosts:?}\nhttp2 = {http2}"))).await;
             let mut requests = tokio::task::JoinSet::new();
             for _ in 0..30 {
                 let body = body.to_owned();
@@ -109,7 +116,10 @@ async fn dead_hosts_cost_no_request() {
             }
             for response in requests.join_all().await {
                 let head = response.lines().next().unwrap_or_default();
-                assert!(head == "HTTP/1.1 200 OK" && response.matches('x').count() >= body.len(), "{head}");
+                assert!(
+                    head == "HTTP/1.1 200 OK" && response.matches('x').count() >= body.len(),
+                    "{head}"
+                );
             }
             let state = send(admin, "GET /v1/gateway", "").await;
             assert!(state.contains("\"retries\": 0") && state.contains("\"2xx\": 30"), "{state}");
@@ -121,7 +131,8 @@ async fn dead_hosts_cost_no_request() {
 async fn a_reload_keeps_what_was_learned() {
     let dead = nobody();
     let policy = "policy.retry = false\npolicy.breaker = { open_ms = 30000 }";
-    let (clients, admin, control) = start(&config(&format!("hosts = [\"{dead}\"]\n{policy}"))).await;
+    let (clients, admin, control) =
+        start(&config(&format!("hosts = [\"{dead}\"]\n{policy}"))).await;
     for _ in 0..20 {
         assert!(send(clients, "GET /a", "").await.starts_with("HTTP/1.1 502"));
     }
@@ -136,7 +147,8 @@ async fn a_reload_keeps_what_was_learned() {
     assert!(metrics.contains("quorate_gateway_breaker_closed{upstream=\"a\""), "{metrics}");
 }
 
-/// A gateway whose upstream responds with status 500 to URLs that contain `666`. An open breaker stays open.
+/// A gateway whose upstream responds with status 500 to URLs that contain `666`. An open breaker
+/// stays open.
 async fn start_with_broken_urls() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it listens");
@@ -147,7 +159,8 @@ async fn start_with_broken_urls() -> SocketAddr {
     }));
 
     let breaker = "{ window_ms = 3600000, open_ms = 3600000, open_max_ms = 3600000 }";
-    let upstream = format!("hosts = [\"{address}\"]\npolicy.retry = false\npolicy.breaker = {breaker}");
+    let upstream =
+        format!("hosts = [\"{address}\"]\npolicy.retry = false\npolicy.breaker = {breaker}");
     start(&config(&upstream)).await.0
 }
 
@@ -226,7 +239,8 @@ async fn websocket_bytes_pass_in_both_directions() {
     });
     let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]"))).await;
     let mut socket = TcpStream::connect(clients).await.expect("it listens");
-    let request = "GET /a HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    let request =
+        "GET /a HTTP/1.1\r\nhost: localhost\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     socket.write_all(request.as_bytes()).await.expect("open");
     let mut received = Vec::new();
     while !received.ends_with(b"\r\n\r\n") {
@@ -247,11 +261,13 @@ async fn a_websocket_keeps_the_place_of_its_connection() {
     config.connections_max = 1;
     let (clients, ..) = start(&config).await;
     let mut tunnel = TcpStream::connect(clients).await.expect("it listens");
-    let request = "GET /a HTTP/1.1\r\nhost: shop\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    let request =
+        "GET /a HTTP/1.1\r\nhost: shop\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     tunnel.write_all(request.as_bytes()).await.expect("open");
     let (mut upstream, _) = listener.accept().await.expect("the gateway connects");
     head(&mut upstream).await;
-    let response = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    let response =
+        b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
     upstream.write_all(response).await.expect("open");
     assert!(head(&mut tunnel).await.starts_with("HTTP/1.1 101"));
     let mut other = tokio::spawn(async move { send(clients, "GET /a", "").await });
@@ -264,7 +280,8 @@ async fn a_websocket_keeps_the_place_of_its_connection() {
 async fn web_pages_cannot_read_the_state() {
     let (_, admin, _) = start(&config("hosts = [\"127.0.0.1:1\"]")).await;
     let check = async |headers: &str, expect| {
-        let response = send(admin, &format!("GET /v1/gateway HTTP/1.1\r\n{headers}\r\nx-rest:"), "").await;
+        let response =
+            send(admin, &format!("GET /v1/gateway HTTP/1.1\r\n{headers}\r\nx-rest:"), "").await;
         assert!(response.starts_with(expect), "{headers}: {response}");
     };
     check("accept: */*", "HTTP/1.1 200").await;
@@ -281,8 +298,7 @@ async fn declared_trailers_reach_a_client_that_accepts_them() {
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.expect("the gateway connects");
         head(&mut socket).await;
-        let response =
-            "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntrailer: x\r\n\r\n2\r\nok\r\n0\r\nx: y\r\n\r\n";
+        let response = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntrailer: x\r\n\r\n2\r\nok\r\n0\r\nx: y\r\n\r\n";
         socket.write_all(response.as_bytes()).await.expect("open");
     });
     let response = send(clients, "GET /a HTTP/1.1\r\nte: trailers\r\nx-rest:", "").await;
@@ -291,14 +307,16 @@ async fn declared_trailers_reach_a_client_that_accepts_them() {
 
 #[tokio::test]
 async fn grpc_calls_pass_with_their_trailers() {
-    let (clients, ..) = start(&config(&format!("http2 = true\nhosts = [\"{}\"]", echo().await))).await;
+    let (clients, ..) =
+        start(&config(&format!("http2 = true\nhosts = [\"{}\"]", echo().await))).await;
     let socket = TcpStream::connect(clients).await.expect("it listens");
     let (mut sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(socket))
             .await
             .expect("HTTP/2");
     tokio::spawn(connection);
-    let call = async |sender: &mut hyper::client::conn::http2::SendRequest<Full<Bytes>>, path: &str| {
+    let call = async |sender: &mut hyper::client::conn::http2::SendRequest<Full<Bytes>>,
+                      path: &str| {
         let request = Request::post(format!("http://shop{path}"))
             .version(Version::HTTP_2)
             .header("content-type", "application/grpc")
@@ -308,7 +326,11 @@ async fn grpc_calls_pass_with_their_trailers() {
         let response = sender.send_request(request.expect("valid")).await.expect("a response");
         let (parts, body) = response.into_parts();
         let body = body.collect().await.expect("complete");
-        let status = body.trailers().or(Some(&parts.headers)).and_then(|all| all.get("grpc-status")).cloned();
+        let status = body
+            .trailers()
+            .or(Some(&parts.headers))
+            .and_then(|all| all.get("grpc-status"))
+            .cloned();
         (status, String::from_utf8_lossy(&body.to_bytes()).into_owned())
     };
     let (status, text) = call(&mut sender, "/a/Method").await;
@@ -321,9 +343,11 @@ async fn grpc_calls_pass_with_their_trailers() {
 #[tokio::test]
 async fn upstreams_can_use_tls() {
     let dir = tempfile::tempdir().expect("a directory");
-    let identity = quorate_tls::self_signed(dir.path(), &["localhost".to_owned()]).expect("a certificate");
+    let identity =
+        quorate_tls::self_signed(dir.path(), &["localhost".to_owned()]).expect("a certificate");
     let ca = identity.cert.display().to_string();
-    let acceptor = Acceptor::new(&TlsOptions { identity: Some(identity), ..TlsOptions::default() }, HTTP);
+    let acceptor =
+        Acceptor::new(&TlsOptions { identity: Some(identity), ..TlsOptions::default() }, HTTP);
     let acceptor = acceptor.expect("valid files");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let port = listener.local_addr().expect("it listens").port();
@@ -335,13 +359,15 @@ async fn upstreams_can_use_tls() {
         }
     });
     for http2 in [false, true] {
-        let upstream = format!("hosts = [\"localhost:{port}\"]\ntls.ca = \"{ca}\"\nhttp2 = {http2}");
+        let upstream =
+            format!("hosts = [\"localhost:{port}\"]\ntls.ca = \"{ca}\"\nhttp2 = {http2}");
         let (clients, ..) = start(&config(&upstream)).await;
         let response = send(clients, "POST /a", "secret").await;
         assert!(response.starts_with("HTTP/1.1 200") && response.contains("secret"), "{response}");
     }
     // The system does not trust this certificate.
-    let (clients, ..) = start(&config(&format!("hosts = [\"localhost:{port}\"]\ntls = true"))).await;
+    let (clients, ..) =
+        start(&config(&format!("hosts = [\"localhost:{port}\"]\ntls = true"))).await;
     assert!(send(clients, "GET /a", "").await.starts_with("HTTP/1.1 502"));
 }
 
@@ -349,7 +375,8 @@ async fn upstreams_can_use_tls() {
 async fn a_host_that_fails_its_health_check_gets_no_requests() {
     let good = echo().await;
     let bad = nobody();
-    let upstream = format!("hosts = [\"{good}\", \"{bad}\"]\nhealth = \"/health\"\npolicy.retry = false");
+    let upstream =
+        format!("hosts = [\"{good}\", \"{bad}\"]\nhealth = \"/health\"\npolicy.retry = false");
     let (clients, admin, _) = start(&config(&upstream)).await;
     while !send(admin, "GET /v1/gateway", "").await.contains("\"is_down\": true") {
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -370,8 +397,13 @@ async fn equal_requests_are_sent_once() {
     let (clients, ..) = start(&config).await;
     let requests = tokio::spawn(async move {
         // The response for others must not depend on these headers.
-        let own = "GET /a HTTP/1.1\r\nrequest-timeout-ms: 80000\r\nconnection: host\r\nx-request-id:";
-        tokio::join!(send(clients, own, ""), send(clients, "GET /a", ""), send(clients, "GET /a/b", ""))
+        let own =
+            "GET /a HTTP/1.1\r\nrequest-timeout-ms: 80000\r\nconnection: host\r\nx-request-id:";
+        tokio::join!(
+            send(clients, own, ""),
+            send(clients, "GET /a", ""),
+            send(clients, "GET /a/b", "")
+        )
     });
     // Two connections are open, and a third one does not come.
     let mut sockets = Vec::new();
@@ -513,12 +545,14 @@ async fn every_request_is_read_by_the_same_rules() {
         for way in ["x-way: 1", "te: trailers"] {
             let claims = "forwarded: for=a\r\nx-real-ip: 10.0.0.1\r\nx-forwarded-proto: https\r\nX_Forwarded_For: 10.0.0.1";
             let response =
-                send(clients, &format!("GET /a HTTP/1.1\r\n{way}\r\n{claims}\r\nx-rest:"), "").await;
+                send(clients, &format!("GET /a HTTP/1.1\r\n{way}\r\n{claims}\r\nx-rest:"), "")
+                    .await;
             assert!(response.contains("\"x-forwarded-proto\": \"http\""), "{response}");
             assert!(!response.contains("10.0.0.1") && !response.contains("for=a"), "{response}");
             for hosts in ["", "host: a\r\nhost: a\r\n", "host: a b\r\n"] {
                 let mut socket = TcpStream::connect(clients).await.expect("it listens");
-                let request = format!("GET /a HTTP/1.1\r\n{hosts}{way}\r\nconnection: close\r\n\r\n");
+                let request =
+                    format!("GET /a HTTP/1.1\r\n{hosts}{way}\r\nconnection: close\r\n\r\n");
                 socket.write_all(request.as_bytes()).await.expect("it reads");
                 let mut response = String::new();
                 socket.read_to_string(&mut response).await.expect("it responds");
@@ -549,7 +583,10 @@ async fn a_route_can_be_closed_and_opened_again_and_changes_headers() {
     };
     let (clients, _, control) = start(&config(0)).await;
     let refused = send(clients, "GET /a", "").await;
-    assert!(refused.starts_with("HTTP/1.1 503") && refused.contains("retry-after: 30"), "{refused}");
+    assert!(
+        refused.starts_with("HTTP/1.1 503") && refused.contains("retry-after: 30"),
+        "{refused}"
+    );
     control.reload(&config(100)).expect("valid");
     for head in ["GET /a?b", "GET /a?b HTTP/1.1\r\nte: trailers\r\nx-rest:"] {
         let response = send(clients, head, "").await;
@@ -571,7 +608,11 @@ async fn a_route_can_be_closed_and_opened_again_and_changes_headers() {
     };
     let log = tokio::time::timeout(Duration::from_secs(30), written).await.expect("three lines");
     let count = |request: &str| log.matches(request).count();
-    assert_eq!((count("\"GET /a HTTP/1.1\" 503 "), count("\"GET /a?b HTTP/1.1\" 200 ")), (1, 2), "{log}");
+    assert_eq!(
+        (count("\"GET /a HTTP/1.1\" 503 "), count("\"GET /a?b HTTP/1.1\" 200 ")),
+        (1, 2),
+        "{log}"
+    );
 }
 
 #[tokio::test]
@@ -597,16 +638,21 @@ async fn a_post_that_a_reused_connection_loses_is_not_sent_again() {
 #[tokio::test]
 async fn a_message_with_an_unclear_end_is_not_passed_on() {
     let (clients, ..) = start(&config(&format!("hosts = [\"{}\"]", echo().await))).await;
-    for header in
-        ["content-length: 5", "content-length: +0", "transfer-encoding: identity", "a : b", " folded: x"]
-    {
+    for header in [
+        "content-length: 5",
+        "content-length: +0",
+        "transfer-encoding: identity",
+        "a : b",
+        " folded: x",
+    ] {
         let response = send(clients, &format!("POST /a HTTP/1.1\r\n{header}\r\nx-rest:"), "").await;
         assert!(response.starts_with("HTTP/1.1 400"), "{header}: {response}");
     }
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it listens");
     let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]"))).await;
-    for headers in ["content-length: 1\r\ncontent-length: 2", "content-length: +2", "transfer-encoding: gzip"]
+    for headers in
+        ["content-length: 1\r\ncontent-length: 2", "content-length: +2", "transfer-encoding: gzip"]
     {
         let server = async {
             let (mut socket, _) = listener.accept().await.expect("the gateway connects");
@@ -625,7 +671,8 @@ async fn a_message_with_an_unclear_end_is_not_passed_on() {
 async fn equal_lengths_become_one() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it listens");
-    let (clients, ..) = start(&config(&format!("hosts = [\"{address}\"]\npolicy.retry = false"))).await;
+    let (clients, ..) =
+        start(&config(&format!("hosts = [\"{address}\"]\npolicy.retry = false"))).await;
     for (method, body) in [("HEAD", ""), ("GET", "hi")] {
         for (lengths, is_valid) in [
             ("2\r\ncontent-length: 2", true),
@@ -677,7 +724,8 @@ async fn a_service_may_read_an_upload_slowly() {
 #[tokio::test]
 async fn a_request_and_each_attempt_have_a_span() {
     const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7";
-    let request = |flags: &str| format!("GET /a?secret HTTP/1.1\r\ntraceparent: {PARENT}-{flags}\r\nx-rest:");
+    let request =
+        |flags: &str| format!("GET /a?secret HTTP/1.1\r\ntraceparent: {PARENT}-{flags}\r\nx-rest:");
     let (sender, mut spans) = SpanSender::channel();
     let tracer = Tracer::new("gateway", 0, 1, sender);
     let echo = config(&format!("hosts = [\"{}\"]", echo().await));
@@ -689,13 +737,19 @@ async fn a_request_and_each_attempt_have_a_span() {
     let response = send(start_with(&echo, Some(tracer.clone())).await.0, &request("01"), "").await;
     let attempt = spans.recv().await.expect("a span");
     let served = spans.recv().await.expect("a span");
-    assert_eq!((served.kind, served.parent.map(|id| id.0)), (SpanKind::Server, Some(0x00f0_67aa_0ba9_02b7)));
+    assert_eq!(
+        (served.kind, served.parent.map(|id| id.0)),
+        (SpanKind::Server, Some(0x00f0_67aa_0ba9_02b7))
+    );
     assert_eq!((attempt.kind, attempt.parent), (SpanKind::Client, Some(served.context.span)));
     assert!(
         response.contains(&attempt.context.to_string()) && response.contains(&PARENT[..35]),
         "{response}"
     );
-    assert!(served.attributes.contains(&("http.route", SpanValue::String("/a".to_owned()))), "{served:?}");
+    assert!(
+        served.attributes.contains(&("http.route", SpanValue::String("/a".to_owned()))),
+        "{served:?}"
+    );
     assert!(served.error.is_none() && !format!("{served:?}{attempt:?}").contains("secret"));
 
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
@@ -703,14 +757,22 @@ async fn a_request_and_each_attempt_have_a_span() {
         [(nobody(), "cannot connect"), (silent.local_addr().expect("it listens"), "in time")]
     {
         let timeout_ms = if expect == "in time" { 20 } else { 5_000 };
-        let policy = format!("policy = {{ attempt_timeout_ms = {timeout_ms}, retry.pause_ms = 1 }}");
+        let policy =
+            format!("policy = {{ attempt_timeout_ms = {timeout_ms}, retry.pause_ms = 1 }}");
         let failing = config(&format!("hosts = [\"{host}\"]\n{policy}"));
         send(start_with(&failing, Some(tracer.clone())).await.0, &request("01"), "").await;
         for resent in 0..3 {
             let span = spans.recv().await.expect("a span");
-            assert!(span.attributes.contains(&("http.request.resend_count", SpanValue::Number(resent))));
+            assert!(
+                span.attributes.contains(&("http.request.resend_count", SpanValue::Number(resent)))
+            );
             assert!(span.error.as_ref().is_some_and(|error| error.contains(expect)), "{span:?}");
         }
-        assert!(spans.recv().await.is_some_and(|span| span.kind == SpanKind::Server && span.error.is_some()));
+        assert!(
+            spans
+                .recv()
+                .await
+                .is_some_and(|span| span.kind == SpanKind::Server && span.error.is_some())
+        );
     }
 }

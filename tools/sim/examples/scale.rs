@@ -13,7 +13,8 @@ const PANEL_HEIGHT: u64 = 170;
 fn main() -> Result<(), String> {
     let mut all = Vec::new();
     for nodes in NODES {
-        let figures = run(Options { nodes, shards: SHARDS_PER_NODE * nodes, lanes_max: 1, seed: 1 })?;
+        let figures =
+            run(Options { nodes, shards: SHARDS_PER_NODE * nodes, lanes_max: 1, seed: 1 })?;
         eprintln!("{nodes} nodes: {figures:?}");
         all.push(figures);
     }
@@ -22,9 +23,13 @@ fn main() -> Result<(), String> {
         "<svg xmlns='http://www.w3.org/2000/svg' width='380' viewBox='0 0 380 {height}' font-family='sans-serif' font-size='13'>"
     );
     println!("<rect width='100%' height='100%' fill='white'/>");
-    print_panel(0, "Messages per second of an idle node", &all, |figures| figures.idle_messages_per_s);
+    print_panel(0, "Messages per second of an idle node", &all, |figures| {
+        figures.idle_messages_per_s
+    });
     print_panel(1, "Metadata in KiB", &all, |figures| figures.metadata_bytes >> 10);
-    print_panel(2, "Recovery from a lost zone in ms", &all, |figures| figures.recovery.as_millis() as u64);
+    print_panel(2, "Recovery from a lost zone in ms", &all, |figures| {
+        figures.recovery.as_millis() as u64
+    });
     println!("</svg>");
     Ok(())
 }
@@ -46,5 +51,8 @@ fn print_panel(number: u64, title: &str, all: &[Figures], value_of: fn(&Figures)
         println!("<text x='{x}' y='{}' text-anchor='middle'>{nodes}</text>", axis + 17);
         points.push(format!("{x},{y}"));
     }
-    println!("<polyline points='{}' fill='none' stroke='#0072b2' stroke-width='2'/>", points.join(" "));
+    println!(
+        "<polyline points='{}' fill='none' stroke='#0072b2' stroke-width='2'/>",
+        points.join(" ")
+    );
 }

@@ -1,12 +1,13 @@
 //! Runs many seeds on many threads.
 //!
-//! **Problem:** threads finish in any order, but a campaign must report the same on every machine. **Idea:** threads
-//! take seeds in order, and results are merged in order. A stopped campaign has therefore run a range without gaps.
-//! After the last permitted failure, later results are discarded. **Invariant:** the summary depends only on the range
-//! of seeds that it reports, not on threads or time.
+//! **Problem:** threads finish in any order, but a campaign must report the same on every machine.
+//! **Idea:** threads take seeds in order, and results are merged in order. A stopped campaign has
+//! therefore run a range without gaps. After the last permitted failure, later results are
+//! discarded. **Invariant:** the summary depends only on the range of seeds that it reports, not on
+//! threads or time.
 //!
-//! A failing seed runs again at once. If the second run differs in any event, the report says so: the simulator itself
-//! has a bug.
+//! A failing seed runs again at once. If the second run differs in any event, the report says so:
+//! the simulator itself has a bug.
 
 use crate::outcome::{Counts, Outcome};
 use crate::violation::Violation;
@@ -52,8 +53,8 @@ pub struct Failure {
 pub enum FailureKind {
     /// An invariant was violated, and again in the same way in a second run.
     Broken(Violation),
-    /// Two runs differed. Either the simulator has a bug, or the code under test depends on something that is not
-    /// simulated.
+    /// Two runs differed. Either the simulator has a bug, or the code under test depends on
+    /// something that is not simulated.
     NotDeterministic {
         /// The violation in each run.
         found: [Option<Violation>; 2],
@@ -90,8 +91,9 @@ struct Merge {
     failures: usize,
 }
 
-/// Runs a campaign. `job` runs one seed and must depend only on the seed. Each thread calls `stop` between two seeds
-/// and ends if it returns true. `on_progress` is called after each seed, by one thread at a time.
+/// Runs a campaign. `job` runs one seed and must depend only on the seed. Each thread calls `stop`
+/// between two seeds and ends if it returns true. `on_progress` is called after each seed, by one
+/// thread at a time.
 pub fn run(
     plan: &Plan,
     job: &(dyn Fn(u64) -> Outcome + Sync),
@@ -182,7 +184,9 @@ fn run_seed(seed: u64, job: &(dyn Fn(u64) -> Outcome + Sync)) -> SeedResult {
     let Outcome { violation, inconclusive, counts, coverage, .. } = outcome;
     let how = violation.map(|violation| match guarded(seed, job) {
         Err(description) => FailureKind::Panicked { description },
-        Ok(again) if again.trace.digest() == digest && again.violation.as_ref() == Some(&violation) => {
+        Ok(again)
+            if again.trace.digest() == digest && again.violation.as_ref() == Some(&violation) =>
+        {
             FailureKind::Broken(violation)
         }
         Ok(again) => {
@@ -217,10 +221,16 @@ impl fmt::Display for FailureKind {
         match self {
             FailureKind::Broken(violation) => write!(f, "{violation}"),
             FailureKind::NotDeterministic { digests: [first, second], found } => {
-                let found = found.iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join("; ");
-                write!(f, "not deterministic: run twice it gave {first:016x} and {second:016x} ({found})")
+                let found =
+                    found.iter().flatten().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+                write!(
+                    f,
+                    "not deterministic: run twice it gave {first:016x} and {second:016x} ({found})"
+                )
             }
-            FailureKind::Panicked { description } => write!(f, "the simulator panicked: {description}"),
+            FailureKind::Panicked { description } => {
+                write!(f, "the simulator panicked: {description}")
+            }
         }
     }
 }

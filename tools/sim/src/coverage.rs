@@ -18,14 +18,16 @@ pub const COVERAGE_POINTS: [&[CoveragePoint]; 11] = [
     crate::client::COVERAGE_POINTS,
 ];
 
-/// Coverage points that simulated nodes cannot reach, or only in much longer runs. No campaign requires them.
+/// Coverage points that simulated nodes cannot reach, or only in much longer runs. No campaign
+/// requires them.
 pub const BEYOND: [&str; 12] = [
     // Both need more data than a short run writes. Here all rows fit into one chunk.
     "leaderless: a chunk of rows was requested again",
     "leaderless: rows were requested again because they came from two states",
     // A member without its log does not start.
     "raft: a follower had lost what it had acknowledged",
-    // A node always finishes writing before it calls the core again. Only the tests of the core do it earlier.
+    // A node always finishes writing before it calls the core again. Only the tests of the core do
+    // it earlier.
     "raft: a candidate won before its own vote was on disk",
     // `quorate_node::restore` replaces such a log before the core sees it.
     "raft: a log was reset at start because a snapshot is ahead of it",

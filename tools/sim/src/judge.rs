@@ -1,8 +1,8 @@
 //! Checks the histories of the clients against the declared consistency levels.
 //!
-//! **Problem:** the worst case takes exponential time, and a run must have the same result on every machine. **Idea:**
-//! `quorate-check` counts its own steps and bytes and stops at a limit; it reads no clock. A history that it cannot
-//! decide is inconclusive, not correct.
+//! **Problem:** the worst case takes exponential time, and a run must have the same result on every
+//! machine. **Idea:** `quorate-check` counts its own steps and bytes and stops at a limit; it reads
+//! no clock. A history that it cannot decide is inconclusive, not correct.
 
 use crate::client::Guarantee;
 use quorate_check::explain;
@@ -11,7 +11,8 @@ use quorate_check::judge::{self, Allowance, Settings, Share};
 use quorate_check::limits::{Budget, InTurn, Limits};
 use quorate_check::verdict::Verdict;
 
-/// Maximum steps in one phase of a decision. Correct histories of a few hundred operations need far fewer.
+/// Maximum steps in one phase of a decision. Correct histories of a few hundred operations need far
+/// fewer.
 const STEPS_MAX: u64 = 20_000_000;
 /// Maximum memory of one decision.
 const MEMORY_MAX_BYTES: u64 = 256 << 20;
@@ -28,7 +29,11 @@ struct Steps;
 
 impl Allowance for Steps {
     fn budget(&self, _: &str, _: Share) -> Budget<'_> {
-        Budget::new(Limits { steps: STEPS_MAX, memory_bytes: MEMORY_MAX_BYTES, ..Limits::default() })
+        Budget::new(Limits {
+            steps: STEPS_MAX,
+            memory_bytes: MEMORY_MAX_BYTES,
+            ..Limits::default()
+        })
     }
 }
 
@@ -48,13 +53,18 @@ pub fn judge(histories: &[(Guarantee, History)]) -> Judged {
             Verdict::Holds(_) => {}
             Verdict::Violated(violation) => {
                 let description = explain::text(history, violation);
-                judged.violation =
-                    Some(format!("{} are not {level}: {}", guarantee.name(), description.trim_end()));
+                judged.violation = Some(format!(
+                    "{} are not {level}: {}",
+                    guarantee.name(),
+                    description.trim_end()
+                ));
                 return judged;
             }
             Verdict::Unknown(unknown) if judged.inconclusive.is_none() => {
-                judged.inconclusive =
-                    Some(format!("whether {} are {level} was not decided: {unknown}", guarantee.name()));
+                judged.inconclusive = Some(format!(
+                    "whether {} are {level} was not decided: {unknown}",
+                    guarantee.name()
+                ));
             }
             Verdict::Unknown(_) => {}
         }

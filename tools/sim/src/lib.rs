@@ -1,12 +1,14 @@
 //! Deterministic simulation of a whole cluster in one thread.
 //!
-//! **Problem:** protocol bugs need a rare order of rare events. Nobody can wait for it, and nobody can reproduce it.
+//! **Problem:** protocol bugs need a rare order of rare events. Nobody can wait for it, and nobody
+//! can reproduce it.
 //!
-//! **Idea:** run the production code of nodes, state machines and logs in simulated time, on simulated disks, networks
-//! and clocks whose faults depend on a seed. A run takes milliseconds and can be repeated, minimized and explained.
+//! **Idea:** run the production code of nodes, state machines and logs in simulated time, on
+//! simulated disks, networks and clocks whose faults depend on a seed. A run takes milliseconds and
+//! can be repeated, minimized and explained.
 //!
-//! **Invariant:** a [`scenario`] determines its run completely. Nothing here reads a clock, a random device, or the
-//! order of a hash map.
+//! **Invariant:** a [`scenario`] determines its run completely. Nothing here reads a clock, a
+//! random device, or the order of a hash map.
 //!
 //! | module | contents |
 //! |---|---|

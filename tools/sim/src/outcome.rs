@@ -14,7 +14,8 @@ pub struct Outcome {
     /// How often the run reached each coverage point.
     pub coverage: BTreeMap<&'static str, u64>,
     pub trace: Trace,
-    /// The histories of the clients, with their guarantees. Empty if a violation ended the run early.
+    /// The histories of the clients, with their guarantees. Empty if a violation ended the run
+    /// early.
     pub histories: Histories,
 }
 

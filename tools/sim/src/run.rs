@@ -31,18 +31,20 @@ fn catch_messages() {
     });
 }
 
-/// Whether this build can run the scenario. A scenario with a bug of the product needs a build with bug injection.
+/// Whether this build can run the scenario. A scenario with a bug of the product needs a build with
+/// bug injection.
 #[must_use]
 pub fn can_run(scenario: &Scenario) -> bool {
     let has = |name: &str| bug::ARE_BUILT_IN && bugs::named(name).is_some();
     scenario.bug.as_deref().is_none_or(|name| has(name) || scenario.protocol_bug().is_some())
 }
 
-/// Runs a scenario on this thread until it ends or violates an invariant. A failed assertion in a core is also a
-/// violation. The trace contains the events only if `keep_events` is set.
+/// Runs a scenario on this thread until it ends or violates an invariant. A failed assertion in a
+/// core is also a violation. The trace contains the events only if `keep_events` is set.
 ///
 /// # Panics
-/// If [`can_run`] is false, or the scenario is invalid (see [`Scenario::from_toml`](crate::Scenario)).
+/// If [`can_run`] is false, or the scenario is invalid (see
+/// [`Scenario::from_toml`](crate::Scenario)).
 #[must_use]
 pub fn run(scenario: &Scenario, keep_events: bool) -> Outcome {
     assert!(can_run(scenario), "callers check `can_run` first");
@@ -50,9 +52,12 @@ pub fn run(scenario: &Scenario, keep_events: bool) -> Outcome {
     coverage_point::take_reached();
     bug::inject(scenario.bug.as_deref().and_then(bugs::named));
     let outcome = match scenario.protocol {
-        Some(protocol) => {
-            crate::protocol_world::run(scenario, protocol, Trace::new(keep_events), &failed_assertion)
-        }
+        Some(protocol) => crate::protocol_world::run(
+            scenario,
+            protocol,
+            Trace::new(keep_events),
+            &failed_assertion,
+        ),
         None => run_product(scenario, keep_events),
     };
     bug::inject(None);
@@ -72,7 +77,8 @@ fn run_product(scenario: &Scenario, keep_events: bool) -> Outcome {
     let failed = failed_assertion(&mut || world.run());
     let mut violation = world.violation().cloned();
     if let Some(description) = failed {
-        violation = Some(Violation { invariant: Invariant::Assertion, description, at: world.now() });
+        violation =
+            Some(Violation { invariant: Invariant::Assertion, description, at: world.now() });
     }
     conclude(world, violation)
 }
@@ -96,7 +102,8 @@ fn conclude(world: World, violation: Option<Violation>) -> Outcome {
     if outcome.violation.is_none() {
         let histories = clients.finish();
         let judged = crate::judge::judge(&histories);
-        let broken = |description| Violation { invariant: Invariant::History, description, at: now };
+        let broken =
+            |description| Violation { invariant: Invariant::History, description, at: now };
         outcome.violation = judged.violation.map(broken);
         outcome.inconclusive = judged.inconclusive;
         outcome.histories = histories;

@@ -1,16 +1,18 @@
 //! A large cluster through the loss of a zone.
 //!
-//! **Problem:** the simulator of [scenarios](crate::Scenario) checks each byte of a few nodes. It cannot show how costs
-//! grow with a hundred nodes and thousands of shards.
+//! **Problem:** the simulator of [scenarios](crate::Scenario) checks each byte of a few nodes. It
+//! cannot show how costs grow with a hundred nodes and thousands of shards.
 //!
-//! **Idea:** this runs the production code for lanes, Raft groups and placement. Disks and state machines only take
-//! time, and processors take none. The monitors of the nodes do not run.
+//! **Idea:** this runs the production code for lanes, Raft groups and placement. Disks and state
+//! machines only take time, and processors take none. The monitors of the nodes do not run.
 
 use crate::world::event::EventQueue;
 use quorate_consensus::raft::{Config, Raft, Restored, Role, SnapshotMeta};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_node::declaration::{DEFAULT_GROUP, Declarations};
-use quorate_node::{Effect, Group, Input, Lane, Node, PeerMessage, RangeEnd, Shard, SoleLeader, ToGroup};
+use quorate_node::{
+    Effect, Group, Input, Lane, Node, PeerMessage, RangeEnd, Shard, SoleLeader, ToGroup,
+};
 use quorate_types::{Bytes, GroupId, NodeId, Rng, Term, Time};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -44,7 +46,8 @@ pub struct Figures {
     pub idle_messages_per_s: u64,
     /// The members, the catalog and the placement, which each node stores.
     pub metadata_bytes: u64,
-    /// From the loss of the zone until all shards accept writes, and all other nodes know their leaders.
+    /// From the loss of the zone until all shards accept writes, and all other nodes know their
+    /// leaders.
     pub recovery: Duration,
 }
 
@@ -73,7 +76,8 @@ struct Cluster {
 /// Says what did not recover, or did not become idle.
 ///
 /// # Panics
-/// If a term has two leaders, an assertion of a core fails, or the options exceed the limits of a cluster.
+/// If a term has two leaders, an assertion of a core fails, or the options exceed the limits of a
+/// cluster.
 pub fn run(options: Options) -> Result<Figures, String> {
     let list = metadata(options);
     let rows = list.rows_unlike(&ClusterMetadata::default());
@@ -102,8 +106,8 @@ fn metadata(options: Options) -> Arc<ClusterMetadata> {
         )
     };
     let file: String = (0..options.shards.div_ceil(SHARDS_PER_KEYSPACE)).map(keyspace).collect();
-    let (keyspaces, _) =
-        Declarations::default().seed(&Declarations::parse(&file).expect("within the limits"), NodeId(1));
+    let (keyspaces, _) = Declarations::default()
+        .seed(&Declarations::parse(&file).expect("within the limits"), NodeId(1));
     // Real ids are random numbers, which take more room.
     let id = |number| NodeId((1 << 62) + number);
     let member = |number| Member {
@@ -111,8 +115,12 @@ fn metadata(options: Options) -> Arc<ClusterMetadata> {
         ..Member::new(id(number), &format!("n{number}"), &format!("n{number}:2380"))
     };
     let members = (1..=options.nodes).map(member).collect();
-    let bootstrap =
-        MemberCommand::Bootstrap { members, bootstrap_id: 1, hash_secret: 1, keyspaces: Box::new(keyspaces) };
+    let bootstrap = MemberCommand::Bootstrap {
+        members,
+        bootstrap_id: 1,
+        hash_secret: 1,
+        keyspaces: Box::new(keyspaces),
+    };
     Arc::new(ClusterMetadata::default().apply(&bootstrap).expect("within the limits"))
 }
 
@@ -130,7 +138,8 @@ impl Cluster {
         };
         for id in list.present.keys().copied() {
             let lanes = Lane::all(cluster.rng.between(1, options.lanes_max) as usize);
-            let lanes = lanes.map(|lane| cluster.start_lane(id, lane, list, &declarations)).collect();
+            let lanes =
+                lanes.map(|lane| cluster.start_lane(id, lane, list, &declarations)).collect();
             cluster.nodes.insert(id, lanes);
             cluster.schedule(Duration::ZERO, id, &Input::Members { list: list.clone() });
         }
@@ -146,19 +155,28 @@ impl Cluster {
     ) -> RunningLane {
         let mut core = Node::of_lane(lane);
         for keyspace in declarations.iter() {
-            let config = Group::raft_config(Config { aligns_heartbeats: true, ..Config::new(me) }, keyspace);
+            let config =
+                Group::raft_config(Config { aligns_heartbeats: true, ..Config::new(me) }, keyspace);
             for id in keyspace.shards().into_iter().filter(|id| lane.has(*id)) {
-                let configuration =
-                    (id == DEFAULT_GROUP).then(|| list.configuration(id)).flatten().unwrap_or_default();
+                let configuration = (id == DEFAULT_GROUP)
+                    .then(|| list.configuration(id))
+                    .flatten()
+                    .unwrap_or_default();
                 let restored = Restored {
                     snapshot: SnapshotMeta { configuration, ..SnapshotMeta::default() },
                     ..Restored::default()
                 };
-                let mut group =
-                    Group::new(id, Raft::new(config.clone(), restored, self.now, self.rng.next_u64()));
+                let mut group = Group::new(
+                    id,
+                    Raft::new(config.clone(), restored, self.now, self.rng.next_u64()),
+                );
                 group.set_up(keyspace, Default::default());
                 if id != DEFAULT_GROUP {
-                    group.serve_redis(self.rng.next_u64(), SoleLeader::default(), RangeEnd::default());
+                    group.serve_redis(
+                        self.rng.next_u64(),
+                        SoleLeader::default(),
+                        RangeEnd::default(),
+                    );
                 }
                 core.add(self.now, Shard::Raft(Box::new(group)), &mut Vec::new());
             }
@@ -170,7 +188,9 @@ impl Cluster {
     fn schedule(&mut self, delay: Duration, to: NodeId, input: &Input) {
         for (at, running) in self.nodes.get(&to).into_iter().flatten().enumerate() {
             let is_concerned = match input {
-                Input::Peer { message: PeerMessage::Lane { lane, .. }, .. } => running.lane.overlaps(*lane),
+                Input::Peer { message: PeerMessage::Lane { lane, .. }, .. } => {
+                    running.lane.overlaps(*lane)
+                }
                 _ => input.group().is_none_or(|group| running.lane.has(group)),
             };
             if is_concerned {
@@ -184,7 +204,8 @@ impl Cluster {
         let mut effects = Vec::new();
         while let Some((now, (id, at, input))) = self.events.take(until) {
             self.now = now;
-            let Some(RunningLane { core, timer, .. }) = self.nodes.get_mut(&id).map(|lanes| &mut lanes[at])
+            let Some(RunningLane { core, timer, .. }) =
+                self.nodes.get_mut(&id).map(|lanes| &mut lanes[at])
             else {
                 continue;
             };
@@ -193,7 +214,9 @@ impl Cluster {
             }
             core.step(now, input, &mut effects);
             core.flush(now, &mut effects);
-            if let Some(due) = core.next_deadline().map(|due| due.max(now)).filter(|due| timer.set(*due)) {
+            if let Some(due) =
+                core.next_deadline().map(|due| due.max(now)).filter(|due| timer.set(*due))
+            {
                 self.events.put(due, (id, at, Input::Tick { unix: None }));
             }
             effects.drain(..).for_each(|effect| self.execute(id, effect));
@@ -203,7 +226,9 @@ impl Cluster {
 
     fn execute(&mut self, id: NodeId, effect: Effect) {
         match effect {
-            Effect::Send { to, group, message } => self.send(Duration::ZERO, id, to, group, message),
+            Effect::Send { to, group, message } => {
+                self.send(Duration::ZERO, id, to, group, message)
+            }
             Effect::Append { group, write, then, .. } => {
                 self.schedule(SYNC, id, &Input::Persisted { group, write });
                 then.into_iter().for_each(|(to, message)| self.send(SYNC, id, to, group, message));
@@ -228,7 +253,14 @@ impl Cluster {
         }
     }
 
-    fn send(&mut self, after: Duration, from: NodeId, to: NodeId, group: GroupId, message: PeerMessage) {
+    fn send(
+        &mut self,
+        after: Duration,
+        from: NodeId,
+        to: NodeId,
+        group: GroupId,
+        message: PeerMessage,
+    ) {
         self.messages += 1;
         self.group_messages += u64::from(!matches!(message, PeerMessage::Lane { .. }));
         let delay = after + Duration::from_micros(self.rng.between(DELAY_US.0, DELAY_US.1));
@@ -248,7 +280,8 @@ impl Cluster {
         let begun_at = self.now;
         loop {
             self.run_for(POLL);
-            let mut groups = self.nodes.values().flatten().flat_map(|running| running.core.groups());
+            let mut groups =
+                self.nodes.values().flatten().flat_map(|running| running.core.groups());
             let Some(group) = groups.find(|group| !self.is_served(group)) else {
                 return Ok(self.now.since(begun_at));
             };
@@ -270,9 +303,10 @@ impl Cluster {
         self.run_for(Duration::from_secs(1));
         match self.group_messages {
             0 => Ok(self.messages),
-            count => {
-                Err(format!("at {}, idle groups send {count} messages of their own in a second", self.now))
-            }
+            count => Err(format!(
+                "at {}, idle groups send {count} messages of their own in a second",
+                self.now
+            )),
         }
     }
 }
@@ -292,8 +326,9 @@ mod tests {
 
     #[test]
     fn idle_shards_add_no_messages() {
-        let messages =
-            |shards| run(Options { nodes: 3, shards, lanes_max: 1, seed: 1 }).unwrap().idle_messages_per_s;
+        let messages = |shards| {
+            run(Options { nodes: 3, shards, lanes_max: 1, seed: 1 }).unwrap().idle_messages_per_s
+        };
         assert_eq!([3, 500].map(messages), [40, 40]);
     }
 }

@@ -1,7 +1,8 @@
 //! The events of a run, for comparing and explaining runs.
 //!
-//! All events go into a digest, so comparing two runs means comparing two numbers. The events themselves are kept only
-//! on request. **Invariant:** the same scenario gives the same events and the same text, byte for byte.
+//! All events go into a digest, so comparing two runs means comparing two numbers. The events
+//! themselves are kept only on request. **Invariant:** the same scenario gives the same events and
+//! the same text, byte for byte.
 
 use crate::scenario::Scenario;
 use quorate_consensus::raft::Role;
@@ -27,8 +28,8 @@ pub enum Actor {
     World,
 }
 
-/// What happened. Message numbers are unique in a run: `Sent` and `Delivered` with the same number are about the same
-/// message. A message that is delivered twice was duplicated.
+/// What happened. Message numbers are unique in a run: `Sent` and `Delivered` with the same number
+/// are about the same message. A message that is delivered twice was duplicated.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum EventKind {
     Sent {
@@ -142,7 +143,8 @@ impl Hasher for Digest {
     }
 
     fn write_u64(&mut self, word: u64) {
-        // Multiplying by the golden ratio spreads each bit to many higher bits. The rotation moves them down again.
+        // Multiplying by the golden ratio spreads each bit to many higher bits. The rotation moves
+        // them down again.
         self.0 = (self.0.rotate_left(23) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     }
 
@@ -215,7 +217,9 @@ impl EventKind {
     fn hash_without_texts(&self, to: &mut impl Hasher) {
         std::mem::discriminant(self).hash(to);
         match self {
-            EventKind::Sent { message, to: node, kind, term, .. } => (message, node, kind, term).hash(to),
+            EventKind::Sent { message, to: node, kind, term, .. } => {
+                (message, node, kind, term).hash(to)
+            }
             EventKind::Delivered { message, from } => (message, from).hash(to),
             EventKind::Lost { message, why } => (message, why).hash(to),
             EventKind::Became { role, term, leader } => (*role as u8, term, leader).hash(to),
@@ -268,9 +272,13 @@ impl fmt::Display for EventKind {
             EventKind::Started { description } => write!(f, "starts: {description}"),
             EventKind::Crashed { how } => write!(f, "crashes: {how}"),
             EventKind::Refused { description } => write!(f, "refuses to start: {description}"),
-            EventKind::FaultBegan { fault, description } => write!(f, "fault {fault} begins: {description}"),
+            EventKind::FaultBegan { fault, description } => {
+                write!(f, "fault {fault} begins: {description}")
+            }
             EventKind::FaultEnded { fault } => write!(f, "fault {fault} ends"),
-            EventKind::Invoked { operation, description } => write!(f, "calls {operation}: {description}"),
+            EventKind::Invoked { operation, description } => {
+                write!(f, "calls {operation}: {description}")
+            }
             EventKind::Returned { operation, outcome, description } => {
                 write!(f, "call {operation} ends {outcome:?}: {description}")
             }

@@ -21,7 +21,8 @@ quorate_types::named! {
     pub enum Invariant (guarantee) {
         /// At most one leader in a term (Raft §5.2).
         ElectionSafety = "a term has at most one leader",
-        /// If two logs have an entry with the same index and term, all earlier entries are equal (Raft §5.3).
+        /// If two logs have an entry with the same index and term, all earlier entries are equal
+        /// (Raft §5.3).
         LogMatching = "if two logs have the same entry at an index, all earlier entries are the same",
         /// A leader's log contains every committed entry (Raft §5.4).
         LeaderCompleteness = "a leader's log contains every committed entry",
@@ -35,7 +36,8 @@ quorate_types::named! {
         SyncBeforeSend = "a node syncs its votes and entries before it acknowledges them",
         /// Acknowledged writes are never lost.
         Durability = "acknowledged writes are never lost",
-        /// Each listed moment can be restored, with the writes before it, and without half a transaction.
+        /// Each listed moment can be restored, with the writes before it, and without half a
+        /// transaction.
         Backup = "a continuous backup restores each moment that it lists",
         /// A job ends as done or undone. Its copy has the data that the source had at its fence.
         Jobs = "a job ends as done or undone, and its copy has the data of the source",
@@ -45,7 +47,8 @@ quorate_types::named! {
         TrueResponses = "a response matches what happened",
         /// A linearizable read returns everything that was acknowledged before the read started.
         FreshReads = "a linearizable read returns everything that was acknowledged before it started",
-        /// Leaderless replicas with the same updates show the same data. In the end all replicas have all updates.
+        /// Leaderless replicas with the same updates show the same data. In the end all replicas
+        /// have all updates.
         Convergence = "replicas with the same updates show the same data, and all get all updates",
         /// A leaderless replica has an update only together with its causes.
         Causality = "a replica has an update only together with its causes",
@@ -57,22 +60,27 @@ quorate_types::named! {
         Availability = "a causal keyspace serves requests on every side of a partition",
         /// After its last renewal, a lease lasts at least its time to live, and then expires.
         Leases = "a lease lasts for its time to live, and then expires",
-        /// A watcher receives every change of its range once and in order, or learns where the gap starts.
+        /// A watcher receives every change of its range once and in order, or learns where the gap
+        /// starts.
         Watches = "a watcher gets every change once and in order",
         /// A client that caches a value is informed of its change within a few seconds.
         Caches = "a cached value is invalidated when it changes",
         /// The histories of the clients satisfy the declared consistency level.
         History = "the results of all clients satisfy the declared consistency level",
-        /// No member serves a keyspace whose deletion is complete, or returns to a catalog before the one that it has
-        /// confirmed. A purged keyspace leaves no tables, and its id is never used again.
+        /// No member serves a keyspace whose deletion is complete, or returns to a catalog before
+        /// the one that it has confirmed. A purged keyspace leaves no tables, and its id is never
+        /// used again.
         Catalog = "a deleted keyspace serves nobody, and a purged one is gone for good",
         /// Every request ends by its deadline, and a healed cluster serves requests.
         Liveness = "requests end by their deadline, and a healed cluster serves requests",
-        /// If the only fault is a broken link between two nodes, no request waits or fails 3 s later.
+        /// If the only fault is a broken link between two nodes, no request waits or fails 3 s
+        /// later.
         BrokenLink = "all clients are served again within 3 s after one link breaks",
-        /// A leader keeps the entries after a snapshot that it sends, unless its log has reached its limit.
+        /// A leader keeps the entries after a snapshot that it sends, unless its log has reached
+        /// its limit.
         CatchUp = "one snapshot is enough for a member to catch up",
-        /// Merges shrink the table files to twice the size of their rows, and they finish on a full disk.
+        /// Merges shrink the table files to twice the size of their rows, and they finish on a full
+        /// disk.
         DiskSpace = "the disk follows the data, also when it is full",
         /// An assertion in a core.
         Assertion = "no assertion of a core fails",
@@ -91,7 +99,9 @@ impl Invariant {
         let node = if protocol == Some(Protocol::Pbft) { "honest node" } else { "node" };
         match self {
             Invariant::ElectionSafety => format!("each {leadership} has at most one {leader}"),
-            Invariant::LeaderCompleteness => format!("a new {leader} has every {committed} command"),
+            Invariant::LeaderCompleteness => {
+                format!("a new {leader} has every {committed} command")
+            }
             Invariant::StateMachineSafety => {
                 format!("every {node} {applies} the same command at the same {position}")
             }
@@ -105,7 +115,12 @@ impl Violation {
     /// One line in the words of a protocol, or of the product for `None`.
     #[must_use]
     pub fn text_in(&self, protocol: Option<Protocol>) -> String {
-        format!("violated at {}: {}. {}", self.at, self.invariant.guarantee_in(protocol), self.description)
+        format!(
+            "violated at {}: {}. {}",
+            self.at,
+            self.invariant.guarantee_in(protocol),
+            self.description
+        )
     }
 }
 

@@ -7,7 +7,8 @@ use quorate_sim::{Invariant, Scenario, Violation, run};
 use quorate_testkit::seeds;
 use quorate_types::Time;
 
-/// One keyspace from its creation to its successor. Of the calls, the first, the third and the last are refused.
+/// One keyspace from its creation to its successor. Of the calls, the first, the third and the last
+/// are refused.
 const LIFE: &str = r#"
 format = 1
 nodes = 3
@@ -67,8 +68,10 @@ fn guarantees_hold_while_keyspaces_change() {
     for seed in seeds(8) {
         let redis = Some(seed % 2 == 0);
         let leaderless = Some(seed % 2 == 1);
-        let options = DrawOptions { redis, leaderless, catalog: Some(true), ..DrawOptions::with([]) };
-        let scenario = draw(seed, &DrawOptions { nodes: Some(3), faulty_ms: Some(1_500), ..options });
+        let options =
+            DrawOptions { redis, leaderless, catalog: Some(true), ..DrawOptions::with([]) };
+        let scenario =
+            draw(seed, &DrawOptions { nodes: Some(3), faulty_ms: Some(1_500), ..options });
         assert!(!scenario.catalog.is_empty());
         assert_eq!(Scenario::from_toml(&scenario.to_toml()).as_ref(), Ok(&scenario));
         assert_eq!(run(&scenario, false).violation, None, "seed {seed}");
@@ -77,7 +80,8 @@ fn guarantees_hold_while_keyspaces_change() {
 
 #[test]
 fn minimizing_keeps_only_the_necessary_changes() {
-    let violation = Violation { invariant: Invariant::Catalog, description: String::new(), at: Time(0) };
+    let violation =
+        Violation { invariant: Invariant::Catalog, description: String::new(), at: Time(0) };
     let mut fails = |scenario: &Scenario| {
         scenario
             .catalog
@@ -85,7 +89,13 @@ fn minimizing_keeps_only_the_necessary_changes() {
             .any(|planned| planned.change == ChangeKind::Undelete)
             .then(|| violation.clone())
     };
-    let shrunk = shrink::shrink(life(), Invariant::Catalog, &mut fails, &Options::default(), &mut |_| {});
-    let left = KeyspaceChange { at_us: 0, node: 1, keyspace: Keyspace::Redis, change: ChangeKind::Undelete };
+    let shrunk =
+        shrink::shrink(life(), Invariant::Catalog, &mut fails, &Options::default(), &mut |_| {});
+    let left = KeyspaceChange {
+        at_us: 0,
+        node: 1,
+        keyspace: Keyspace::Redis,
+        change: ChangeKind::Undelete,
+    };
     assert_eq!(shrunk.expect("it fails").scenario.catalog, [left]);
 }

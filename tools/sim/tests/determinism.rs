@@ -1,5 +1,5 @@
-//! Checks that the same scenario gives the same run, byte for byte. Each test run uses new seeds. A failure prints its
-//! seed.
+//! Checks that the same scenario gives the same run, byte for byte. Each test run uses new seeds. A
+//! failure prints its seed.
 
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::run;
@@ -10,14 +10,18 @@ const SEEDS: u64 = 8;
 
 #[test]
 fn runs_are_deterministic() {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970").as_nanos();
+    let now =
+        SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is after 1970").as_nanos();
     let first = std::env::var("TEST_SEED")
         .map_or(now as u64 >> 8, |seed| seed.parse().expect("TEST_SEED is a number"));
     for seed in first..first + scaled(SEEDS) {
         let scenario = draw(seed, &DrawOptions::default());
         let [one, two] = [0, 1].map(|_| run(&scenario, true));
         let rerun = format!("TEST_SEED={seed} cargo test -p quorate-sim --test all determinism");
-        assert_eq!(one.violation, None, "seed {seed} violates an invariant: quorate sim --seed {seed}");
+        assert_eq!(
+            one.violation, None,
+            "seed {seed} violates an invariant: quorate sim --seed {seed}"
+        );
         assert!(one.trace.text() == two.trace.text(), "the traces differ: {rerun}");
         assert_eq!((one.counts, one.coverage), (two.counts, two.coverage), "{rerun}");
         let unkept = run(&scenario, false);

@@ -1,7 +1,8 @@
 //! Minimized scenarios that once violated an invariant.
 //!
-//! Each runs with many values of `noise`. All runs must hold, and one must reach the coverage point that the scenario
-//! names. So a change of timing needs no new value, and a scenario that tests nothing any more fails.
+//! Each runs with many values of `noise`. All runs must hold, and one must reach the coverage point
+//! that the scenario names. So a change of timing needs no new value, and a scenario that tests
+//! nothing any more fails.
 
 use quorate_sim::run::can_run;
 use quorate_sim::{Scenario, run};
@@ -10,11 +11,13 @@ use std::path::Path;
 
 /// The number of variants that always run.
 const VARIANTS: u64 = 20;
-/// More of them run until one reaches the point, or finds the bug. A single protocol is much faster than the product.
+/// More of them run until one reaches the point, or finds the bug. A single protocol is much faster
+/// than the product.
 const SEARCHED_MAX: u64 = 1_000;
 const SEARCHED_MAX_OF_PROTOCOL: u64 = 20_000;
 
-/// These are named after a bug that can be injected. Those of the product need a build with bug injection.
+/// These are named after a bug that can be injected. Those of the product need a build with bug
+/// injection.
 #[test]
 fn found_bugs_stay_fixed() {
     for (name, scenario) in sample(scenarios("scenarios")) {
@@ -23,12 +26,16 @@ fn found_bugs_stay_fixed() {
         let faulty = Scenario { bug: Some(name.clone()), ..scenario.clone() };
         assert_eq!(faulty.validate(), Ok(()), "{name} is a bug");
         if can_run(&faulty) {
-            let is_violated = |number: &u64| run(&faulty.variant(*number), false).violation.is_some();
+            let is_violated =
+                |number: &u64| run(&faulty.variant(*number), false).violation.is_some();
             let number = (0..searched_max(&scenario)).find(is_violated);
             let number = number.unwrap_or_else(|| panic!("no variant of {name} finds its bug"));
 
             let correct = run(&scenario.variant(number), false);
-            assert_eq!(correct.violation, None, "{name} --seed {number} also fails without the bug");
+            assert_eq!(
+                correct.violation, None,
+                "{name} --seed {number} also fails without the bug"
+            );
         }
     }
 }
@@ -66,9 +73,12 @@ fn searched_max(scenario: &Scenario) -> u64 {
 /// The scenarios in a directory of this crate, with their names, in order.
 fn scenarios(dir: &str) -> Vec<(String, Scenario)> {
     let mut all = Vec::new();
-    for entry in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).expect("it exists") {
+    for entry in
+        std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(dir)).expect("it exists")
+    {
         let path = entry.expect("its entries").path();
-        let name = path.file_stem().and_then(|name| name.to_str()).expect("a name in plain letters");
+        let name =
+            path.file_stem().and_then(|name| name.to_str()).expect("a name in plain letters");
         let text = std::fs::read_to_string(&path).expect("a scenario");
         let scenario = Scenario::from_toml(&text).unwrap_or_else(|bad| panic!("{name}: {bad}"));
         all.push((name.to_owned(), scenario));

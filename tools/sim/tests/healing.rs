@@ -28,14 +28,16 @@ fn heals(seed: u64, bug: Option<Bug>) -> bool {
 #[ignore = "slow"]
 fn each_rule_holds_and_its_bug_is_found() {
     for bug in BUGS {
-        let found =
-            crate::search::find_seed(bug.name(), 0..4000, |seed| (!heals(seed, Some(bug))).then_some(()));
+        let found = crate::search::find_seed(bug.name(), 0..4000, |seed| {
+            (!heals(seed, Some(bug))).then_some(())
+        });
         let (seed, ()) = found.unwrap_or_else(|| panic!("no seed finds {}", bug.name()));
         assert!(heals(seed, None), "quorate sim --healing --seed {seed}");
     }
 }
 
-/// A full disk had room for one copy of the identity. A leader needed two damaged members before it had a snapshot.
+/// A full disk had room for one copy of the identity. A leader needed two damaged members before it
+/// had a snapshot.
 #[test]
 #[ignore = "slow"]
 fn seeds_that_have_found_faults_heal() {

@@ -1,11 +1,12 @@
-//! Tests that the simulator finds every known bug. This proves that a campaign without violations means something.
+//! Tests that the simulator finds every known bug. This proves that a campaign without violations
+//! means something.
 //!
-//! Only for builds with bug injection (`--features injected-bugs`). Each bug first runs with the seed that
-//! found it last.
+//! Only for builds with bug injection (`--features injected-bugs`). Each bug first runs with the
+//! seed that found it last.
 //!
-//! `cargo xtask sim --all-bugs` searches for all bugs from seed 0, minimizes and replays the scenarios, and prints a
-//! table of the results. `BUGS_FROM_SEED=10000` starts at
-//! that seed instead of 0: a limit that holds for several starts is not just luck. `BUG=vote-twice` searches for a
+//! `cargo xtask sim --all-bugs` searches for all bugs from seed 0, minimizes and replays the
+//! scenarios, and prints a table of the results. `BUGS_FROM_SEED=10000` starts at that seed instead
+//! of 0: a limit that holds for several starts is not just luck. `BUG=vote-twice` searches for a
 //! single bug.
 
 #![cfg(feature = "injected-bugs")]
@@ -19,9 +20,9 @@ use quorate_types::Bug;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// How to search for a bug: with these faults and workloads, and with at most this many seeds. Empty lists mean all
-/// faults and all workloads. Only searches for related bugs include numbered writes, and changes of members or
-/// keyspaces.
+/// How to search for a bug: with these faults and workloads, and with at most this many seeds.
+/// Empty lists mean all faults and all workloads. Only searches for related bugs include numbered
+/// writes, and changes of members or keyspaces.
 struct Hunt {
     bug: Bug,
     seeds: u64,
@@ -72,7 +73,11 @@ const fn on_redis(bug: Bug, seeds: u64) -> Hunt {
 
 /// Searches in sharded keyspaces with cross-shard transactions.
 const fn cross_shard(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { sharded: true, workloads: &[Workload::Transactions, Workload::Transfers], ..on_redis(bug, seeds) }
+    Hunt {
+        sharded: true,
+        workloads: &[Workload::Transactions, Workload::Transfers],
+        ..on_redis(bug, seeds)
+    }
 }
 
 /// Searches in sharded keyspaces whose clients end pipelines with writes to registers.
@@ -105,7 +110,11 @@ const fn with_backup(bug: Bug, seeds: u64) -> Hunt {
 }
 
 const fn with_stale_reads(bug: Bug, seeds: u64) -> Hunt {
-    Hunt { stale_reads: true, workloads: &[Workload::Register, Workload::Deletes], ..cross_shard(bug, seeds) }
+    Hunt {
+        stale_reads: true,
+        workloads: &[Workload::Register, Workload::Deletes],
+        ..cross_shard(bug, seeds)
+    }
 }
 
 const fn with_broken_link(bug: Bug, seeds: u64) -> Hunt {
@@ -121,7 +130,12 @@ const fn with_numbers(bug: Bug, seeds: u64) -> Hunt {
     Hunt { numbered: true, ..anywhere(bug, seeds) }
 }
 
-const fn among(bug: Bug, seeds: u64, faults: &'static [FaultClass], workloads: &'static [Workload]) -> Hunt {
+const fn among(
+    bug: Bug,
+    seeds: u64,
+    faults: &'static [FaultClass],
+    workloads: &'static [Workload],
+) -> Hunt {
     Hunt { faults, workloads, ..anywhere(bug, seeds) }
 }
 
@@ -133,8 +147,8 @@ const SLOW: &[FaultClass] = &[F::Partition, F::OneWay, F::Pause, F::SlowDisk];
 const DELAYS: &[FaultClass] = &[F::Clog, F::Degrade];
 const READS: &[Workload] = &[W::Register, W::CompareAndSet];
 
-/// The limits are about four times what is needed today, so that harmless changes of the random choices do not break
-/// the test.
+/// The limits are about four times what is needed today, so that harmless changes of the random
+/// choices do not break the test.
 const HUNTS: &[Hunt] = &[
     anywhere(bugs::GROUP_NEVER_WAKES, 1_000),
     anywhere(bugs::OLD_CLAIMS_KEPT, 2_000),
@@ -148,8 +162,14 @@ const HUNTS: &[Hunt] = &[
     in_jobs(bugs::LOADED_VALUE_MERGED, 50, &[W::Transactions, W::Queues]),
     Hunt { sharded: true, ..in_jobs(bugs::EXPORT_NOTES_DRY_RUN, 50, &[W::Transfers]) },
     Hunt { sharded: true, ..in_jobs(bugs::PIPELINE_REPEATED_WHOLE, 50, &[W::Register]) },
-    Hunt { leaderless: true, ..in_jobs(bugs::SWITCH_WITHOUT_MEMBERS, 400, &[W::Register, W::Counters]) },
-    Hunt { leaderless: true, ..in_jobs(bugs::LAST_READ_FROM_ONE, 400, &[W::Register, W::Counters]) },
+    Hunt {
+        leaderless: true,
+        ..in_jobs(bugs::SWITCH_WITHOUT_MEMBERS, 400, &[W::Register, W::Counters])
+    },
+    Hunt {
+        leaderless: true,
+        ..in_jobs(bugs::LAST_READ_FROM_ONE, 400, &[W::Register, W::Counters])
+    },
     in_splits(bugs::CHILD_NOT_OPENED, 1000),
     in_splits(bugs::CHILD_WITH_INITIAL_VOTERS, 1000),
     in_splits(bugs::SPLIT_WHILE_LOCKED, 1000),
@@ -188,7 +208,11 @@ const HUNTS: &[Hunt] = &[
     among(bugs::COMMIT_BEYOND_MATCHED, 800, PARTITIONS, READS),
     among(bugs::ACCEPT_STALE_TERM, 1600, PARTITIONS, READS),
     anywhere(bugs::IGNORE_REJECTION_HINT, 20),
-    Hunt { nodes: Some(3), new_members: 2, ..among(bugs::LOG_DROPPED_DURING_SNAPSHOT, 2000, DELAYS, &[]) },
+    Hunt {
+        nodes: Some(3),
+        new_members: 2,
+        ..among(bugs::LOG_DROPPED_DURING_SNAPSHOT, 2000, DELAYS, &[])
+    },
     anywhere(bugs::TOMBSTONES_DROPPED_EARLY, 400),
     anywhere(bugs::GARBAGE_IGNORED, 400),
     anywhere(bugs::MERGE_KEEPS_INPUTS, 400),
@@ -219,7 +243,11 @@ const HUNTS: &[Hunt] = &[
     anywhere(bugs::SNAPSHOT_WITHOUT_LEASES, 200),
     with_numbers(bugs::SNAPSHOT_WITHOUT_SESSIONS, 20),
     with_numbers(bugs::NUMBERED_WRITE_REPEATED, 20),
-    Hunt { numbered: true, nodes: Some(3), ..among(bugs::LATE_WRITE_REPEATED, 400, DELAYS, &[W::Counters]) },
+    Hunt {
+        numbered: true,
+        nodes: Some(3),
+        ..among(bugs::LATE_WRITE_REPEATED, 400, DELAYS, &[W::Counters])
+    },
     with_numbers(bugs::REPEATED_WRITE_NEW_REVISION, 20),
     anywhere(bugs::COMPACT_ONE_TOO_MANY, 200),
     among(bugs::LEASE_EXPIRY_UNFENCED, 800, &[], &[W::Leases]),
@@ -345,8 +373,8 @@ const HUNTS: &[Hunt] = &[
     with_changes(bugs::KEYSPACE_ID_REUSED, 50),
 ];
 
-/// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for example with seeds
-/// 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
+/// Fewer than 1 in 10,000 seeds find these. Long campaigns found them before they were known, for
+/// example with seeds 959 and 28,916. `tests/found.rs` replays the minimized scenarios.
 const TOO_RARE: [Bug; 15] = [
     bugs::LOST_LOG_REPLACED,
     bugs::EARLY_MESSAGE_DROPPED,
@@ -364,7 +392,8 @@ const TOO_RARE: [Bug; 15] = [
     bugs::FORMER_MEMBER_IGNORED,
     bugs::CATALOG_VERSION_UNRECORDED,
 ];
-/// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs` replays them, too.
+/// No seed is known that finds these, so their scenarios were written by hand. `tests/found.rs`
+/// replays them, too.
 const STAGED: [Bug; 5] = [
     bugs::CONFIRMATION_HIDES_TERM,
     bugs::OWN_TRANSACTION_MISSED,
@@ -372,10 +401,10 @@ const STAGED: [Bug; 5] = [
     bugs::SECOND_READ_IGNORES_LOCKS,
     bugs::MEMORY_UNRECORDED,
 ];
-/// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do not authenticate.
-/// Four by `quorate-crdt`, because simulated runs are too short to read many rows. The next one by
-/// `quorate-redis-data`, four by `quorate-node`, two by `quorate-consensus`, then by `quorate-leaderless`, and from
-/// `LateResponseSaved` on by the services.
+/// Found by the tests of other crates. The first two by `quorate-kv`, because simulated clients do
+/// not authenticate. Four by `quorate-crdt`, because simulated runs are too short to read many
+/// rows. The next one by `quorate-redis-data`, four by `quorate-node`, two by `quorate-consensus`,
+/// then by `quorate-leaderless`, and from `LateResponseSaved` on by the services.
 const ELSEWHERE: [Bug; 31] = [
     bugs::NESTED_TXN_UNCHECKED,
     bugs::OLD_PERMISSIONS_ACCEPTED,
@@ -472,21 +501,27 @@ fn broken_by(hunt: &Hunt, seed: u64) -> Option<(Scenario, Invariant)> {
     scenario.bug = Some(hunt.bug.name().to_owned());
     let violation = run(&scenario, false).violation?;
     let without_bug = run(&Scenario { bug: None, ..scenario.clone() }, false).violation;
-    assert_eq!(without_bug, None, "seed {seed} for `{}` fails without the bug, too", hunt.bug.name());
+    assert_eq!(
+        without_bug,
+        None,
+        "seed {seed} for `{}` fails without the bug, too",
+        hunt.bug.name()
+    );
     Some((scenario, violation.invariant))
 }
 
 /// The first seed from `first` on that finds the bug.
 fn search(hunt: &Hunt, first: u64) -> Result<(u64, Scenario, Invariant), String> {
     let mut seeds = first..first + hunt.seeds;
-    let found =
-        seeds.find_map(|seed| broken_by(hunt, seed).map(|(scenario, broken)| (seed, scenario, broken)));
+    let found = seeds
+        .find_map(|seed| broken_by(hunt, seed).map(|(scenario, broken)| (seed, scenario, broken)));
     found.ok_or_else(|| format!("`{}` was not found in {} seeds", hunt.bug.name(), hunt.seeds))
 }
 
 /// Searches for a bug, and minimizes and replays the scenario.
 fn hunt(hunt: &Hunt) -> Result<Found, String> {
-    let first: u64 = std::env::var("BUGS_FROM_SEED").map_or(0, |seed| seed.parse().expect("a seed"));
+    let first: u64 =
+        std::env::var("BUGS_FROM_SEED").map_or(0, |seed| seed.parse().expect("a seed"));
     let (seed, scenario, invariant) = search(hunt, first)?;
     let before = Size::of(&scenario);
     let small = smallest(scenario, invariant);
@@ -506,10 +541,15 @@ fn smallest(scenario: Scenario, invariant: Invariant) -> Scenario {
 fn check_replays(scenario: &Scenario) -> Result<(), String> {
     let read = Scenario::from_toml(&scenario.to_toml()).map_err(|bad| bad.to_string())?;
     let texts = [scenario, &read].map(|scenario| run(scenario, true).trace.text());
-    if texts[0] == texts[1] { Ok(()) } else { Err(format!("{:?} replays differently", scenario.bug)) }
+    if texts[0] == texts[1] {
+        Ok(())
+    } else {
+        Err(format!("{:?} replays differently", scenario.bug))
+    }
 }
 
-/// Runs `work` for each selected hunt, on all cores. Prints a line that begins with `verb` after each.
+/// Runs `work` for each selected hunt, on all cores. Prints a line that begins with `verb` after
+/// each.
 fn for_each_hunt<T: Send>(verb: &str, work: impl Fn(&Hunt) -> T + Sync) -> Vec<T> {
     let only = std::env::var("BUG").ok();
     let is_wanted = |hunt: &&Hunt| only.as_ref().is_none_or(|name| name == hunt.bug.name());
@@ -550,8 +590,11 @@ fn every_known_bug_is_hunted() {
 #[test]
 fn every_known_bug_is_found() {
     let found = for_each_hunt("tried", |hunt| {
-        let found = crate::search::find_seed(hunt.bug.name(), 0..hunt.seeds, |seed| broken_by(hunt, seed));
-        found.map(drop).ok_or_else(|| format!("`{}` was not found in {} seeds", hunt.bug.name(), hunt.seeds))
+        let found =
+            crate::search::find_seed(hunt.bug.name(), 0..hunt.seeds, |seed| broken_by(hunt, seed));
+        found
+            .map(drop)
+            .ok_or_else(|| format!("`{}` was not found in {} seeds", hunt.bug.name(), hunt.seeds))
     });
     let missed: Vec<String> = found.into_iter().filter_map(Result::err).collect();
     assert!(missed.is_empty(), "{missed:?}");
@@ -582,7 +625,8 @@ fn print<'a>(found: impl Iterator<Item = &'a Found>) {
             describe_size(*after)
         );
     }
-    let mut sizes: Vec<u64> = found.iter().map(|found| found.after.0[1] + found.after.0[2]).collect();
+    let mut sizes: Vec<u64> =
+        found.iter().map(|found| found.after.0[1] + found.after.0[2]).collect();
     sizes.sort_unstable();
     println!("median of faults and calls left: {:?}", sizes.get(sizes.len() / 2));
 }

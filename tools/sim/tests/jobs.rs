@@ -1,11 +1,12 @@
-//! Conversions under steady load. Drawn runs have too few calls around a switch to meet a node that is behind.
+//! Conversions under steady load. Drawn runs have too few calls around a switch to meet a node that
+//! is behind.
 
 use crate::repair::{Case, check};
 use quorate_node::declaration::Level;
 use quorate_sim::draw::{DrawOptions, Feature, draw};
 use quorate_sim::scenario::{
-    ApiCall, ChangeKind, Fault, FaultKind, Keyspace, KeyspaceChange, Layout, Operation, Scenario, Settings,
-    Target,
+    ApiCall, ChangeKind, Fault, FaultKind, Keyspace, KeyspaceChange, Layout, Operation, Scenario,
+    Settings, Target,
 };
 use quorate_sim::{bugs, run};
 use quorate_testkit::seeds;
@@ -27,8 +28,11 @@ const FIRST_CALL: u64 = 60;
 /// The keyspace gets two and three shards in turn, while a client on each node makes these calls.
 fn converted(noise: u64, faults: Vec<Fault>, call: impl Fn(u64) -> ApiCall) -> Scenario {
     let convert = |number: u64| {
-        let layout =
-            Layout { level: Level::Linearizable, shards: Some(2 + number as u16 % 2), replicas: None };
+        let layout = Layout {
+            level: Level::Linearizable,
+            shards: Some(2 + number as u16 % 2),
+            replicas: None,
+        };
         let change = ChangeKind::Convert(layout);
         KeyspaceChange {
             at_us: (2 + number) * CONVERSION_EVERY_US,
@@ -59,10 +63,13 @@ fn converted(noise: u64, faults: Vec<Fault>, call: impl Fn(u64) -> ApiCall) -> S
 /// With any fault in a run, nodes are sometimes late with their catalog.
 fn reads_are_never_old(bug: Option<Bug>) -> bool {
     (0..2).all(|noise| {
-        let pause = Fault { at_us: 0, for_us: 1, kind: FaultKind::Pause { target: Target::Node(1) } };
+        let pause =
+            Fault { at_us: 0, for_us: 1, kind: FaultKind::Pause { target: Target::Node(1) } };
         let read = |_| ApiCall::GetRecent { key: 1, max_staleness_ms: 200 };
-        let scenario =
-            Scenario { bug: bug.map(|bug| bug.name().to_owned()), ..converted(noise, vec![pause], read) };
+        let scenario = Scenario {
+            bug: bug.map(|bug| bug.name().to_owned()),
+            ..converted(noise, vec![pause], read)
+        };
         run(&scenario, false).violation.is_none()
     })
 }
@@ -108,7 +115,10 @@ fn without_faults_each_conversion_succeeds_and_no_request_fails() {
     let outcome = run(&converted(1, Vec::new(), call), false);
     assert_eq!(outcome.violation, None);
     assert_eq!((outcome.counts.failed, outcome.counts.unknown), (0, 0));
-    assert!(outcome.coverage["fence: a request continued in the keyspace that had replaced its own"] > 0);
+    assert!(
+        outcome.coverage["fence: a request continued in the keyspace that had replaced its own"]
+            > 0
+    );
     assert_eq!(outcome.coverage["sim: a keyspace was created while the cluster ran"], CONVERSIONS);
 }
 

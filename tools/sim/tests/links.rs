@@ -1,7 +1,9 @@
 //! Tests that one broken link stops no client, and that a node without a majority refuses requests.
 
 use quorate_sim::draw::{DrawOptions, draw};
-use quorate_sim::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Target};
+use quorate_sim::scenario::{
+    ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Target,
+};
 use quorate_sim::{Invariant, run};
 use quorate_testkit::seeds;
 
@@ -11,7 +13,8 @@ fn with_broken_link(seed: u64) -> Scenario {
 
 #[test]
 fn clients_are_served_soon_after_a_link_breaks() {
-    let violation = |seed| Some(format!("seed {seed}: {}", run(&with_broken_link(seed), false).violation?));
+    let violation =
+        |seed| Some(format!("seed {seed}: {}", run(&with_broken_link(seed), false).violation?));
     assert_eq!(seeds(4).filter_map(violation).collect::<Vec<_>>(), [""; 0]);
 }
 

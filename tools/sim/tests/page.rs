@@ -9,11 +9,16 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Would close any element, comment or string, and control a terminal.
-const HOSTILE: &str = "</script><!--\"'><b onclick=\"x\">&amp;\\u003c\u{2028}\u{1b}[31m\u{202e}\nline\r\u{0}";
+const HOSTILE: &str =
+    "</script><!--\"'><b onclick=\"x\">&amp;\\u003c\u{2028}\u{1b}[31m\u{202e}\nline\r\u{0}";
 
 fn scenario() -> Scenario {
-    let operation =
-        |at_us| Operation { at_us, client: 1, node: 1, call: quorate_sim::scenario::ApiCall::WatchProgress };
+    let operation = |at_us| Operation {
+        at_us,
+        client: 1,
+        node: 1,
+        call: quorate_sim::scenario::ApiCall::WatchProgress,
+    };
     Scenario {
         format: 1,
         note: HOSTILE.to_owned(),
@@ -116,8 +121,8 @@ fn data(page: &str) -> &str {
 fn a_page_loads_nothing() {
     let (_, page) = explained(&every_kind("calm"), "calm");
     for asks in [
-        "http:", "https:", "src=", "href=", "url(", "@import", "<link", "<img", "<iframe", "fetch(",
-        "XMLHttp", "import(",
+        "http:", "https:", "src=", "href=", "url(", "@import", "<link", "<img", "<iframe",
+        "fetch(", "XMLHttp", "import(",
     ] {
         assert!(!page.contains(asks), "the page has {asks}");
     }
@@ -135,7 +140,11 @@ fn texts_of_a_run_never_become_markup() {
     // The hostile text is escaped. It may contain `onclick`, but opens or closes no element.
     assert_eq!(tags(&page)[..4], tags(&calm)[..4]);
     assert!(!data(&page).contains('<'));
-    assert!(page.contains("&lt;/script&gt;&lt;!--&quot;&#39;&gt;&lt;b onclick=&quot;x&quot;&gt;&amp;amp;"));
+    assert!(
+        page.contains(
+            "&lt;/script&gt;&lt;!--&quot;&#39;&gt;&lt;b onclick=&quot;x&quot;&gt;&amp;amp;"
+        )
+    );
     assert!(page.contains("&#39;a&lt;b&gt;.toml&#39;"), "the page contains the command");
 }
 
@@ -154,7 +163,11 @@ fn every_event_is_in_the_data() {
         assert_eq!(json["lanes"][lane][0].as_str(), Some(event.actor.to_string().as_str()));
     }
     assert_eq!(rows[0][3].as_str(), Some(HOSTILE), "texts are unchanged");
-    assert_eq!(rows[7][3].as_str(), Some(u64::MAX.to_string().as_str()), "large numbers keep all digits");
+    assert_eq!(
+        rows[7][3].as_str(),
+        Some(u64::MAX.to_string().as_str()),
+        "large numbers keep all digits"
+    );
     assert_eq!(json["violation"]["description"].as_str(), Some(HOSTILE));
     assert_eq!(json["left_out"], 0);
 }
@@ -217,7 +230,10 @@ fn the_text_of_a_long_run_is_short_and_counts_omitted_events() {
     events.extend(heartbeats);
     let (text, _) = explained(&events, &HOSTILE.repeat(100));
     assert!(text.lines().count() <= 70, "{} lines", text.lines().count());
-    assert!(text.chars().all(|c| c == '\n' || !c.is_control()), "the text must not control the terminal");
+    assert!(
+        text.chars().all(|c| c == '\n' || !c.is_control()),
+        "the text must not control the terminal"
+    );
     assert!(text.contains("crashes: power"), "old changes of the cluster are shown");
     let events_at = text.find("\nevents").expect("a list of events");
     let rows: Vec<&str> = text[events_at..].lines().skip(2).collect();
@@ -247,7 +263,11 @@ fn a_run_without_violation_or_events_can_be_explained() {
     assert!(text.contains("no violation found") && text.contains("none were kept"));
     let json: Value = serde_json::from_str(data(&page)).expect("the data is JSON");
     assert!(json["violation"].is_null());
-    assert_eq!(json["lanes"].as_array().map(Vec::len), Some(4), "the world and the scenario's nodes");
+    assert_eq!(
+        json["lanes"].as_array().map(Vec::len),
+        Some(4),
+        "the world and the scenario's nodes"
+    );
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! Tests the consensus protocols in the simulator: each one is safe, every injected bug is found, and too many
-//! Byzantine nodes break PBFT.
+//! Tests the consensus protocols in the simulator: each one is safe, every injected bug is found,
+//! and too many Byzantine nodes break PBFT.
 //!
 //! With `--nocapture`, the search for bugs prints the table for `docs/internals/testing.md`.
 
@@ -21,8 +21,12 @@ fn options(protocol: Protocol) -> DrawOptions {
 }
 
 /// Fewer than 1 in 10,000 seeds find these. `tests/found.rs` replays a scenario for each one.
-const TOO_RARE: [Bug; 4] =
-    [Bug::AcceptWithoutPromise, Bug::PromiseBeforeSync, Bug::EpochBeforeHistory, Bug::JoinBeforeSync];
+const TOO_RARE: [Bug; 4] = [
+    Bug::AcceptWithoutPromise,
+    Bug::PromiseBeforeSync,
+    Bug::EpochBeforeHistory,
+    Bug::JoinBeforeSync,
+];
 
 fn broken_by(bug: Bug, protocol: Protocol, seed: u64) -> Option<(Scenario, Violation)> {
     let drawn = draw(seed, &options(protocol));
@@ -44,8 +48,10 @@ fn every_protocol_holds() {
         let job = |seed| run(&draw(seed, &options(protocol)), false);
         let summary = campaign::run(&plan, &job, &|| false, &|_| {});
         let title = protocol.title();
-        let failure =
-            summary.failures.first().map(|failure| format!("seed {}: {}", failure.seed, failure.how));
+        let failure = summary
+            .failures
+            .first()
+            .map(|failure| format!("seed {}: {}", failure.seed, failure.how));
         assert_eq!(failure, None, "{title}");
         println!("{title}: {} seeds in {} s", summary.seeds_run, started.elapsed().as_secs());
     }
@@ -60,8 +66,10 @@ fn every_bug_of_a_protocol_is_found() {
                 continue;
             }
             let name = format!("{}-{}", protocol.name(), bug.name());
-            let found = crate::search::find_seed(&name, 0..LIMIT, |seed| broken_by(bug, protocol, seed));
-            let (seed, (scenario, violation)) = found.unwrap_or_else(|| panic!("{name} is not found"));
+            let found =
+                crate::search::find_seed(&name, 0..LIMIT, |seed| broken_by(bug, protocol, seed));
+            let (seed, (scenario, violation)) =
+                found.unwrap_or_else(|| panic!("{name} is not found"));
 
             let correct = Scenario { bug: None, ..scenario };
             assert_eq!(
@@ -69,7 +77,12 @@ fn every_bug_of_a_protocol_is_found() {
                 None,
                 "{name}: seed {seed} also fails without the bug"
             );
-            println!("| {} | `{}` | {seed} | {:?} |", protocol.title(), bug.name(), violation.invariant);
+            println!(
+                "| {} | `{}` | {seed} | {:?} |",
+                protocol.title(),
+                bug.name(),
+                violation.invariant
+            );
         }
     }
 }
@@ -78,7 +91,8 @@ fn every_bug_of_a_protocol_is_found() {
 #[ignore = "slow"]
 fn more_lying_nodes_than_pbft_tolerates_break_it() {
     let broken = |nodes, liars| {
-        let options = DrawOptions { nodes: Some(nodes), liars: Some(liars), ..options(Protocol::Pbft) };
+        let options =
+            DrawOptions { nodes: Some(nodes), liars: Some(liars), ..options(Protocol::Pbft) };
         (0..20).filter(|seed| run(&draw(*seed, &options), false).violation.is_some()).count()
     };
     for (nodes, tolerated) in [(4, 1), (7, 2)] {
@@ -92,7 +106,8 @@ fn explained(scenario: &Scenario) -> [String; 3] {
     let outcome = run(scenario, true);
     let violation = outcome.violation.as_ref();
     let events = outcome.trace.events();
-    let story = Explanation { scenario, violation, events, command: "", coverage: &outcome.coverage };
+    let story =
+        Explanation { scenario, violation, events, command: "", coverage: &outcome.coverage };
     [explain::text(&story), explain::trace(scenario, events), explain::html(&story)]
 }
 
@@ -105,7 +120,8 @@ fn each_published_fault_has_the_report_that_the_documentation_shows() {
         let (command, rest) = rest.split_once("\n```\n\n```text\n").expect("a report follows");
         let (name, bug) = command.split_once(" --inject-bug ").expect("a scenario and a bug");
         let (shown, _) = rest.split_once("```").expect("the report ends");
-        let text = std::fs::read_to_string(file(&format!("scenarios/{name}.toml"))).expect("a scenario");
+        let text =
+            std::fs::read_to_string(file(&format!("scenarios/{name}.toml"))).expect("a scenario");
         let scenario = Scenario::from_toml(&text).expect("a valid scenario");
         let [report, ..] = explained(&Scenario { bug: Some(bug.to_owned()), ..scenario });
         assert!(report.starts_with(shown), "{command}:\n{report}");
@@ -115,13 +131,15 @@ fn each_published_fault_has_the_report_that_the_documentation_shows() {
 #[test]
 fn the_report_of_pbft_names_the_liars_and_their_lies() {
     assert!(compare::markdown(&[]).contains("--protocol pbft --nodes 4 --liars 2 --seed 44 "));
-    let scenario = draw(44, &DrawOptions { nodes: Some(4), liars: Some(2), ..options(Protocol::Pbft) });
+    let scenario =
+        draw(44, &DrawOptions { nodes: Some(4), liars: Some(2), ..options(Protocol::Pbft) });
     let violated = run(&scenario, false).violation.map(|violation| violation.invariant);
     assert_eq!(violated, Some(Invariant::StateMachineSafety));
     let [report, trace, page] = explained(&scenario);
     for text in [&report, &page] {
         assert!(
-            text.contains("2 of 4 nodes; PBFT tolerates 1") && text.contains("conflicting pre-prepares (")
+            text.contains("2 of 4 nodes; PBFT tolerates 1")
+                && text.contains("conflicting pre-prepares (")
         );
     }
     assert!(report.contains("lies: proposes "), "{report}");
@@ -140,13 +158,14 @@ fn reports_use_the_words_of_their_protocol() {
         (Protocol::Pbft, "is primary (view 0)", &["term", "index", "follower", "leader"]),
     ];
     for (protocol, own, foreign) in cases {
-        let all: String =
-            (0..5).flat_map(|seed| explained(&draw(seed, &options(protocol))).into_iter().take(2)).collect();
+        let all: String = (0..5)
+            .flat_map(|seed| explained(&draw(seed, &options(protocol))).into_iter().take(2))
+            .collect();
         assert!(all.contains(own), "{protocol:?} never says {own}");
         let all = all.to_lowercase();
-        let line = all
-            .lines()
-            .find(|line| line.split(|c: char| !c.is_alphabetic()).any(|word| foreign.contains(&word)));
+        let line = all.lines().find(|line| {
+            line.split(|c: char| !c.is_alphabetic()).any(|word| foreign.contains(&word))
+        });
         assert_eq!(line, None, "{protocol:?}");
     }
 }
@@ -160,7 +179,8 @@ fn the_comparison_in_the_documentation_is_up_to_date() {
     for (protocol, numbers) in
         [(Protocol::Raft, 11), (Protocol::Paxos, 5), (Protocol::Vr, 5), (Protocol::Zab, 3)]
     {
-        let row = rows.iter().find(|row| row.protocol == protocol).expect("a row for each protocol");
+        let row =
+            rows.iter().find(|row| row.protocol == protocol).expect("a row for each protocol");
         assert_eq!(row.usual.bytes as u64, (row.nodes - 1) * (64 + 8 * numbers), "{protocol:?}");
     }
     let page = compare::markdown(&rows);

@@ -1,4 +1,5 @@
-//! `quorate member recover`: whole runs, and single plans for the states in which a run would lose writes.
+//! `quorate member recover`: whole runs, and single plans for the states in which a run would lose
+//! writes.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -8,7 +9,9 @@ use quorate_membership::{
     CatalogEntry, ClusterMetadata, InitialVoters, KeyspaceState, Member, MemberCommand,
 };
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::forced_recovery::{GroupReport, INDEX_GAP, Obstacle, Plan, Recovery, Reports, Verdict};
+use quorate_node::forced_recovery::{
+    GroupReport, INDEX_GAP, Obstacle, Plan, Recovery, Reports, Verdict,
+};
 use quorate_sim::bugs;
 use quorate_sim::draw::{DrawOptions, Feature, draw};
 use quorate_sim::run;
@@ -19,8 +22,9 @@ use quorate_types::{Bug, GroupId, LogIndex, NodeId, Term, bug};
 
 pub const CASES: [Case; 9] = [
     (bugs::MISSED_SPLIT_IGNORED, |bug| {
-        let cut =
-            |change: Change| plan(bug, change).map(|plan| (plan.orders[0].next, plan.orders[0].passes_on));
+        let cut = |change: Change| {
+            plan(bug, change).map(|plan| (plan.orders[0].next, plan.orders[0].passes_on))
+        };
         cut(|_, _| {}) == Ok((Some(128), true))
             && cut(|_, reports| *of(reports, 2, HIGH) = leader()) == Ok((Some(128), false))
             && cut(|list, _| begin_split(list)) == Ok((None, false))
@@ -42,7 +46,8 @@ pub const CASES: [Case; 9] = [
             && waits(|_, reports| of(reports, 2, LOW).rejected = 0)
     }),
     (bugs::RECOVERED_WITH_MAJORITY, |bug| {
-        // The newest log has an uncommitted change of members. The two older ones are still a majority.
+        // The newest log has an uncommitted change of members. The two older ones are still a
+        // majority.
         let plan = plan(bug, |_, reports| {
             [2, 3].into_iter().for_each(|id| *of(reports, id, LOW) = replica(8, [2, 3, 4]));
         });
@@ -50,9 +55,12 @@ pub const CASES: [Case; 9] = [
     }),
     (bugs::POSITIONS_REUSED, |bug| {
         // A former member has no data, but a longer log.
-        let order =
-            plan(bug, |_, reports| of(reports, 2, LOW).last = (Term(3), LogIndex(50))).unwrap().orders[0];
-        order.node == NodeId(1) && order.start.0 > Term(1_000) && order.start.1 == LogIndex(50 + INDEX_GAP)
+        let order = plan(bug, |_, reports| of(reports, 2, LOW).last = (Term(3), LogIndex(50)))
+            .unwrap()
+            .orders[0];
+        order.node == NodeId(1)
+            && order.start.0 > Term(1_000)
+            && order.start.1 == LogIndex(50 + INDEX_GAP)
     }),
     (bugs::EMPTY_BEFORE_LOWER_SHARDS, |bug| {
         let ordered = |change: Change, group| {
@@ -62,7 +70,8 @@ pub const CASES: [Case; 9] = [
     }),
 ];
 
-/// Three of seven nodes are lost, and node 7 has missed the last writes. A lost node that starts again stops at once.
+/// Three of seven nodes are lost, and node 7 has missed the last writes. A lost node that starts
+/// again stops at once.
 fn recovers(bug: Option<Bug>) -> bool {
     let mut scenario = cluster(7, 5, &[], bug);
     scenario.settings.repair_after_ms = 0;
@@ -77,7 +86,8 @@ fn recovers(bug: Option<Bug>) -> bool {
         outcome.trace.events().iter().rev().filter(|event| event.actor == Actor::Node(NodeId(2)));
     let stopped = events.find(|event| matches!(event.what, EventKind::Crashed { .. }));
     let started = events.find(|event| matches!(event.what, EventKind::Started { .. }));
-    let ran_ms = stopped.zip(started).map(|(stopped, started)| stopped.at.since(started.at).as_millis());
+    let ran_ms =
+        stopped.zip(started).map(|(stopped, started)| stopped.at.since(started.at).as_millis());
     let recovered = notes(&outcome, "it recovers shard ");
     println!("{bug:?}: {recovered:?}, {ran_ms:?}, {:?}", outcome.violation);
     outcome.violation.is_none() && !recovered.is_empty() && ran_ms.is_some_and(|ms| ms < 200)
@@ -93,7 +103,13 @@ fn of(reports: &mut Reports, node: u64, group: GroupId) -> &mut GroupReport {
 }
 
 fn without_replica() -> GroupReport {
-    GroupReport { term: Term(3), is_redis: true, is_stranded: true, rejected: 2, ..GroupReport::default() }
+    GroupReport {
+        term: Term(3),
+        is_redis: true,
+        is_stranded: true,
+        rejected: 2,
+        ..GroupReport::default()
+    }
 }
 
 fn replica(last: u64, voters: [u64; 3]) -> GroupReport {
@@ -125,15 +141,22 @@ fn leader() -> GroupReport {
 
 /// The nodes 4 and 5 are lost and rejected. Node 1 has the last copy of `LOW`, and `HIGH` has none.
 fn plan(bug: Option<Bug>, change: Change) -> Result<Plan, Obstacle> {
-    let recovery = Recovery { lost: [4, 5].map(NodeId).into(), allows_empty: true, index_gap: INDEX_GAP };
+    let recovery =
+        Recovery { lost: [4, 5].map(NodeId).into(), allows_empty: true, index_gap: INDEX_GAP };
     let list = ClusterMetadata::of((1..=5).map(|id| Member::new(NodeId(id), "n", "")), 7);
-    let mut list = list.apply(&MemberCommand::Lose { ids: recovery.lost.clone(), abandons: false }).unwrap();
-    assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(), Ok(&list));
+    let mut list =
+        list.apply(&MemberCommand::Lose { ids: recovery.lost.clone(), abandons: false }).unwrap();
+    assert_eq!(
+        ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(),
+        Ok(&list)
+    );
     list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
     let mut reports = Reports::new();
     for group in [LOW, HIGH] {
-        list.groups
-            .insert(group, InitialVoters { first_candidate: NodeId(1), voters: Vec::new(), placement: None });
+        list.groups.insert(
+            group,
+            InitialVoters { first_candidate: NodeId(1), voters: Vec::new(), placement: None },
+        );
         (1..=3).for_each(|node| _ = of(&mut reports, node, group));
     }
     *of(&mut reports, 1, DEFAULT_GROUP) = leader();

@@ -14,7 +14,9 @@ pub type Case = (Bug, fn(Option<Bug>) -> bool);
 pub const CASES: [Case; 6] = [
     // Only in some runs does a write arrive at the right moment.
     (bugs::LEADER_REMOVES_ITSELF, |bug| (1..=8).all(|noise| moves_fail_no_write(noise, bug))),
-    (bugs::MARK_NEVER_ENDS, |bug| marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])),
+    (bugs::MARK_NEVER_ENDS, |bug| {
+        marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])
+    }),
     (bugs::SHARDS_SHRINK, |bug| marks(&cluster(4, 4, &[(4, 1, 7)], bug), &[])),
     (bugs::MARKED_IN_OUTAGE, |bug| marks(&cluster(5, 3, &[(4, 1, 7), (5, 1, 7)], bug), &[])),
     (bugs::MARKED_AFTER_OUTAGE, |bug| {
@@ -29,7 +31,8 @@ pub const CASES: [Case; 6] = [
     }),
 ];
 
-/// Four shards with leaders and four without. `down` has nodes, and the seconds at which they stop and start.
+/// Four shards with leaders and four without. `down` has nodes, and the seconds at which they stop
+/// and start.
 pub fn cluster(nodes: u64, replicas: u8, down: &[(u64, u64, u64)], bug: Option<Bug>) -> Scenario {
     let crash = |(node, from_s, to_s): &(u64, u64, u64)| Fault {
         at_us: from_s * 1_000_000,
@@ -46,18 +49,28 @@ pub fn cluster(nodes: u64, replicas: u8, down: &[(u64, u64, u64)], bug: Option<B
         leaderless: vec![toml::from_str(&eventual).expect("valid")],
         faulty_ms: 1000 * down.iter().map(|(.., to_s)| *to_s).max().unwrap_or(3),
         core: (1..=nodes).collect(),
-        settings: Settings { failure_detector: true, repair_after_ms: 2_000, ..Settings::plain(nodes) },
+        settings: Settings {
+            failure_detector: true,
+            repair_after_ms: 2_000,
+            ..Settings::plain(nodes)
+        },
         operations: writes(700).collect(),
         ..crate::members::with(&[], down.iter().map(crash).collect())
     }
 }
 
-/// Six nodes join at once, so that some shards lose all their first members. Clients write meanwhile.
+/// Six nodes join at once, so that some shards lose all their first members. Clients write
+/// meanwhile.
 fn moves_fail_no_write(noise: u64, bug: Option<Bug>) -> bool {
     let call = |at_us, client, node, call| Operation { at_us, client, node, call };
     let add = |member| call(1_000_000, 20 + member, 1, ApiCall::AddMember { member });
     let write = |n: u64| {
-        call(1_000_000 + 500 * n, 1 + n % 12, 1 + n % 3, ApiCall::Put { key: 1 + n % 16, value: 1 + n })
+        call(
+            1_000_000 + 500 * n,
+            1 + n % 12,
+            1 + n % 3,
+            ApiCall::Put { key: 1 + n % 16, value: 1 + n },
+        )
     };
     let scenario = Scenario {
         noise,
@@ -101,8 +114,9 @@ fn marks(scenario: &Scenario, expect: &[&str]) -> bool {
 }
 
 pub fn check(cases: &[Case]) {
-    let is_wrong =
-        |(bug, is_right): &&Case| !is_right(None) || quorate_types::bug::ARE_BUILT_IN && is_right(Some(*bug));
+    let is_wrong = |(bug, is_right): &&Case| {
+        !is_right(None) || quorate_types::bug::ARE_BUILT_IN && is_right(Some(*bug))
+    };
     assert_eq!(cases.iter().filter(is_wrong).map(|(bug, _)| *bug).collect::<Vec<_>>(), []);
 }
 

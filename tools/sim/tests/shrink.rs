@@ -3,7 +3,8 @@
 #![expect(clippy::unwrap_used, reason = "these functions are parts of tests")]
 
 use quorate_sim::scenario::{
-    ApiCall, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target, Wiped,
+    ApiCall, Direction, FORMAT, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target,
+    Wiped,
 };
 use quorate_sim::shrink::{Options, Shrunk, Size, shrink};
 use quorate_sim::{Invariant, Violation};
@@ -71,7 +72,10 @@ fn fault(at_us: u64, nodes: u64, rng: &mut Rng) -> Fault {
         3 => FaultKind::Clog { links },
         4 => FaultKind::Degrade { loss_per_mille: 100, duplicate_per_mille: 50, slow_us: 90 },
         5 => FaultKind::ClockJump { target, by_ms: -100 },
-        6 => FaultKind::Wipe { target: Target::Node(if rng.chance(1, 2) { 2 } else { 5 }), what: Wiped::Log },
+        6 => FaultKind::Wipe {
+            target: Target::Node(if rng.chance(1, 2) { 2 } else { 5 }),
+            what: Wiped::Log,
+        },
         _ => FaultKind::Transfer { to: 1 + rng.below(nodes) },
     };
     Fault { at_us, for_us: 300_000 + rng.below(500_000), kind }
@@ -82,7 +86,10 @@ fn operation(position: u64, at_us: u64, nodes: u64, rng: &mut Rng) -> Operation 
     let call = match rng.below(4) {
         0 => ApiCall::Get { key },
         1 => ApiCall::Put { key, value: position + 1 },
-        2 => ApiCall::Transact { reads: vec![1, 2], appends: vec![(3, position + 1), (4, position + 1_001)] },
+        2 => ApiCall::Transact {
+            reads: vec![1, 2],
+            appends: vec![(3, position + 1), (4, position + 1_001)],
+        },
         _ => ApiCall::Increment { counter: key },
     };
     Operation { at_us, client: 1 + rng.below(6), node: 1 + rng.below(nodes), call }
@@ -110,8 +117,9 @@ fn overlap_then_put(scenario: &Scenario) -> Option<Violation> {
         .filter(|(crash, cut)| overlaps(crash, cut) || overlaps(cut, crash))
         .map(|(crash, cut)| crash.at_us.max(cut.at_us))
         .min()?;
-    let puts =
-        |operation: &&Operation| matches!(operation.call, ApiCall::Put { .. }) && operation.at_us >= both_us;
+    let puts = |operation: &&Operation| {
+        matches!(operation.call, ApiCall::Put { .. }) && operation.at_us >= both_us
+    };
     violation(INVARIANT, scenario.operations.iter().find(puts)?.at_us)
 }
 
@@ -159,8 +167,8 @@ fn the_smallest_scenario_is_found() {
 
 #[test]
 fn everything_necessary_stays() {
-    // The violation needs three nodes, clients 2 and 5, a fault of the leader, a network with jitter, and a gap of at
-    // least 300 ms.
+    // The violation needs three nodes, clients 2 and 5, a fault of the leader, a network with
+    // jitter, and a gap of at least 300 ms.
     let run = |scenario: &Scenario| {
         let early = scenario.operations.iter().find(|operation| operation.client == 2)?;
         let is_late = |late: &&Operation| late.client == 5 && late.at_us >= early.at_us + 300_000;
@@ -184,21 +192,23 @@ fn everything_necessary_stays() {
 #[test]
 fn unnecessary_links_are_removed() {
     let run = |scenario: &Scenario| {
-        let cuts =
-            |fault: &&Fault| matches!(&fault.kind, FaultKind::Partition { links, .. } if !links.is_empty());
+        let cuts = |fault: &&Fault| matches!(&fault.kind, FaultKind::Partition { links, .. } if !links.is_empty());
         scenario.faults.iter().find(cuts).and_then(|fault| violation(INVARIANT, fault.at_us))
     };
     let (shrunk, _) = shrunk(large(5), &ENOUGH, run);
     let kinds: Vec<&FaultKind> = shrunk.scenario.faults.iter().map(|fault| &fault.kind).collect();
     assert_eq!(shrunk.scenario.nodes, 2);
-    assert!(matches!(kinds[..], [FaultKind::Partition { shape: Shape::Random, links }] if links.len() == 1));
+    assert!(
+        matches!(kinds[..], [FaultKind::Partition { shape: Shape::Random, links }] if links.len() == 1)
+    );
 }
 
 #[test]
 fn calls_become_reads_if_possible() {
     let run = |scenario: &Scenario| violation(INVARIANT, scenario.operations.get(1)?.at_us);
     let (shrunk, _) = shrunk(large(12), &ENOUGH, run);
-    let calls: Vec<&ApiCall> = shrunk.scenario.operations.iter().map(|operation| &operation.call).collect();
+    let calls: Vec<&ApiCall> =
+        shrunk.scenario.operations.iter().map(|operation| &operation.call).collect();
     assert!(matches!(calls[..], [ApiCall::Get { .. }, ApiCall::Get { .. }]), "{calls:?}");
 }
 
@@ -232,17 +242,21 @@ fn unnecessary_membership_changes_are_removed() {
     // The violation needs a new member and the removal of an initial one.
     let run = |scenario: &Scenario| {
         let initial_members = scenario.nodes;
-        let adds =
-            |call: &ApiCall| matches!(call, ApiCall::AddMember { member } if *member > initial_members);
-        let removes =
-            |call: &ApiCall| matches!(call, ApiCall::RemoveMember { member } if *member <= initial_members);
-        let has =
-            |is_it: &dyn Fn(&ApiCall) -> bool| scenario.operations.iter().any(|other| is_it(&other.call));
+        let adds = |call: &ApiCall| matches!(call, ApiCall::AddMember { member } if *member > initial_members);
+        let removes = |call: &ApiCall| matches!(call, ApiCall::RemoveMember { member } if *member <= initial_members);
+        let has = |is_it: &dyn Fn(&ApiCall) -> bool| {
+            scenario.operations.iter().any(|other| is_it(&other.call))
+        };
         if has(&adds) && has(&removes) { violation(INVARIANT, 1) } else { None }
     };
     let (shrunk, _) = shrunk(scenario, &ENOUGH, run);
     let small = &shrunk.scenario;
-    assert_eq!((small.nodes, small.new_members, small.operations.len()), (1, 1, 2), "{}", small.to_toml());
+    assert_eq!(
+        (small.nodes, small.new_members, small.operations.len()),
+        (1, 1, 2),
+        "{}",
+        small.to_toml()
+    );
 }
 
 #[test]
@@ -256,7 +270,8 @@ fn as_few_clients_as_possible_number_their_writes() {
     assert!(scenario.numbered.len() > 2);
     let needs = |count: usize| {
         move |scenario: &Scenario| {
-            let numbering = scenario.numbered.iter().filter(|client| clients(scenario).contains(client));
+            let numbering =
+                scenario.numbered.iter().filter(|client| clients(scenario).contains(client));
             if numbering.count() >= count { violation(INVARIANT, 1) } else { None }
         }
     };
@@ -278,13 +293,19 @@ fn disks_of_the_core_are_never_damaged() {
     };
     let (shrunk, _) = shrunk(large(10), &ENOUGH, run);
     let small = &shrunk.scenario;
-    assert_eq!((small.nodes, small.core.len(), small.faults.len()), (3, 2, 1), "{}", small.to_toml());
+    assert_eq!(
+        (small.nodes, small.core.len(), small.faults.len()),
+        (3, 2, 1),
+        "{}",
+        small.to_toml()
+    );
 }
 
 #[test]
 fn the_minimized_cluster_can_serve_requests() {
     let mut scenario = large(11);
-    scenario.settings = Settings { election_min_ms: 500, election_max_ms: 900, ..Settings::plain(5) };
+    scenario.settings =
+        Settings { election_min_ms: 500, election_max_ms: 900, ..Settings::plain(5) };
     scenario.settings.network.base_us = 100_000;
     let run = |scenario: &Scenario| {
         if scenario.settings.network.base_us == 100_000 { violation(INVARIANT, 1) } else { None }
@@ -344,5 +365,7 @@ fn a_scenario_without_the_violation_is_rejected() {
     assert_eq!(bad.found.as_ref().map(|found| found.invariant), Some(Invariant::Liveness));
     assert!(bad.to_string().contains(Invariant::Liveness.guarantee()), "{bad}");
     let mut run = |_: &Scenario| None;
-    assert!(shrink(large(1), INVARIANT, &mut run, &ENOUGH, &mut |_| {}).unwrap_err().found.is_none());
+    assert!(
+        shrink(large(1), INVARIANT, &mut run, &ENOUGH, &mut |_| {}).unwrap_err().found.is_none()
+    );
 }

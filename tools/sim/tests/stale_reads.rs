@@ -2,7 +2,9 @@
 
 use quorate_sim::draw::{DrawOptions, Feature, Workload, draw};
 use quorate_sim::run;
-use quorate_sim::scenario::{ApiCall, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Shape};
+use quorate_sim::scenario::{
+    ApiCall, Fault, FaultKind, Operation, RedisSettings, Scenario, Settings, Shape,
+};
 use quorate_testkit::seeds;
 
 const KEYS: u64 = 4;
@@ -21,19 +23,24 @@ fn stale_reads_keep_their_guarantees_under_faults() {
     }
 }
 
-/// The last two hosts are a region, in which each has half of the shards. It is cut off after one stale read.
+/// The last two hosts are a region, in which each has half of the shards. It is cut off after one
+/// stale read.
 fn cut_off_region(regions: &[u64], learners: u64, max_staleness_ms: u64) -> Scenario {
     let hosts = regions.len() as u64;
     let nodes = hosts - learners;
     let readers = [hosts - 1, hosts];
-    let call = |at_ms: u64, client, node, call| Operation { at_us: 1_000 * at_ms, client, node, call };
+    let call =
+        |at_ms: u64, client, node, call| Operation { at_us: 1_000 * at_ms, client, node, call };
     let read = |key| ApiCall::GetRecent { key, max_staleness_ms };
     let add = |member| call(800 * (member - nodes), 1, 1, ApiCall::AddLearner { member });
     let mut operations: Vec<Operation> = (nodes + 1..=hosts).map(add).collect();
     operations.push(call(4_000, 1, hosts, read(0)));
-    operations
-        .extend((0..KEYS).flat_map(|key| readers.map(|node| call(4_600, 2 * key + node, node, read(key)))));
-    let links = (1..hosts - 1).flat_map(|other| readers.map(|node| [(node, other), (other, node)])).flatten();
+    operations.extend(
+        (0..KEYS).flat_map(|key| readers.map(|node| call(4_600, 2 * key + node, node, read(key)))),
+    );
+    let links = (1..hosts - 1)
+        .flat_map(|other| readers.map(|node| [(node, other), (other, node)]))
+        .flatten();
     let kind = FaultKind::Partition { shape: Shape::Halves, links: links.collect() };
     let mut settings = Settings::plain(hosts);
     settings.network.regions = regions.to_vec();

@@ -9,10 +9,15 @@ use quorate_sim::trace::{Actor, EventKind};
 use quorate_sim::{Outcome, run};
 use quorate_types::NodeId;
 
-/// A cluster with three nodes, a client that writes or reads every 20 ms, and one fault after 700 ms.
+/// A cluster with three nodes, a client that writes or reads every 20 ms, and one fault after 700
+/// ms.
 fn with(kind: FaultKind, for_ms: u64) -> Scenario {
     let calls = (0..100).map(|n| {
-        let call = if n % 2 == 0 { ApiCall::Put { key: 1, value: n + 1 } } else { ApiCall::Get { key: 1 } };
+        let call = if n % 2 == 0 {
+            ApiCall::Put { key: 1, value: n + 1 }
+        } else {
+            ApiCall::Get { key: 1 }
+        };
         Operation { at_us: 300_000 + 20_000 * n, client: 1, node: n % 3 + 1, call }
     });
     Scenario {
@@ -94,10 +99,16 @@ fn a_stalled_node_keeps_its_leader_unless_it_hangs() {
 
 #[test]
 fn an_isolated_leader_is_replaced() {
-    let isolate =
-        FaultKind::Isolate { target: Target::Leader, direction: quorate_sim::scenario::Direction::Both };
+    let isolate = FaultKind::Isolate {
+        target: Target::Leader,
+        direction: quorate_sim::scenario::Direction::Both,
+    };
     let outcome = kept(isolate, 1000);
-    assert!(outcome.counts.elections >= 2 && outcome.counts.lost_messages > 10, "{:?}", outcome.counts);
+    assert!(
+        outcome.counts.elections >= 2 && outcome.counts.lost_messages > 10,
+        "{:?}",
+        outcome.counts
+    );
 }
 
 #[test]
@@ -115,9 +126,18 @@ fn missing_and_damaged_data_is_detected() {
     let tables = FaultKind::Wipe { target: TWO, what: Wiped::Tables };
     assert_eq!(starts(&kept(tables, 100), 2), 2, "the log is still complete");
     let gone = kept(FaultKind::Wipe { target: TWO, what: Wiped::All }, 100);
-    assert_eq!((starts(&gone, 2), refusals(&gone, 2)), (1, 1), "the other nodes know its earlier directory");
-    let noticed = (0..20).map(|place| kept(FaultKind::LatentSectorError { target: TWO, place }, 100));
-    assert_eq!(noticed.map(|outcome| refusals(&outcome, 2)).sum::<usize>(), 0, "the log is repaired");
+    assert_eq!(
+        (starts(&gone, 2), refusals(&gone, 2)),
+        (1, 1),
+        "the other nodes know its earlier directory"
+    );
+    let noticed =
+        (0..20).map(|place| kept(FaultKind::LatentSectorError { target: TWO, place }, 100));
+    assert_eq!(
+        noticed.map(|outcome| refusals(&outcome, 2)).sum::<usize>(),
+        0,
+        "the log is repaired"
+    );
 }
 
 #[test]
@@ -142,18 +162,20 @@ fn the_leader_moves_to_its_preferred_region() {
         tracking: false,
         skews_ms: Vec::new(),
     };
-    let mut scenario = Scenario { redis: Some(redis), ..with(FaultKind::Pause { target: TWO }, 500) };
+    let mut scenario =
+        Scenario { redis: Some(redis), ..with(FaultKind::Pause { target: TWO }, 500) };
     for regions in [[1, 0, 0], [0, 1, 0], [0, 0, 1]] {
         scenario.settings.network.regions = regions.to_vec();
         assert_eq!(run(&scenario, false).violation, None, "{regions:?}");
     }
 }
 
-/// The oracle did not know that rows of another replica contained an update, and reported an acknowledged write as
-/// lost.
+/// The oracle did not know that rows of another replica contained an update, and reported an
+/// acknowledged write as lost.
 #[test]
 fn found_by_seed_767_rows_contain_updates() {
-    let options = DrawOptions { new_members: Some(0), leaderless: Some(true), ..DrawOptions::with([]) };
+    let options =
+        DrawOptions { new_members: Some(0), leaderless: Some(true), ..DrawOptions::with([]) };
     let options = DrawOptions { detours: Some(false), ..options };
     assert_eq!(run(&draw(767, &options), false).violation, None);
 }

@@ -3,19 +3,25 @@
 use crate::tree::{Tree, resolve};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The links within the site whose file or anchor does not exist. Links to other sites are not checked.
+/// The links within the site whose file or anchor does not exist. Links to other sites are not
+/// checked.
 pub fn dead_links(site: &Tree) -> Vec<String> {
-    let anchors: BTreeMap<&str, BTreeSet<&str>> =
-        site.ending(".html").map(|page| (&*page.path, values(&page.text, " id=\"").collect())).collect();
+    let anchors: BTreeMap<&str, BTreeSet<&str>> = site
+        .ending(".html")
+        .map(|page| (&*page.path, values(&page.text, " id=\"").collect()))
+        .collect();
     let mut found = BTreeSet::new();
     for page in site.ending(".html") {
         let links = values(&page.text, " href=\"").chain(values(&page.text, " src=\""));
         for link in links.filter(|link| !link.contains(':')) {
             let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let target = if path.is_empty() { page.path.clone() } else { resolve(&page.path, path) };
+            let target =
+                if path.is_empty() { page.path.clone() } else { resolve(&page.path, path) };
             if !site.paths.contains(&target) {
                 found.insert(format!("{}: dead link to `{link}`", page.path));
-            } else if !anchor.is_empty() && !anchors.get(&*target).is_some_and(|ids| ids.contains(anchor)) {
+            } else if !anchor.is_empty()
+                && !anchors.get(&*target).is_some_and(|ids| ids.contains(anchor))
+            {
                 found.insert(format!("{}: {target} has no anchor `#{anchor}`", page.path));
             }
         }
@@ -23,8 +29,8 @@ pub fn dead_links(site: &Tree) -> Vec<String> {
     found.into_iter().collect()
 }
 
-/// The values of an attribute in all tags. `start` ends with the opening quote. It skips `<base>`, whose address
-/// depends on the server.
+/// The values of an attribute in all tags. `start` ends with the opening quote. It skips `<base>`,
+/// whose address depends on the server.
 fn values<'a>(html: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
     let tags = html.split('<').skip(1).filter_map(|rest| rest.split('>').next());
     tags.filter(|tag| !tag.starts_with("base "))
@@ -54,14 +60,18 @@ mod tests {
     use crate::tree::Tree;
 
     fn check(html: &str, expected: &[&str]) {
-        let site = Tree::of(&[("index.html", "<h2 id=\"top\">"), ("a.svg", ""), ("using/b.html", html)]);
+        let site =
+            Tree::of(&[("index.html", "<h2 id=\"top\">"), ("a.svg", ""), ("using/b.html", html)]);
         assert_eq!(dead_links(&site), expected, "{html}");
     }
 
     #[test]
     fn existing_files_and_anchors_pass() {
         check(r##"<a href="../index.html#top"><img src="../a.svg"><a id="own" href="#own">"##, &[]);
-        check(r#"<base href="/quorate/"><a href="https://example.org/a"><code> href="b"</code>"#, &[]);
+        check(
+            r#"<base href="/quorate/"><a href="https://example.org/a"><code> href="b"</code>"#,
+            &[],
+        );
         check(&listing("a.js", r#"<a href="gone.html">"#), &[]);
     }
 
@@ -69,7 +79,10 @@ mod tests {
     fn missing_files_and_anchors_fail() {
         check(r#"<a href="index.html">"#, &["using/b.html: dead link to `index.html`"]);
         check(r#"<img alt="" src="a.svg">"#, &["using/b.html: dead link to `a.svg`"]);
-        check(r#"<a href="../index.html#end">"#, &["using/b.html: index.html has no anchor `#end`"]);
+        check(
+            r#"<a href="../index.html#end">"#,
+            &["using/b.html: index.html has no anchor `#end`"],
+        );
         check(r##"<a href="#top">"##, &["using/b.html: using/b.html has no anchor `#top`"]);
     }
 }

@@ -1,8 +1,9 @@
 //! `cargo xtask docs`: builds the documentation site with mdBook, and checks its links.
 //!
-//! **Problem.** The documents must work in the repository and on the site, but mdBook sees only one directory, and does
-//! not check links. **Idea.** Copy the pages and everything that they link to into one directory, and rewrite the links
-//! on the way. Then check the HTML, because only there are the anchors known.
+//! **Problem.** The documents must work in the repository and on the site, but mdBook sees only one
+//! directory, and does not check links. **Idea.** Copy the pages and everything that they link to
+//! into one directory, and rewrite the links on the way. Then check the HTML, because only there
+//! are the anchors known.
 
 mod html;
 mod sources;
@@ -20,7 +21,8 @@ const MDBOOK_VERSION: &str = "0.5.2";
 const SOURCE_DIR: &str = "target/site-source";
 const SITE_DIR: &str = "target/site";
 
-/// Builds and checks the site. With `--serve`, then serves it until it is stopped; further arguments go to mdBook.
+/// Builds and checks the site. With `--serve`, then serves it until it is stopped; further
+/// arguments go to mdBook.
 ///
 /// # Errors
 /// If a page is not in the table of contents, a link is dead, or mdBook fails.
@@ -30,7 +32,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [first, rest @ ..] if first == "--serve" => Some(rest),
         [other, ..] => return Err(format!("{other}: the only option is --serve")),
     };
-    let tree = Tree::read(root).map_err(|source| format!("cannot read {}: {source}", root.display()))?;
+    let tree =
+        Tree::read(root).map_err(|source| format!("cannot read {}: {source}", root.display()))?;
     let (files, mut problems) = sources::collect(&tree);
     write(root, &files).map_err(|source| format!("cannot write {SOURCE_DIR}: {source}"))?;
     problems.iter().for_each(|problem| println!("{problem}"));
@@ -44,7 +47,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     // A missing file would be reported a second time.
     if problems.is_empty() {
         let site = Tree::read(&root.join(SITE_DIR));
-        problems = html::dead_links(&site.map_err(|source| format!("cannot read {SITE_DIR}: {source}"))?);
+        problems =
+            html::dead_links(&site.map_err(|source| format!("cannot read {SITE_DIR}: {source}"))?);
         problems.iter().for_each(|problem| println!("{SITE_DIR}/{problem}"));
     }
     if !problems.is_empty() {
@@ -63,7 +67,9 @@ fn write(root: &Path, files: &BTreeMap<String, Content>) -> io::Result<()> {
         let bytes = match content {
             Content::Page(text) => text.clone().into_bytes(),
             Content::Image(source) => fs::read(root.join(source))?,
-            Content::Listing(source) => html::listing(source, &read(&root.join(source))?).into_bytes(),
+            Content::Listing(source) => {
+                html::listing(source, &read(&root.join(source))?).into_bytes()
+            }
         };
         let path = dir.join(path);
         fs::create_dir_all(path.parent().unwrap_or(&dir))?;
@@ -77,7 +83,8 @@ fn read(path: &Path) -> io::Result<String> {
     if !path.is_dir() {
         return Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned());
     }
-    let names = fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
+    let names =
+        fs::read_dir(path)?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));
     let mut names = names.collect::<io::Result<Vec<_>>>()?;
     names.sort();
     Ok(names.join("\n"))

@@ -1,7 +1,7 @@
 //! Decides which files mdBook gets, and rewrites the links between them.
 //!
-//! The pages are the files that `docs/SUMMARY.md` lists. They keep their paths below `docs/`. Other files of the
-//! repository go below `repository/`, so the site needs no address of the repository.
+//! The pages are the files that `docs/SUMMARY.md` lists. They keep their paths below `docs/`. Other
+//! files of the repository go below `repository/`, so the site needs no address of the repository.
 
 use crate::tree::{File, Tree, resolve};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,8 @@ pub enum Content {
     Listing(String),
 }
 
-/// The files for mdBook by their paths, and what is wrong. It checks the links of all documents, not only of pages.
+/// The files for mdBook by their paths, and what is wrong. It checks the links of all documents,
+/// not only of pages.
 pub fn collect(tree: &Tree) -> (BTreeMap<String, Content>, Vec<String>) {
     let mut pages = BTreeSet::from([SUMMARY.to_owned()]);
     if let Some(summary) = tree.file(SUMMARY) {
@@ -70,11 +71,13 @@ fn on_site(pages: &BTreeSet<String>, target: String) -> (String, Option<Content>
 }
 
 fn site_path(path: &str) -> String {
-    let path = path.strip_prefix("docs/").map_or_else(|| format!("repository/{path}"), str::to_owned);
+    let path =
+        path.strip_prefix("docs/").map_or_else(|| format!("repository/{path}"), str::to_owned);
     path.replace("README.md", "index.md")
 }
 
-/// The text of a document, with each link to another file of the repository replaced. Code stays unchanged.
+/// The text of a document, with each link to another file of the repository replaced. Code stays
+/// unchanged.
 fn rewrite(file: &File, mut replace: impl FnMut(&str) -> String) -> String {
     let mut text = String::new();
     let mut in_block = false;
@@ -88,7 +91,11 @@ fn rewrite(file: &File, mut replace: impl FnMut(&str) -> String) -> String {
             continue;
         }
         for part in line.split_inclusive('`') {
-            text.push_str(&if in_span { part.to_owned() } else { rewrite_prose(part, &mut replace) });
+            text.push_str(&if in_span {
+                part.to_owned()
+            } else {
+                rewrite_prose(part, &mut replace)
+            });
             in_span ^= part.ends_with('`');
         }
     }
@@ -151,14 +158,19 @@ mod tests {
 
     #[test]
     fn linked_files_are_part_of_the_site() {
-        let (files, _) = collect(&tree(&[("docs/using/b.md", "![a](../images/a.svg) [s](../../store)")]));
+        let (files, _) =
+            collect(&tree(&[("docs/using/b.md", "![a](../images/a.svg) [s](../../store)")]));
         assert_eq!(files["images/a.svg"], Content::Image("docs/images/a.svg".to_owned()));
         assert_eq!(files["repository/store.html"], Content::Listing("store".to_owned()));
     }
 
     #[test]
     fn unlisted_pages_and_missing_files_are_problems() {
-        let more = [("docs/using/b.md", "[a](a.md)"), ("docs/new.md", ""), ("store/README.md", "[a](a.rs)")];
+        let more = [
+            ("docs/using/b.md", "[a](a.md)"),
+            ("docs/new.md", ""),
+            ("store/README.md", "[a](a.rs)"),
+        ];
         let expected = [
             "docs/using/b.md: dead link to `a.md`",
             "docs/new.md: add this page to docs/SUMMARY.md",

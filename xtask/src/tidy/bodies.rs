@@ -10,7 +10,8 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
     for file in tree.ending(".rs") {
         let code = blank(&file.text);
-        let mut report = |at, what: &str| found.push(Violation::new(&file.path, line_of(&code, at), what));
+        let mut report =
+            |at, what: &str| found.push(Violation::new(&file.path, line_of(&code, at), what));
         for (at, _) in code.match_indices("let (") {
             if unpacks_new_tuple(&code[at + "let ".len()..]).is_some() {
                 report(at, "give each value its own `let`");

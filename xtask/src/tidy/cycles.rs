@@ -1,8 +1,9 @@
 //! Checks that modules of a crate do not depend on each other in cycles.
 //!
-//! An edge is a `crate::…` or `super::…` path in the code outside of tests. It counts for the two siblings through
-//! which it passes: a child may use its parent's items, and a parent its children's, but two siblings and everything
-//! below them may depend on each other only in one direction.
+//! An edge is a `crate::…` or `super::…` path in the code outside of tests. It counts for the two
+//! siblings through which it passes: a child may use its parent's items, and a parent its
+//! children's, but two siblings and everything below them may depend on each other only in one
+//! direction.
 
 use super::Violation;
 use crate::source::{blank, is_test_path, without_tests, words};
@@ -26,7 +27,8 @@ fn cycles_below(tree: &Tree, root: &str) -> Vec<Violation> {
         .filter(|file| file.path.starts_with(&sources) && !is_test_path(&file.path))
         .map(|file| (module_of(&file.path[sources.len()..]), without_tests(&blank(&file.text))))
         .collect();
-    let prefixes = |module: &Module| (0..=module.len()).map(|len| module[..len].to_vec()).collect::<Vec<_>>();
+    let prefixes =
+        |module: &Module| (0..=module.len()).map(|len| module[..len].to_vec()).collect::<Vec<_>>();
     let known: BTreeSet<Module> = files.iter().flat_map(|(module, _)| prefixes(module)).collect();
     let mut edges = Edges::new();
     for (module, code) in &files {
@@ -46,7 +48,11 @@ fn cycles_below(tree: &Tree, root: &str) -> Vec<Violation> {
 }
 
 fn violation(parent: &str, modules: &[&str]) -> Violation {
-    let what = format!("{} modules depend on each other in a cycle: {}", modules.len(), modules.join(", "));
+    let what = format!(
+        "{} modules depend on each other in a cycle: {}",
+        modules.len(),
+        modules.join(", ")
+    );
     Violation::new(parent, 0, what)
 }
 
@@ -100,7 +106,8 @@ fn expand(base: &[String], rest: &str, out: &mut Vec<Vec<String>>) -> usize {
             }
             return (at + 1).min(rest.len());
         }
-        let word: String = here.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
+        let word: String =
+            here.chars().take_while(|c| c.is_ascii_alphanumeric() || *c == '_').collect();
         at += word.len();
         if !word.is_empty() {
             path.push(word);
@@ -114,7 +121,8 @@ fn expand(base: &[String], rest: &str, out: &mut Vec<Vec<String>>) -> usize {
     }
 }
 
-/// Records the use of `target` by `module` as an edge between the two siblings where their paths diverge.
+/// Records the use of `target` by `module` as an edge between the two siblings where their paths
+/// diverge.
 fn add_edge(known: &BTreeSet<Module>, module: &Module, target: &[String], edges: &mut Edges) {
     let longest = (0..=target.len()).rev().find(|len| known.contains(&target[..*len]));
     let Some(target) = longest.map(|len| &target[..len]) else { return };
@@ -144,7 +152,8 @@ mod tests {
     use crate::tree::Tree;
 
     fn objections(files: &[(&str, &str)]) -> usize {
-        let mut all = vec![("a/Cargo.toml", "[package]\nname = \"a\""), ("a/src/lib.rs", "pub use x::X;")];
+        let mut all =
+            vec![("a/Cargo.toml", "[package]\nname = \"a\""), ("a/src/lib.rs", "pub use x::X;")];
         all.extend(files.iter().copied());
         check(&Tree::of(&all)).len()
     }
@@ -152,10 +161,15 @@ mod tests {
     #[test]
     fn paths_are_followed() {
         let module = vec!["raft".to_owned(), "log".to_owned()];
-        let found =
-            uses(&module, "use super::{progress::{A, B}, Raft}; use super::super::time::T; crate::x::f()");
+        let found = uses(
+            &module,
+            "use super::{progress::{A, B}, Raft}; use super::super::time::T; crate::x::f()",
+        );
         let found: Vec<_> = found.iter().map(|path| path.join("::")).collect();
-        assert_eq!(found, ["x::f", "raft::progress::A", "raft::progress::B", "raft::Raft", "time::T"]);
+        assert_eq!(
+            found,
+            ["x::f", "raft::progress::A", "raft::progress::B", "raft::Raft", "time::T"]
+        );
     }
 
     #[test]

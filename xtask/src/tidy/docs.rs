@@ -52,7 +52,11 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
     if let Some(file) =
         tree.file("ARCHITECTURE.md").filter(|f| f.text.lines().count() > MAX_ARCHITECTURE_LINES)
     {
-        found.push(Violation::new(&file.path, 0, format!("is over {MAX_ARCHITECTURE_LINES} lines")));
+        found.push(Violation::new(
+            &file.path,
+            0,
+            format!("is over {MAX_ARCHITECTURE_LINES} lines"),
+        ));
     }
     if let Some(changes) = tree.file("CHANGELOG.md") {
         found.extend(unnamed_version(tree, &changes.text));
@@ -73,7 +77,8 @@ fn unnamed_version(tree: &Tree, changes: &str) -> Option<Violation> {
 fn bad_path(tree: &Tree, line: &str) -> Option<String> {
     let quoted = line.split('`').skip(1).step_by(2);
     let ours = quoted.filter(|text| {
-        ROOTS.iter().any(|root| text.starts_with(root)) && !text.contains(['*', '<', '{', '…', ' ', 'N'])
+        ROOTS.iter().any(|root| text.starts_with(root))
+            && !text.contains(['*', '<', '{', '…', ' ', 'N'])
     });
     for path in ours {
         if !tree.paths.contains(path.split(':').next().unwrap_or(path).trim_end_matches('/')) {
@@ -127,7 +132,10 @@ mod tests {
     fn what_exists_passes() {
         assert_eq!(objections("docs/a.md", "`store/data/kv/src/lib.rs:3`"), 0);
         assert_eq!(
-            objections("README.md", "```sh\ncargo xtask ci\nquorate up --nodes 3\ncargo run -- up\nls\n```"),
+            objections(
+                "README.md",
+                "```sh\ncargo xtask ci\nquorate up --nodes 3\ncargo run -- up\nls\n```"
+            ),
             0
         );
         assert_eq!(objections("docs/a.md", "`store/<name>` `services/*/Cargo.toml`"), 0);
@@ -145,7 +153,8 @@ mod tests {
     #[test]
     fn the_changelog_names_the_version() {
         let manifest = ("Cargo.toml", "[workspace.package]\nversion = \"0.3.0\"");
-        let mut files: Vec<_> = EXPECTED.iter().map(|path| (*path, "## 0.3.0 (unreleased)")).collect();
+        let mut files: Vec<_> =
+            EXPECTED.iter().map(|path| (*path, "## 0.3.0 (unreleased)")).collect();
         files.push(manifest);
         assert_eq!(check(&Tree::of(&files)), []);
         files[2].1 = "## 0.2.0";

@@ -1,4 +1,5 @@
-//! Checks that `testing/testkit` has every library with every feature, and that all tests depend on it.
+//! Checks that `testing/testkit` has every library with every feature, and that all tests depend on
+//! it.
 
 use super::Violation;
 use crate::tree::{File, Tree};
@@ -18,7 +19,11 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
             continue;
         }
         if manifest.get("dev-dependencies").and_then(|section| section.get(PACKAGE)).is_none() {
-            found.push(Violation::new(&file.path, 0, format!("lacks `{PACKAGE}` in `[dev-dependencies]`")));
+            found.push(Violation::new(
+                &file.path,
+                0,
+                format!("lacks `{PACKAGE}` in `[dev-dependencies]`"),
+            ));
         }
         used.extend(libraries(&manifest, &own));
     }

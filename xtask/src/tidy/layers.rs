@@ -32,8 +32,9 @@ const NARROWER: [(&str, &[&str]); 8] = [
     ("tools/gateway", &["base", "services", "clients"]),
 ];
 
-/// Folders and crates that are pure. They may use each other and the listed libraries, none of which does any I/O. The
-/// module `driver` of such a crate is not pure, so the crate may use other libraries, too.
+/// Folders and crates that are pure. They may use each other and the listed libraries, none of
+/// which does any I/O. The module `driver` of such a crate is not pure, so the crate may use other
+/// libraries, too.
 const PURE: [&str; 17] = [
     "base/types",
     "base/resp",
@@ -97,7 +98,9 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         // Development dependencies are free: a test may look at its crate from above.
         for dependency in dependencies(tree, &path) {
             let what = match crates.get(&dependency) {
-                None if is_pure_crate && !PURE_LIBRARIES.contains(&dependency.as_str()) => "which may do I/O",
+                None if is_pure_crate && !PURE_LIBRARIES.contains(&dependency.as_str()) => {
+                    "which may do I/O"
+                }
                 Some(other) if is_pure_crate && !is_pure(other) => "which is not pure",
                 Some(other) if !usable.iter().any(|folder| is_in(other, folder)) => {
                     "which is in no lower folder"
@@ -139,7 +142,8 @@ fn dependencies(tree: &Tree, path: &str) -> Vec<String> {
         tables.flat_map(|table| table.keys().cloned()).collect()
     };
     let targets = manifest.get("target").and_then(toml::Value::as_table);
-    let by_target = targets.into_iter().flat_map(|all| all.values().filter_map(toml::Value::as_table));
+    let by_target =
+        targets.into_iter().flat_map(|all| all.values().filter_map(toml::Value::as_table));
     std::iter::once(&manifest).chain(by_target).flat_map(named).collect()
 }
 
@@ -149,7 +153,8 @@ mod tests {
     use crate::tree::Tree;
 
     fn objections(dir: &str, dependencies: &str) -> usize {
-        let manifest = |name: &str, rest: &str| format!("[package]\nname = \"quorate-{name}\"\n{rest}");
+        let manifest =
+            |name: &str, rest: &str| format!("[package]\nname = \"quorate-{name}\"\n{rest}");
         let others = [
             "base/types",
             "base/tls",
@@ -161,18 +166,24 @@ mod tests {
         ];
         let mut files: Vec<(String, String)> = others
             .iter()
-            .map(|other| (format!("{other}/Cargo.toml"), manifest(other.rsplit('/').next().unwrap(), "")))
+            .map(|other| {
+                (format!("{other}/Cargo.toml"), manifest(other.rsplit('/').next().unwrap(), ""))
+            })
             .collect();
         let tested = manifest("tested", &format!("[dependencies]\n{dependencies}"));
         files.push((format!("{dir}/Cargo.toml"), tested));
-        let files: Vec<_> = files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
+        let files: Vec<_> =
+            files.iter().map(|(path, text)| (path.as_str(), text.as_str())).collect();
         check(&Tree::of(&files)).len()
     }
 
     #[test]
     fn lower_folders_and_siblings_may_be_used() {
         for (dir, dependencies) in [
-            ("store/replication/new", "quorate-types.workspace = true\nquorate-consensus.workspace = true"),
+            (
+                "store/replication/new",
+                "quorate-types.workspace = true\nquorate-consensus.workspace = true",
+            ),
             ("server/new", "quorate-driver.workspace = true\nquorate-saga.workspace = true"),
             ("store/node/new", "quorate-storage.workspace = true\ntokio.workspace = true"),
             ("cli", "quorate-driver.workspace = true"),
@@ -203,6 +214,9 @@ mod tests {
         ] {
             assert_eq!(objections("store/replication/new", dependencies), 1, "{dependencies}");
         }
-        assert_eq!(objections("store/replication/new", "[dev-dependencies]\nproptest.workspace = true"), 0);
+        assert_eq!(
+            objections("store/replication/new", "[dev-dependencies]\nproptest.workspace = true"),
+            0
+        );
     }
 }

@@ -5,7 +5,7 @@ use crate::source::blank;
 use crate::tree::Tree;
 
 /// Columns of a comment. Tables and layouts may be longer.
-const MAX_COMMENT_COLUMNS: usize = 120;
+const MAX_COMMENT_COLUMNS: usize = 100;
 /// Columns of code without its texts in quotes. rustfmt allows less, except in macros and tables.
 const MAX_CODE_COLUMNS: usize = 140;
 
@@ -56,13 +56,13 @@ mod tests {
         assert_eq!(count(&format!("    say({long:?});")), 0);
         assert_eq!(count(&format!("let text = \"\n{long}\n\";")), 0);
         assert_eq!(count(&format!("// https://example.org/{}", "x".repeat(120))), 0);
-        assert_eq!(count(&format!("// {}", "x".repeat(117))), 0);
+        assert_eq!(count(&format!("// {}", "x".repeat(97))), 0);
         assert_eq!(count(&format!("//! ```text\n//! {long}\n//! ```\n//! | {long} |")), 0);
     }
 
     #[test]
     fn long_comments_and_code_fail() {
-        assert_eq!(count(&format!("// {}", "x".repeat(118))), 1);
+        assert_eq!(count(&format!("// {}", "x".repeat(98))), 1);
         assert_eq!(count(&format!("    call({});", "x, ".repeat(50))), 1);
     }
 }

@@ -1,5 +1,5 @@
-//! Checks that every crate uses the lints of its workspace, which are those of the main one, forbids unsafe code, and
-//! runs all its tests.
+//! Checks that every crate uses the lints of its workspace, which are those of the main one,
+//! forbids unsafe code, and runs all its tests.
 
 use super::Violation;
 use crate::source::blank;
@@ -36,7 +36,11 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
         }
         // In CI, clippy sees a library only together with its unit tests.
         if flag("lib", "test") == Some(false) {
-            found.push(Violation::new(&file.path, 0, "has `test = false`, so clippy would not check it"));
+            found.push(Violation::new(
+                &file.path,
+                0,
+                "has `test = false`, so clippy would not check it",
+            ));
         }
         // Rustdoc needs seconds to find that a crate has no examples, so most crates turn it off.
         if flag("lib", "doctest") == Some(false) {
@@ -55,11 +59,13 @@ fn forgotten_examples(tree: &Tree, root: &str) -> Vec<Violation> {
     let folder = format!("{root}src/");
     let mut found = Vec::new();
     for file in tree.ending(".rs").filter(|file| file.path.starts_with(&folder)) {
-        let fences = (1..).zip(file.text.lines()).filter_map(|(number, line)| Some((number, fence(line)?)));
+        let fences =
+            (1..).zip(file.text.lines()).filter_map(|(number, line)| Some((number, fence(line)?)));
         // Every second fence ends a block.
         for (number, language) in fences.step_by(2) {
             if !OTHER_LANGUAGES.contains(&language) {
-                let advice = "is not run: remove `doctest = false` from `Cargo.toml`, or mark it as `text`";
+                let advice =
+                    "is not run: remove `doctest = false` from `Cargo.toml`, or mark it as `text`";
                 found.push(Violation::new(&file.path, number, advice));
             }
         }
@@ -85,7 +91,9 @@ fn forgotten_tests(tree: &Tree, main: &File) -> Vec<Violation> {
         })
     };
     let files = tree.files.iter().filter(is_forgotten);
-    files.map(|file| Violation::new(&file.path, 0, "is not run: add it to `tests/main.rs`")).collect()
+    files
+        .map(|file| Violation::new(&file.path, 0, "is not run: add it to `tests/main.rs`"))
+        .collect()
 }
 
 fn lints(manifest: &toml::Table) -> Option<&toml::Value> {
@@ -99,8 +107,10 @@ mod tests {
 
     #[test]
     fn a_crate_with_lints_and_no_unsafe_passes() {
-        let files =
-            [("a/Cargo.toml", "[lints]\nworkspace = true"), ("a/src/lib.rs", "#![forbid(unsafe_code)]")];
+        let files = [
+            ("a/Cargo.toml", "[lints]\nworkspace = true"),
+            ("a/src/lib.rs", "#![forbid(unsafe_code)]"),
+        ];
         assert_eq!(check(&Tree::of(&files)), []);
     }
 

@@ -1,8 +1,8 @@
 //! Tidy: checks rules that apply to the text of the repository.
 //!
-//! These rules cannot be checked by the compiler, clippy or rustfmt: dependencies between layers, what pure crates may
-//! use, short functions, valid paths. Each rule is a function from the repository's text to its violations, and is
-//! tested with a valid and an invalid example.
+//! These rules cannot be checked by the compiler, clippy or rustfmt: dependencies between layers,
+//! what pure crates may use, short functions, valid paths. Each rule is a function from the
+//! repository's text to its violations, and is tested with a valid and an invalid example.
 
 mod bodies;
 mod counts;
@@ -71,7 +71,8 @@ const RULES: [(&str, Rule); 13] = [
 /// # Errors
 /// If a rule is violated or the files cannot be read.
 pub fn run(root: &Path) -> Result<(), String> {
-    let tree = Tree::read(root).map_err(|source| format!("cannot read {}: {source}", root.display()))?;
+    let tree =
+        Tree::read(root).map_err(|source| format!("cannot read {}: {source}", root.display()))?;
     let mut count = 0;
     for (name, rule) in RULES {
         let mut found = rule(&tree);
@@ -87,10 +88,12 @@ pub fn run(root: &Path) -> Result<(), String> {
     }
 }
 
-/// Whether a comment `tidy: allow(WORD) reason` permits `word`. It applies to its own line and the next one.
+/// Whether a comment `tidy: allow(WORD) reason` permits `word`. It applies to its own line and the
+/// next one.
 fn is_allowed(text: &str, line: usize, word: &str) -> bool {
     let marker = format!("tidy: allow({word}) ");
-    let excuses =
-        |number: usize| number > 0 && text.lines().nth(number - 1).is_some_and(|l| l.contains(&marker));
+    let excuses = |number: usize| {
+        number > 0 && text.lines().nth(number - 1).is_some_and(|l| l.contains(&marker))
+    };
     excuses(line) || excuses(line - 1)
 }

@@ -1,4 +1,5 @@
-//! Checks that names are meaningful: no catch-all modules, no numbered copies, no types called `State`.
+//! Checks that names are meaningful: no catch-all modules, no numbered copies, no types called
+//! `State`.
 
 use super::Violation;
 use crate::source::{blank, line_of, words};
@@ -53,7 +54,10 @@ mod tests {
     #[test]
     fn subjects_pass() {
         assert_eq!(
-            check(&Tree::of(&[("store/kv/src/lease.rs", ""), ("store/kv/fixtures/put_v1.bin", "")])),
+            check(&Tree::of(&[
+                ("store/kv/src/lease.rs", ""),
+                ("store/kv/fixtures/put_v1.bin", "")
+            ])),
             []
         );
     }
@@ -70,7 +74,8 @@ mod tests {
 
     #[test]
     fn drawers_and_twins_fail() {
-        for path in ["store/kv/src/utils.rs", "store/common/src/lib.rs", "store/kv/src/lease_v2.rs"] {
+        for path in ["store/kv/src/utils.rs", "store/common/src/lib.rs", "store/kv/src/lease_v2.rs"]
+        {
             assert_eq!(check(&Tree::of(&[(path, "")])).len(), 1, "{path}");
         }
     }

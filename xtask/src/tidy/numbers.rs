@@ -1,4 +1,5 @@
-//! Checks numbers in documents against the constants that they repeat, and the length of the README and the manual.
+//! Checks numbers in documents against the constants that they repeat, and the length of the README
+//! and the manual.
 //!
 //! A comment right after a number names its constant, and the end of that file's path:
 //! `32 MiB<!-- VALUE_LEN_MAX_BYTES in write_limits.rs -->`.
@@ -32,11 +33,15 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
             found.extend(problems.map(|what| Violation::new(&file.path, at + 1, what)));
         }
     }
-    if tree.file("README.md").is_some_and(|file| file.text.split_whitespace().count() > MAX_README_WORDS) {
+    if tree
+        .file("README.md")
+        .is_some_and(|file| file.text.split_whitespace().count() > MAX_README_WORDS)
+    {
         let what = format!("is over {MAX_README_WORDS} words: move details to a page in docs");
         found.push(Violation::new("README.md", 0, what));
     }
-    let pages = tree.ending(".md").filter(|file| MANUAL.iter().any(|dir| file.path.starts_with(dir)));
+    let pages =
+        tree.ending(".md").filter(|file| MANUAL.iter().any(|dir| file.path.starts_with(dir)));
     let words: usize = pages.map(|file| file.text.split_whitespace().count()).sum();
     if words > MAX_MANUAL_WORDS {
         let what = format!(
@@ -47,9 +52,12 @@ pub fn check(tree: &Tree) -> Vec<Violation> {
     found
 }
 
-/// What is wrong with the number at the end of `before`. `None` also if `comment` names no constant.
+/// What is wrong with the number at the end of `before`. `None` also if `comment` names no
+/// constant.
 fn problem(tree: &Tree, before: &str, comment: &str) -> Option<String> {
-    let ["<!--", name, "in", path, ..] = comment.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let ["<!--", name, "in", path, ..] = comment.split(' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
     path.strip_suffix(".rs")?;
     let end = format!("/{path}");
     let start = format!("const {name}:");
@@ -59,12 +67,17 @@ fn problem(tree: &Tree, before: &str, comment: &str) -> Option<String> {
         .filter_map(|rest| Some(rest.split_once('=')?.1.split_once(';')?.0.trim()))
         .collect();
     let [code] = definitions[..] else {
-        return Some(format!("`{name}` is defined {} times in files named `{path}`", definitions.len()));
+        return Some(format!(
+            "`{name}` is defined {} times in files named `{path}`",
+            definitions.len()
+        ));
     };
     match (stated(before), value(code)) {
         (None, _) => Some(format!("the comment about `{name}` must follow a number")),
         (_, None) => Some(format!("`{name}` is `{code}`, which this rule cannot compute")),
-        (stated, value) => (stated != value).then(|| format!("`{name}` is `{code}`: correct the number")),
+        (stated, value) => {
+            (stated != value).then(|| format!("`{name}` is `{code}`: correct the number"))
+        }
     }
 }
 
@@ -105,7 +118,10 @@ mod tests {
 
     #[test]
     fn equal_numbers_pass() {
-        assert_eq!(objections("32 MiB<!-- LEN in limits.rs --> (5 s<!-- WAIT in limits.rs -->)"), 0);
+        assert_eq!(
+            objections("32 MiB<!-- LEN in limits.rs --> (5 s<!-- WAIT in limits.rs -->)"),
+            0
+        );
         assert_eq!(objections("| 16,384<!-- KEYS in a/limits.rs --> |"), 0);
         assert_eq!(objections("<!-- sh: not run: in a hurry -->\n<!-- stays in place -->"), 0);
         assert_eq!(objections(&"word ".repeat(900)), 0);
@@ -113,7 +129,10 @@ mod tests {
 
     #[test]
     fn different_or_uncertain_numbers_fail() {
-        assert_eq!(objections("32 KiB<!-- LEN in limits.rs --> or 5 ms<!-- WAIT in limits.rs -->"), 2);
+        assert_eq!(
+            objections("32 KiB<!-- LEN in limits.rs --> or 5 ms<!-- WAIT in limits.rs -->"),
+            2
+        );
         assert_eq!(objections("five<!-- WAIT in limits.rs -->"), 1);
         assert_eq!(objections("1<!-- GONE in limits.rs -->"), 1);
         assert_eq!(objections("16,384<!-- KEYS in limits.rs -->"), 1);

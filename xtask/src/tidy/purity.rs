@@ -1,5 +1,5 @@
-//! Checks that pure crates use no file, socket, thread, clock, environment or random device, and that no decision
-//! depends on the order of a hash map or on a float.
+//! Checks that pure crates use no file, socket, thread, clock, environment or random device, and
+//! that no decision depends on the order of a hash map or on a float.
 
 use super::layers::is_pure;
 use super::{Violation, is_allowed};
@@ -38,7 +38,11 @@ fn check_file(file: &File, found: &mut Vec<Violation>) {
     let mut report = |at: usize, word: &str, why: &str| {
         let line = line_of(&code, at);
         if !is_allowed(&file.text, line, word) {
-            found.push(Violation::new(&file.path, line, format!("`{word}` in a pure crate: {why}")));
+            found.push(Violation::new(
+                &file.path,
+                line,
+                format!("`{word}` in a pure crate: {why}"),
+            ));
         }
     };
     for (word, why) in BANNED {
@@ -85,8 +89,14 @@ mod tests {
 
     #[test]
     fn pure_code_passes() {
-        assert_eq!(objections("use std::{fmt, sync::Arc};\n// HashMap, Instant\nlet s = \"std::fs\";"), 0);
-        assert_eq!(objections("use std::collections::BTreeMap;\nuse std::sync::{Arc, thread_safe};"), 0);
+        assert_eq!(
+            objections("use std::{fmt, sync::Arc};\n// HashMap, Instant\nlet s = \"std::fs\";"),
+            0
+        );
+        assert_eq!(
+            objections("use std::collections::BTreeMap;\nuse std::sync::{Arc, thread_safe};"),
+            0
+        );
         assert_eq!(objections("#[cfg(test)]\nmod tests { use std::collections::HashMap; }"), 0);
         assert_eq!(
             objections(

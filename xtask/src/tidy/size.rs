@@ -4,8 +4,8 @@ use super::Violation;
 use crate::source::{blank, functions, is_test_path, without_tests};
 use crate::tree::Tree;
 
-/// Lines of a function, from `fn` to the closing brace.
-const MAX_FUNCTION_LINES: usize = 70;
+/// Lines of code in a function. Blank lines and comments are free, so that nobody saves on them.
+const MAX_FUNCTION_LINES: usize = 90;
 
 pub fn check(tree: &Tree) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -34,12 +34,18 @@ mod tests {
     #[test]
     fn short_functions_and_long_tests_pass() {
         let tests = format!("fn a() {{}}\n#[cfg(test)]\nmod tests {{\n{}}}\n", function(600));
-        let tree = Tree::of(&[("a/src/a.rs", &function(70)), ("a/src/b.rs", &tests)]);
+        let tree = Tree::of(&[("a/src/a.rs", &function(90)), ("a/src/b.rs", &tests)]);
         assert_eq!(check(&tree), []);
     }
 
     #[test]
+    fn blank_lines_and_comments_do_not_count() {
+        let commented = function(90).replace("    x();\n", "\n    // A reason.\n    x();\n");
+        assert_eq!(check(&Tree::of(&[("a/src/a.rs", &commented)])), []);
+    }
+
+    #[test]
     fn a_long_function_fails() {
-        assert_eq!(check(&Tree::of(&[("a/src/a.rs", &function(71))])).len(), 1);
+        assert_eq!(check(&Tree::of(&[("a/src/a.rs", &function(91))])).len(), 1);
     }
 }

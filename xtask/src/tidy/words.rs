@@ -1,4 +1,5 @@
-//! Checks that nothing is unfinished, and that the repository uses only the public package registries.
+//! Checks that nothing is unfinished, and that the repository uses only the public package
+//! registries.
 
 use super::Violation;
 use crate::tree::Tree;
@@ -6,7 +7,8 @@ use crate::tree::Tree;
 /// This file contains the words that it searches for.
 const SELF: &str = "xtask/src/tidy/words.rs";
 /// Markers of unfinished work.
-const OPEN: [&str; 8] = ["TODO", "FIXME", "XXX", "HACK", "todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
+const OPEN: [&str; 8] =
+    ["TODO", "FIXME", "XXX", "HACK", "todo!(", "unimplemented!(", "dbg!(", "#[ignore"];
 /// The only reason to ignore a test. `cargo xtask ci` runs it nevertheless.
 const SLOW: &str = "#[ignore = \"slow\"]";
 /// Ways to name another registry than the public one.
@@ -66,9 +68,15 @@ mod tests {
     #[test]
     fn finished_work_passes() {
         assert_eq!(objections("a.rs", "#[ignore = \"slow\"]"), 0);
-        assert_eq!(objections("a.rs", "// XXXL is a size; mktemp -d XXXXXX\nlet shacks = HACKS;"), 0);
         assert_eq!(
-            objections("Cargo.lock", "source = \"registry+https://github.com/rust-lang/crates.io-index\""),
+            objections("a.rs", "// XXXL is a size; mktemp -d XXXXXX\nlet shacks = HACKS;"),
+            0
+        );
+        assert_eq!(
+            objections(
+                "Cargo.lock",
+                "source = \"registry+https://github.com/rust-lang/crates.io-index\""
+            ),
             0
         );
     }

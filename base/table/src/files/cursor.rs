@@ -29,8 +29,10 @@ impl<F: SortedFile> Cursor<F> {
         if !run.from.is_empty() && !is_empty((from, Bound::Included(&run.from))) {
             from = Bound::Included(&run.from);
         }
-        let first = run.files.partition_point(|at| is_empty((from, Bound::Included(at.file.keys().1))));
-        let end = run.files.partition_point(|at| !is_empty((Bound::Included(at.file.keys().0), to)));
+        let first =
+            run.files.partition_point(|at| is_empty((from, Bound::Included(at.file.keys().1))));
+        let end =
+            run.files.partition_point(|at| !is_empty((Bound::Included(at.file.keys().0), to)));
         (first < end && !is_empty((from, to))).then(|| Cursor {
             files: run.files.clone(),
             rest: first..end,
@@ -47,14 +49,19 @@ impl<F: SortedFile> Cursor<F> {
                 self.head = Some(record?);
                 break;
             }
-            let next = if direction == Direction::Forward { self.rest.next() } else { self.rest.next_back() };
+            let next = if direction == Direction::Forward {
+                self.rest.next()
+            } else {
+                self.rest.next_back()
+            };
             let Some(at) = next else {
                 self.open = None;
                 break;
             };
             let file = &self.files[at].file;
             let keys = (borrowed(&self.keys.0), borrowed(&self.keys.1));
-            self.open = Some((at, if is_merge { file.scan(keys.0) } else { file.range(keys, direction) }));
+            self.open =
+                Some((at, if is_merge { file.scan(keys.0) } else { file.range(keys, direction) }));
         }
         Ok(())
     }
@@ -102,10 +109,12 @@ impl<F: SortedFile> Merged<F> {
         for cursor in &mut self.cursors {
             cursor.fill(self.direction, self.is_merge)?;
         }
-        let heads = self.cursors.iter().enumerate().filter_map(|(at, cursor)| Some((at, cursor.key()?)));
+        let heads =
+            self.cursors.iter().enumerate().filter_map(|(at, cursor)| Some((at, cursor.key()?)));
         let is_forward = self.direction == Direction::Forward;
-        let next =
-            heads.min_by(|(_, left), (_, right)| if is_forward { left.cmp(right) } else { right.cmp(left) });
+        let next = heads.min_by(
+            |(_, left), (_, right)| if is_forward { left.cmp(right) } else { right.cmp(left) },
+        );
         Ok(next.map(|(at, _)| at))
     }
 
@@ -114,7 +123,8 @@ impl<F: SortedFile> Merged<F> {
         self.cursors[at].key().expect("the cursor was filled")
     }
 
-    /// Takes the record of the cursor that [`Merged::peek`] has returned, and skips older ones with its key.
+    /// Takes the record of the cursor that [`Merged::peek`] has returned, and skips older ones with
+    /// its key.
     pub(super) fn take_record(&mut self, at: usize) -> Record {
         let record = self.cursors[at].head.take().expect("the cursor was filled");
         for older in &mut self.cursors[at + 1..] {

@@ -79,7 +79,8 @@ fn write(written: &mut u64, records: &[Record]) -> Result<MemoryFile, TableError
 }
 
 impl MemoryFiles {
-    /// Flushes these commits together. Then executes a few merge steps, so that crashes find merges in progress.
+    /// Flushes these commits together. Then executes a few merge steps, so that crashes find merges
+    /// in progress.
     pub(crate) fn flush(&mut self, commits: impl Iterator<Item = Batch>) {
         let mut tables: BTreeMap<TableId, BTreeMap<Bytes, Option<Bytes>>> = BTreeMap::new();
         for change in commits.flatten() {
@@ -125,11 +126,13 @@ impl MemoryFiles {
         let mut list = Vec::new();
         self.set.encode(&mut list);
         let file = &mut |number| files.get(&number).cloned();
-        self.set =
-            FileSet::decode(&mut Reader::new(list.into()), FILE_LEN_BYTES, file).expect("just encoded");
+        self.set = FileSet::decode(&mut Reader::new(list.into()), FILE_LEN_BYTES, file)
+            .expect("just encoded");
         let mut rows = Batch::new();
         for table in self.set.tables() {
-            for row in self.set.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+            for row in
+                self.set.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+            {
                 let (key, value) = row.expect(INFALLIBLE);
                 rows.put(table, key, value);
             }
@@ -137,11 +140,13 @@ impl MemoryFiles {
         rows
     }
 
-    /// Checks that the merges finish and free the space, both with and without free space on the disk. Changes nothing.
+    /// Checks that the merges finish and free the space, both with and without free space on the
+    /// disk. Changes nothing.
     pub(crate) fn check_space(&self) -> Result<(), String> {
         let mut files = self.clone();
         let rows = files.recover();
-        let live: u64 = rows.iter().map(|row| record_len_bytes(&(row.key.clone(), row.value.clone()))).sum();
+        let live: u64 =
+            rows.iter().map(|row| record_len_bytes(&(row.key.clone(), row.value.clone()))).sum();
         let largest = files.set.files().map(|file| file.len_bytes).max().unwrap_or(0);
         // A file ends with the row that fills it.
         let file_len_bytes = largest + FILE_LEN_BYTES;
@@ -152,13 +157,17 @@ impl MemoryFiles {
         let len_bytes = unlimited.set.len_bytes();
         let limit = 2 * live + tables * FILE_LEN_BYTES;
         if len_bytes > limit {
-            return Err(format!("after all merges, {live} bytes of rows still occupy {len_bytes} bytes"));
+            return Err(format!(
+                "after all merges, {live} bytes of rows still occupy {len_bytes} bytes"
+            ));
         }
 
         let capacity = files.set.len_bytes() + (files.set.run_count() as u64 + 2) * file_len_bytes;
         files.merge_all(MergeGoal::LowDisk, capacity)?;
         if files.set.plan(MergeGoal::LowDisk) {
-            return Err(format!("the merges of {live} bytes of rows fill a disk of {capacity} bytes"));
+            return Err(format!(
+                "the merges of {live} bytes of rows fill a disk of {capacity} bytes"
+            ));
         }
         if files.recover() != rows {
             return Err("merges on a full disk change the rows".to_owned());
@@ -182,7 +191,8 @@ mod tests {
         Bytes::copy_from_slice(&number.to_be_bytes()[6..])
     }
 
-    /// Appends, overwrites or deletes a range of keys. A few values are much larger than the others.
+    /// Appends, overwrites or deletes a range of keys. A few values are much larger than the
+    /// others.
     fn commit(rng: &mut Rng, keys: u64) -> Batch {
         let mut batch = Batch::new();
         let first = rng.below(keys);
@@ -201,12 +211,16 @@ mod tests {
     fn compare(files: &MemoryFiles, model: &MemoryTables, rng: &mut Rng, keys: u64) {
         let [one, other] = [key(rng.below(keys)), key(rng.below(keys))];
         assert_eq!(files.set.get(TABLE, &one).unwrap(), model.get(TABLE, &one).unwrap());
-        let mut bound =
-            |key| [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)][rng.below(3) as usize];
+        let mut bound = |key| {
+            [Bound::Unbounded, Bound::Included(key), Bound::Excluded(key)][rng.below(3) as usize]
+        };
         let range = (bound(&one[..]), bound(&other[..]));
         for direction in [Direction::Forward, Direction::Backward] {
             let found = files.set.range(TABLE, range, direction).map(Result::unwrap);
-            assert!(found.eq(model.range(TABLE, range, direction).map(Result::unwrap)), "{range:?}");
+            assert!(
+                found.eq(model.range(TABLE, range, direction).map(Result::unwrap)),
+                "{range:?}"
+            );
         }
     }
 
@@ -242,7 +256,8 @@ mod tests {
 
     #[test]
     fn injected_bugs_are_found() {
-        let bugs = [bugs::TOMBSTONES_DROPPED_EARLY, bugs::GARBAGE_IGNORED, bugs::MERGE_KEEPS_INPUTS];
+        let bugs =
+            [bugs::TOMBSTONES_DROPPED_EARLY, bugs::GARBAGE_IGNORED, bugs::MERGE_KEEPS_INPUTS];
         assert_eq!(missed(&bugs, 100, simulate), []);
     }
 

@@ -1,19 +1,22 @@
 //! Which files contain the rows of a set of tables, and when they are merged.
 //!
-//! **Problem:** files never change, so replaced and deleted rows stay on disk until a merge rewrites their files. The
-//! disk must follow the live data. And a merge must work on a disk that is nearly full, however large the table is.
+//! **Problem:** files never change, so replaced and deleted rows stay on disk until a merge
+//! rewrites their files. The disk must follow the live data. And a merge must work on a disk that
+//! is nearly full, however large the table is.
 //!
-//! **Idea:** a table is a stack of *runs*, and a run is a sorted sequence of files. Each flush adds a run. Runs of
-//! similar size are merged, so that reads visit few of them. Each file has a sample of its keys, which shows how much
-//! of it is garbage. If 30 % of a table are garbage, all its runs are merged. A merge proceeds by key in steps of one
-//! file. Each step releases the input files that it has passed.
+//! **Idea:** a table is a stack of *runs*, and a run is a sorted sequence of files. Each flush adds
+//! a run. Runs of similar size are merged, so that reads visit few of them. Each file has a sample
+//! of its keys, which shows how much of it is garbage. If 30 % of a table are garbage, all its runs
+//! are merged. A merge proceeds by key in steps of one file. Each step releases the input files
+//! that it has passed.
 //!
-//! **Invariant:** a merge step never changes what readers see. It removes a tombstone only together with all older
-//! rows of its key, so a deleted row never returns.
+//! **Invariant:** a merge step never changes what readers see. It removes a tombstone only together
+//! with all older rows of its key, so a deleted row never returns.
 //!
 //! **Invariant:** a merge needs free space for one file per input run and one more.
 //!
-//! **Boundary:** this module does no I/O. The caller writes files, and stores the [`FileSet`] after each change.
+//! **Boundary:** this module does no I/O. The caller writes files, and stores the [`FileSet`] after
+//! each change.
 //!
 //! Source: size-tiered compaction, with the steps of ScyllaDB's incremental compaction.
 
@@ -59,7 +62,8 @@ pub trait SortedFile: Clone + 'static {
     /// The records with these keys.
     fn range(&self, keys: Bounds<'_>, direction: Direction) -> Records;
 
-    /// The records after `from` in ascending order, for a merge. They must not be cached: the file is removed soon.
+    /// The records after `from` in ascending order, for a merge. They must not be cached: the file
+    /// is removed soon.
     fn scan(&self, from: Bound<&[u8]>) -> Records;
 }
 
@@ -169,12 +173,17 @@ impl<F: SortedFile> FileSet<F> {
         self.tables.values().any(|stack| stack.is_behind(self.file_len_bytes))
     }
 
-    /// Executes one step of one merge, which writes at most one file. Returns false if no merge is in progress, or if
-    /// `free_len_bytes` is less than one file: the log needs the rest of the disk.
+    /// Executes one step of one merge, which writes at most one file. Returns false if no merge is
+    /// in progress, or if `free_len_bytes` is less than one file: the log needs the rest of the
+    /// disk.
     ///
     /// # Errors
     /// [`TableError`] if a file cannot be read or written; nothing has changed.
-    pub fn merge(&mut self, free_len_bytes: u64, write: WriteFile<'_, F>) -> Result<bool, TableError> {
+    pub fn merge(
+        &mut self,
+        free_len_bytes: u64,
+        write: WriteFile<'_, F>,
+    ) -> Result<bool, TableError> {
         let of_table = |(table, stack): (&TableId, &Stack<F>)| {
             stack.merges().map(|tier| (*table, tier)).collect::<Vec<_>>()
         };
@@ -184,7 +193,12 @@ impl<F: SortedFile> FileSet<F> {
         }
         let (table, tier) = merges[self.steps % merges.len()];
         let stack = self.tables.get_mut(&table).expect("the merge belongs to this table");
-        stack.merge(tier, self.file_len_bytes, self.file_len_bytes.min(free_len_bytes / 4), write)?;
+        stack.merge(
+            tier,
+            self.file_len_bytes,
+            self.file_len_bytes.min(free_len_bytes / 4),
+            write,
+        )?;
         self.steps += 1;
         Ok(true)
     }

@@ -1,4 +1,5 @@
-//! A run: files whose key ranges do not overlap, and the samples that show how much of them is garbage.
+//! A run: files whose key ranges do not overlap, and the samples that show how much of them is
+//! garbage.
 
 use super::{Record, SortedFile};
 use crate::TableError;
@@ -16,8 +17,8 @@ pub(super) fn record_len_bytes((key, value): &Record) -> u64 {
     RECORD_OVERHEAD_BYTES + (key.len() + value.as_ref().map_or(0, Bytes::len)) as u64
 }
 
-/// A file with a sample of its keys. Each sample represents the same number of bytes, so a large row is noticed among
-/// many small ones.
+/// A file with a sample of its keys. Each sample represents the same number of bytes, so a large
+/// row is noticed among many small ones.
 #[derive(Clone, Debug)]
 pub(super) struct Sampled<F> {
     pub(super) file: F,
@@ -74,12 +75,16 @@ impl<F: SortedFile> Sampled<F> {
         self.keys.iter().for_each(|key| out.put_bytes(key));
     }
 
-    fn decode(input: &mut Reader, file: &mut dyn FnMut(u64) -> Option<F>) -> Result<Self, DecodeError> {
+    fn decode(
+        input: &mut Reader,
+        file: &mut dyn FnMut(u64) -> Option<F>,
+    ) -> Result<Self, DecodeError> {
         let invalid = DecodeError::Invalid { field: "file" };
         let file = file(input.varint()?);
         let garbage = u16::try_from(input.varint()?).ok();
         let keys = input.list(|input| Ok(Bytes::copy_from_slice(&input.bytes()?)))?;
-        let (file, garbage) = file.zip(garbage).filter(|_| keys.len() == SAMPLES as usize).ok_or(invalid)?;
+        let (file, garbage) =
+            file.zip(garbage).filter(|_| keys.len() == SAMPLES as usize).ok_or(invalid)?;
         Ok(Sampled { file, keys: keys.into(), garbage })
     }
 }
@@ -87,7 +92,8 @@ impl<F: SortedFile> Sampled<F> {
 /// Files in the order of their keys.
 #[derive(Clone, Debug)]
 pub(super) struct Run<F> {
-    /// A merge has passed the records before this key. They are invalid, although the first file may contain some.
+    /// A merge has passed the records before this key. They are invalid, although the first file
+    /// may contain some.
     pub(super) from: Bytes,
     pub(super) files: Arc<Vec<Sampled<F>>>,
 }
@@ -105,13 +111,15 @@ impl<F: SortedFile> Run<F> {
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, TableError> {
         let at = self.files.partition_point(|sampled| sampled.file.keys().1 < key);
         match self.files.get(at) {
-            Some(Sampled { file, .. }) if file.keys().0 <= key && *self.from <= *key => file.get(key),
+            Some(Sampled { file, .. }) if file.keys().0 <= key && *self.from <= *key => {
+                file.get(key)
+            }
             _ => Ok(None),
         }
     }
 
-    /// Whether a merge has passed the whole first file. That must never happen: the merge would need disk space for all
-    /// its inputs.
+    /// Whether a merge has passed the whole first file. That must never happen: the merge would
+    /// need disk space for all its inputs.
     pub(super) fn keeps_merged_file(&self) -> bool {
         self.files.first().is_some_and(|first| first.file.keys().1 < &self.from[..])
     }

@@ -9,10 +9,11 @@ use quorate_types::{Bytes, bug};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// All runs are merged when this share of a table is garbage. So its files are at most 1.43 times its live rows.
+/// All runs are merged when this share of a table is garbage. So its files are at most 1.43 times
+/// its live rows.
 const GARBAGE_MAX_PERCENT: u64 = 30;
-/// They are also merged when reads have spent as much time on tombstones as the merge takes. Passing one costs as
-/// much as merging this many bytes. Source: the seek compaction of LevelDB.
+/// They are also merged when reads have spent as much time on tombstones as the merge takes.
+/// Passing one costs as much as merging this many bytes. Source: the seek compaction of LevelDB.
 const SKIP_COST_BYTES: u64 = 128;
 /// Runs of similar size are merged when there are this many.
 const SIMILAR_RUNS: usize = 4;
@@ -26,11 +27,13 @@ const KEPT_FILE_SHARE: u64 = 64;
 /// The runs of a table.
 #[derive(Clone, Debug)]
 pub(super) struct Stack<F> {
-    /// Oldest first. A tier is one run, or a merge in progress: its inputs, oldest first, and then its output.
+    /// Oldest first. A tier is one run, or a merge in progress: its inputs, oldest first, and then
+    /// its output.
     ///
     /// **Invariant:** all keys of an output are before the valid keys of its inputs.
     tiers: Vec<Vec<Run<F>>>,
-    /// How many tombstones the readers of all its clones have passed since the last merge of all runs.
+    /// How many tombstones the readers of all its clones have passed since the last merge of all
+    /// runs.
     skipped: Arc<AtomicU64>,
 }
 
@@ -41,7 +44,10 @@ impl<F> Default for Stack<F> {
 }
 
 /// The newest record of `key` in these tiers.
-fn find<F: SortedFile>(tiers: &[Vec<Run<F>>], key: &[u8]) -> Result<Option<Option<Bytes>>, TableError> {
+fn find<F: SortedFile>(
+    tiers: &[Vec<Run<F>>],
+    key: &[u8],
+) -> Result<Option<Option<Bytes>>, TableError> {
     tiers.iter().flatten().rev().find_map(|run| run.get(key).transpose()).transpose()
 }
 
@@ -89,7 +95,9 @@ impl<F: SortedFile> Stack<F> {
                 skipped.fetch_add(1, Ordering::Relaxed);
             }
         });
-        Box::new(records.filter_map(|record| record.map(|(key, value)| Some((key, value?))).transpose()))
+        Box::new(
+            records.filter_map(|record| record.map(|(key, value)| Some((key, value?))).transpose()),
+        )
     }
 
     pub(super) fn flush(
@@ -112,10 +120,14 @@ impl<F: SortedFile> Stack<F> {
                 len_bytes = 0;
             }
         }
-        let Some(((lowest, _), (highest, _))) = records.first().zip(records.last()) else { return Ok(()) };
-        let has_newer = |key: &[u8]| Ok(records.binary_search_by(|(other, _)| other[..].cmp(key)).is_ok());
+        let Some(((lowest, _), (highest, _))) = records.first().zip(records.last()) else {
+            return Ok(());
+        };
+        let has_newer =
+            |key: &[u8]| Ok(records.binary_search_by(|(other, _)| other[..].cmp(key)).is_ok());
         for run in self.tiers.iter_mut().flatten() {
-            let overlaps = |at: &&mut Sampled<F>| at.file.keys().0 <= highest && lowest <= at.file.keys().1;
+            let overlaps =
+                |at: &&mut Sampled<F>| at.file.keys().0 <= highest && lowest <= at.file.keys().1;
             for sampled in Arc::make_mut(&mut run.files).iter_mut().filter(overlaps) {
                 bug!(GARBAGE_IGNORED, continue);
                 sampled.mark_garbage(has_newer)?;
@@ -134,15 +146,17 @@ impl<F: SortedFile> Stack<F> {
             _ if is_reclaiming => false,
             MergeGoal::LowDisk => garbage > 0 || has_tombstones(),
             MergeGoal::Bounded => {
-                let slows_reads =
-                    self.skipped.load(Ordering::Relaxed) * SKIP_COST_BYTES > total.max(file_len_bytes);
-                slows_reads || garbage > file_len_bytes / 2 && 100 * garbage >= GARBAGE_MAX_PERCENT * total
+                let slows_reads = self.skipped.load(Ordering::Relaxed) * SKIP_COST_BYTES
+                    > total.max(file_len_bytes);
+                slows_reads
+                    || garbage > file_len_bytes / 2 && 100 * garbage >= GARBAGE_MAX_PERCENT * total
             }
         };
         if merges_all || is_reclaiming {
             self.skipped = Arc::default();
         }
-        let tiers = if merges_all { Some(0..self.tiers.len()) } else { self.similar_runs(file_len_bytes) };
+        let tiers =
+            if merges_all { Some(0..self.tiers.len()) } else { self.similar_runs(file_len_bytes) };
         if let Some(tiers) = tiers {
             let at = tiers.start;
             let mut merge: Vec<Run<F>> = self.tiers.drain(tiers).flatten().collect();
@@ -151,7 +165,8 @@ impl<F: SortedFile> Stack<F> {
         }
     }
 
-    /// Consecutive runs of which none is larger than the newer ones together, if there are enough of them.
+    /// Consecutive runs of which none is larger than the newer ones together, if there are enough
+    /// of them.
     fn similar_runs(&self, file_len_bytes: u64) -> Option<std::ops::Range<usize>> {
         let len_bytes = |tier: usize| match &self.tiers[tier][..] {
             [run] => Some(run.len_bytes().max(file_len_bytes / 16)),
@@ -162,7 +177,9 @@ impl<F: SortedFile> Stack<F> {
             let mut sum = len_bytes(newest)?;
             // Consecutive flushes differ a little in size.
             let fits = |len_bytes: u64, sum: u64| len_bytes <= sum + sum / 4;
-            while let Some(older) = oldest.checked_sub(1).and_then(len_bytes).filter(|len| fits(*len, sum)) {
+            while let Some(older) =
+                oldest.checked_sub(1).and_then(len_bytes).filter(|len| fits(*len, sum))
+            {
                 oldest -= 1;
                 sum += older;
             }
@@ -259,7 +276,11 @@ impl<F: SortedFile> Step<F> {
             let is_full = written > output_len_bytes
                 || read + inputs.hidden_len_bytes() > STEP_INPUT_FILES * file_len_bytes;
             if is_full || (kept.is_some() && written > small_len_bytes) {
-                return Ok(Step { files, records, next: Some(Bytes::copy_from_slice(inputs.key(at))) });
+                return Ok(Step {
+                    files,
+                    records,
+                    next: Some(Bytes::copy_from_slice(inputs.key(at))),
+                });
             }
             if let Some(kept) = kept.filter(|_| records.is_empty()) {
                 files.push(kept.clone());

@@ -2,9 +2,9 @@
 
 use quorate_tls::{Identity, TlsOptions};
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams,
-    SerialNumber,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer,
+    DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair,
+    KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
 use std::path::{Path, PathBuf};
 
@@ -55,10 +55,11 @@ impl Authority {
     /// Writes a certificate and its key as `NAME.pem` and `NAME-key.pem`, replacing older ones.
     pub fn issue(&self, name: &str, options: &CertificateOptions) -> Identity {
         let mut params = params(options.common_name);
-        params.subject_alt_names =
-            CertificateParams::new(options.hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>())
-                .unwrap()
-                .subject_alt_names;
+        params.subject_alt_names = CertificateParams::new(
+            options.hosts.iter().map(|host| (*host).to_owned()).collect::<Vec<_>>(),
+        )
+        .unwrap()
+        .subject_alt_names;
         params.serial_number = Some(SerialNumber::from(options.serial));
         params.not_after = rcgen::date_time_ymd(options.until_year, 12, 31);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];

@@ -38,8 +38,8 @@ impl Codec for Timestamp {
     }
 }
 
-/// Issues the times of timestamps. Source: Kulkarni et al., "Logical physical clocks", with time and counter in one
-/// number.
+/// Issues the times of timestamps. Source: Kulkarni et al., "Logical physical clocks", with time
+/// and counter in one number.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct HybridClock {
     last: u64,
@@ -58,7 +58,8 @@ impl HybridClock {
         self.last
     }
 
-    /// The time of the next update: `unix_ms`, unless the clock is ahead of that, or `unix_ms` is beyond the year 4199.
+    /// The time of the next update: `unix_ms`, unless the clock is ahead of that, or `unix_ms` is
+    /// beyond the year 4199.
     ///
     /// # Panics
     /// If all times are used up.
@@ -72,17 +73,19 @@ impl HybridClock {
     /// Reads a time that a clock issued.
     ///
     /// # Errors
-    /// [`DecodeError`] if no clock issues such a time. A clock that accepted it could never advance.
+    /// [`DecodeError`] if no clock issues such a time. A clock that accepted it could never
+    /// advance.
     pub fn decode_time(reader: &mut Reader) -> Result<u64, DecodeError> {
         let time = reader.varint()?;
         if time < END { Ok(time) } else { Err(DecodeError::Invalid { field: "time" }) }
     }
 
-    /// The latest time that other clocks can have issued, if it is `unix_ms` now. A clock that observed later ones
-    /// could run out of times.
+    /// The latest time that other clocks can have issued, if it is `unix_ms` now. A clock that
+    /// observed later ones could run out of times.
     #[must_use]
     pub fn latest(unix_ms: i64) -> u64 {
-        (u64::try_from(unix_ms).unwrap_or(0).saturating_add(AHEAD_MAX_MS)).min(END >> (COUNTER_BITS + 1))
+        (u64::try_from(unix_ms).unwrap_or(0).saturating_add(AHEAD_MAX_MS))
+            .min(END >> (COUNTER_BITS + 1))
             << COUNTER_BITS
     }
 

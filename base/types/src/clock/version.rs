@@ -4,8 +4,8 @@ use crate::NodeId;
 use crate::codec::{Codec, DecodeError, Reader};
 use std::fmt;
 
-/// A replica that writes. A node that may have lost the end of its log continues as a new incarnation, so that no
-/// [`Dot`] is ever used twice.
+/// A replica that writes. A node that may have lost the end of its log continues as a new
+/// incarnation, so that no [`Dot`] is ever used twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct ReplicaId {
     /// The node that hosts it.
@@ -14,14 +14,16 @@ pub struct ReplicaId {
     pub incarnation: u32,
 }
 
-/// Names one update: the replica that made it, and its position among that replica's updates (1, 2, 3, …).
+/// Names one update: the replica that made it, and its position among that replica's updates (1, 2,
+/// 3, …).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Dot {
     pub replica: ReplicaId,
     pub sequence: u64,
 }
 
-/// A set of updates: from each replica, all up to a number. An entry with 0 records that an incarnation exists.
+/// A set of updates: from each replica, all up to a number. An entry with 0 records that an
+/// incarnation exists.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
 pub struct VersionVector {
     /// Sorted by replica, each once.
@@ -35,7 +37,8 @@ impl VersionVector {
         VersionVector::default()
     }
 
-    /// The number up to which `replica`'s updates are in the set; `None` if this incarnation is not known.
+    /// The number up to which `replica`'s updates are in the set; `None` if this incarnation is not
+    /// known.
     #[must_use]
     pub fn get(&self, replica: ReplicaId) -> Option<u64> {
         self.position(replica).ok().map(|at| self.entries[at].1)
@@ -47,7 +50,8 @@ impl VersionVector {
         self.get(dot.replica).is_some_and(|sequence| dot.sequence <= sequence)
     }
 
-    /// Whether every update of `other` is in this set. Incarnations that are known and have no updates do not count.
+    /// Whether every update of `other` is in this set. Incarnations that are known and have no
+    /// updates do not count.
     #[must_use]
     pub fn includes(&self, other: &VersionVector) -> bool {
         other.entries.iter().all(|(replica, sequence)| *sequence <= self.get(*replica).unwrap_or(0))
@@ -177,7 +181,8 @@ mod tests {
     }
 
     fn vectors() -> impl Strategy<Value = VersionVector> {
-        let entry = (0..4u64, 1..3u32, 0..5u64).prop_map(|(node, run, number)| (replica(node, run), number));
+        let entry = (0..4u64, 1..3u32, 0..5u64)
+            .prop_map(|(node, run, number)| (replica(node, run), number));
         proptest::collection::vec(entry, 0..8).prop_map(|entries| entries.into_iter().collect())
     }
 

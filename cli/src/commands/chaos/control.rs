@@ -1,4 +1,5 @@
-//! The commands that control a running proxy: `quorate chaos toxic create …`. They also work with Toxiproxy.
+//! The commands that control a running proxy: `quorate chaos toxic create …`. They also work with
+//! Toxiproxy.
 
 use super::packets::{DelayArgs, DropArgs};
 use quorate_chaos::{ApiClient, ApiClientError};
@@ -167,7 +168,12 @@ pub(super) struct Settings {
 #[derive(clap::Args, Debug)]
 pub(super) struct Server {
     /// Address of the proxy's API
-    #[arg(long = "api", value_name = "URL", env = "TOXIPROXY_URL", default_value = "http://127.0.0.1:8474")]
+    #[arg(
+        long = "api",
+        value_name = "URL",
+        env = "TOXIPROXY_URL",
+        default_value = "http://127.0.0.1:8474"
+    )]
     host: String,
     /// Print JSON
     #[arg(long)]
@@ -230,11 +236,15 @@ impl Command {
     async fn go(&self) -> Result<(), Failure> {
         match self {
             Command::List(server) => server.report(server.client().proxies().await, list),
-            Command::Show { proxy, server } => server.report(server.client().proxy(proxy).await, details),
+            Command::Show { proxy, server } => {
+                server.report(server.client().proxy(proxy).await, details)
+            }
             Command::Create { proxy, listen, upstream, server } => {
                 server.report(server.client().create(proxy, listen, upstream).await, line)
             }
-            Command::Toggle { proxy, server } => server.report(server.client().toggle(proxy).await, line),
+            Command::Toggle { proxy, server } => {
+                server.report(server.client().toggle(proxy).await, line)
+            }
             Command::Delete { proxy, server } => {
                 server.report(server.client().delete(proxy).await, |_| format!("deleted {proxy}"))
             }
@@ -273,12 +283,16 @@ impl Toxic {
                     ("start_after", start_after.map(|time| Value::from(time.as_millis() as u64))),
                     ("duration", duration.map(|time| Value::from(time.as_millis() as u64))),
                 ];
-                let given = optional.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
+                let given = optional
+                    .into_iter()
+                    .filter_map(|(name, value)| Some((name.to_owned(), value?)));
                 body.extend(given);
                 server.report(server.client().add_toxic(proxy, body.into()).await, describe)
             }
-            Toxic::Alter { proxy, name, settings, server } => server
-                .report(server.client().update_toxic(proxy, name, settings.body().into()).await, describe),
+            Toxic::Alter { proxy, name, settings, server } => server.report(
+                server.client().update_toxic(proxy, name, settings.body().into()).await,
+                describe,
+            ),
             Toxic::Delete { proxy, name, server } => {
                 let removed = server.client().remove_toxic(proxy, name).await;
                 server.report(removed, |_| format!("removed {name} from {proxy}"))
@@ -320,10 +334,13 @@ fn line(proxy: &Value) -> String {
 /// A toxic in one line.
 fn describe(toxic: &Value) -> String {
     let attributes = toxic["attributes"].as_object().into_iter().flatten();
-    let mut parts: Vec<String> = attributes.map(|(name, value)| format!("{name}={value}")).collect();
+    let mut parts: Vec<String> =
+        attributes.map(|(name, value)| format!("{name}={value}")).collect();
     parts.push(format!("toxicity={}", toxic["toxicity"]));
     let others = ["contains", "start_after", "duration", "active"].into_iter();
-    parts.extend(others.filter(|name| !toxic[name].is_null()).map(|name| format!("{name}={}", toxic[name])));
+    parts.extend(
+        others.filter(|name| !toxic[name].is_null()).map(|name| format!("{name}={}", toxic[name])),
+    );
     format!(
         "  {} ({}, {}): {}",
         word(toxic, "name"),
@@ -365,7 +382,8 @@ mod tests {
             "name": "slow", "type": "latency", "stream": "downstream", "toxicity": 1.0,
             "attributes": { "jitter": 0, "latency": 500 }, "contains": "x",
         });
-        let expect = "  slow (latency, downstream): jitter=0 latency=500 toxicity=1.0 contains=\"x\"";
+        let expect =
+            "  slow (latency, downstream): jitter=0 latency=500 toxicity=1.0 contains=\"x\"";
         assert_eq!(describe(&toxic), expect);
         let effects = json!({ "db": { "slow": { "connections": 2, "bytes": 1500 } } });
         assert_eq!(table(&effects), "db/slow: 2 connections, 1,500 bytes");

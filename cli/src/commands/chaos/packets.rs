@@ -1,4 +1,5 @@
-//! `quorate chaos drop-packets` and `quorate chaos delay-packets`: faults for all packets, without a proxy.
+//! `quorate chaos drop-packets` and `quorate chaos delay-packets`: faults for all packets, without
+//! a proxy.
 
 use quorate_chaos::{Direction, DroppedPackets, PacketFault};
 use quorate_command::args::duration;
@@ -68,7 +69,8 @@ impl DropArgs {
 impl DelayArgs {
     pub(super) async fn go(&self) -> Result<(), Failure> {
         let Self { device, delay, jitter, time } = self;
-        time.hold(&PacketFault::Delay { device: device.clone(), delay: *delay, jitter: *jitter }).await
+        time.hold(&PacketFault::Delay { device: device.clone(), delay: *delay, jitter: *jitter })
+            .await
     }
 }
 
@@ -93,7 +95,9 @@ impl Time {
             stopped = stop.wait(&[]) => stopped?,
         }
         match running.end().await.map_err(failed)? {
-            Some(0) => Err(Failure::new("no packet was dropped: nobody sent one that matches".to_owned())),
+            Some(0) => {
+                Err(Failure::new("no packet was dropped: nobody sent one that matches".to_owned()))
+            }
             dropped if self.json => Ok(print_json(&serde_json::json!({ "dropped": dropped }))?),
             Some(dropped) => {
                 println!("Dropped {} packets.", grouped(dropped));

@@ -66,7 +66,14 @@ impl CheckedFile {
 
     fn write(&self, out: &mut String) -> fmt::Result {
         let counts = self.counts();
-        writeln!(out, "{}: {}; checked as {} ({})", self.name, counts, self.subject.name(), self.chosen)?;
+        writeln!(
+            out,
+            "{}: {}; checked as {} ({})",
+            self.name,
+            counts,
+            self.subject.name(),
+            self.chosen
+        )?;
         writeln!(out)?;
         let mut levels: Vec<&(Level, Verdict)> = self.report.levels.iter().collect();
         levels.sort_by_key(|(level, _)| *level != self.demanded);
@@ -106,8 +113,9 @@ impl CheckedFile {
             writeln!(out, "\n{} {are} violated, shown by {count} of {all}:\n", names.join(", "))?;
             out.push_str(&explain::text(&self.history, violation));
         }
-        let explained =
-            |violation: &Violation| self.own_violations().any(|(_, reported)| reported.ops == violation.ops);
+        let explained = |violation: &Violation| {
+            self.own_violations().any(|(_, reported)| reported.ops == violation.ops)
+        };
         let more: Vec<_> =
             self.report.findings.iter().filter(|finding| !explained(&finding.violation)).collect();
         for finding in more.iter().take(FINDINGS_SHOWN) {
@@ -115,7 +123,11 @@ impl CheckedFile {
             out.push_str(&explain::text(&self.history, &finding.violation));
         }
         if more.len() > FINDINGS_SHOWN {
-            writeln!(out, "\n{} more findings are in the output of --json.", more.len() - FINDINGS_SHOWN)?;
+            writeln!(
+                out,
+                "\n{} more findings are in the output of --json.",
+                more.len() - FINDINGS_SHOWN
+            )?;
         }
         self.proofs(out)?;
         writeln!(out, "Took {} ms.", self.took.as_millis())
@@ -124,10 +136,16 @@ impl CheckedFile {
     /// The results of the independent verifier.
     fn proofs(&self, out: &mut String) -> fmt::Result {
         let decided = self.confirmed.iter().filter(|(level, _)| {
-            self.report.verdict(*level).is_some_and(|verdict| verdict.kind() != VerdictKind::Unknown)
+            self.report
+                .verdict(*level)
+                .is_some_and(|verdict| verdict.kind() != VerdictKind::Unknown)
         });
         let confirmed = decided.clone().filter(|(_, check)| *check == Check::Confirmed).count();
-        writeln!(out, "\nIndependently verified proofs: {confirmed} of {}.", decided.clone().count())?;
+        writeln!(
+            out,
+            "\nIndependently verified proofs: {confirmed} of {}.",
+            decided.clone().count()
+        )?;
         for (level, check) in decided {
             match check {
                 Check::Confirmed => {}
@@ -143,8 +161,8 @@ impl CheckedFile {
         Ok(())
     }
 
-    /// The violations to explain: that of the requested level and those of the weakest levels. Violations with the same
-    /// operations are merged.
+    /// The violations to explain: that of the requested level and those of the weakest levels.
+    /// Violations with the same operations are merged.
     fn explained(&self) -> Vec<(Vec<Level>, &Violation)> {
         let is_weakest = |level: Level| {
             !self.own_violations().any(|(other, _)| other != level && level.is_at_least(other))
@@ -173,7 +191,9 @@ impl CheckedFile {
 
     fn own_violations(&self) -> impl Iterator<Item = (Level, &Violation)> {
         self.report.levels.iter().filter_map(|(level, verdict)| match verdict {
-            Verdict::Violated(violation) if !matches!(violation.refutation, Refutation::Implied(_)) => {
+            Verdict::Violated(violation)
+                if !matches!(violation.refutation, Refutation::Implied(_)) =>
+            {
                 Some((*level, &**violation))
             }
             _ => None,
@@ -229,9 +249,9 @@ impl CheckedFile {
                 json!({ "level": level.name(), "verdict": verdict_kind, "because": stronger.name() })
             }
             Verdict::Holds(Witness::Orders(orders)) => {
-                let orders = orders
-                    .iter()
-                    .map(|order| json!({ "scope": order.scope, "operations": self.ids(&order.ops) }));
+                let orders = orders.iter().map(
+                    |order| json!({ "scope": order.scope, "operations": self.ids(&order.ops) }),
+                );
                 json!({ "level": level.name(), "verdict": verdict_kind, "orders": orders.collect::<Vec<_>>() })
             }
             Verdict::Holds(Witness::Views(views)) => {

@@ -34,8 +34,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Find out which consistency models a history satisfies, and explain why it violates the others.
 ///
-/// Reads Jepsen's EDN, elle-cli's JSON, porcupine's logs, the text formats of Plume, PolySI, dbcop and AWDIT, and
-/// Quorate's own JSON Lines. Format and model are detected automatically.
+/// Reads Jepsen's EDN, elle-cli's JSON, porcupine's logs, the text formats of Plume, PolySI, dbcop
+/// and AWDIT, and Quorate's own JSON Lines. Format and model are detected automatically.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate analyze history history.edn
@@ -61,7 +61,8 @@ pub(crate) struct Args {
     /// The consistency level to check [default: all levels]
     #[arg(long, short)]
     level: Option<Level>,
-    /// Initial value of each register or counter, in EDN: `0`, `"a"` [default: as in the file, else nil or 0]
+    /// Initial value of each register or counter, in EDN: `0`, `"a"` [default: as in the file, else
+    /// nil or 0]
     #[arg(long, value_name = "VALUE", value_parser = value, conflicts_with = "stream")]
     initial: Option<Value>,
     /// File format: jepsen-edn, jsonl, … [default: detected]
@@ -76,7 +77,8 @@ pub(crate) struct Args {
     /// Number of threads [default: one for each core]
     #[arg(long, value_name = "N")]
     threads: Option<usize>,
-    /// Check events while reading them, with constant memory; only for --model register, counter or set
+    /// Check events while reading them, with constant memory; only for --model register, counter or
+    /// set
     #[arg(long = "streaming", requires = "model", conflicts_with = "html")]
     stream: bool,
     /// Print JSON, one object for each file
@@ -98,7 +100,9 @@ impl Args {
 
     fn check_all(&self) -> Result<ExitCode, Failure> {
         if self.html.is_some() && self.files.len() > 1 {
-            return Err(Failure::BadInput("--html shows a single history: specify one file".to_owned()));
+            return Err(Failure::BadInput(
+                "--html shows a single history: specify one file".to_owned(),
+            ));
         }
         let mut worst = ExitReason::Holds;
         for path in &self.files {
@@ -109,7 +113,8 @@ impl Args {
 
     /// Checks one file and prints the result.
     fn check(&self, path: &Path) -> Result<ExitReason, Failure> {
-        let name = if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
+        let name =
+            if is_stdin(path) { "standard input".to_owned() } else { path.display().to_string() };
         let meter = Arc::new(Meter::start(self.time, self.memory));
         let progress = show_progress(&name, &meter);
         if self.stream {
@@ -117,7 +122,8 @@ impl Args {
             drop(progress);
             return match streamed {
                 Ok(streamed) => {
-                    let text = if self.json { format!("{}\n", streamed.json()) } else { streamed.text() };
+                    let text =
+                        if self.json { format!("{}\n", streamed.json()) } else { streamed.text() };
                     io::stdout().lock().write_all(text.as_bytes())?;
                     Ok(ExitReason::of(streamed.verdict_kind()))
                 }
@@ -135,7 +141,12 @@ impl Args {
         }
     }
 
-    fn judge(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<CheckedFile, CheckError> {
+    fn judge(
+        &self,
+        path: &Path,
+        name: &str,
+        meter: &Arc<Meter>,
+    ) -> Result<CheckedFile, CheckError> {
         let Loaded { mut history, format } = self.load(path, name, meter)?;
         format::split_keys(&mut history);
         if let Some(initial) = &self.initial {
@@ -145,8 +156,9 @@ impl Args {
         let (subject, chosen) = match self.model {
             Some(subject) => (subject, "as requested".to_owned()),
             None => {
-                let inferred = Subject::infer(&history)
-                    .map_err(|error| CheckError::Input(format!("{name}: {error}; specify --model")))?;
+                let inferred = Subject::infer(&history).map_err(|error| {
+                    CheckError::Input(format!("{name}: {error}; specify --model"))
+                })?;
                 (inferred.subject, inferred.because.to_owned())
             }
         };
@@ -161,17 +173,31 @@ impl Args {
         let confirmed = judge::confirm(&history, subject, &report, &**meter).map_err(bad)?;
         let name = name.to_owned();
         let took = meter.progress().1;
-        Ok(CheckedFile { name, format, history, subject, chosen, demanded, report, confirmed, read, took })
+        Ok(CheckedFile {
+            name,
+            format,
+            history,
+            subject,
+            chosen,
+            demanded,
+            report,
+            confirmed,
+            read,
+            took,
+        })
     }
 
     fn load(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Loaded, CheckError> {
         meter.begin("reading");
-        let input =
-            BufReader::with_capacity(READ_LEN_BYTES, Metered::new(open(path, name)?, Arc::clone(meter)));
+        let input = BufReader::with_capacity(
+            READ_LEN_BYTES,
+            Metered::new(open(path, name)?, Arc::clone(meter)),
+        );
         match format::read_from(name, input, self.format) {
             Err(BadInput { reason: Reason::OutOfOrder { .. }, .. }) if !is_stdin(path) => {
                 let mut bytes = Vec::new();
-                let read = Metered::new(open(path, name)?, Arc::clone(meter)).read_to_end(&mut bytes);
+                let read =
+                    Metered::new(open(path, name)?, Arc::clone(meter)).read_to_end(&mut bytes);
                 read.map_err(|error| CheckError::Input(format!("{name}: {error}")))?;
                 format::read_as(name, &bytes, self.format).map_err(CheckError::from)
             }
@@ -181,8 +207,10 @@ impl Args {
 
     fn print(&self, checked_file: &CheckedFile) -> Result<(), Failure> {
         if let Some(path) = &self.html {
-            let page = explain::html(&checked_file.history, &checked_file.report, &checked_file.name);
-            std::fs::write(path, page).map_err(|source| Failure::File { path: path.clone(), source })?;
+            let page =
+                explain::html(&checked_file.history, &checked_file.report, &checked_file.name);
+            std::fs::write(path, page)
+                .map_err(|source| Failure::File { path: path.clone(), source })?;
         }
         let mut out = io::stdout().lock();
         match (self.json, self.files.len()) {
@@ -196,16 +224,26 @@ impl Args {
         Ok(())
     }
 
-    fn judge_stream(&self, path: &Path, name: &str, meter: &Arc<Meter>) -> Result<Streamed, CheckError> {
-        let input =
-            BufReader::with_capacity(READ_LEN_BYTES, Metered::new(open(path, name)?, Arc::clone(meter)));
+    fn judge_stream(
+        &self,
+        path: &Path,
+        name: &str,
+        meter: &Arc<Meter>,
+    ) -> Result<Streamed, CheckError> {
+        let input = BufReader::with_capacity(
+            READ_LEN_BYTES,
+            Metered::new(open(path, name)?, Arc::clone(meter)),
+        );
         streamed::judge(name, input, self.format, self.model, self.level, meter)
     }
 
     fn print_error(&self, name: &str, check_error: &CheckError) -> Result<ExitReason, Failure> {
         if self.json {
-            let verdict_kind =
-                if check_error.exit_reason() == ExitReason::Unknown { "unknown" } else { "invalid input" };
+            let verdict_kind = if check_error.exit_reason() == ExitReason::Unknown {
+                "unknown"
+            } else {
+                "invalid input"
+            };
             println!(
                 "{}",
                 serde_json::json!({ "file": name, "verdict": verdict_kind, "why": check_error.to_string() })
@@ -251,7 +289,9 @@ impl ExitReason {
 enum CheckError {
     #[error("{0}")]
     Input(String),
-    #[error("{0}: a limit was reached before the end of the file: raise --timeout or --memory-limit")]
+    #[error(
+        "{0}: a limit was reached before the end of the file: raise --timeout or --memory-limit"
+    )]
     Limit(String),
 }
 
@@ -276,8 +316,9 @@ impl From<BadInput> for CheckError {
 }
 
 fn value(text: &str) -> Result<Value, &'static str> {
-    format::value(text)
-        .ok_or("this is not an EDN value: use a number, a quoted string, a keyword such as :free, or nil")
+    format::value(text).ok_or(
+        "this is not an EDN value: use a number, a quoted string, a keyword such as :free, or nil",
+    )
 }
 
 /// Explains what does not fit the model, and where it is in the file.

@@ -67,11 +67,14 @@ impl Streamed {
 
     /// The full report as text.
     pub(super) fn text(&self) -> String {
-        let mut lines = vec![format!("{}: checked as {} while reading", self.name, self.report.model)];
+        let mut lines =
+            vec![format!("{}: checked as {} while reading", self.name, self.report.model)];
         for (level, verdict) in &self.report.levels {
             lines.push(format!("  {level:<36}{:<10}{}", verdict.kind(), remark(verdict)));
         }
-        lines.extend(self.report.statistics.iter().map(|(name, value)| format!("  {name:<36}{value}")));
+        lines.extend(
+            self.report.statistics.iter().map(|(name, value)| format!("  {name:<36}{value}")),
+        );
         lines.join("\n") + "\n"
     }
 

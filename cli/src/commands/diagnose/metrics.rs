@@ -23,7 +23,8 @@ const EARLIER_S: u64 = 300;
 #[derive(clap::Args, Debug)]
 #[command(next_help_heading = "Metrics")]
 pub(super) struct MetricsArgs {
-    /// File with metrics and their times: text of Prometheus or OpenMetrics, or a saved response of Prometheus
+    /// File with metrics and their times: text of Prometheus or OpenMetrics, or a saved response of
+    /// Prometheus
     #[arg(long, value_name = "FILE")]
     metrics: Vec<PathBuf>,
     /// Read this page of metrics every second while traces are received
@@ -33,7 +34,12 @@ pub(super) struct MetricsArgs {
     #[arg(long, value_name = "URL", value_parser = url)]
     prometheus: Option<Uri>,
     /// The header Authorization for --prometheus, such as "Bearer TOKEN"
-    #[arg(long, value_name = "VALUE", env = "QUORATE_PROMETHEUS_AUTHORIZATION", hide_env_values = true)]
+    #[arg(
+        long,
+        value_name = "VALUE",
+        env = "QUORATE_PROMETHEUS_AUTHORIZATION",
+        hide_env_values = true
+    )]
     prometheus_authorization: Option<String>,
     /// CA bundle to verify these servers with [default: the system's]
     #[arg(long, value_name = "FILE")]
@@ -41,7 +47,8 @@ pub(super) struct MetricsArgs {
 }
 
 fn url(text: &str) -> Result<Uri, &'static str> {
-    let uri = text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
+    let uri =
+        text.parse::<Uri>().ok().filter(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
     uri.ok_or("use a URL that begins with http:// or https://")
 }
 
@@ -60,7 +67,9 @@ impl MetricsArgs {
         for path in &self.metrics {
             let mut text = String::new();
             File::open(path)
-                .and_then(|file| file.take(DOCUMENT_LEN_MAX_BYTES as u64 + 1).read_to_string(&mut text))
+                .and_then(|file| {
+                    file.take(DOCUMENT_LEN_MAX_BYTES as u64 + 1).read_to_string(&mut text)
+                })
                 .map_err(|source| Failure::File { path: path.clone(), source })?;
             let read = match text.len() {
                 ..=DOCUMENT_LEN_MAX_BYTES => metrics.read(&text, None),
@@ -71,7 +80,8 @@ impl MetricsArgs {
         Ok(metrics)
     }
 
-    /// Reads the exporters until it is dropped. One that fails is reported once: that may be a part of the incident.
+    /// Reads the exporters until it is dropped. One that fails is reported once: that may be a part
+    /// of the incident.
     pub(super) async fn scrape(&self, metrics: &mut Metrics) -> Infallible {
         let client = self.client();
         let mut reported = BTreeSet::new();
@@ -85,10 +95,12 @@ impl MetricsArgs {
                 });
             }
             while let Some(Ok((page, time, url))) = pages.join_next().await {
-                let unix_ms = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+                let unix_ms =
+                    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
                 let scrape = Some(Scrape { instance: instance(&url), unix_ms });
-                let read =
-                    page.and_then(|page| metrics.read(&page, scrape).map_err(|error| error.to_string()));
+                let read = page.and_then(|page| {
+                    metrics.read(&page, scrape).map_err(|error| error.to_string())
+                });
                 if let Err(error) = read
                     && reported.insert(url.to_string())
                 {
@@ -100,13 +112,21 @@ impl MetricsArgs {
     }
 
     /// Adds what Prometheus has saved about this time, in seconds since 1970.
-    pub(super) async fn query(&self, metrics: &mut Metrics, time: Range<u64>) -> Result<(), Failure> {
+    pub(super) async fn query(
+        &self,
+        metrics: &mut Metrics,
+        time: Range<u64>,
+    ) -> Result<(), Failure> {
         let Some(server) = &self.prometheus else { return Ok(()) };
-        let failure = |why: String| Failure::new(format!("--prometheus {}: {why}", instance(server)));
-        // These are the samples as they were scraped. A query with steps would repeat and skip some.
+        let failure =
+            |why: String| Failure::new(format!("--prometheus {}: {why}", instance(server)));
+        // These are the samples as they were scraped. A query with steps would repeat and skip
+        // some.
         let names = metric_names().collect::<Vec<_>>().join("|");
-        let query =
-            format!("{{__name__=~\"{names}\",mode=~\"idle|\"}}[{}s]", time.end - time.start + EARLIER_S);
+        let query = format!(
+            "{{__name__=~\"{names}\",mode=~\"idle|\"}}[{}s]",
+            time.end - time.start + EARLIER_S
+        );
         let escaped = |letter: char| match letter {
             'a'..='z' | '0'..='9' | '_' => letter.to_string(),
             _ => format!("%{:02X}", u32::from(letter)),
@@ -118,10 +138,12 @@ impl MetricsArgs {
             time.end
         );
         let url = url.parse().map_err(|_| failure("the URL is too long".to_owned()))?;
-        let authorization = self.prometheus_authorization.as_deref().map(HeaderValue::from_str).transpose();
         let authorization =
-            authorization.map_err(|_| failure("the authorization is no valid header".to_owned()))?;
-        let response = get(&self.client(), url, authorization, QUERY_TIMEOUT).await.map_err(failure)?;
+            self.prometheus_authorization.as_deref().map(HeaderValue::from_str).transpose();
+        let authorization = authorization
+            .map_err(|_| failure("the authorization is no valid header".to_owned()))?;
+        let response =
+            get(&self.client(), url, authorization, QUERY_TIMEOUT).await.map_err(failure)?;
         metrics.read(&response, None).map_err(|error| failure(error.to_string()))
     }
 
@@ -142,8 +164,10 @@ async fn get(
     let mut request = Request::new(bytes::Bytes::new());
     *request.uri_mut() = url;
     request.headers_mut().extend(authorization.map(|value| (header::AUTHORIZATION, value)));
-    let response =
-        client.send(request, timeout, DOCUMENT_LEN_MAX_BYTES).await.map_err(|error| error.to_string())?;
+    let response = client
+        .send(request, timeout, DOCUMENT_LEN_MAX_BYTES)
+        .await
+        .map_err(|error| error.to_string())?;
     if !response.status().is_success() {
         return Err(format!("the response has the status {}", response.status()));
     }

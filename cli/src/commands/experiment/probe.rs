@@ -1,5 +1,5 @@
-//! `quorate chaos experiment probe`: checks latency and errors of a page. Unlike a single request, this detects one
-//! slow instance.
+//! `quorate chaos experiment probe`: checks latency and errors of a page. Unlike a single request,
+//! this detects one slow instance.
 
 use http::Uri;
 use quorate_chaos::experiment::{Measurement, probe};
@@ -45,7 +45,15 @@ fn page(url: &str) -> Result<Uri, &'static str> {
 
 impl Args {
     pub(super) async fn go(self) -> Result<(), Failure> {
-        let Args { url, requests, p99, errors, timeout, insecure_skip_tls_verify: skip_verify, json } = self;
+        let Args {
+            url,
+            requests,
+            p99,
+            errors,
+            timeout,
+            insecure_skip_tls_verify: skip_verify,
+            json,
+        } = self;
         let tls = TlsOptions { skip_verify, ..TlsOptions::default() };
         let Measurement { p99: found, failed_percent } = probe(&url, requests, tls, timeout).await;
         let found_ms = found.as_secs_f64() * 1e3;
@@ -73,7 +81,9 @@ mod tests {
     #[test]
     fn a_page_has_a_scheme_and_a_host() {
         let check = |url, is_valid| assert_eq!(page(url).is_ok(), is_valid, "{url}");
-        ["http://a:8080/b/c?d", "http://a", "https://[::1]/b"].into_iter().for_each(|url| check(url, true));
+        ["http://a:8080/b/c?d", "http://a", "https://[::1]/b"]
+            .into_iter()
+            .for_each(|url| check(url, true));
         ["ftp://a/", "a:80", "/b", "http:///b", ""].into_iter().for_each(|url| check(url, false));
     }
 }

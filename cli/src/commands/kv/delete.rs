@@ -60,8 +60,7 @@ impl Args {
 
     async fn delete_redis(&self, data: &RedisKeys, json: bool) -> Result<(), Failure> {
         let Some(key) = self.keys.single().filter(|_| !self.prev) else {
-            let advice =
-                "for Redis data, give one key without --prev; `quorate redis` sends any other command";
+            let advice = "for Redis data, give one key without --prev; `quorate redis` sends any other command";
             return Err(Failure::Usage(advice.to_owned()));
         };
 

@@ -17,8 +17,8 @@ use quorate_command::output::{print_json, text};
 
 /// Read keys
 ///
-/// For a single key, prints only the value. For several keys, prints one line for each: key, tab, value. Redis values
-/// other than strings are printed as JSON.
+/// For a single key, prints only the value. For several keys, prints one line for each: key, tab,
+/// value. Redis values other than strings are printed as JSON.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
@@ -108,8 +108,10 @@ impl Args {
     }
 
     async fn read_redis(&self, data: &RedisKeys, json: bool) -> Result<(), Failure> {
-        let is_ordered =
-            self.keys.range_end.is_some() || self.keys.from_key || self.sort_by.is_some() || self.descending;
+        let is_ordered = self.keys.range_end.is_some()
+            || self.keys.from_key
+            || self.sort_by.is_some()
+            || self.descending;
         if self.serializable {
             return Err(Failure::Usage(
                 "--serializable is for etcd keys: Redis data is read at its level".to_owned(),
@@ -120,8 +122,10 @@ impl Args {
             ));
         }
         let start = self.keys.start()?;
-        let limit =
-            usize::try_from(self.limit).ok().filter(|limit| *limit > 0 && !self.count).unwrap_or(usize::MAX);
+        let limit = usize::try_from(self.limit)
+            .ok()
+            .filter(|limit| *limit > 0 && !self.count)
+            .unwrap_or(usize::MAX);
         let (keys, more) = if self.keys.single().is_some() {
             (vec![json!(start)], false)
         } else {
@@ -146,8 +150,10 @@ impl Args {
             io::stdout().lock().write_all(&[&entry.value_bytes()[..], b"\n"].concat())?;
         } else {
             for entry in &entries {
-                let ttl = entry.ttl_ms.map(|ms| format!(", expires in {ms} ms")).unwrap_or_default();
-                let details = if self.long { format!("\t[{}{ttl}]", entry.kind) } else { String::new() };
+                let ttl =
+                    entry.ttl_ms.map(|ms| format!(", expires in {ms} ms")).unwrap_or_default();
+                let details =
+                    if self.long { format!("\t[{}{ttl}]", entry.kind) } else { String::new() };
                 println!("{}\t{}{details}", plain(&entry.key), plain(&entry.value));
             }
         }

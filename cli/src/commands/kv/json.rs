@@ -1,7 +1,7 @@
 //! Responses as JSON.
 //!
-//! Keys and values are bytes. They are strings in `key` and `value` if they are text, and otherwise base64 in
-//! `key_base64` and `value_base64`.
+//! Keys and values are bytes. They are strings in `key` and `value` if they are text, and otherwise
+//! base64 in `key_base64` and `value_base64`.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -83,7 +83,12 @@ mod tests {
 
     #[test]
     fn bytes_that_are_not_text_are_told_apart() {
-        let kv = KeyValue { key: "k".into(), value: vec![0xff].into(), lease: 255, ..Default::default() };
+        let kv = KeyValue {
+            key: "k".into(),
+            value: vec![0xff].into(),
+            lease: 255,
+            ..Default::default()
+        };
         let json = super::kv_json(&kv).to_string();
         assert!(json.contains(r#""key":"k""#), "{json}");
         assert!(json.contains(r#""value_base64":"/w==""#), "{json}");

@@ -112,8 +112,9 @@ async fn grant(client: &Client, ttl_s: i64, id: Option<i64>, json: bool) -> Resu
 
 async fn keep_alive(client: &Client, id: i64, once: bool, json: bool) -> Result<(), Failure> {
     let mut keeper = client.keep_alive(id);
-    let renewed =
-        |ttl_s: i64| say(json, &json!({ "id": hex(id), "ttl_s": ttl_s }), &format!("renewed, {ttl_s} s"));
+    let renewed = |ttl_s: i64| {
+        say(json, &json!({ "id": hex(id), "ttl_s": ttl_s }), &format!("renewed, {ttl_s} s"))
+    };
     if once {
         return renewed(keeper.renew().await?);
     }

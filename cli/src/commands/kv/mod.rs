@@ -73,7 +73,8 @@ impl Args {
                 Command::Compact(args) => args.run(&client, json).await,
                 Command::Status(args) => args.run(&self.connection, json).await,
             };
-            // The outcome does not depend on this. A session that stays open is replaced by a newer one.
+            // The outcome does not depend on this. A session that stays open is replaced by a newer
+            // one.
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, client.close_write_session()).await;
             outcome
         })
@@ -103,15 +104,25 @@ impl Database {
         connection: &ConnectionArgs,
         request: impl Future<Output = Result<Response, Failure>>,
     ) -> Result<Data<Response>, Failure> {
-        // The server can be any etcd, so only a refusal or --select is a reason to ask for the kind of data.
+        // The server can be any etcd, so only a refusal or --select is a reason to ask for the kind
+        // of data.
         if self.select.is_some() {
-            let wrong_kind = Failure::Usage("--select needs a --keyspace with Redis data".to_owned());
-            return RedisKeys::find(connection, self.select).await?.map(Data::Redis).ok_or(wrong_kind);
+            let wrong_kind =
+                Failure::Usage("--select needs a --keyspace with Redis data".to_owned());
+            return RedisKeys::find(connection, self.select)
+                .await?
+                .map(Data::Redis)
+                .ok_or(wrong_kind);
         }
 
         match request.await {
             Err(refusal @ Failure::Client(quorate_client::Error::Refused { .. })) => {
-                RedisKeys::find(connection, None).await.ok().flatten().map(Data::Redis).ok_or(refusal)
+                RedisKeys::find(connection, None)
+                    .await
+                    .ok()
+                    .flatten()
+                    .map(Data::Redis)
+                    .ok_or(refusal)
             }
             response => response.map(Data::Etcd),
         }
@@ -132,7 +143,8 @@ pub(crate) struct KeysArgs {
     /// End of the range [KEY, RANGE_END)
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     range_end: Option<String>,
-    /// Use all keys that start with this, or as in etcdctl, with KEY. An empty prefix means all keys
+    /// Use all keys that start with this, or as in etcdctl, with KEY. An empty prefix means all
+    /// keys
     #[arg(long, short, num_args = 0..=1, action = clap::ArgAction::Set, value_name = "PREFIX")]
     prefix: Option<Vec<String>>,
     /// Use all keys that are greater than or equal to KEY

@@ -15,8 +15,8 @@ use quorate_command::output::{print_json, text};
 
 /// Write a key
 ///
-/// In a keyspace with Redis data, this is SET: a string replaces any value and its time to live. It can have
-/// about 1.5 MiB; `quorate redis set` takes longer ones.
+/// In a keyspace with Redis data, this is SET: a string replaces any value and its time to live. It
+/// can have about 1.5 MiB; `quorate redis set` takes longer ones.
 #[derive(clap::Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:

@@ -14,11 +14,12 @@ use quorate_command::output::{print_json, text};
 
 /// Execute several operations atomically, if conditions hold
 ///
-/// Conditions and operations are options, or lines on standard input in three parts, separated by empty lines: the
-/// conditions, the operations to execute if they hold, and the operations to execute if not.
+/// Conditions and operations are options, or lines on standard input in three parts, separated by
+/// empty lines: the conditions, the operations to execute if they hold, and the operations to
+/// execute if not.
 ///
-/// A condition is FIELD(KEY) OP VALUE, where FIELD is version, create, mod, value or lease, and OP is =, !=, < or >. An
-/// operation is a command with its options: put, get or delete.
+/// A condition is FIELD(KEY) OP VALUE, where FIELD is version, create, mod, value or lease, and OP
+/// is =, !=, < or >. An operation is a command with its options: put, get or delete.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate kv txn --if 'version(lock) = 0' --then 'put lock me' --else 'get lock'
@@ -49,7 +50,8 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) async fn run(self, client: &Client, json: bool) -> Result<(), Failure> {
-        let from_stdin = self.conditions.is_empty() && self.success.is_empty() && self.failure.is_empty();
+        let from_stdin =
+            self.conditions.is_empty() && self.success.is_empty() && self.failure.is_empty();
         let txn = if from_stdin {
             let mut script = String::new();
             io::stdin().lock().read_to_string(&mut script)?;
@@ -60,17 +62,21 @@ impl Args {
         let txn = txn.map_err(Failure::Usage)?;
         let request = pb::TxnRequest::from(txn.clone());
         let deletes =
-            request.success.iter().chain(&request.failure).filter_map(|operation| match &operation.request {
+            request.success.iter().chain(&request.failure).filter_map(|operation| match &operation
+                .request
+            {
                 Some(pb::request_op::Request::RequestDeleteRange(delete)) => Some(delete),
                 _ => None,
             });
-        super::delete::confirm_ranges(client, &deletes.collect::<Vec<_>>(), self.confirmation).await?;
+        super::delete::confirm_ranges(client, &deletes.collect::<Vec<_>>(), self.confirmation)
+            .await?;
         let response = client.txn(txn).await?;
         if json {
             return Ok(print_json(&txn_json(&response))?);
         }
         let mut out = io::stdout().lock();
-        let verdict = if response.succeeded { "the conditions held" } else { "the conditions did not hold" };
+        let verdict =
+            if response.succeeded { "the conditions held" } else { "the conditions did not hold" };
         writeln!(out, "{verdict}, revision {}", revision(response.header.as_ref()))?;
         Ok(print_responses(&mut out, &response)?)
     }
@@ -94,7 +100,9 @@ fn print_responses(out: &mut impl Write, response: &pb::TxnResponse) -> io::Resu
     for part in response.responses.iter().filter_map(|op| op.response.as_ref()) {
         match part {
             Response::ResponsePut(_) => writeln!(out, "put: OK")?,
-            Response::ResponseDeleteRange(deleted) => writeln!(out, "delete: {} deleted", deleted.deleted)?,
+            Response::ResponseDeleteRange(deleted) => {
+                writeln!(out, "delete: {} deleted", deleted.deleted)?
+            }
             Response::ResponseRange(range) => {
                 writeln!(out, "get: {} found", range.count)?;
                 for kv in &range.kvs {

@@ -41,7 +41,8 @@ pub(super) fn parse_script(script: &str) -> Result<Txn, String> {
 
 /// Parses a condition such as `mod("key") > 5`.
 pub(super) fn parse_condition(line: &str) -> Result<Compare, String> {
-    let form = || format!("'{line}' is not a condition: use FIELD(KEY) OP VALUE, such as mod(key) > 5");
+    let form =
+        || format!("'{line}' is not a condition: use FIELD(KEY) OP VALUE, such as mod(key) > 5");
     let (field, rest) = line.split_once('(').ok_or_else(form)?;
     let (key, rest) = take_word(rest, ')').ok_or_else(form)?;
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(form)?.trim_start();
@@ -103,8 +104,12 @@ pub(super) fn parse_operation(line: &str) -> Result<Op, String> {
         Operation::Put(args) => {
             args.request().map(Op::from).ok_or_else(|| format!("'{line}': put needs a value"))
         }
-        Operation::Get(args) => args.request().map(Op::from).map_err(|why| format!("'{line}': {why}")),
-        Operation::Delete(args) => args.request().map(Op::from).map_err(|why| format!("'{line}': {why}")),
+        Operation::Get(args) => {
+            args.request().map(Op::from).map_err(|why| format!("'{line}': {why}"))
+        }
+        Operation::Delete(args) => {
+            args.request().map(Op::from).map_err(|why| format!("'{line}': {why}"))
+        }
     }
 }
 
@@ -119,8 +124,9 @@ fn split_words(line: &str) -> Option<Vec<String>> {
     Some(words)
 }
 
-/// Splits off the first word. It is in double quotes with the escapes `\"`, `\\`, `\n`, `\t` and `\xNN` for ASCII, or
-/// ends at white space or `stop`. Returns `None` if there is no word, or its quote is not closed.
+/// Splits off the first word. It is in double quotes with the escapes `\"`, `\\`, `\n`, `\t` and
+/// `\xNN` for ASCII, or ends at white space or `stop`. Returns `None` if there is no word, or its
+/// quote is not closed.
 fn take_word(text: &str, stop: char) -> Option<(String, &str)> {
     let text = text.trim_start();
     let Some(quoted) = text.strip_prefix('"') else {
@@ -156,8 +162,9 @@ mod tests {
 
     #[test]
     fn conditions() {
-        let check =
-            |line: &str, expect: Option<Compare>| assert_eq!(parse_condition(line).ok(), expect, "{line}");
+        let check = |line: &str, expect: Option<Compare>| {
+            assert_eq!(parse_condition(line).ok(), expect, "{line}")
+        };
         check(r#"mod("key 1") > "5""#, Some(Compare::mod_revision("key 1").gt(5)));
         check("ver(k)=0", Some(Compare::version("k").eq(0)));
         check("create(k) < -1", Some(Compare::create_revision("k").lt(-1)));
@@ -174,10 +181,13 @@ mod tests {
 
     #[test]
     fn operations() {
-        let check = |line: &str, expect: Option<Op>| assert_eq!(parse_operation(line).ok(), expect, "{line}");
+        let check = |line: &str, expect: Option<Op>| {
+            assert_eq!(parse_operation(line).ok(), expect, "{line}")
+        };
         check(r#"put k "a b""#, Some(Op::put("k", "a b")));
         check("put k -5", Some(Op::put("k", "-5")));
-        let leased = pb::PutRequest { key: "k".into(), value: "v".into(), lease: 16, ..Default::default() };
+        let leased =
+            pb::PutRequest { key: "k".into(), value: "v".into(), lease: 16, ..Default::default() };
         check("put k v --lease 10", Some(leased.into()));
         check("get --prefix k", Some(Op::get(Keys::prefix("k"))));
         check("del a b", Some(Op::delete(Keys::range("a", "b"))));
@@ -197,7 +207,10 @@ mod tests {
             .or_else(Op::get("k"));
         assert_eq!(parse_script(script), Ok(expect));
         assert_eq!(parse_script("\nput k v"), Ok(Txn::new().then(Op::put("k", "v"))));
-        assert!(parse_script("mod(k) = 1\n\nputt k v").is_err_and(|reason| reason.starts_with("line 3: ")));
+        assert!(
+            parse_script("mod(k) = 1\n\nputt k v")
+                .is_err_and(|reason| reason.starts_with("line 3: "))
+        );
         assert!(parse_script("\n\n\nput k v").is_err());
     }
 }

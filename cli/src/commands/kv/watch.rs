@@ -12,8 +12,8 @@ use quorate_command::output::{print_json, text};
 
 /// Print changes of keys as they happen
 ///
-/// The command reconnects when a server restarts, and misses no change. It ends if the requested history has been
-/// compacted.
+/// The command reconnects when a server restarts, and misses no change. It ends if the requested
+/// history has been compacted.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "\
 Examples:

@@ -51,7 +51,8 @@ mod tests {
     #[test]
     fn each_scenario_of_a_single_protocol_is_built_in() {
         for entry in
-            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/sim/scenarios")).unwrap()
+            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/sim/scenarios"))
+                .unwrap()
         {
             let path = entry.unwrap().path();
             let name = path.file_stem().unwrap().to_str().unwrap();

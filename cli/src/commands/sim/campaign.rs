@@ -16,20 +16,23 @@ use std::time::{Duration, Instant};
 
 /// Stop after this number of failures.
 const MAX_FAILURES: usize = 1;
-/// List at most this number of situations that did not occur. A short campaign misses most of them, which means
-/// nothing.
+/// List at most this number of situations that did not occur. A short campaign misses most of them,
+/// which means nothing.
 const NEVER_SHOWN: usize = 20;
 /// List at most this number of inconclusive seeds.
 const INCONCLUSIVE_SHOWN: usize = 5;
 
 /// Runs the seeds, prints the results, and analyzes the first failure.
 pub(super) fn run(args: &Args, scenarios: &Scenarios) -> Result<ExitReason, Failure> {
-    let plan = Plan { seeds: args.range(), threads: args.thread_count(), max_failures: MAX_FAILURES };
+    let plan =
+        Plan { seeds: args.range(), threads: args.thread_count(), max_failures: MAX_FAILURES };
     let job = |seed| quorate_sim::run(&scenarios(seed), false);
     let started = Instant::now();
     let line = progress_line("[{bar:24}] {msg}");
     let stop = || args.duration.is_some_and(|duration| started.elapsed() >= duration);
-    line.set_length(args.duration.map_or(plan.seeds.end - plan.seeds.start, |time| time.as_millis() as u64));
+    line.set_length(
+        args.duration.map_or(plan.seeds.end - plan.seeds.start, |time| time.as_millis() as u64),
+    );
     let summary = campaign::run(&plan, &job, &stop, &|progress| {
         show_progress(&line, progress, args.duration.is_some());
     });

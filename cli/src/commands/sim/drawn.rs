@@ -30,7 +30,8 @@ const PRODUCT_ONLY: [&str; 13] = [
 const ALL: &str = "all";
 const NONE: &str = "none";
 
-const FEATURES: &str = "Features (a run has all that are named; if none is named, its seed draws some)";
+const FEATURES: &str =
+    "Features (a run has all that are named; if none is named, its seed draws some)";
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Drawn {
@@ -40,7 +41,8 @@ pub(super) struct Drawn {
     /// Number of additional hosts that can become members [default: random]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(0..=MAX_NODES / 2))]
     new_members: Option<u64>,
-    /// Run only this consensus protocol, with clients that use registers [default: the whole product]
+    /// Run only this consensus protocol, with clients that use registers [default: the whole
+    /// product]
     #[arg(long, value_name = "NAME", value_parser = protocol(), conflicts_with_all = PRODUCT_ONLY)]
     protocol: Option<Protocol>,
     /// Number of nodes that lie, with --protocol pbft [default: random, less than a third]
@@ -61,14 +63,15 @@ pub(super) struct Drawn {
     /// Run only these workloads: register,locks,…, or `none` [default: all]
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     workload: Option<Vec<String>>,
-    /// Inject a known bug, which the simulator should find. Bugs of the product, unlike those of a --protocol, need a
-    /// build that has them: `cargo xtask sim --inject-bug BUG`
+    /// Inject a known bug, which the simulator should find. Bugs of the product, unlike those of a
+    /// --protocol, need a build that has them: `cargo xtask sim --inject-bug BUG`
     #[arg(long, value_name = "BUG")]
     inject_bug: Option<String>,
     /// Back up continuously to a bucket that fails, and restore moments from it
     #[arg(long, help_heading = FEATURES)]
     backup: bool,
-    /// Damage, empty, roll back and clone the disks of any nodes. All must work again without an operator
+    /// Damage, empty, roll back and clone the disks of any nodes. All must work again without an
+    /// operator
     #[arg(long, help_heading = FEATURES)]
     healing: bool,
     /// Convert and copy keyspaces, replace members, and cancel such jobs while clients work
@@ -110,7 +113,8 @@ impl Drawn {
             scenario.bug = Some(name.clone());
             // The product's bugs include those of its Raft core.
             let is_of_product = scenario.protocol.is_none_or(|protocol| protocol == Protocol::Raft);
-            if scenario.protocol_bug().is_none() && !(is_of_product && bugs::named(name).is_some()) {
+            if scenario.protocol_bug().is_none() && !(is_of_product && bugs::named(name).is_some())
+            {
                 let what = format!("there is no bug named \"{name}\"{}", hint(name));
                 return Err(Failure::BadInput(what));
             }
@@ -126,20 +130,26 @@ impl Drawn {
     fn options(&self) -> Result<DrawOptions, Failure> {
         let faults = chosen(self.faults.as_deref(), &FaultClass::ALL, FaultClass::named, "fault")?;
         if let (Some(protocol), Some(_)) = (self.protocol, &self.faults)
-            && let Some(fault) =
-                faults.iter().find(|fault| fault.needs_product() && faults.len() < FaultClass::ALL.len())
+            && let Some(fault) = faults
+                .iter()
+                .find(|fault| fault.needs_product() && faults.len() < FaultClass::ALL.len())
         {
-            let what = format!("--protocol {} has no fault named \"{}\"", protocol.name(), fault.name());
+            let what =
+                format!("--protocol {} has no fault named \"{}\"", protocol.name(), fault.name());
             return Err(Failure::BadInput(what));
         }
         if let (Some(protocol), Some(liars)) = (self.protocol, self.liars)
             && protocol != Protocol::Pbft
             && liars > 0
         {
-            let what = format!("{} does not tolerate nodes that lie; use --protocol pbft", protocol.title());
+            let what = format!(
+                "{} does not tolerate nodes that lie; use --protocol pbft",
+                protocol.title()
+            );
             return Err(Failure::BadInput(what));
         }
-        let workloads = chosen(self.workload.as_deref(), &Workload::ALL, Workload::named, "workload")?;
+        let workloads =
+            chosen(self.workload.as_deref(), &Workload::ALL, Workload::named, "workload")?;
         let &Drawn { nodes, new_members, redis, leaderless, sharded, protocol, liars, .. } = self;
         let least = match protocol {
             None => 1,
@@ -149,8 +159,14 @@ impl Drawn {
         if nodes.is_some_and(|nodes| nodes < least) {
             return Err(Failure::BadInput(format!("this protocol needs at least {least} nodes")));
         }
-        let options =
-            DrawOptions { nodes, new_members, redis, leaderless, sharded, ..DrawOptions::default() };
+        let options = DrawOptions {
+            nodes,
+            new_members,
+            redis,
+            leaderless,
+            sharded,
+            ..DrawOptions::default()
+        };
         let features = self.features();
         for feature in features.iter().flatten() {
             if let Some(need) = feature.unmet_need(&options) {
@@ -191,8 +207,11 @@ impl Drawn {
         if let Some(new_members) = self.new_members {
             again += &format!(" --new-members {new_members}");
         }
-        let switches =
-            [("--redis", self.redis), ("--leaderless", self.leaderless), ("--sharded", self.sharded)];
+        let switches = [
+            ("--redis", self.redis),
+            ("--leaderless", self.leaderless),
+            ("--sharded", self.sharded),
+        ];
         for (flag, requested) in switches {
             if let Some(requested) = requested {
                 again += &format!(" {flag} {requested}");
@@ -216,14 +235,17 @@ impl Drawn {
     }
 }
 
-/// The command with these arguments. With an injected bug, it is the one that builds Quorate with such bugs.
+/// The command with these arguments. With an injected bug, it is the one that builds Quorate with
+/// such bugs.
 pub(super) fn command(arguments: &str, scenario: &Scenario) -> String {
     match &scenario.bug {
         None => format!("quorate sim {arguments}"),
-        Some(bug) if scenario.protocol_bug().is_some() => match arguments.contains("--inject-bug") {
-            true => format!("quorate sim {arguments}"),
-            false => format!("quorate sim {arguments} --inject-bug {bug}"),
-        },
+        Some(bug) if scenario.protocol_bug().is_some() => {
+            match arguments.contains("--inject-bug") {
+                true => format!("quorate sim {arguments}"),
+                false => format!("quorate sim {arguments} --inject-bug {bug}"),
+            }
+        }
         Some(_) if arguments.contains("--inject-bug") => format!("cargo xtask sim {arguments}"),
         Some(bug) => format!("cargo xtask sim {arguments} --inject-bug {bug}"),
     }
@@ -260,8 +282,9 @@ fn chosen<T: Copy + Ord>(
             (NONE, _) => {}
             (_, Some(one)) => drop(chosen.insert(one)),
             (_, None) => {
-                let what =
-                    format!("there is no {what} named \"{name}\"; `quorate sim --list` shows all names");
+                let what = format!(
+                    "there is no {what} named \"{name}\"; `quorate sim --list` shows all names"
+                );
                 return Err(Failure::BadInput(what));
             }
         }
@@ -276,7 +299,11 @@ pub(super) fn seeds(text: &str) -> Result<Range<u64>, &'static str> {
     let (first, end) = text.split_once("..").ok_or(bad)?;
     let first = number(first).map_err(|_| bad)?;
     let end = number(end).map_err(|_| bad)?;
-    if first < end { Ok(first..end) } else { Err("the second number must be larger than the first") }
+    if first < end {
+        Ok(first..end)
+    } else {
+        Err("the second number must be larger than the first")
+    }
 }
 
 #[cfg(test)]

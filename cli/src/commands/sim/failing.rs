@@ -56,7 +56,9 @@ impl Failing {
         if let Some(path) = &saved {
             write(path, &scenario.to_toml())?;
         }
-        let again = saved.as_ref().map(|path| command(&format!("--scenario {}", path.display()), &scenario));
+        let again = saved
+            .as_ref()
+            .map(|path| command(&format!("--scenario {}", path.display()), &scenario));
         let again = again.unwrap_or_else(|| before.clone());
         let outcome = quorate_sim::run(&scenario, true);
         let story = Explanation {
@@ -79,7 +81,8 @@ impl Failing {
         if let Some(shrunk) = &self.shrunk {
             text += &format!("\n{}; before: {}\n", describe_shrunk(shrunk), self.before);
         }
-        for (what, path) in [("scenario saved to", &self.saved), ("report written to", &self.html)] {
+        for (what, path) in [("scenario saved to", &self.saved), ("report written to", &self.html)]
+        {
             if let Some(path) = path {
                 text += &format!("{what} {}\n", path.display());
             }

@@ -20,7 +20,10 @@ pub(super) fn print() -> io::Result<()> {
     for invariant in Invariant::ALL {
         writeln!(out, "  {}", invariant.guarantee())?;
     }
-    writeln!(out, "\n--inject-bug, in a build with known bugs (cargo xtask sim --inject-bug NAME):")?;
+    writeln!(
+        out,
+        "\n--inject-bug, in a build with known bugs (cargo xtask sim --inject-bug NAME):"
+    )?;
     for bug in bugs::all() {
         writeln!(out, "  {:<32}{}", bug.name(), bug.about())?;
     }

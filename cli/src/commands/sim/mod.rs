@@ -27,14 +27,24 @@ pub(super) const BAD_INPUT: u8 = 3;
 /// Takes about half a minute.
 const DEFAULT_SEEDS: Range<u64> = 0..200;
 /// A lesson has its own nodes and faults. `Drawn` is the group of all options in that struct.
-const NOT_WITH_LESSON: [&str; 9] =
-    ["Drawn", "duration", "scenario", "html", "save", "stats", "trace", "require_coverage", "compare"];
+const NOT_WITH_LESSON: [&str; 9] = [
+    "Drawn",
+    "duration",
+    "scenario",
+    "html",
+    "save",
+    "stats",
+    "trace",
+    "require_coverage",
+    "compare",
+];
 const NOT_WITH_SCENARIO: [&str; 5] = ["nodes", "new_members", "faults", "workload", "protocol"];
 
 /// Simulate a whole cluster under faults, and check its consistency guarantees.
 ///
-/// A seed determines everything: settings, faults and client requests. If a run violates a guarantee, the simulator
-/// repeats and minimizes it, explains what happened, and saves a file that replays it.
+/// A seed determines everything: settings, faults and client requests. If a run violates a
+/// guarantee, the simulator repeats and minimizes it, explains what happened, and saves a file that
+/// replays it.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate sim
@@ -69,8 +79,8 @@ pub(crate) struct Args {
     /// Run seeds for this time
     #[arg(long, value_name = "TIME", value_parser = quorate_command::args::duration)]
     duration: Option<Duration>,
-    /// Run a saved scenario, or a built-in one that --list names; it is minimized only with --save. Seeds are added to
-    /// its `noise`, and so vary its delays
+    /// Run a saved scenario, or a built-in one that --list names; it is minimized only with --save.
+    /// Seeds are added to its `noise`, and so vary its delays
     #[arg(long, value_name = "FILE|NAME", conflicts_with_all = NOT_WITH_SCENARIO)]
     #[arg(conflicts_with_all = Feature::ALL.map(Feature::name))]
     scenario: Option<PathBuf>,
@@ -82,7 +92,8 @@ pub(crate) struct Args {
     /// Print JSON
     #[arg(long)]
     json: bool,
-    /// Write an HTML page that shows the run of --seed or --scenario, or else the first run with a violation
+    /// Write an HTML page that shows the run of --seed or --scenario, or else the first run with a
+    /// violation
     #[arg(long, value_name = "FILE")]
     html: Option<PathBuf>,
     /// Where to save a scenario with a violation [default: quorate-sim-SEED.toml]
@@ -100,14 +111,15 @@ pub(crate) struct Args {
     /// Print every event of the run
     #[arg(long, conflicts_with_all = ["seeds", "duration", "json"])]
     trace: bool,
-    /// Exit with code 2 if a rare situation did not occur: any known one, those of the named features, or the one that
-    /// a scenario `reaches`
+    /// Exit with code 2 if a rare situation did not occur: any known one, those of the named
+    /// features, or the one that a scenario `reaches`
     #[arg(long, value_name = "WHICH", num_args = 0..=1, require_equals = true, default_missing_value = "usual")]
     require_coverage: Option<RequiredCoverage>,
     /// Compare the consensus protocols: messages, delays, failures
     #[arg(long, conflicts_with_all = ["seed", "seeds", "duration", "scenario", "html", "save", "trace", "protocol"])]
     compare: bool,
-    /// Show when a protocol from the textbooks keeps its guarantee and when it does not, for --seeds or one --seed
+    /// Show when a protocol from the textbooks keeps its guarantee and when it does not, for
+    /// --seeds or one --seed
     #[arg(long, value_name = "NAME", value_parser = lesson(), conflicts_with_all = NOT_WITH_LESSON)]
     lesson: Option<Lesson>,
     /// List all faults, workloads, scenarios, guarantees and bugs
@@ -130,12 +142,12 @@ enum RequiredCoverage {
 impl Args {
     pub(super) fn run(&self) -> Result<ExitCode, Failure> {
         // A failure must not have the exit code of a violation.
-        self.exit_reason().map(|exit_reason| ExitCode::from(exit_reason.exit_code())).map_err(|failure| {
-            match failure {
+        self.exit_reason().map(|exit_reason| ExitCode::from(exit_reason.exit_code())).map_err(
+            |failure| match failure {
                 Failure::Stdio(_) => failure,
                 failure => Failure::BadInput(failure.to_string()),
-            }
-        })
+            },
+        )
     }
 
     fn exit_reason(&self) -> Result<ExitReason, Failure> {
@@ -160,7 +172,8 @@ impl Args {
             }
             return Ok(ExitReason::Held);
         }
-        let is_single_scenario = self.scenario.is_some() && self.seeds.is_none() && self.duration.is_none();
+        let is_single_scenario =
+            self.scenario.is_some() && self.seeds.is_none() && self.duration.is_none();
         let single_seed = self.seed.or(is_single_scenario.then_some(0));
         if self.trace && single_seed.is_none() {
             return Err(Failure::BadInput(
@@ -189,7 +202,8 @@ impl Args {
         let Some(path) = &self.scenario else { return Ok(Box::new(self.drawn.scenarios()?)) };
         let scenario = self.drawn.with_bug(read(path)?)?;
         if self.require_coverage.is_some() && scenario.reaches.is_none() {
-            let advice = "--require-coverage needs a scenario that names a coverage point in `reaches`";
+            let advice =
+                "--require-coverage needs a scenario that names a coverage point in `reaches`";
             return Err(Failure::BadInput(advice.to_owned()));
         }
         Ok(Box::new(move |seed| scenario.variant(seed)))
@@ -209,8 +223,12 @@ impl Args {
         let Some(bug) = self.drawn.bug() else { return Ok(()) };
         let advice = match built_in::text(bug) {
             Some(text) => {
-                let scenario = self.drawn.with_bug(Scenario::from_toml(text).expect("a test runs it"))?;
-                format!("This scenario shows it: {}", drawn::command(&format!("--scenario {bug}"), &scenario))
+                let scenario =
+                    self.drawn.with_bug(Scenario::from_toml(text).expect("a test runs it"))?;
+                format!(
+                    "This scenario shows it: {}",
+                    drawn::command(&format!("--scenario {bug}"), &scenario)
+                )
             }
             None => "Run more seeds, with --seeds or --duration.".to_owned(),
         };
@@ -242,8 +260,9 @@ fn read(path: &Path) -> Result<Scenario, Failure> {
     let bad = |why: String| Failure::BadInput(format!("{}: {why}", path.display()));
     let text = match path.to_str().and_then(built_in::text).filter(|_| !path.is_file()) {
         Some(text) => text.to_owned(),
-        None => std::fs::read_to_string(path)
-            .map_err(|error| bad(format!("{error}; `quorate sim --list` names the built-in scenarios")))?,
+        None => std::fs::read_to_string(path).map_err(|error| {
+            bad(format!("{error}; `quorate sim --list` names the built-in scenarios"))
+        })?,
     };
     Scenario::from_toml(&text).map_err(|error| bad(error.to_string().trim_end().to_owned()))
 }

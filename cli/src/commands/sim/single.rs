@@ -15,12 +15,18 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// Runs the scenario and shows what happened. `arguments` run it again.
-pub(super) fn run(args: &Args, scenario: &Scenario, arguments: &str) -> Result<ExitReason, Failure> {
+pub(super) fn run(
+    args: &Args,
+    scenario: &Scenario,
+    arguments: &str,
+) -> Result<ExitReason, Failure> {
     let started = Instant::now();
     let outcome = quorate_sim::run(scenario, !args.json || args.html.is_some());
     let took = started.elapsed();
     if args.trace {
-        io::stdout().lock().write_all(explain::trace(scenario, outcome.trace.events()).as_bytes())?;
+        io::stdout()
+            .lock()
+            .write_all(explain::trace(scenario, outcome.trace.events()).as_bytes())?;
     }
     let Some(violation) = outcome.violation.clone() else {
         return held(args, scenario, arguments, &outcome, took);
@@ -30,7 +36,8 @@ pub(super) fn run(args: &Args, scenario: &Scenario, arguments: &str) -> Result<E
         return not_deterministic(args, [&outcome, &again]);
     }
     let save = args.seed.map(|seed| PathBuf::from(format!("quorate-sim-{seed}.toml")));
-    let origin = Origin { arguments, is_to_shrink: args.seed.is_some() || args.save.is_some(), save };
+    let origin =
+        Origin { arguments, is_to_shrink: args.seed.is_some() || args.save.is_some(), save };
     let failing = Failing::pursue(args, scenario.clone(), violation, &origin)?;
     if args.json {
         let work = work(scenario, &outcome, took).json();
@@ -53,7 +60,8 @@ fn held(
     if let Some(path) = &args.save {
         write(path, &scenario.to_toml())?;
     }
-    let again = command(arguments, scenario).replacen("quorate sim", &format!("{} sim", program()), 1);
+    let again =
+        command(arguments, scenario).replacen("quorate sim", &format!("{} sim", program()), 1);
     if let Some(path) = &args.html {
         let events = outcome.trace.events();
         let coverage = &outcome.coverage;
@@ -92,7 +100,10 @@ fn held(
     out.write_all(table(&rows).as_bytes())?;
     if args.stats && !outcome.coverage.is_empty() {
         writeln!(out, "rare situations that occurred:")?;
-        outcome.coverage.iter().try_for_each(|(name, count)| writeln!(out, "  {count:>6} × {name}"))?;
+        outcome
+            .coverage
+            .iter()
+            .try_for_each(|(name, count)| writeln!(out, "  {count:>6} × {name}"))?;
     }
 
     if let Some(path) = &args.html {

@@ -46,7 +46,11 @@ impl Work<'_> {
             ),
             (
                 "messages",
-                format!("{}, {} of them lost", grouped(counts.messages), grouped(counts.lost_messages)),
+                format!(
+                    "{}, {} of them lost",
+                    grouped(counts.messages),
+                    grouped(counts.lost_messages)
+                ),
             ),
             ("steps", grouped(counts.steps)),
             (self.protocol.unwrap_or(Protocol::Raft).words().elections, grouped(counts.elections)),
@@ -65,7 +69,9 @@ impl Work<'_> {
             ),
             ("faults", grouped(counts.fault_count())),
         ]);
-        rows.extend(counts.faults.iter().map(|(name, count)| (*name, format!("  {}", grouped(*count)))));
+        rows.extend(
+            counts.faults.iter().map(|(name, count)| (*name, format!("  {}", grouped(*count)))),
+        );
         rows
     }
 
@@ -145,9 +151,15 @@ mod tests {
 
     #[test]
     fn speeds_are_per_real_second() {
-        let counts = Counts { simulated_ns: 60_000_000_000, done: 900, unknown: 100, ..Counts::default() };
-        let work =
-            Work { seeds: 10, counts: &counts, took: Duration::from_secs(2), threads: 5, protocol: None };
+        let counts =
+            Counts { simulated_ns: 60_000_000_000, done: 900, unknown: 100, ..Counts::default() };
+        let work = Work {
+            seeds: 10,
+            counts: &counts,
+            took: Duration::from_secs(2),
+            threads: 5,
+            protocol: None,
+        };
         let json = work.json();
         assert_eq!(json["simulated_s_per_real_s"], 30.0);
         assert_eq!(json["calls_per_s_per_thread"], 100.0);

@@ -1,7 +1,7 @@
 //! Watch fan-out: every watcher receives every write, and each delivery counts.
 //!
-//! The first eight bytes of a value contain the time when it was sent. Writers have their own connection, so the result
-//! is the time from a write to its watchers.
+//! The first eight bytes of a value contain the time when it was sent. Writers have their own
+//! connection, so the result is the time from a write to its watchers.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -37,8 +37,9 @@ pub(super) async fn run(
     for (number, lane) in lanes.iter().enumerate() {
         let share = watchers / lanes.len() + usize::from(number < watchers % lanes.len());
         if share > 0 {
-            let stream =
-                open(run, lane, share).await.map_err(|kind| BenchError::SetUp { reason: kind.name() })?;
+            let stream = open(run, lane, share)
+                .await
+                .map_err(|kind| BenchError::SetUp { reason: kind.name() })?;
             streams.spawn_local(count_deliveries(Arc::clone(run), stream, Rc::clone(&tally)));
         }
     }
@@ -75,7 +76,9 @@ async fn count_deliveries(run: Arc<Run>, mut stream: Stream, tally: Rc<RefCell<T
         let received = timeout(QUIET, stream.receive::<pb::WatchResponse>()).await;
         let response = match received {
             Ok(Ok(response)) => response,
-            Ok(Err(kind)) => return settle(&run, &tally, Instant::now(), Instant::now(), Err(kind)),
+            Ok(Err(kind)) => {
+                return settle(&run, &tally, Instant::now(), Instant::now(), Err(kind));
+            }
             Err(_) if over => return,
             Err(_) => continue,
         };
@@ -100,8 +103,13 @@ async fn write(run: &Arc<Run>, puts_per_second: Option<u32>, tally: &Rc<RefCell<
     let mut seeds = Rng::new(run.options.seed);
     let mut writers = JoinSet::new();
     for _ in 0..run.options.in_flight {
-        let writer =
-            put_in_turn(Arc::clone(run), Rc::clone(&lane), pace.clone(), Rc::clone(tally), seeds.fork());
+        let writer = put_in_turn(
+            Arc::clone(run),
+            Rc::clone(&lane),
+            pace.clone(),
+            Rc::clone(tally),
+            seeds.fork(),
+        );
         writers.spawn_local(writer);
     }
     writers.join_all().await;

@@ -17,7 +17,8 @@ pub(super) struct Lane {
     targets: Vec<Target>,
     /// The next target.
     turn: Cell<usize>,
-    /// Incremented with each connection, so that a failure does not count against the next connection.
+    /// Incremented with each connection, so that a failure does not count against the next
+    /// connection.
     generation: Cell<u64>,
     sender: RefCell<Option<SendRequest<Bytes>>>,
     connecting: Mutex<()>,
@@ -48,7 +49,8 @@ impl Lane {
         Ok(())
     }
 
-    /// The connection and its generation. Connects first if necessary, with a single attempt to the next target.
+    /// The connection and its generation. Connects first if necessary, with a single attempt to the
+    /// next target.
     pub(super) async fn sender(&self) -> Result<(SendRequest<Bytes>, u64), Failure> {
         if let Some(sender) = self.sender.borrow().clone() {
             return Ok((sender, self.generation.get()));

@@ -22,7 +22,9 @@ pub(super) fn run(options: &Options, targets: &[Target]) -> Result<Report, Bench
     let run = Arc::new(Run::new(options, targets));
     let spawn = |number| {
         let run = Arc::clone(&run);
-        thread::Builder::new().name(format!("load-{number}")).spawn(move || thread_main(&run, number))
+        thread::Builder::new()
+            .name(format!("load-{number}"))
+            .spawn(move || thread_main(&run, number))
     };
     let threads: Vec<_> = (0..options.threads).map(spawn).collect::<Result<_, _>>()?;
     let window = run.start();
@@ -70,8 +72,11 @@ fn report(
     let Options { workload, connections, in_flight, value_bytes, .. } = run.options;
     let operations = total.latency.len();
     let per_op_us = |time: Duration| time.as_secs_f64() * 1e6 / operations.max(1) as f64;
-    let cpu: Vec<Duration> =
-        before.iter().zip(after).map(|(before, after)| after.cpu.saturating_sub(before.cpu)).collect();
+    let cpu: Vec<Duration> = before
+        .iter()
+        .zip(after)
+        .map(|(before, after)| after.cpu.saturating_sub(before.cpu))
+        .collect();
     let server = (cpu.len() > 1).then(|| ServerUse {
         cpu_us_per_op: per_op_us(cpu[1..].iter().sum()),
         rss_bytes: after[1..].iter().map(|seen| seen.rss_bytes).collect(),
@@ -132,10 +137,15 @@ fn thread_main(run: &Arc<Run>, number: usize) -> Result<Tally, BenchError> {
 }
 
 /// Opens a thread's connections and grants the leases that it will renew.
-async fn prepare(run: &Arc<Run>, thread: usize) -> Result<(Vec<Rc<Lane>>, Vec<Vec<i64>>), BenchError> {
+async fn prepare(
+    run: &Arc<Run>,
+    thread: usize,
+) -> Result<(Vec<Rc<Lane>>, Vec<Vec<i64>>), BenchError> {
     let lanes = connect(run, thread).await?;
     let leases = match run.options.workload {
-        Workload::Lease { leases } => renew::grant(run, &lanes, leases / run.options.threads).await?,
+        Workload::Lease { leases } => {
+            renew::grant(run, &lanes, leases / run.options.threads).await?
+        }
         _ => Vec::new(),
     };
     Ok((lanes, leases))
@@ -159,7 +169,8 @@ async fn calls(run: &Arc<Run>, lanes: &[Rc<Lane>]) -> Tally {
     let mut callers = JoinSet::new();
     for lane in lanes {
         for _ in 0..run.options.in_flight {
-            let caller = call_in_turn(Arc::clone(run), Rc::clone(lane), Rc::clone(&tally), seeds.fork());
+            let caller =
+                call_in_turn(Arc::clone(run), Rc::clone(lane), Rc::clone(&tally), seeds.fork());
             callers.spawn_local(caller);
         }
     }

@@ -1,13 +1,14 @@
 //! A load generator for any etcd v3 endpoint.
 //!
-//! **Problem.** When two stores are compared, the generator and the servers share a machine, so the generator's CPU
-//! time distorts the results. **Idea.** Speak gRPC directly on HTTP/2, without a client library: one thread, one task
-//! for each connection, and a fixed number of calls in flight on each (a closed loop). The latency is measured from
-//! before the request is encoded until the status has arrived. **Invariant.** Each finished call counts once, as a
-//! success with its latency or as an error with its kind. Calls that start during the warm-up do not count.
+//! **Problem.** When two stores are compared, the generator and the servers share a machine, so the
+//! generator's CPU time distorts the results. **Idea.** Speak gRPC directly on HTTP/2, without a
+//! client library: one thread, one task for each connection, and a fixed number of calls in flight
+//! on each (a closed loop). The latency is measured from before the request is encoded until the
+//! status has arrived. **Invariant.** Each finished call counts once, as a success with its latency
+//! or as an error with its kind. Calls that start during the warm-up do not count.
 //!
-//! A closed loop slows down with its server, so it hides delays that clients in an open system would see. Compare
-//! latencies only with equal concurrency.
+//! A closed loop slows down with its server, so it hides delays that clients in an open system
+//! would see. Compare latencies only with equal concurrency.
 
 mod fanout;
 mod lane;
@@ -42,11 +43,11 @@ pub enum Workload {
         /// The percentage of linearizable reads, 0 to 100.
         read_percent: u8,
     },
-    /// Writes to keys that many clients watch. The latency is the time from sending the write until a watcher has the
-    /// event.
+    /// Writes to keys that many clients watch. The latency is the time from sending the write until
+    /// a watcher has the event.
     Watch {
-        /// The number of watchers. Each watches all keys. They are spread over the connections, with one stream on
-        /// each.
+        /// The number of watchers. Each watches all keys. They are spread over the connections,
+        /// with one stream on each.
         watchers: usize,
         /// The rate of writes; `None`: as many as possible.
         puts_per_second: Option<u32>,
@@ -65,7 +66,8 @@ pub enum Workload {
     },
     /// Lease renewals. Each call in flight has a stream and renews its leases in turn.
     Lease {
-        /// The number of leases, which are granted first and spread over the streams; 0 means one for each stream.
+        /// The number of leases, which are granted first and spread over the streams; 0 means one
+        /// for each stream.
         leases: usize,
     },
 }
@@ -96,8 +98,8 @@ pub enum Stop {
 /// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// `host:port`, `http://host:port` or `https://host:port` each. Connections are spread over them, and move to the
-    /// next one if one fails.
+    /// `host:port`, `http://host:port` or `https://host:port` each. Connections are spread over
+    /// them, and move to the next one if one fails.
     pub endpoints: Vec<String>,
     pub workload: Workload,
     /// Number of connections; at least 1.
@@ -156,7 +158,9 @@ impl Default for Options {
 /// Why a run could not start. Later errors are counted in the report.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
-    #[error("'{endpoint}' is not an endpoint; use host:port, http://host:port or https://host:port")]
+    #[error(
+        "'{endpoint}' is not an endpoint; use host:port, http://host:port or https://host:port"
+    )]
     BadEndpoint { endpoint: String },
     #[error("cannot use TLS")]
     Tls(#[from] quorate_tls::TlsError),

@@ -1,4 +1,5 @@
-//! Lease renewals: each caller has some leases and a stream, and renews them in turn as fast as responses arrive.
+//! Lease renewals: each caller has some leases and a stream, and renews them in turn as fast as
+//! responses arrive.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -15,13 +16,15 @@ use super::run::{FAILURE_PAUSE, Run, call, settle};
 use super::tally::Tally;
 use super::wire::{self, Failure, Stream};
 
-/// For a lease that is renewed continuously: long enough to survive a pause, short enough to disappear soon after the
-/// run.
+/// For a lease that is renewed continuously: long enough to survive a pause, short enough to
+/// disappear soon after the run.
 const LEASE_TTL_S: i64 = 60;
-/// For one of many leases on a stream: long enough that even the slowest server renews all of them in time.
+/// For one of many leases on a stream: long enough that even the slowest server renews all of them
+/// in time.
 const SHARED_LEASE_TTL_S: i64 = 3600;
 
-/// Grants this number of leases before the run. Returns those of each caller; with 0, each caller grants one itself.
+/// Grants this number of leases before the run. Returns those of each caller; with 0, each caller
+/// grants one itself.
 pub(super) async fn grant(
     run: &Arc<Run>,
     lanes: &[Rc<Lane>],
@@ -57,7 +60,12 @@ pub(super) async fn run(run: &Arc<Run>, lanes: &[Rc<Lane>], leases: Vec<Vec<i64>
     tally.replace(Tally::new())
 }
 
-async fn renew_in_turn(run: Arc<Run>, lane: Rc<Lane>, tally: Rc<RefCell<Tally>>, mut leases: Vec<i64>) {
+async fn renew_in_turn(
+    run: Arc<Run>,
+    lane: Rc<Lane>,
+    tally: Rc<RefCell<Tally>>,
+    mut leases: Vec<i64>,
+) {
     let mut stream = None;
     let mut turn = 0;
     while run.take(Instant::now()).is_some() {

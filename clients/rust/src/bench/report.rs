@@ -83,7 +83,8 @@ impl fmt::Display for Report {
         }
         writeln!(f, "\n  longest gap  {:.1} ms without a success", self.longest_gap_ms)?;
         if let Some(server) = &self.server {
-            let rss: Vec<_> = server.rss_bytes.iter().map(|bytes| format!("{} MiB", bytes >> 20)).collect();
+            let rss: Vec<_> =
+                server.rss_bytes.iter().map(|bytes| format!("{} MiB", bytes >> 20)).collect();
             writeln!(
                 f,
                 "  servers      {:.1} us CPU per operation, RSS {}",
@@ -95,7 +96,8 @@ impl fmt::Display for Report {
         if self.errors.is_empty() {
             return write!(f, "  errors       none");
         }
-        let errors: Vec<_> = self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
+        let errors: Vec<_> =
+            self.errors.iter().map(|(kind, count)| format!("{kind} {count}")).collect();
         write!(f, "  errors       {}", errors.join(", "))
     }
 }

@@ -61,17 +61,18 @@ impl RequestGenerator {
             Workload::Fill { puts_per_txn } => (Kind::Txn, self.fill(number, puts_per_txn, rng)),
             Workload::Count => (Kind::Range, self.count()),
             Workload::Page { limit } => (Kind::Range, self.page(key, limit)),
-            Workload::Put | Workload::Mixed { .. } | Workload::Watch { .. } | Workload::Lease { .. } => {
-                (Kind::Put, put(key, self.value(rng)))
-            }
+            Workload::Put
+            | Workload::Mixed { .. }
+            | Workload::Watch { .. }
+            | Workload::Lease { .. } => (Kind::Put, put(key, self.value(rng))),
         }
     }
 
     /// The transaction with this number. It writes the keys after those of the previous one.
     fn fill(&self, number: u64, puts: u64, rng: &mut Rng) -> Bytes {
         let first = number * puts;
-        let ops =
-            (first..first + puts).map(|index| Op::put(self.numbered(index % self.keys), self.value(rng)));
+        let ops = (first..first + puts)
+            .map(|index| Op::put(self.numbered(index % self.keys), self.value(rng)));
         wire::frame(&pb::TxnRequest::from(ops.fold(Txn::new(), Txn::then)))
     }
 
@@ -138,7 +139,8 @@ mod tests {
 
     #[test]
     fn sequential_keys_are_distinct_until_they_begin_again() {
-        let generator = RequestGenerator::new(&Options { keys: 3, value_bytes: 5, ..Default::default() });
+        let generator =
+            RequestGenerator::new(&Options { keys: 3, value_bytes: 5, ..Default::default() });
         let mut rng = Rng::new(7);
         let keys: Vec<_> = (0..4)
             .map(|number| {
@@ -163,13 +165,15 @@ mod tests {
         };
         let generator = RequestGenerator::new(&options);
         let mut rng = Rng::new(3);
-        let reads = (0..1000).filter(|&number| generator.call(number, &mut rng).0 == Kind::Range).count();
+        let reads =
+            (0..1000).filter(|&number| generator.call(number, &mut rng).0 == Kind::Range).count();
         assert!((850..950).contains(&reads), "{reads} of 1000");
     }
 
     #[test]
     fn filling_writes_every_key_once() {
-        let options = Options { workload: Workload::Fill { puts_per_txn: 3 }, keys: 6, ..Default::default() };
+        let options =
+            Options { workload: Workload::Fill { puts_per_txn: 3 }, keys: 6, ..Default::default() };
         let generator = RequestGenerator::new(&options);
         let mut rng = Rng::new(1);
         let mut keys = Vec::new();
@@ -191,7 +195,10 @@ mod tests {
         let options = Options { workload: Workload::Page { limit: 100 }, ..Default::default() };
         let (_, body) = RequestGenerator::new(&options).call(5, &mut Rng::new(1));
         let range: pb::RangeRequest = decode(body).expect("a framed range");
-        assert_eq!((&range.key[..], &range.range_end[..]), (&b"bench/0000000000000005"[..], &b"bench0"[..]));
+        assert_eq!(
+            (&range.key[..], &range.range_end[..]),
+            (&b"bench/0000000000000005"[..], &b"bench0"[..])
+        );
         assert_eq!(range.limit, 100);
     }
 

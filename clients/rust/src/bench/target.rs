@@ -43,13 +43,19 @@ pub(super) fn resolve(options: &Options) -> Result<Vec<Target>, BenchError> {
         };
         let address = match socket_path(text) {
             Some(_) => text.to_owned(),
-            None => text.to_socket_addrs().ok().and_then(|mut all| all.next()).ok_or_else(bad)?.to_string(),
+            None => text
+                .to_socket_addrs()
+                .ok()
+                .and_then(|mut all| all.next())
+                .ok_or_else(bad)?
+                .to_string(),
         };
         let mut secure = None;
         if is_secure {
             let connector = match &connector {
                 Some(connector) => connector,
-                None => connector.insert(Connector::new(&options.tls.clone().unwrap_or_default(), HTTP_2)?),
+                None => connector
+                    .insert(Connector::new(&options.tls.clone().unwrap_or_default(), HTTP_2)?),
             };
             secure = Some((certificate_host(text).to_owned(), connector.clone()));
         }
@@ -67,8 +73,10 @@ mod tests {
     #[test]
     fn tls_is_chosen_by_scheme_or_by_its_options() {
         let check = |endpoint: &str, has_options: bool, expect: Option<&str>| {
-            let tls = has_options.then(|| TlsOptions { skip_verify: true, ..TlsOptions::default() });
-            let options = Options { endpoints: vec![endpoint.to_owned()], tls, ..Options::default() };
+            let tls =
+                has_options.then(|| TlsOptions { skip_verify: true, ..TlsOptions::default() });
+            let options =
+                Options { endpoints: vec![endpoint.to_owned()], tls, ..Options::default() };
             let found = resolve(&options).ok().map(|targets| targets[0].scheme());
             assert_eq!(found, expect, "{endpoint}");
         };

@@ -1,7 +1,7 @@
 //! The parts of gRPC that a load generator needs, directly on HTTP/2.
 //!
-//! A message has one byte of flags (0: not compressed), four bytes of length, and the protobuf bytes. The trailers
-//! contain the result as `grpc-status`.
+//! A message has one byte of flags (0: not compressed), four bytes of length, and the protobuf
+//! bytes. The trailers contain the result as `grpc-status`.
 //!
 //! ```text
 //! +-------+--------------------+-----------------
@@ -55,7 +55,9 @@ impl Failure {
 
 /// Opens a connection, and serves it on this thread until it ends.
 pub(super) async fn connect(target: &Target) -> io::Result<SendRequest<Bytes>> {
-    tokio::time::timeout(CONNECT_TIMEOUT, connect_once(target)).await.map_err(|_| io::ErrorKind::TimedOut)?
+    tokio::time::timeout(CONNECT_TIMEOUT, connect_once(target))
+        .await
+        .map_err(|_| io::ErrorKind::TimedOut)?
 }
 
 async fn connect_once(target: &Target) -> io::Result<SendRequest<Bytes>> {
@@ -169,7 +171,10 @@ enum Incoming {
 }
 
 impl Stream {
-    pub(super) async fn open(sender: &mut SendRequest<Bytes>, method: &Request<()>) -> Result<Self, Failure> {
+    pub(super) async fn open(
+        sender: &mut SendRequest<Bytes>,
+        method: &Request<()>,
+    ) -> Result<Self, Failure> {
         poll_fn(|context| sender.poll_ready(context)).await?;
         let (response, outgoing) = sender.send_request(method.clone(), false)?;
         Ok(Stream { outgoing, incoming: Incoming::Waiting(response) })
@@ -186,7 +191,9 @@ impl Stream {
             check_status_if_ended(&head.headers)?;
             self.incoming = Incoming::Open { body, received: BytesMut::new() };
         }
-        let Incoming::Open { body, received } = &mut self.incoming else { return Err(Failure::Transport) };
+        let Incoming::Open { body, received } = &mut self.incoming else {
+            return Err(Failure::Transport);
+        };
         loop {
             if let Some(message) = take_frame(received) {
                 return M::decode(message).map_err(|_| Failure::Transport);
@@ -216,8 +223,10 @@ fn take_frame(received: &mut BytesMut) -> Option<Bytes> {
 }
 
 fn check_status(headers: &HeaderMap) -> Result<(), Failure> {
-    let code =
-        headers.get("grpc-status").and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
+    let code = headers
+        .get("grpc-status")
+        .and_then(|value| value.to_str().ok())
+        .and_then(|text| text.parse().ok());
     match code {
         Some(0) => Ok(()),
         Some(code) => Err(Failure::Status(code)),

@@ -50,7 +50,8 @@ async fn a_read_goes_on_until_the_bound() {
 #[tokio::test(start_paused = true)]
 async fn a_read_goes_on_until_its_deadline() {
     let begun = tokio::time::Instant::now();
-    let (error, sent) = check(READ, &core(1, Duration::from_secs(1)), || Status::unavailable("")).await;
+    let (error, sent) =
+        check(READ, &core(1, Duration::from_secs(1)), || Status::unavailable("")).await;
     assert!(matches!(error, Error::Unavailable { .. }), "{error}");
     assert!(begun.elapsed() <= Duration::from_secs(1), "{:?}", begun.elapsed());
     assert!((2..MAX_ATTEMPTS).contains(&sent), "{sent}");
@@ -58,7 +59,8 @@ async fn a_read_goes_on_until_its_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn a_write_is_sent_once() {
-    let (error, sent) = check(WRITE, &core(3, HOUR), || Status::unavailable("request timed out")).await;
+    let (error, sent) =
+        check(WRITE, &core(3, HOUR), || Status::unavailable("request timed out")).await;
     assert!(error.is_ambiguous(), "{error}");
     assert_eq!(sent, 1);
 }
@@ -93,7 +95,8 @@ async fn the_last_attempt_of_a_numbered_write_does_not_speak_for_the_first() {
         opened.insert(HEADER, "1f".parse().expect("text"));
         core.once.opened(&opened);
         let first = Mutex::new(Some(Status::unavailable("the leader is lost")));
-        let (error, sent) = check(WRITE, &core, || first.lock().unwrap().take().unwrap_or_else(last)).await;
+        let (error, sent) =
+            check(WRITE, &core, || first.lock().unwrap().take().unwrap_or_else(last)).await;
         assert!(error.is_ambiguous(), "{error}");
         assert!(sent > 1, "{sent}");
     }
@@ -102,7 +105,8 @@ async fn the_last_attempt_of_a_numbered_write_does_not_speak_for_the_first() {
 #[tokio::test(start_paused = true)]
 async fn a_refusal_is_final() {
     for call in [READ, WRITE] {
-        let (error, sent) = check(call, &core(3, HOUR), || Status::not_found("no such lease")).await;
+        let (error, sent) =
+            check(call, &core(3, HOUR), || Status::not_found("no such lease")).await;
         assert!(matches!(error, Error::Refused { .. }), "{error}");
         assert_eq!(sent, 1);
     }
@@ -158,8 +162,11 @@ async fn the_newest_session_token_is_carried_on() {
 
 #[tokio::test(start_paused = true)]
 async fn a_client_need_not_wait_for_its_only_endpoint_to_reach_a_majority() {
-    let cut_off = || Status::unavailable("this member cannot reach a majority, so nothing was done");
-    for (endpoints, waits, expect) in [(1, false, 1), (1, true, MAX_ATTEMPTS), (2, false, MAX_ATTEMPTS)] {
+    let cut_off =
+        || Status::unavailable("this member cannot reach a majority, so nothing was done");
+    for (endpoints, waits, expect) in
+        [(1, false, 1), (1, true, MAX_ATTEMPTS), (2, false, MAX_ATTEMPTS)]
+    {
         let mut core = core(endpoints, HOUR);
         core.config.waits_for_majority = waits;
         let (error, sent) = check(WRITE, &core, cut_off).await;

@@ -1,9 +1,10 @@
 //! Collects scores that arrive faster than single calls could send them.
 //!
-//! **Problem:** a game reports thousands of scores per second, and a call for each costs a round trip and a log entry.
-//! **Idea:** while a call is in progress, new scores are collected, one for each player, and sent with the next call.
-//! So calls become larger under load. **Invariant:** the number of collected players is bounded. Beyond that, callers
-//! wait, and nothing is dropped.
+//! **Problem:** a game reports thousands of scores per second, and a call for each costs a round
+//! trip and a log entry.
+//! **Idea:** while a call is in progress, new scores are collected, one for each player, and sent
+//! with the next call. So calls become larger under load. **Invariant:** the number of collected
+//! players is bounded. Beyond that, callers wait, and nothing is dropped.
 
 use super::{Leaderboard, Merge};
 use crate::Error;
@@ -24,10 +25,10 @@ const PAUSES: Backoff = Backoff { first: Duration::from_millis(25), max: Duratio
 
 /// Collects scores and sends them to a leaderboard in batches. Created by [`Leaderboard::ingest`].
 ///
-/// Scores that were certainly not applied are sent again, also to other nodes. If the outcome is unknown, because a
-/// node or its leader was lost, they are sent again only if the highest or lowest score counts. Otherwise, the ingest
-/// ends, and [`Ingest::finish`] returns them. If you do not call `finish`, the collected scores are still sent, but
-/// errors are lost.
+/// Scores that were certainly not applied are sent again, also to other nodes. If the outcome is
+/// unknown, because a node or its leader was lost, they are sent again only if the highest or
+/// lowest score counts. Otherwise, the ingest ends, and [`Ingest::finish`] returns them. If you do
+/// not call `finish`, the collected scores are still sent, but errors are lost.
 #[derive(Debug)]
 pub struct Ingest {
     shared: Arc<Shared>,
@@ -44,7 +45,8 @@ impl Drop for Ingest {
 #[derive(Debug, thiserror::Error)]
 #[error("the scores of {} players were not delivered: {error}", scores.len())]
 pub struct Undelivered {
-    /// The reason. If [the outcome is unknown](Error::is_ambiguous), some of the scores may have been applied.
+    /// The reason. If [the outcome is unknown](Error::is_ambiguous), some of the scores may have
+    /// been applied.
     #[source]
     pub error: Error,
     /// The scores that would have been sent.
@@ -88,8 +90,9 @@ struct Backlog {
 }
 
 impl Leaderboard {
-    /// Collects scores and sends them in batches. `merge` must be the leaderboard's own rule ([`Merge::Last`] for a
-    /// sorted set without rules), because scores of a player are combined here first.
+    /// Collects scores and sends them in batches. `merge` must be the leaderboard's own rule
+    /// ([`Merge::Last`] for a sorted set without rules), because scores of a player are combined
+    /// here first.
     ///
     /// ```no_run
     /// # async fn example(client: quorate_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -107,8 +110,12 @@ impl Leaderboard {
     /// Outside of a tokio runtime.
     #[must_use]
     pub fn ingest(&self, merge: Merge) -> Ingest {
-        let shared =
-            Arc::new(Shared { merge, state: Mutex::default(), work: Notify::new(), progress: Notify::new() });
+        let shared = Arc::new(Shared {
+            merge,
+            state: Mutex::default(),
+            work: Notify::new(),
+            progress: Notify::new(),
+        });
         let sending = tokio::spawn(send(self.clone(), Arc::clone(&shared)));
         Ingest { shared, sending }
     }
@@ -126,7 +133,8 @@ impl Ingest {
         }
         let taken = self
             .until(|state| {
-                let has_capacity = state.gathered.len() < PLAYERS_MAX || state.gathered.contains_key(&player);
+                let has_capacity =
+                    state.gathered.len() < PLAYERS_MAX || state.gathered.contains_key(&player);
                 has_capacity.then(|| {
                     let merge = self.shared.merge;
                     state
@@ -164,7 +172,10 @@ impl Ingest {
     }
 
     /// Repeats `attempt` after each progress until it succeeds, or the ingest has ended.
-    async fn until<T>(&self, mut attempt: impl FnMut(&mut Backlog) -> Option<T>) -> Result<T, Ended> {
+    async fn until<T>(
+        &self,
+        mut attempt: impl FnMut(&mut Backlog) -> Option<T>,
+    ) -> Result<T, Ended> {
         loop {
             let progress = self.shared.progress.notified();
             tokio::pin!(progress);
@@ -190,7 +201,8 @@ impl Shared {
         self.work.notify_one();
     }
 
-    /// The collected scores, and the number of accepted ones up to here; `None` when no more will come.
+    /// The collected scores, and the number of accepted ones up to here; `None` when no more will
+    /// come.
     async fn next(&self) -> Option<(HashMap<String, f64>, u64)> {
         loop {
             {
@@ -237,9 +249,11 @@ async fn send(board: Leaderboard, shared: Arc<Shared>) -> Result<(), Undelivered
         // New scores can be collected during the call.
         shared.progress.notify_waiters();
         let mut failures = 0;
-        while let Err(error) = board.add(scores.iter().map(|(player, score)| (player.as_str(), *score))).await
+        while let Err(error) =
+            board.add(scores.iter().map(|(player, score)| (player.as_str(), *score))).await
         {
-            // Of two calls, the first one may be applied last. With these rules, the result is the same.
+            // Of two calls, the first one may be applied last. With these rules, the result is the
+            // same.
             let may_repeat = matches!(shared.merge, Merge::Max | Merge::Min);
             if !(is_undone(&error) || error.is_ambiguous() && may_repeat) {
                 shared.change(|state| {

@@ -1,5 +1,5 @@
-//! A gRPC server that plays a test's scripted responses in order. It is written on bare HTTP/2, so that it can also do
-//! what no server library does: die in the middle of a call.
+//! A gRPC server that plays a test's scripted responses in order. It is written on bare HTTP/2, so
+//! that it can also do what no server library does: die in the middle of a call.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -61,7 +61,8 @@ impl Fake {
         let shared = Arc::clone(&state);
         tokio::spawn(async move {
             loop {
-                let (stream, _) = listener.accept().await.expect("the listener lives as long as the test");
+                let (stream, _) =
+                    listener.accept().await.expect("the listener lives as long as the test");
                 tokio::spawn(serve(stream, Arc::clone(&shared)));
             }
         });
@@ -126,7 +127,9 @@ async fn handle(
     let response = next_response(&request, &state);
     let body = request.into_body();
     let _ = match response {
-        Script::Login(token) => unary(respond, &pb::AuthenticateResponse { token, ..Default::default() }),
+        Script::Login(token) => {
+            unary(respond, &pb::AuthenticateResponse { token, ..Default::default() })
+        }
         Script::Play(Behavior::Ok) => unary(respond, &pb::PutResponse::default()),
         Script::Play(Behavior::Fail(status)) => fail(respond, &status),
         Script::Play(Behavior::Never) => std::future::pending().await,
@@ -151,7 +154,8 @@ fn next_response(request: &Request<RecvStream>, state: &SharedSeen) -> Script {
         return Script::Login(format!("token-{}", seen.logins));
     }
     seen.requests += 1;
-    let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
+    let header =
+        |name| request.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
     seen.tokens.extend(header("token"));
     seen.keyspaces.extend(header("quorate-keyspace"));
     Script::Play(seen.script.pop_front().unwrap_or(Behavior::Never))

@@ -48,7 +48,8 @@ pub(super) fn draw(shops: [&[Second]; 2], phases: &Phases) -> String {
     }
     for (number, Panel { title, unit, value }) in PANELS.iter().enumerate() {
         let top = TOP + number as f64 * (PANEL_HEIGHT + GAP);
-        let highest = shops.iter().flat_map(|seconds| seconds.iter().map(value)).fold(1.0, f64::max).ceil();
+        let highest =
+            shops.iter().flat_map(|seconds| seconds.iter().map(value)).fold(1.0, f64::max).ceil();
         let y = |value: f64| top + PANEL_HEIGHT * (1.0 - value / highest);
         svg.text((LEFT, top - 8.0), "font-weight=\"bold\"", title);
         for value in [0.0, 0.5, 1.0].map(|part| highest * part) {

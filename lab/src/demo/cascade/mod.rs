@@ -24,7 +24,8 @@ use tokio::time::sleep;
 use users::Log;
 use verdict::Goodput;
 
-/// When the query becomes slow, when it is repaired, and when the demo ends, in seconds from the start.
+/// When the query becomes slow, when it is repaired, and when the demo ends, in seconds from the
+/// start.
 #[derive(Clone, Copy, Debug)]
 struct Phases {
     slow: u64,
@@ -47,10 +48,11 @@ struct Second {
 
 /// See how one slow query takes down six services, and how policies prevent it
 ///
-/// Two identical shops get the same requests: a gateway, six services, and a database. The query of one service becomes
-/// slow for a while. One shop has timeouts and retries. The other one also has deadlines, a budget for retries, circuit
-/// breakers and limits, as in `quorate service gateway`. All queues, timeouts and retries are real. Only the work of a
-/// query is a pause, in this process or in a PostgreSQL database.
+/// Two identical shops get the same requests: a gateway, six services, and a database. The query of
+/// one service becomes slow for a while. One shop has timeouts and retries. The other one also has
+/// deadlines, a budget for retries, circuit breakers and limits, as in `quorate service gateway`.
+/// All queues, timeouts and retries are real. Only the work of a query is a pause, in this process
+/// or in a PostgreSQL database.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate demo cascade
@@ -64,7 +66,8 @@ pub(super) struct Args {
     /// Run the queries in this database. It needs 32 free connections
     #[arg(long, value_name = "URL")]
     postgres: Option<String>,
-    /// File for the traces of the shop without policies, as JSON of OpenTelemetry [default: not saved]
+    /// File for the traces of the shop without policies, as JSON of OpenTelemetry [default: not
+    /// saved]
     #[arg(long, value_name = "FILE")]
     traces: Option<PathBuf>,
     /// Print JSON
@@ -114,7 +117,9 @@ impl Args {
             println!("{} shows both shops.", self.chart.display());
         }
         verdict.map_err(|error| {
-            Failure::new(format!("{error}; if this machine became busy meanwhile, run the demo again"))
+            Failure::new(format!(
+                "{error}; if this machine became busy meanwhile, run the demo again"
+            ))
         })
     }
 }
@@ -179,7 +184,9 @@ fn summary(seconds: &[Vec<Second>; 2], goodput: [Goodput; 2], is_as_expected: bo
         seconds[shop][PHASES.repaired as usize..].iter().map(metric).sum()
     };
     row("queries after the repair", &|shop| grouped(after(shop, |second| second.queries)));
-    row("  whose caller had already given up", &|shop| grouped(after(shop, |second| second.wasted)));
+    row("  whose caller had already given up", &|shop| {
+        grouped(after(shop, |second| second.wasted))
+    });
     if !is_as_expected {
         return text;
     }

@@ -26,9 +26,11 @@ impl Queries {
     /// If it cannot be reached.
     pub(super) async fn open(url: Option<&str>) -> Result<Queries, Failure> {
         let Some(url) = url else { return Ok(Queries::Simulated) };
-        let config = url.parse().map_err(|error| Failure::Usage(format!("the PostgreSQL URL: {error}")))?;
+        let config =
+            url.parse().map_err(|error| Failure::Usage(format!("the PostgreSQL URL: {error}")))?;
         let pool = Pool::new(config, TlsOptions::default(), DATABASE_CONNECTIONS);
-        // All connections are there from the start: opening them during the load would be a failure of its own.
+        // All connections are there from the start: opening them during the load would be a failure
+        // of its own.
         let mut clients = Vec::new();
         for _ in 0..DATABASE_CONNECTIONS {
             clients.push(pool.client().await.map_err(|error| Failure::new(error.to_string()))?);
@@ -38,14 +40,20 @@ impl Queries {
     }
 
     /// Runs a query. PostgreSQL cancels it at the deadline.
-    pub(super) async fn run(&self, is_slow: bool, slowdown: Slowdown, deadline: Option<Instant>) -> Outcome {
+    pub(super) async fn run(
+        &self,
+        is_slow: bool,
+        slowdown: Slowdown,
+        deadline: Option<Instant>,
+    ) -> Outcome {
         let time = slowdown.stretch(if is_slow { SLOW_QUERY } else { QUERY });
         match self {
             Queries::Simulated => {
                 sleep(time).await;
                 Outcome::Succeeded
             }
-            // Boxed, because connecting needs much more memory than a pause, and there are thousands of queries.
+            // Boxed, because connecting needs much more memory than a pause, and there are
+            // thousands of queries.
             Queries::Postgres(pool) => Box::pin(pause_in(pool, time, deadline)).await,
         }
     }
@@ -56,7 +64,8 @@ async fn pause_in(pool: &Pool, time: Duration, deadline: Option<Instant>) -> Out
     // 0 means no limit.
     let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
     let left_ms = left.map_or(0, |left| left.as_millis().max(1));
-    let query = format!("SET statement_timeout = {left_ms}; SELECT pg_sleep({})", time.as_secs_f64());
+    let query =
+        format!("SET statement_timeout = {left_ms}; SELECT pg_sleep({})", time.as_secs_f64());
     match client.batch_execute(&query).await {
         Ok(()) => Outcome::Succeeded,
         Err(_) => Outcome::Failed,

@@ -30,8 +30,8 @@ impl Server {
 
     /// Works on a request when a worker is free, in the order of arrival.
     ///
-    /// If the caller leaves, the server does not notice, and does the work all the same. Only a deadline that came with
-    /// the request ends it early.
+    /// If the caller leaves, the server does not notice, and does the work all the same. Only a
+    /// deadline that came with the request ends it early.
     pub(super) async fn serve(
         self: Arc<Self>,
         deadline: Option<Instant>,

@@ -1,6 +1,7 @@
 //! The shop: a gateway, six services, and the database that they share.
 //!
-//! Both shops of the demo run this code. They differ only in their policies, and in whether a deadline is passed on.
+//! Both shops of the demo run this code. They differ only in their policies, and in whether a
+//! deadline is passed on.
 
 use super::query::{DATABASE_CONNECTIONS, Queries};
 use super::server::Server;
@@ -13,8 +14,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::time::Instant;
 
 /// The services, with their requests per second.
-pub(super) const SERVICES: [(&str, u64); 6] =
-    [("catalog", 60), ("cart", 60), ("orders", 60), ("payment", 60), ("search", 60), ("reports", 30)];
+pub(super) const SERVICES: [(&str, u64); 6] = [
+    ("catalog", 60),
+    ("cart", 60),
+    ("orders", 60),
+    ("payment", 60),
+    ("search", 60),
+    ("reports", 30),
+];
 /// The service with the slow query.
 pub(super) const REPORTS: usize = 5;
 
@@ -154,7 +161,12 @@ impl Shop {
         self.outcome(response.await)
     }
 
-    async fn query(self: &Arc<Self>, number: usize, context: Context, deadline: Option<Instant>) -> Outcome {
+    async fn query(
+        self: &Arc<Self>,
+        number: usize,
+        context: Context,
+        deadline: Option<Instant>,
+    ) -> Outcome {
         let options = Options { deadline, ..Options::default() };
         let response = self.services[number].database.call(options, |attempt| {
             let span = self.traces.begin(Some(context), SERVICES[number].0, "SELECT");

@@ -46,7 +46,11 @@ struct Ended {
 
 impl Traces {
     pub(super) fn new() -> Arc<Traces> {
-        Arc::new(Traces { start: Instant::now(), next_id: AtomicU64::new(1), ended: Mutex::default() })
+        Arc::new(Traces {
+            start: Instant::now(),
+            next_id: AtomicU64::new(1),
+            ended: Mutex::default(),
+        })
     }
 
     /// Begins a span. Without a parent, it begins a trace, too.
@@ -65,7 +69,8 @@ impl Traces {
 
     /// One line for each service.
     pub(super) fn json_lines(&self) -> String {
-        let epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() - self.start.elapsed();
+        let epoch =
+            SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default() - self.start.elapsed();
         let time = |at: Duration| (epoch + at).as_nanos().to_string();
         let mut services: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
         for span in self.ended.hold().iter() {

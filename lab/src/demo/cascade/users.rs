@@ -35,8 +35,8 @@ impl Log {
     }
 }
 
-/// Sends the requests of all users, and makes the query slow for a while. Returns when all have a response or have
-/// left.
+/// Sends the requests of all users, and makes the query slow for a while. Returns when all have a
+/// response or have left.
 pub(super) async fn visit(shop: Arc<Shop>, log: Arc<Log>, phases: Phases) {
     let start = Instant::now();
     let mut tasks = JoinSet::new();
@@ -65,7 +65,8 @@ async fn arrive(shop: Arc<Shop>, log: Arc<Log>, service: usize, phases: Phases) 
         let log = log.clone();
         users.spawn(async move {
             let deadline = Instant::now() + shop.slowdown.stretch(TIMEOUT);
-            if timeout_at(deadline, shop.handle(service, deadline)).await == Ok(Outcome::Succeeded) {
+            if timeout_at(deadline, shop.handle(service, deadline)).await == Ok(Outcome::Succeeded)
+            {
                 log.change(second, |second| second.served += 1);
             }
         });

@@ -1,4 +1,5 @@
-//! Checks that the unprotected shop collapsed and stayed down, and that the protected one did neither.
+//! Checks that the unprotected shop collapsed and stayed down, and that the protected one did
+//! neither.
 
 use super::{Phases, Second};
 
@@ -42,10 +43,16 @@ impl Goodput {
 pub(super) fn check(usual: Goodput, protected: Goodput) -> Result<(), String> {
     let expect = |holds: bool, what: String| if holds { Ok(()) } else { Err(what) };
     let healthy = usual.before.min(protected.before);
-    expect(healthy >= RECOVERED_PERCENT, format!("only {healthy} % were served before the failure"))?;
+    expect(
+        healthy >= RECOVERED_PERCENT,
+        format!("only {healthy} % were served before the failure"),
+    )?;
     expect(
         usual.after < DOWN_PERCENT,
-        format!("the shop without policies recovered by itself: {} % were served at the end", usual.after),
+        format!(
+            "the shop without policies recovered by itself: {} % were served at the end",
+            usual.after
+        ),
     )?;
     expect(
         protected.slow >= SLOW_PERCENT,

@@ -38,9 +38,14 @@ pub(super) fn draw(title: &str, seconds: &[Second], events: &[(f64, String)]) ->
     let mut svg = Svg::new(WIDTH, HEIGHT);
     let bottom = HEIGHT - MARGIN;
     svg.text((MARGIN, 24.0), "font-size=\"16\"", title);
-    for (us, label) in
-        [(1e2, "0.1 ms"), (1e3, "1 ms"), (1e4, "10 ms"), (1e5, "100 ms"), (1e6, "1 s"), (1e7, "10 s")]
-    {
+    for (us, label) in [
+        (1e2, "0.1 ms"),
+        (1e3, "1 ms"),
+        (1e4, "10 ms"),
+        (1e5, "100 ms"),
+        (1e6, "1 s"),
+        (1e7, "10 s"),
+    ] {
         svg.grid_line(MARGIN, WIDTH - MARGIN, y(us), label);
     }
     for second in (0..=seconds.len()).step_by((seconds.len() / 10).max(1)) {
@@ -54,7 +59,8 @@ pub(super) fn draw(title: &str, seconds: &[Second], events: &[(f64, String)]) ->
     }
     for (position, Line { name, color, of }) in LINES.iter().enumerate() {
         let points = seconds.iter().enumerate().filter(|(_, second)| of(second) > 0);
-        let points = points.map(|(at, second)| (x(at as f64 + 0.5, seconds.len()), y(of(second) as f64)));
+        let points =
+            points.map(|(at, second)| (x(at as f64 + 0.5, seconds.len()), y(of(second) as f64)));
         svg.curve(points, color);
         let at = MARGIN + 260.0 * position as f64;
         svg.text((at, HEIGHT - 12.0), &format!("fill=\"{color}\""), name);
@@ -69,8 +75,10 @@ mod tests {
     #[test]
     fn slower_is_higher_and_nothing_is_left_out() {
         assert!(super::y(1e6) < super::y(1e3));
-        let second = Second { updates: 10, updates_us: [900, 2_000], reads: 5, reads_us: [100, 300] };
-        let svg = super::draw("t", &[second, Second::default()], &[(1.0, "n1 is killed".to_owned())]);
+        let second =
+            Second { updates: 10, updates_us: [900, 2_000], reads: 5, reads_us: [100, 300] };
+        let svg =
+            super::draw("t", &[second, Second::default()], &[(1.0, "n1 is killed".to_owned())]);
         assert_eq!(svg.matches("<polyline").count(), 3);
         assert!(svg.contains("n1 is killed") && svg.ends_with("</svg>\n"));
     }

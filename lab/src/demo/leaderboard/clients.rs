@@ -1,5 +1,5 @@
-//! Simulated game servers: some raise scores at a steady rate, one reads ranks. If a client loses its node, it
-//! continues with the next one.
+//! Simulated game servers: some raise scores at a steady rate, one reads ranks. If a client loses
+//! its node, it continues with the next one.
 
 use super::meter::Meter;
 use super::players::{BOARD, Share, name};
@@ -18,9 +18,11 @@ use tokio::time::timeout;
 const LOADED_TOGETHER: usize = 1_000;
 /// Updates in one batch.
 const BATCH: usize = 32;
-/// A client that is further behind its schedule halves its rate. A failover on an idle machine is shorter.
+/// A client that is further behind its schedule halves its rate. A failover on an idle machine is
+/// shorter.
 const BACKLOG_MAX: Duration = Duration::from_millis(500);
-/// Each quick response multiplies the time between two batches by this, until the client has its full rate again.
+/// Each quick response multiplies the time between two batches by this, until the client has its
+/// full rate again.
 const SPEEDUP: f64 = 0.9;
 /// Pause after a node has not responded.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -55,14 +57,17 @@ struct Line<'a> {
     /// The node to connect to next.
     next: usize,
     link: Option<RedisLink>,
-    /// Each client has its own thread, because the timers of a runtime would add up to a millisecond to each latency.
+    /// Each client has its own thread, because the timers of a runtime would add up to a
+    /// millisecond to each latency.
     runtime: Rc<Runtime>,
 }
 
 impl<'a> Line<'a> {
     fn new(game: &'a Game, only_reads: bool, first: usize) -> Result<Self, String> {
-        let runtime =
-            Builder::new_current_thread().enable_all().build().map_err(|error| error.to_string())?;
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .map_err(|error| error.to_string())?;
         Ok(Line { game, only_reads, next: first, link: None, runtime: Rc::new(runtime) })
     }
 
@@ -71,8 +76,8 @@ impl<'a> Line<'a> {
         let since = Instant::now();
         let runtime = self.runtime.clone();
         loop {
-            let outcome =
-                runtime.block_on(async { timeout(RESPONSE_TIMEOUT, self.attempt(requests)).await? });
+            let outcome = runtime
+                .block_on(async { timeout(RESPONSE_TIMEOUT, self.attempt(requests)).await? });
             let (why, leader) = match outcome {
                 Ok(replies) => match replies.iter().find(|reply| reply.is_error()) {
                     None => return Ok(replies),
@@ -97,7 +102,8 @@ impl<'a> Line<'a> {
     /// The leader that this error reply names, if any.
     fn elsewhere(&self, refused: &Reply) -> Option<usize> {
         let Reply::Error(text) = refused else { return None };
-        let address = str::from_utf8(text).ok()?.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok()?;
+        let address =
+            str::from_utf8(text).ok()?.strip_prefix("MOVED ")?.split(' ').nth(1)?.parse().ok()?;
         self.game.nodes.iter().position(|node| *node == address)
     }
 
@@ -135,7 +141,9 @@ pub(super) async fn connect(node: SocketAddr) -> io::Result<RedisLink> {
 /// Whether the node reports that it is the leader.
 pub(super) async fn is_leader(node: SocketAddr) -> io::Result<bool> {
     let role = connect(node).await?.send_request(&[b"ROLE"]).await?;
-    Ok(matches!(role, Reply::Array(fields) if fields.first() == Some(&Reply::Bulk("master".into()))))
+    Ok(
+        matches!(role, Reply::Array(fields) if fields.first() == Some(&Reply::Bulk("master".into()))),
+    )
 }
 
 fn args(args: &[&[u8]]) -> Vec<Vec<u8>> {
@@ -170,7 +178,12 @@ pub(super) fn load(game: &Game, number: usize, share: &mut Share) -> Result<(), 
 ///
 /// # Errors
 /// As [`load`].
-pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: f64) -> Result<(), String> {
+pub(super) fn update(
+    game: &Game,
+    number: usize,
+    share: &mut Share,
+    per_second: f64,
+) -> Result<(), String> {
     let mut rng = Rng::new(!(number as u64));
     let mut line = Line::new(game, false, number)?;
     let wanted = Duration::from_secs_f64(BATCH as f64 / per_second);
@@ -183,14 +196,21 @@ pub(super) fn update(game: &Game, number: usize, share: &mut Share, per_second: 
         for _ in 0..BATCH {
             let player = rng.below(share.len() as u64) as usize;
             let (name, score) = share.raise(player, rng.between(1, POINTS_MAX));
-            requests.push(args(&[b"ZADD", BOARD, b"GT", score.to_string().as_bytes(), name.as_bytes()]));
+            requests.push(args(&[
+                b"ZADD",
+                BOARD,
+                b"GT",
+                score.to_string().as_bytes(),
+                name.as_bytes(),
+            ]));
             scores.push((player, score));
         }
         line.exchange(&requests)?;
         game.meter.updated(BATCH, due.elapsed());
         scores.into_iter().for_each(|(player, score)| share.acknowledge(player, score));
 
-        // A backlog would grow for as long as the demo runs, and the latencies would show nothing else.
+        // A backlog would grow for as long as the demo runs, and the latencies would show nothing
+        // else.
         if due.elapsed() > BACKLOG_MAX {
             interval = (interval * 2).min(BACKLOG_MAX).max(wanted);
             due = Instant::now();

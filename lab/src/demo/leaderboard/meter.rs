@@ -25,7 +25,8 @@ pub(super) struct Window {
 impl Window {
     pub(super) fn new() -> Window {
         let histogram = || {
-            Histogram::new_with_bounds(1, LONGEST_US, SIGNIFICANT_DIGITS).expect("the bounds are constants")
+            Histogram::new_with_bounds(1, LONGEST_US, SIGNIFICANT_DIGITS)
+                .expect("the bounds are constants")
         };
         Window { updates: histogram(), reads: histogram(), repeated: 0 }
     }
@@ -96,8 +97,9 @@ pub(super) struct Second {
 
 impl Second {
     pub(super) fn of(window: &Window) -> Second {
-        let times =
-            |all: &hdrhistogram::Histogram<u64>| [50.0, 99.0].map(|percent| all.value_at_percentile(percent));
+        let times = |all: &hdrhistogram::Histogram<u64>| {
+            [50.0, 99.0].map(|percent| all.value_at_percentile(percent))
+        };
         Second {
             updates: window.updates.len(),
             updates_us: times(&window.updates),

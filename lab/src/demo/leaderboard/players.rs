@@ -3,7 +3,8 @@
 /// The name of the leaderboard's sorted set.
 pub(super) const BOARD: &[u8] = b"leaderboard";
 
-/// A client's players and their scores. Scores never fall, because the leaderboard keeps the highest.
+/// A client's players and their scores. Scores never fall, because the leaderboard keeps the
+/// highest.
 pub(super) struct Share {
     /// The number of the first player. The next ones follow in steps of `step`.
     first: usize,

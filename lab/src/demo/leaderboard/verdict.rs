@@ -1,4 +1,5 @@
-//! Checks the leaderboard at the end: no acknowledged score may be lost, and every rank must be exact.
+//! Checks the leaderboard at the end: no acknowledged score may be lost, and every rank must be
+//! exact.
 
 use super::clients::connect;
 use super::players::{BOARD, Score, name};
@@ -19,8 +20,9 @@ pub(super) async fn check(node: SocketAddr, known: &[Score]) -> Result<(), Strin
     while board.len() < known.len() {
         let from = board.len().to_string();
         let to = (board.len() + PAGE - 1).to_string();
-        let reply =
-            link.send_request(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"]).await;
+        let reply = link
+            .send_request(&[b"ZREVRANGE", BOARD, from.as_bytes(), to.as_bytes(), b"WITHSCORES"])
+            .await;
         let page = entries(&reply.map_err(|error| format!("{node}: {error}"))?)?;
         if page.is_empty() {
             return Err(format!("{node} has {} of {} players", board.len(), known.len()));
@@ -48,7 +50,9 @@ pub(super) async fn check(node: SocketAddr, known: &[Score]) -> Result<(), Strin
 
 /// Members with their scores.
 fn entries(reply: &Reply) -> Result<Vec<(usize, u64)>, String> {
-    let Reply::Array(parts) = reply else { return Err(format!("invalid list of players: {reply:?}")) };
+    let Reply::Array(parts) = reply else {
+        return Err(format!("invalid list of players: {reply:?}"));
+    };
     let number = |part: &Reply| {
         let Reply::Bulk(text) = part else { return None };
         std::str::from_utf8(text).ok()?.trim_start_matches("player:").parse::<usize>().ok()
@@ -58,16 +62,24 @@ fn entries(reply: &Reply) -> Result<Vec<(usize, u64)>, String> {
     entries.ok_or_else(|| "the leaderboard contains an unknown player".to_owned())
 }
 
-/// Checks that the leaderboard is sorted, contains every player once, and has no score below the acknowledged or above
-/// the sent one.
+/// Checks that the leaderboard is sorted, contains every player once, and has no score below the
+/// acknowledged or above the sent one.
 fn check_scores(board: &[(usize, u64)], known: &[Score]) -> Result<(), String> {
     // If two scores are equal, the greater name comes first, as in Redis.
-    if let Some(pair) = board.windows(2).find(|pair| (pair[0].1, pair[0].0) <= (pair[1].1, pair[1].0)) {
-        return Err(format!("{} is ranked before {} with fewer points", name(pair[0].0), name(pair[1].0)));
+    if let Some(pair) =
+        board.windows(2).find(|pair| (pair[0].1, pair[0].0) <= (pair[1].1, pair[1].0))
+    {
+        return Err(format!(
+            "{} is ranked before {} with fewer points",
+            name(pair[0].0),
+            name(pair[1].0)
+        ));
     }
     let mut seen = vec![false; known.len()];
     for (player, score) in board {
-        let Some(known) = known.get(*player) else { return Err(format!("nobody sent {}", name(*player))) };
+        let Some(known) = known.get(*player) else {
+            return Err(format!("nobody sent {}", name(*player)));
+        };
         if *score < known.acknowledged {
             return Err(format!(
                 "{} has {score} points, but {} were acknowledged: an update was lost",
@@ -91,7 +103,8 @@ mod tests {
 
     #[test]
     fn a_lost_score_and_a_wrong_order_are_found() {
-        let known = [(5, 5), (7, 9), (5, 5)].map(|(acknowledged, sent)| Score { acknowledged, sent });
+        let known =
+            [(5, 5), (7, 9), (5, 5)].map(|(acknowledged, sent)| Score { acknowledged, sent });
         let check = |board: &[(usize, u64)]| check_scores(board, &known).err();
         assert_eq!(check(&[(1, 7), (2, 5), (0, 5)]), None);
         assert_eq!(check(&[(1, 9), (2, 5), (0, 5)]), None, "an update without an answer may count");

@@ -18,13 +18,19 @@ const IN_FLIGHT_MAX: usize = 64;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-/// Never ends. After an error, it sends a mail again: the mailer and the sagas recognize repetitions.
+/// Never ends. After an error, it sends a mail again: the mailer and the sagas recognize
+/// repetitions.
 pub(super) async fn work(redis: String, mailer: String) {
     let tls = TlsOptions::default();
     let source = Source::new(&redis, Some(REQUESTS), &tls).expect("the demo has made the URL");
-    let replies = Arc::new(Target::new(&redis, Some(REPLIES), None, &tls, TIMEOUT).expect("the same URL"));
-    let mut stream =
-        source.partitions(0).await.ok().and_then(|mut all| all.pop()).expect("a stream is one partition");
+    let replies =
+        Arc::new(Target::new(&redis, Some(REPLIES), None, &tls, TIMEOUT).expect("the same URL"));
+    let mut stream = source
+        .partitions(0)
+        .await
+        .ok()
+        .and_then(|mut all| all.pop())
+        .expect("a stream is one partition");
     let mut position = stream.start(false).await.expect("the start needs no request");
     let client = HttpClient::default();
     let send = move |fields| answer(fields, client.clone(), mailer.clone(), replies.clone());
@@ -34,16 +40,21 @@ pub(super) async fn work(redis: String, mailer: String) {
             tokio::time::sleep(PAUSE).await;
             continue;
         };
-        let mails = requests.iter().map(|request| serde_json::from_slice(&request.value).unwrap_or_default());
+        let mails = requests
+            .iter()
+            .map(|request| serde_json::from_slice(&request.value).unwrap_or_default());
         complete_all(mails.collect(), send.clone()).await;
         position.clone_from(&last.position);
     }
 }
 
-/// Sends each mail until it succeeds, with at most [`IN_FLIGHT_MAX`] at once. Only a failed mail is repeated: a
-/// repetition of all would keep a slow mailer overloaded, and the last mails would never be sent.
-async fn complete_all<Sent>(mails: Vec<Value>, send: impl Fn(Value) -> Sent + Clone + Send + 'static)
-where
+/// Sends each mail until it succeeds, with at most [`IN_FLIGHT_MAX`] at once. Only a failed mail is
+/// repeated: a repetition of all would keep a slow mailer overloaded, and the last mails would
+/// never be sent.
+async fn complete_all<Sent>(
+    mails: Vec<Value>,
+    send: impl Fn(Value) -> Sent + Clone + Send + 'static,
+) where
     Sent: Future<Output = Result<(), Failure>> + Send,
 {
     let mut in_flight = JoinSet::new();
@@ -119,9 +130,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_backlog_does_not_overload_the_mailer_and_only_failed_mails_are_repeated() {
-        let mailer = Arc::new(Mailer { capacity: Semaphore::new(IN_FLIGHT_MAX), attempts: Mutex::default() });
+        let mailer = Arc::new(Mailer {
+            capacity: Semaphore::new(IN_FLIGHT_MAX),
+            attempts: Mutex::default(),
+        });
         let shared = mailer.clone();
-        complete_all((0..200).map(Value::from).collect(), move |mail| shared.clone().send(mail)).await;
+        complete_all((0..200).map(Value::from).collect(), move |mail| shared.clone().send(mail))
+            .await;
 
         let mut attempts = mailer.attempts.lock().unwrap().clone();
         attempts.sort_unstable();

@@ -14,8 +14,14 @@ const RIGHT: f64 = 880.0;
 const TOP: f64 = 20.0;
 const BOTTOM: f64 = 260.0;
 /// Its vertical axis is logarithmic.
-const TIMES_MS: [(u64, &str); 6] =
-    [(1, "1 ms"), (10, "10 ms"), (100, "100 ms"), (1_000, "1 s"), (10_000, "10 s"), (100_000, "100 s")];
+const TIMES_MS: [(u64, &str); 6] = [
+    (1, "1 ms"),
+    (10, "10 ms"),
+    (100, "100 ms"),
+    (1_000, "1 s"),
+    (10_000, "10 s"),
+    (100_000, "100 s"),
+];
 const STYLE: &str = "body{font:15px sans-serif;max-width:900px;margin:2em auto}summary{cursor:pointer}\
                      table:target{background:#ffc}td{padding:0 1em 0 0}td:first-child{text-align:right}";
 
@@ -43,7 +49,8 @@ pub(super) fn page(ended: &Ended) -> String {
         let name = |saga| outcome(saga).0;
         if let Some(name) = alike.next().map(|saga| name(saga)) {
             let count = grouped(alike.count() as u64 + 1);
-            write!(page, "<span style=\"color:{color}\">●</span> {count} {name} &nbsp; ").expect(INFALLIBLE);
+            write!(page, "<span style=\"color:{color}\">●</span> {count} {name} &nbsp; ")
+                .expect(INFALLIBLE);
         }
     }
     page += "<h2>All orders, the slowest first</h2>\n";
@@ -57,8 +64,12 @@ const INFALLIBLE: &str = "a string takes everything";
 fn add_order(page: &mut String, saga: &Saga) {
     let id = escape_html(&saga.id);
     let took = grouped(took_ms(saga));
-    writeln!(page, "<details><summary>{id}: {took} ms, {}</summary><table id=\"{id}\">", outcome(saga).0)
-        .expect(INFALLIBLE);
+    writeln!(
+        page,
+        "<details><summary>{id}: {took} ms, {}</summary><table id=\"{id}\">",
+        outcome(saga).0
+    )
+    .expect(INFALLIBLE);
     for moment in saga.timeline() {
         let after = grouped(moment.after_ms);
         let text = escape_html(&moment.text);

@@ -1,7 +1,8 @@
-//! The services of the demo: an inventory, a courier, a payment service, an order service and one that sends mails.
+//! The services of the demo: an inventory, a courier, a payment service, an order service and one
+//! that sends mails.
 //!
-//! They know nothing of the cluster. Each one keeps its own books, in memory or in a database, by which the demo is
-//! judged in the end.
+//! They know nothing of the cluster. Each one keeps its own books, in memory or in a database, by
+//! which the demo is judged in the end.
 
 mod database;
 
@@ -28,7 +29,8 @@ use tokio::net::TcpListener;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_postgres::Config;
 
-/// While the payment service is slow, one in this many responses is lost, although the card was charged.
+/// While the payment service is slow, one in this many responses is lost, although the card was
+/// charged.
 const LOST_ONE_IN: u64 = 4;
 /// One in this many orders is for something that is out of stock.
 const OUT_OF_STOCK_ONE_IN: u64 = 25;
@@ -56,7 +58,8 @@ pub(super) struct Books {
     pub(super) done: BTreeMap<String, u32>,
     /// How often something was undone.
     pub(super) undone: BTreeMap<String, u32>,
-    /// A response for each order and operation. An action that comes after its compensation finds a row, too.
+    /// A response for each order and operation. An action that comes after its compensation finds a
+    /// row, too.
     pub(super) rows: BTreeMap<(String, String), (u16, Value)>,
 }
 
@@ -167,8 +170,13 @@ async fn serve(listener: TcpListener, state: Arc<ServiceState>) {
     }
 }
 
-async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result<Response<Full<Bytes>>> {
-    let header = |name| request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+async fn respond(
+    state: &ServiceState,
+    request: Request<Incoming>,
+) -> io::Result<Response<Full<Bytes>>> {
+    let header = |name| {
+        request.headers().get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
+    };
     let order = header("saga-id");
     let operation = header("saga-operation");
     let (status, body) = match &state.database {
@@ -179,7 +187,13 @@ async fn respond(state: &ServiceState, request: Request<Incoming>) -> io::Result
         None => state.books.hold().on_request(state.role, order, operation),
         Some(database) => {
             let (response, is_repeated) = database
-                .on_request(state.role, order, header("saga-run"), operation, header("saga-refusals"))
+                .on_request(
+                    state.role,
+                    order,
+                    header("saga-run"),
+                    operation,
+                    header("saga-refusals"),
+                )
                 .await;
             let mut books = state.books.hold();
             books.requests += 1;
@@ -271,7 +285,10 @@ mod tests {
             ],
             [200, 200, 200]
         );
-        assert_eq!([send_request("o-2", "compensation"), send_request("o-2", "action")], [200, 410]);
+        assert_eq!(
+            [send_request("o-2", "compensation"), send_request("o-2", "action")],
+            [200, 410]
+        );
         assert_eq!(send_request("o-3", "action"), 409);
         assert_eq!((books.done["o-1"], books.undone["o-1"], books.done.len()), (1, 1, 1));
     }

@@ -46,7 +46,9 @@ pub(super) enum Fault {
 impl Fault {
     pub(super) fn describe(self) -> &'static str {
         match self {
-            Fault::PaymentSlow => "the payment service becomes slow, and loses every fourth response",
+            Fault::PaymentSlow => {
+                "the payment service becomes slow, and loses every fourth response"
+            }
             Fault::PaymentFast => "the payment service is fast again",
             Fault::InventoryDown => "the inventory is down",
             Fault::InventoryUp => "the inventory is back",
@@ -72,7 +74,8 @@ pub(super) struct Shop {
 }
 
 impl Shop {
-    /// Starts the services, and defines the order saga. Without the URL of the `redis` ports, it has only three steps.
+    /// Starts the services, and defines the order saga. Without the URL of the `redis` ports, it
+    /// has only three steps.
     pub(super) async fn open(
         nodes: Vec<String>,
         postgres: Option<&Config>,
@@ -85,11 +88,14 @@ impl Shop {
         let mailer = Service::start(Role::Mailer, postgres).await?;
         let mut workers = JoinSet::new();
         if let Some(redis) = redis {
-            workers.spawn(mails::work(redis.to_owned(), format!("http://{}/mails", mailer.address)));
+            workers
+                .spawn(mails::work(redis.to_owned(), format!("http://{}/mails", mailer.address)));
         }
         let definition = definition([&inventory, &courier, &payment, &orders], redis);
         let client = HttpClient::default();
-        submit(&client, &nodes, 0, "PUT", "definitions/order", &definition).await.map_err(Failure::new)?;
+        submit(&client, &nodes, 0, "PUT", "definitions/order", &definition)
+            .await
+            .map_err(Failure::new)?;
         Ok(Shop {
             client,
             nodes: nodes.into(),
@@ -102,28 +108,44 @@ impl Shop {
         })
     }
 
-    /// Places an order at one node after another until one accepts it, and approves the payment. Returns how long the
-    /// first one took.
-    pub(super) fn place(&self, number: u32) -> impl Future<Output = Result<Duration, String>> + use<> {
+    /// Places an order at one node after another until one accepts it, and approves the payment.
+    /// Returns how long the first one took.
+    pub(super) fn place(
+        &self,
+        number: u32,
+    ) -> impl Future<Output = Result<Duration, String>> + use<> {
         let client = self.client.clone();
         let nodes = self.nodes.clone();
         async move {
             let body = format!(r#"{{"order": "order-{number}", "item": "book", "amount": 30}}"#);
             let accepted =
-                submit(&client, &nodes, number, "POST", &format!("order?id=order-{number}"), &body).await?;
-            let refusal =
-                if u64::from(number) % REGRETTED_ONE_IN == 5 { "?refused=changed-mind" } else { "" };
-            submit(&client, &nodes, number, "POST", &format!("order-{number}/signal/approve{refusal}"), "")
-                .await?;
+                submit(&client, &nodes, number, "POST", &format!("order?id=order-{number}"), &body)
+                    .await?;
+            let refusal = if u64::from(number) % REGRETTED_ONE_IN == 5 {
+                "?refused=changed-mind"
+            } else {
+                ""
+            };
+            submit(
+                &client,
+                &nodes,
+                number,
+                "POST",
+                &format!("order-{number}/signal/approve{refusal}"),
+                "",
+            )
+            .await?;
             Ok(accepted)
         }
     }
 
-    /// What an operator does while orders are stuck: the payment service has refused some cards in a way that the
-    /// definition does not know, so nobody was charged. Returns for how many orders this was declared.
+    /// What an operator does while orders are stuck: the payment service has refused some cards in
+    /// a way that the definition does not know, so nobody was charged. Returns for how many orders
+    /// this was declared.
     pub(super) async fn repair(&self) -> u64 {
         let body =
-            json!({ "step": "charge", "reason": "the payment service has refused the card" }).to_string();
+            json!({ "step": "charge", "reason": "the payment service has refused the card" })
+                .to_string();
         let query = "operation=not-done&needs_operator&step=charge&because=status%20400&limit=1000";
         for node in &*self.nodes {
             let url = format!("{node}/v1/sagas?{query}");
@@ -193,8 +215,11 @@ impl Shop {
         }
         let mut all = BTreeMap::new();
         while let Some(sagas) = readers.join_next().await {
-            let sagas: Result<Vec<Saga>, String> = sagas.map_err(|error| Failure::new(error.to_string()))?;
-            all.extend(sagas.map_err(Failure::new)?.into_iter().map(|saga| (saga.id.clone(), saga)));
+            let sagas: Result<Vec<Saga>, String> =
+                sagas.map_err(|error| Failure::new(error.to_string()))?;
+            all.extend(
+                sagas.map_err(Failure::new)?.into_iter().map(|saga| (saga.id.clone(), saga)),
+            );
         }
         Ok(all)
     }
@@ -259,8 +284,8 @@ fn definition([inventory, courier, payment, orders]: [&Service; 4], redis: Optio
     )
 }
 
-/// Sends a request to one node after another until one accepts it, or says that the order has ended. Returns how long
-/// that took.
+/// Sends a request to one node after another until one accepts it, or says that the order has
+/// ended. Returns how long that took.
 async fn submit(
     client: &HttpClient,
     nodes: &[String],
@@ -288,7 +313,12 @@ async fn submit(
 }
 
 /// Returns the status and the body of the response.
-async fn send(client: &HttpClient, method: &str, url: &str, body: String) -> Result<(u16, String), String> {
+async fn send(
+    client: &HttpClient,
+    method: &str,
+    url: &str,
+    body: String,
+) -> Result<(u16, String), String> {
     let request = Request::builder().method(method).uri(url).body(body.into());
     let request = request.map_err(|error| error.to_string())?;
     let response = client.send(request, TIMEOUT, RESPONSE_LEN_MAX_BYTES).await;

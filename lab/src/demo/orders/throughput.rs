@@ -24,7 +24,8 @@ struct Counts {
     is_over: AtomicBool,
 }
 
-/// Keeps `in_flight` orders in progress for `duration`, and prints how many have ended. `pids` are the nodes.
+/// Keeps `in_flight` orders in progress for `duration`, and prints how many have ended. `pids` are
+/// the nodes.
 pub(super) async fn measure(
     shop: &Shop,
     pids: &[u32],
@@ -62,8 +63,13 @@ pub(super) async fn measure(
         });
         return Ok(print_json(&value)?);
     }
-    println!("{} orders ended, {per_second:.0} per second, with {in_flight} in flight", grouped(ended));
-    println!("  each took {mean_ms:.1} ms on average, and {cpu_ms:.2} ms of CPU time on all nodes together");
+    println!(
+        "{} orders ended, {per_second:.0} per second, with {in_flight} in flight",
+        grouped(ended)
+    );
+    println!(
+        "  each took {mean_ms:.1} ms on average, and {cpu_ms:.2} ms of CPU time on all nodes together"
+    );
     Ok(())
 }
 

@@ -24,7 +24,8 @@ pub(super) fn check(sagas: &BTreeMap<String, Saga>, books: &AllBooks) -> Result<
         let reserved = (count(&inventory.done), count(&inventory.undone));
         let booked = (count(&courier.done), count(&courier.undone));
         let after = [&payment.done, &orders.done, &mailer.done].map(count);
-        if [reserved.0, reserved.1, booked.0, booked.1].iter().chain(&after).any(|count| *count > 1) {
+        if [reserved.0, reserved.1, booked.0, booked.1].iter().chain(&after).any(|count| *count > 1)
+        {
             return Err(format!("{order}: a service did its work twice"));
         }
         let is_reserved = reserved == (1, 0);
@@ -38,11 +39,15 @@ pub(super) fn check(sagas: &BTreeMap<String, Saga>, books: &AllBooks) -> Result<
             Status::Running | Status::Compensating => return Err(format!("{order} has not ended")),
         };
         if !is_whole {
-            return Err(format!("{order} is half done, although its record says {:?}", saga.status));
+            return Err(format!(
+                "{order} is half done, although its record says {:?}",
+                saga.status
+            ));
         }
     }
-    let mut known =
-        [inventory, courier, payment, orders, mailer].into_iter().flat_map(|books| books.done.keys());
+    let mut known = [inventory, courier, payment, orders, mailer]
+        .into_iter()
+        .flat_map(|books| books.done.keys());
     match known.find(|order| !sagas.contains_key(*order)) {
         Some(stranger) => Err(format!("a service worked for {stranger}, which nobody ordered")),
         None => Ok(()),
@@ -91,7 +96,8 @@ mod tests {
 
     #[test]
     fn work_without_an_order_is_found() {
-        let [inventory, courier, payment, orders, mailer] = [1, 0, 0, 0, 0].map(|done| books(done, 0));
+        let [inventory, courier, payment, orders, mailer] =
+            [1, 0, 0, 0, 0].map(|done| books(done, 0));
         let books = AllBooks { inventory, courier, payment, orders, mailer };
         assert!(check(&BTreeMap::new(), &books).is_err());
     }

@@ -24,12 +24,17 @@ pub(super) fn draw(requests: &[Request], schedule: &Schedule) -> String {
     let x = |seconds: f64| LEFT + (WIDTH - LEFT - RIGHT) * seconds / schedule.end as f64;
     let cut = x(schedule.cut as f64);
     let reconnected = x(schedule.reconnected as f64);
-    let title = format!("What clients could do while {region} was cut off, and how stale their reads were");
+    let title =
+        format!("What clients could do while {region} was cut off, and how stale their reads were");
     let mut svg = Svg::new(WIDTH, height);
     svg.rect((cut, 40.0), reconnected - cut, height - 60.0, "#f4f4f4");
     svg.text((cut + 6.0, 56.0), "fill=\"#555\"", format_args!("{region} is cut off"));
     svg.text((20.0, 26.0), "font-size=\"16\"", title);
-    svg.text((20.0, 44.0), "fill=\"#555\"", "green: reads and writes, yellow: only reads, red: neither");
+    svg.text(
+        (20.0, 44.0),
+        "fill=\"#555\"",
+        "green: reads and writes, yellow: only reads, red: neither",
+    );
     for number in 0..KEYSPACES.len() {
         panel(&mut svg, requests, schedule, number, &x);
     }
@@ -39,7 +44,13 @@ pub(super) fn draw(requests: &[Request], schedule: &Schedule) -> String {
     svg.finish()
 }
 
-fn panel(svg: &mut Svg, requests: &[Request], schedule: &Schedule, number: usize, x: &impl Fn(f64) -> f64) {
+fn panel(
+    svg: &mut Svg,
+    requests: &[Request],
+    schedule: &Schedule,
+    number: usize,
+    x: &impl Fn(f64) -> f64,
+) {
     let keyspace = &KEYSPACES[number];
     let top = TOP + PANEL_HEIGHT * number as f64;
     svg.text((20.0, top + 11.0), "font-size=\"14\" font-weight=\"bold\"", keyspace.name);

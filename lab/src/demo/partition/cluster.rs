@@ -30,9 +30,12 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn start(round_trip: Duration, slowdown: Slowdown) -> Result<Cluster, Failure> {
-        let names =
-            (1..=NODES_PER_REGION).flat_map(|number| REGIONS.map(|region| format!("{region}{number}")));
+    pub(super) async fn start(
+        round_trip: Duration,
+        slowdown: Slowdown,
+    ) -> Result<Cluster, Failure> {
+        let names = (1..=NODES_PER_REGION)
+            .flat_map(|number| REGIONS.map(|region| format!("{region}{number}")));
         let mut members = Vec::new();
         // They are reserved until the nodes listen.
         let mut peer_ports = Vec::new();
@@ -56,17 +59,21 @@ impl Cluster {
             timing: timing(slowdown.stretch(round_trip)),
             ..NodeConfig::default()
         };
-        let started = members
-            .iter()
-            .map(config)
-            .map(|config| start(&config).map_err(|error| Failure::new(format!("{}: {error}", config.name))));
+        let started = members.iter().map(config).map(|config| {
+            start(&config).map_err(|error| Failure::new(format!("{}: {error}", config.name)))
+        });
         let nodes = started.collect::<Result<Vec<_>, Failure>>()?;
         let mut served = Served::start([])?;
         let mut redis = Vec::new();
         for node in &nodes {
             let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
             let address = listener.local_addr()?;
-            let port = RedisPort::new(listener, address.to_string(), Followers::default(), Memory::default());
+            let port = RedisPort::new(
+                listener,
+                address.to_string(),
+                Followers::default(),
+                Memory::default(),
+            );
             served.serve_redis(node.handle(), port, None)?;
             redis.push(address);
         }
@@ -77,7 +84,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Waits until the first region has all leaders, so that no other region needs an election when one is cut off.
+    /// Waits until the first region has all leaders, so that no other region needs an election when
+    /// one is cut off.
     async fn lead_from_first_region(&self) {
         for node in &self.nodes {
             while node.handle().sync_catalog().await.is_err() {
@@ -94,7 +102,8 @@ impl Cluster {
                 if leader == Some(first.node_id()) {
                     break;
                 }
-                let leading = self.nodes.iter().find(|node| Some(node.handle().node_id()) == leader);
+                let leading =
+                    self.nodes.iter().find(|node| Some(node.handle().node_id()) == leader);
                 let leading = leading.and_then(|node| node.handle().keyspace(keyspace.name()));
                 // A request that is lost is repeated.
                 if let Some(keyspace) = leading {

@@ -1,5 +1,5 @@
-//! `quorate demo partition`: three regions, one of which is cut off for a while, and four keyspaces that deal with it
-//! in their own ways.
+//! `quorate demo partition`: three regions, one of which is cut off for a while, and four keyspaces
+//! that deal with it in their own ways.
 
 mod chart;
 mod cluster;
@@ -42,9 +42,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// Cut off one of three regions, and see which keyspaces stay consistent and which stay available
 ///
-/// Starts a temporary cluster with two nodes in each of three regions. Clients in each region read and write four
-/// keyspaces, which differ only in their declared consistency level. One region is cut off for a while. At the end, the
-/// demo checks what the clients saw, and that no acknowledged write is missing on any node.
+/// Starts a temporary cluster with two nodes in each of three regions. Clients in each region read
+/// and write four keyspaces, which differ only in their declared consistency level. One region is
+/// cut off for a while. At the end, the demo checks what the clients saw, and that no acknowledged
+/// write is missing on any node.
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate demo partition
@@ -111,7 +112,8 @@ impl Args {
 
     async fn play(&self, cluster: &Cluster) -> Result<Summary, Failure> {
         let reconnected = BEFORE_S + self.partition.as_secs();
-        let schedule = Schedule { region: CUT_OFF, cut: BEFORE_S, reconnected, end: reconnected + AFTER_S };
+        let schedule =
+            Schedule { region: CUT_OFF, cut: BEFORE_S, reconnected, end: reconnected + AFTER_S };
         let timeout = MIN_TIMEOUT.max(TIMEOUT_ROUND_TRIPS * self.latency);
         let scene = Arc::new(SharedState::new(cluster.redis.clone(), timeout, PAUSE));
         let mut clients = JoinSet::new();
@@ -159,17 +161,20 @@ impl Args {
             })
             .collect::<Result<Vec<_>, _>>()
         });
-        let checked = judged.await.map_err(|error| Failure::new(error.to_string()))?.map_err(Failure::new)?;
+        let checked =
+            judged.await.map_err(|error| Failure::new(error.to_string()))?.map_err(Failure::new)?;
         Ok(Summary { requests, schedule, checked })
     }
 }
 
 /// Writes one file for each keyspace.
 fn save(dir: &Path, histories: &[History]) -> Result<(), Failure> {
-    std::fs::create_dir_all(dir).map_err(|source| Failure::File { path: dir.to_owned(), source })?;
+    std::fs::create_dir_all(dir)
+        .map_err(|source| Failure::File { path: dir.to_owned(), source })?;
     for (keyspace, history) in KEYSPACES.iter().zip(histories) {
         let path = dir.join(format!("{}.jsonl", keyspace.name));
-        let written = File::create(&path).and_then(|file| write_jsonl(history, BufWriter::new(file)));
+        let written =
+            File::create(&path).and_then(|file| write_jsonl(history, BufWriter::new(file)));
         written.map_err(|source| Failure::File { path, source })?;
     }
     Ok(())

@@ -45,7 +45,12 @@ impl Screen {
     }
 
     /// Shows the first `seconds` of the timeline. Without a terminal, only the last call prints it.
-    pub(super) fn draw(&mut self, requests: &[Request], schedule: &Schedule, seconds: u64) -> io::Result<()> {
+    pub(super) fn draw(
+        &mut self,
+        requests: &[Request],
+        schedule: &Schedule,
+        seconds: u64,
+    ) -> io::Result<()> {
         if !self.is_live && seconds < schedule.end {
             return Ok(());
         }
@@ -65,16 +70,24 @@ impl Screen {
     }
 }
 
-fn timeline(requests: &[Request], schedule: &Schedule, seconds: u64, is_colored: bool) -> Vec<String> {
+fn timeline(
+    requests: &[Request],
+    schedule: &Schedule,
+    seconds: u64,
+    is_colored: bool,
+) -> Vec<String> {
     let width = |from: u64, to: u64| CELL_WIDTH * (to - from) as usize;
     let before = width(0, schedule.cut);
     let during = width(schedule.cut, schedule.reconnected);
     let cut = format!("{} is cut off", REGIONS[schedule.region]);
-    let mut lines =
-        vec![format!("{:LABEL_WIDTH$}{:<before$.before$}│{cut:<during$.during$}│connected", "", "connected")];
+    let mut lines = vec![format!(
+        "{:LABEL_WIDTH$}{:<before$.before$}│{cut:<during$.during$}│connected",
+        "", "connected"
+    )];
     for (number, keyspace) in KEYSPACES.iter().enumerate() {
         for (region, name) in REGIONS.iter().enumerate() {
-            let (keyspace_name, level) = if region == 0 { (keyspace.name, keyspace.level) } else { ("", "") };
+            let (keyspace_name, level) =
+                if region == 0 { (keyspace.name, keyspace.level) } else { ("", "") };
             let mut line = format!("{keyspace_name:<9}{level:<13} {name:<3}");
             for second in 0..seconds {
                 if second == schedule.cut || second == schedule.reconnected {
@@ -91,7 +104,10 @@ fn timeline(requests: &[Request], schedule: &Schedule, seconds: u64, is_colored:
     }
     lines.push(format!("{:LABEL_WIDTH$}██ writes and reads   ░░ only reads   ·· neither", ""));
     if has_slow_seconds(requests, schedule, seconds) {
-        lines.push("Gaps outside the partition are slow responses: six nodes share this machine.".to_owned());
+        lines.push(
+            "Gaps outside the partition are slow responses: six nodes share this machine."
+                .to_owned(),
+        );
     }
     lines
 }
@@ -99,7 +115,8 @@ fn timeline(requests: &[Request], schedule: &Schedule, seconds: u64, is_colored:
 /// Whether clients had to wait in a region that was never cut off.
 fn has_slow_seconds(requests: &[Request], schedule: &Schedule, seconds: u64) -> bool {
     let has_gap = |keyspace, region| {
-        (0..seconds).any(|second| Service::of(within(requests, keyspace, region, second)) != Service::Full)
+        (0..seconds)
+            .any(|second| Service::of(within(requests, keyspace, region, second)) != Service::Full)
     };
     let mut connected = (0..REGIONS.len()).filter(|region| *region != schedule.region);
     connected.any(|region| (0..KEYSPACES.len()).any(|keyspace| has_gap(keyspace, region)))

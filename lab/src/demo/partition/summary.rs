@@ -10,8 +10,10 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::time::Duration;
 
-/// Whether the region that is cut off can read and write, for each keyspace. The others can do both.
-const EXPECTED: [[bool; 2]; KEYSPACES.len()] = [[false, false], [true, false], [true, true], [true, true]];
+/// Whether the region that is cut off can read and write, for each keyspace. The others can do
+/// both.
+const EXPECTED: [[bool; 2]; KEYSPACES.len()] =
+    [[false, false], [true, false], [true, true], [true, true]];
 /// After the partition begins, requests that were already in flight may still succeed.
 const SETTLING: Duration = Duration::from_secs(1);
 const UNEXPECTED: &str = "The table differs from what the levels allow. Requests can time out if this machine is \
@@ -31,7 +33,8 @@ impl Summary {
     /// If a guarantee was violated, or the chart cannot be written.
     pub(super) fn report(&self, is_json: bool, chart: &Path) -> Result<(), Failure> {
         let svg = chart::draw(&self.requests, &self.schedule);
-        std::fs::write(chart, svg).map_err(|source| Failure::File { path: chart.to_owned(), source })?;
+        std::fs::write(chart, svg)
+            .map_err(|source| Failure::File { path: chart.to_owned(), source })?;
         if is_json {
             print_json(&self.json(chart))?;
         } else {
@@ -51,7 +54,12 @@ impl Summary {
     }
 
     fn connected(&self, keyspace: usize) -> Excerpt<'_> {
-        Excerpt::new(&self.requests, keyspace, Duration::ZERO, Duration::from_secs(self.schedule.cut))
+        Excerpt::new(
+            &self.requests,
+            keyspace,
+            Duration::ZERO,
+            Duration::from_secs(self.schedule.cut),
+        )
     }
 
     fn partitioned(&self, keyspace: usize) -> Excerpt<'_> {
@@ -62,8 +70,9 @@ impl Summary {
     /// The regions whose clients could read or write while one region was cut off.
     fn served(&self, keyspace: usize, is_write: bool) -> Vec<&'static str> {
         let excerpt = self.partitioned(keyspace);
-        let was_possible =
-            |(region, name): (usize, &&'static str)| excerpt.was_possible(region, is_write).then_some(*name);
+        let was_possible = |(region, name): (usize, &&'static str)| {
+            excerpt.was_possible(region, is_write).then_some(*name)
+        };
         REGIONS.iter().enumerate().filter_map(was_possible).collect()
     }
 
@@ -75,7 +84,8 @@ impl Summary {
         };
         let mut all = EXPECTED.iter().enumerate();
         all.all(|(number, [read, write])| {
-            self.served(number, false) == regions(*read) && self.served(number, true) == regions(*write)
+            self.served(number, false) == regions(*read)
+                && self.served(number, true) == regions(*write)
         })
     }
 
@@ -101,24 +111,28 @@ impl Summary {
     }
 
     fn verdict(&self) -> String {
-        let mut text = "What the clients saw, checked as `quorate analyze history` does:\n".to_owned();
+        let mut text =
+            "What the clients saw, checked as `quorate analyze history` does:\n".to_owned();
         for (keyspace, checked) in KEYSPACES.iter().zip(&self.checked) {
-            let guarantee =
-                keyspace.guarantee.map_or("every visit counts once", quorate_check::level::Level::name);
+            let guarantee = keyspace
+                .guarantee
+                .map_or("every visit counts once", quorate_check::level::Level::name);
             text += &format!(
                 "  {:<9}{guarantee:<25}{:<10}{} requests\n",
                 keyspace.name, checked.verdict_kind, checked.operations
             );
         }
         let losses = KEYSPACES.iter().zip(&self.checked);
-        let losses = losses.filter_map(|(keyspace, checked)| Some((keyspace.name, checked.loss.as_ref()?)));
+        let losses =
+            losses.filter_map(|(keyspace, checked)| Some((keyspace.name, checked.loss.as_ref()?)));
         let mut is_complete = true;
         for (name, loss) in losses {
             is_complete = false;
             text += &format!("  {name}: {loss}\n");
         }
         if is_complete {
-            text += "All six nodes have the same data again, and no acknowledged write is missing.\n";
+            text +=
+                "All six nodes have the same data again, and no acknowledged write is missing.\n";
         }
         text
     }
@@ -170,5 +184,9 @@ fn milliseconds(time: Option<Duration>) -> String {
 }
 
 fn age(staleness: Duration) -> String {
-    if staleness.is_zero() { "up to date".to_owned() } else { format!("{:.1} s", staleness.as_secs_f64()) }
+    if staleness.is_zero() {
+        "up to date".to_owned()
+    } else {
+        format!("{:.1} s", staleness.as_secs_f64())
+    }
 }

@@ -39,9 +39,11 @@ impl ExtremeRequest {
 
 /// Messages that concern all data. Each has one extreme value, in one of its fields at any depth.
 pub(super) fn extremes(kind: &MessageDescriptor) -> Vec<ExtremeRequest> {
-    let mut all: Vec<ExtremeRequest> = varied(kind, &[]).into_iter().map(ExtremeRequest::of).collect();
+    let mut all: Vec<ExtremeRequest> =
+        varied(kind, &[]).into_iter().map(ExtremeRequest::of).collect();
     for field in kind.fields().filter(FieldDescriptor::is_list) {
-        let one = with(kind, &field, Value::List(vec![Value::default_value(&field.kind())])).encode_to_vec();
+        let one = with(kind, &field, Value::List(vec![Value::default_value(&field.kind())]))
+            .encode_to_vec();
         let item = if field.kind().as_message().is_some() { "{}," } else { "\"\"," };
         all.push(ExtremeRequest {
             name: format!("the most empty {}", field.name()),
@@ -69,8 +71,11 @@ pub(super) fn rate_limit_extremes() -> Vec<ExtremeRequest> {
         };
         let domain = "d".to_owned();
         let name = format!("{descriptors} descriptors of {entries} entries");
-        let request =
-            RateLimitRequest { domain, descriptors: vec![descriptor; descriptors], hits_addend: u32::MAX };
+        let request = RateLimitRequest {
+            domain,
+            descriptors: vec![descriptor; descriptors],
+            hits_addend: u32::MAX,
+        };
         ExtremeRequest { name, encoded: request.encode_to_vec(), json: String::new() }
     };
     [(MANY, MANY), (1, LONGEST_BYTES / 2), (LONGEST_BYTES / 2, 0)].map(extreme).into()
@@ -111,8 +116,10 @@ fn varied(kind: &MessageDescriptor, outer: &[MessageDescriptor]) -> Vec<Named<Dy
         }
         kinds.push(field.kind());
         let values = values(&field, &outer);
-        let write =
-            values.iter().find(|(name, _)| name.starts_with("request_put")).map(|(_, put)| put.clone());
+        let write = values
+            .iter()
+            .find(|(name, _)| name.starts_with("request_put"))
+            .map(|(_, put)| put.clone());
         for (name, value) in values {
             let name = format!("{}: {name}", field.name());
             if !field.is_list() {
@@ -123,7 +130,10 @@ fn varied(kind: &MessageDescriptor, outer: &[MessageDescriptor]) -> Vec<Named<Dy
             // With a write, a transaction is executed from the log.
             if let Some(write) = write.clone().filter(|_| outer.len() == 1) {
                 let items = [&[write], &items[..]].concat();
-                all.push((format!("a put and {MANY} {name}"), with(kind, &field, Value::List(items))));
+                all.push((
+                    format!("a put and {MANY} {name}"),
+                    with(kind, &field, Value::List(items)),
+                ));
             }
             all.push((format!("{MANY} {name}"), with(kind, &field, Value::List(items))));
         }
@@ -151,9 +161,12 @@ fn values(field: &FieldDescriptor, outer: &[MessageDescriptor]) -> Vec<Named<Val
         Kind::Int64 => vec![Value::I64(OLD_REVISION)],
         Kind::Uint64 => vec![Value::U64(u64::MAX)],
         Kind::Uint32 => vec![Value::U32(u32::MAX)],
-        Kind::Enum(values) => {
-            values.values().last().map(|last| Value::EnumNumber(last.number())).into_iter().collect()
-        }
+        Kind::Enum(values) => values
+            .values()
+            .last()
+            .map(|last| Value::EnumNumber(last.number()))
+            .into_iter()
+            .collect(),
         other => panic!("add extreme values for {other:?}"),
     };
     values.into_iter().map(|value| (format!("{value:?}"), value)).collect()
@@ -164,7 +177,11 @@ fn chain(kind: &MessageDescriptor, list: &FieldDescriptor) -> Option<DynamicMess
     let item = list.kind().as_message()?.clone();
     let back = item.fields().find(|field| field.kind().as_message() == Some(kind))?;
     let around = |inner, _| {
-        with(kind, list, Value::List(vec![Value::Message(with(&item, &back, Value::Message(inner)))]))
+        with(
+            kind,
+            list,
+            Value::List(vec![Value::Message(with(&item, &back, Value::Message(inner)))]),
+        )
     };
     Some((0..CHAIN_LEN).fold(ordinary(kind), around))
 }

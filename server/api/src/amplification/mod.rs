@@ -1,7 +1,8 @@
 //! Searches for requests that need more memory or work than a node allows.
 //!
-//! It builds requests from the lists of methods and routes, and sends them to a node with some data. For each one, it
-//! counts the most bytes that the process has allocated at once, and the steps of reading tables. Time is not measured.
+//! It builds requests from the lists of methods and routes, and sends them to a node with some
+//! data. For each one, it counts the most bytes that the process has allocated at once, and the
+//! steps of reading tables. Time is not measured.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -60,11 +61,14 @@ impl Search {
                 messages::extremes(&definition.unwrap().input())
             }
         };
-        let json_path =
-            crate::json_api::PATHS.iter().find(|(_, mapped)| *mapped == method).map(|(path, _)| path);
+        let json_path = crate::json_api::PATHS
+            .iter()
+            .find(|(_, mapped)| *mapped == method)
+            .map(|(path, _)| path);
         let copies = if method.kind() == "bidi_stream" { messages::MANY } else { 1 };
         // Candidates wait for their turn, and most streams have no end.
-        let may_wait = method.kind() != "unary" || matches!(method, Method::Lock | Method::Campaign);
+        let may_wait =
+            method.kind() != "unary" || matches!(method, Method::Lock | Method::Campaign);
         let target = Target::start().await;
         for ExtremeRequest { name, encoded, json } in extremes {
             let name = format!("{} with {name}", method.path());
@@ -74,7 +78,8 @@ impl Search {
             target.fill().await;
             let line = format!("POST /v3/{path}");
             let text = json.repeat(copies);
-            self.check(&format!("{name} as JSON"), target.send(&line, text.as_bytes(), may_wait)).await;
+            self.check(&format!("{name} as JSON"), target.send(&line, text.as_bytes(), may_wait))
+                .await;
         }
         target.close().await;
     }
@@ -90,7 +95,11 @@ impl Search {
             for (line, takes_body) in pages::lines(route) {
                 for (name, body) in &bodies[..if takes_body { bodies.len() } else { 1 }] {
                     let name = format!("{} with {name}", &line[..line.len().min(100)]);
-                    self.check(&name, target.send(&line, body.as_bytes(), route.ends_with("/stream"))).await;
+                    self.check(
+                        &name,
+                        target.send(&line, body.as_bytes(), route.ends_with("/stream")),
+                    )
+                    .await;
                 }
             }
         }
@@ -109,5 +118,8 @@ async fn no_request_exceeds_the_budget() {
     }
     search.routes().await;
     // Otherwise, the requests do not reach the data.
-    assert!(search.len_bytes > node::DATA_LEN_BYTES && search.steps > REPEATED_STEPS_MAX, "{search:?}");
+    assert!(
+        search.len_bytes > node::DATA_LEN_BYTES && search.steps > REPEATED_STEPS_MAX,
+        "{search:?}"
+    );
 }

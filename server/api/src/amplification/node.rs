@@ -26,7 +26,8 @@ pub(super) const OLD_REVISION: i64 = LARGE_KEYS as i64 + 2;
 const PAUSE: Duration = Duration::from_millis(30);
 /// A client also stops when it has read this much.
 const STREAM_LEN_MAX_BYTES: usize = 2 * DATA_LEN_BYTES;
-const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"";
+const KEYSPACES: &str =
+    "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"";
 
 pub(super) struct Target {
     node: Quorate,
@@ -47,12 +48,14 @@ impl Target {
         let address = listener.local_addr().unwrap();
         let handle = node.handle().clone();
         let sagas = Some(start_sagas(&handle, Vec::new(), None).unwrap());
-        let mut options = ServerOptions { sagas, memory: Memory::new(384 << 20), ..ServerOptions::default() };
+        let mut options =
+            ServerOptions { sagas, memory: Memory::new(384 << 20), ..ServerOptions::default() };
         options.shutdown_grace = Duration::ZERO;
         options.auth.bcrypt_cost = 4;
         let (stop, stopped) = oneshot::channel();
         let stopped = async { drop(stopped.await) };
-        let serving = tokio::spawn(async move { serve(listener, handle, options, stopped).await.unwrap() });
+        let serving =
+            tokio::spawn(async move { serve(listener, handle, options, stopped).await.unwrap() });
         Target { node, address, stop, serving }
     }
 
@@ -85,12 +88,17 @@ impl Target {
     /// Sends copies of a message over gRPC, and reads the response. Errors are responses, too.
     pub(super) async fn call(&self, method: Method, message: &[u8], copies: usize, may_wait: bool) {
         let mut builder = h2::client::Builder::new();
-        builder.initial_window_size(1 << 20).initial_connection_window_size(1 << 20).max_frame_size(1 << 18);
-        let (client, connection) = builder.handshake::<_, Bytes>(self.connect().await).await.unwrap();
+        builder
+            .initial_window_size(1 << 20)
+            .initial_connection_window_size(1 << 20)
+            .max_frame_size(1 << 18);
+        let (client, connection) =
+            builder.handshake::<_, Bytes>(self.connect().await).await.unwrap();
         let connection = tokio::spawn(connection);
         let request = http::Request::post(format!("http://localhost/{}", method.path()));
         let request = request.header("content-type", "application/grpc").body(()).unwrap();
-        let (response, mut sent) = client.ready().await.unwrap().send_request(request, false).unwrap();
+        let (response, mut sent) =
+            client.ready().await.unwrap().send_request(request, false).unwrap();
         let mut frame = vec![0];
         frame.put_u32(u32::try_from(message.len()).unwrap());
         frame.extend_from_slice(message);

@@ -6,7 +6,8 @@ const HUGE: &str = "18446744073709551615";
 /// The lengths of bodies: just below the limits of sagas, of idempotency keys, and of all others.
 const LENS_BYTES: [usize; 3] = [250 << 10, 1000 << 10, 2000 << 10];
 
-/// The requests for a route, and whether they take a body. A route with a fixed path needs no entry here.
+/// The requests for a route, and whether they take a body. A route with a fixed path needs no entry
+/// here.
 ///
 /// # Panics
 /// If a route with a variable path is not listed.
@@ -43,7 +44,9 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
             "GET choreographies/c/s",
         ],
         "/v1/idempotency/*" => &["POST s", "PUT s"],
-        "/v1/limits/*" => &["PUT d", "GET d", "POST d/k=v?hits=N", "POST d/k=v/k=v/k=v", "DELETE d"],
+        "/v1/limits/*" => {
+            &["PUT d", "GET d", "POST d/k=v?hits=N", "POST d/k=v/k=v/k=v", "DELETE d"]
+        }
         "/v1/keyspaces/*" => &[
             "PUT redis/keys/k",
             "GET redis/keys/k",
@@ -55,9 +58,13 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
             "POST redis/copy",
         ],
         "/v1/jobs/*" => &["GET N", "GET N?wait_ms=N", "POST N/cancel"],
-        "/v1/backup/*" => {
-            &["POST enable", "GET manifest", "GET objects/../N", "POST load?id=256", "POST load?id=N"]
-        }
+        "/v1/backup/*" => &[
+            "POST enable",
+            "GET manifest",
+            "GET objects/../N",
+            "POST load?id=256",
+            "POST load?id=N",
+        ],
         "/v1/*" | "/console/*" => &["GET ", "GET ../../N"],
         "/livez/*" | "/readyz/*" => &["GET ", "GET ?verbose&exclude=N"],
         _ if route.contains(['*', '{']) => panic!("list the extreme requests for {route} here"),
@@ -69,7 +76,10 @@ pub(super) fn lines(route: &str) -> Vec<(String, bool)> {
         let line = |number| format!("{method} {path}{}", rest.replace('N', number));
         lines.push((line(HUGE), matches!(method, "PUT" | "POST")));
         if let Some((_, query)) = line("2147483647").split_once('?') {
-            lines.push((format!("{}{}", line("2147483647"), format!("&{query}").repeat(1000)), false));
+            lines.push((
+                format!("{}{}", line("2147483647"), format!("&{query}").repeat(1000)),
+                false,
+            ));
             lines.push((line("2147483647"), false));
         }
     }
@@ -86,14 +96,17 @@ pub(super) fn preparation(route: &str) -> Vec<(String, String)> {
         (format!("PUT /v1/sagas/definitions/{name}"), definition.to_string())
     };
     let call = |number: usize| json!({ "name": format!("s{number}"), "kind": "read-only", "call": "http://a/", "parallel": number > 0 });
-    let repeats = json!({ "name": "r", "kind": "pivot", "call": "http://a/", "body": vec!["{input}"; 2000] });
+    let repeats =
+        json!({ "name": "r", "kind": "pivot", "call": "http://a/", "body": vec!["{input}"; 2000] });
     let wait = json!({ "name": "w", "kind": "wait", "signal": true });
     let mut all = vec![
         define("repeats", vec![wait, repeats]),
         define("parallel", (0..32).map(call).collect()),
         ("POST /v1/sagas/repeats?id=s".to_owned(), String::new()),
     ];
-    all.extend((0..8).map(|number| (format!("POST /v1/sagas/repeats?id=s{number}"), String::new())));
+    all.extend(
+        (0..8).map(|number| (format!("POST /v1/sagas/repeats?id=s{number}"), String::new())),
+    );
     all
 }
 
@@ -107,7 +120,8 @@ pub(super) fn bodies() -> Vec<(String, String)> {
         let numbered = |item: &dyn Fn(usize) -> String| {
             (0..len_bytes / item(100_000).len()).map(item).collect::<String>()
         };
-        let rule = |n| format!(r#"{{"key":"{n}","rate_limit":{{"unit":"day","requests_per_unit":1}}}},"#);
+        let rule =
+            |n| format!(r#"{{"key":"{n}","rate_limit":{{"unit":"day","requests_per_unit":1}}}},"#);
         let all = [
             ("objects", format!(r#"{{"input":[{}0],{fields}}}"#, repeated(r#"{"":0},"#))),
             (
@@ -124,9 +138,16 @@ pub(super) fn bodies() -> Vec<(String, String)> {
                 ("brackets", repeated("[")),
                 (
                     "commands",
-                    format!(r#"[["SET","v","{}"],["MGET"{}]]"#, repeated("x"), r#","v""#.repeat(10_000)),
+                    format!(
+                        r#"[["SET","v","{}"],["MGET"{}]]"#,
+                        repeated("x"),
+                        r#","v""#.repeat(10_000)
+                    ),
                 ),
-                ("rules", format!(r#"{{"descriptors":[{}]}}"#, numbered(&rule).trim_end_matches(','))),
+                (
+                    "rules",
+                    format!(r#"{{"descriptors":[{}]}}"#, numbered(&rule).trim_end_matches(',')),
+                ),
             ];
             bodies.extend(all.map(|(name, body)| (name.to_owned(), body)));
         }

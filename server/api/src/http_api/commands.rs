@@ -1,9 +1,10 @@
 //! Any Redis command over HTTP: `POST /v1/keyspaces/NAME/commands`.
 //!
-//! The body is a command as a JSON array, such as `["GET", "greeting"]`, or an array of commands. They run one after
-//! the other, with the permissions of the token's user. The body can also be a conditional transaction: its commands
-//! take effect together, and only if some reads return what the client expects. A digest can stand for a long
-//! result. With an `Idempotency-Key`, a repeated request does not run again.
+//! The body is a command as a JSON array, such as `["GET", "greeting"]`, or an array of commands.
+//! They run one after the other, with the permissions of the token's user. The body can also be a
+//! conditional transaction: its commands take effect together, and only if some reads return what
+//! the client expects. A digest can stand for a long result. With an `Idempotency-Key`, a repeated
+//! request does not run again.
 
 use super::redis_command::{bounded_json, code_of, failed, with_token};
 use base64::Engine as _;
@@ -99,8 +100,12 @@ fn arguments(args: Vec<Arg>) -> Vec<Bytes> {
 impl Body {
     fn may_write(&self, database: u16) -> bool {
         let commands = match self {
-            Body::One(command) | Body::Digest(Digest { digest: command }) => std::slice::from_ref(command),
-            Body::Many(commands) | Body::Conditional(Conditional { success: commands, .. }) => commands,
+            Body::One(command) | Body::Digest(Digest { digest: command }) => {
+                std::slice::from_ref(command)
+            }
+            Body::Many(commands) | Body::Conditional(Conditional { success: commands, .. }) => {
+                commands
+            }
         };
         let parsed = commands.iter().filter(|args| !args.is_empty());
         parsed
@@ -121,7 +126,8 @@ pub(super) async fn respond(
     let server = caller.server.clone();
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let key = key.map(|key| (key, fingerprint(&[&database.to_string()], &body)));
-    let text = "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
+    let text =
+        "send a command as a JSON array, such as [\"GET\", \"key\"], or an array of commands";
     let commands: Body =
         serde_json::from_slice(&body).map_err(|_| json_error(ErrorCode::InvalidRequest, text))?;
     let mut runner = Runner { server: server.clone(), session, database, may_have_written: false };
@@ -137,9 +143,12 @@ pub(super) async fn respond(
         key,
         fingerprint,
     };
-    let permit =
-        server.command_keys.permit().ok_or_else(|| json_error(ErrorCode::Overloaded, "too many requests"))?;
-    // In a task of its own, it saves its response even if the client has given up. That client will repeat it.
+    let permit = server
+        .command_keys
+        .permit()
+        .ok_or_else(|| json_error(ErrorCode::Overloaded, "too many requests"))?;
+    // In a task of its own, it saves its response even if the client has given up. That client will
+    // repeat it.
     let task = tokio::spawn(async move {
         let response = runner.run_once(&request, commands, &parts.headers).await;
         // The body holds the memory for the parsed commands.
@@ -195,8 +204,9 @@ impl Runner {
             },
             Body::Conditional(conditional) => {
                 let done = tokio::time::timeout(TIMEOUT, self.run_if(conditional)).await;
-                let unknown =
-                    || failed(b"UNKNOWN no response in time: the transaction may have taken effect");
+                let unknown = || {
+                    failed(b"UNKNOWN no response in time: the transaction may have taken effect")
+                };
                 done.map_or_else(|_| unknown(), |done| done.unwrap_or_else(|refusal| refusal))
             }
             Body::Many(commands) if commands.len() > COMMANDS_MAX => too_many(),
@@ -236,19 +246,25 @@ impl Runner {
         }
     }
 
-    /// Does what a Redis client does with `WATCH`, `MULTI` and `EXEC`. Unlike a script, this needs permissions only
-    /// for the keys that it names.
-    async fn run_if(&mut self, Conditional { compare, success }: Conditional) -> Result<Response, Response> {
+    /// Does what a Redis client does with `WATCH`, `MULTI` and `EXEC`. Unlike a script, this needs
+    /// permissions only for the keys that it names.
+    async fn run_if(
+        &mut self,
+        Conditional { compare, success }: Conditional,
+    ) -> Result<Response, Response> {
         let session = &mut self.session;
         let database = self.database;
         let memory = &self.server.options.memory;
         if compare.len() + success.len() > COMMANDS_MAX {
             return Err(too_many());
         }
-        let checked = |reply| if let Reply::Error(text) = reply { Err(failed(&text)) } else { Ok(reply) };
+        let checked =
+            |reply| if let Reply::Error(text) = reply { Err(failed(&text)) } else { Ok(reply) };
         let refused = |reply| checked(reply).expect_err("it is an error");
-        let (reads, expected): (Vec<_>, Vec<_>) =
-            compare.into_iter().map(|Comparison { command, result }| (arguments(command), result)).unzip();
+        let (reads, expected): (Vec<_>, Vec<_>) = compare
+            .into_iter()
+            .map(|Comparison { command, result }| (arguments(command), result))
+            .unzip();
         if reads.iter().any(Vec::is_empty) || success.iter().any(Vec::is_empty) {
             return Err(json_error(ErrorCode::InvalidRequest, "a command needs a name"));
         }
@@ -262,7 +278,8 @@ impl Runner {
             keys.extend(read.keys().map(|key| (database, key.clone())));
         }
         let watched = session.watch(keys).await.map_err(refused)?;
-        let text = "a comparison failed, or its key was changed at the same time; nothing was written";
+        let text =
+            "a comparison failed, or its key was changed at the same time; nothing was written";
         let changed = || json_error(ErrorCode::ComparisonFailed, text);
         for (read, expected) in reads.into_iter().zip(&expected) {
             if !is_same(&checked(session.run(memory, read, database).await)?, expected) {
@@ -273,7 +290,8 @@ impl Runner {
         // If the time runs out, it stays true.
         self.may_have_written = true;
         let reply = session.run_together(memory, watched, commands, database).await;
-        self.may_have_written = !is_refusal(&reply) && !matches!(reply, Reply::Null | Reply::NullArray);
+        self.may_have_written =
+            !is_refusal(&reply) && !matches!(reply, Reply::Null | Reply::NullArray);
         let Reply::Array(replies) = checked(reply)? else { return Err(changed()) };
         Ok(self.json(&Outcomes::Many(replies.iter().map(Outcome::of).collect())))
     }
@@ -292,7 +310,10 @@ fn is_refusal(reply: &Reply) -> bool {
 }
 
 fn too_many() -> Response {
-    json_error(ErrorCode::InvalidRequest, &format!("a request can have at most {COMMANDS_MAX} commands"))
+    json_error(
+        ErrorCode::InvalidRequest,
+        &format!("a request can have at most {COMMANDS_MAX} commands"),
+    )
 }
 
 /// Hashes what is written.
@@ -363,7 +384,9 @@ pub(super) struct Json<'a>(&'a Reply);
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self.0 {
-            Reply::Error(error) => serializer.collect_map([("error", String::from_utf8_lossy(error))]),
+            Reply::Error(error) => {
+                serializer.collect_map([("error", String::from_utf8_lossy(error))])
+            }
             Reply::Integer(number) => serializer.serialize_i64(*number),
             Reply::Null | Reply::NullArray => serializer.serialize_unit(),
             Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
@@ -393,13 +416,17 @@ mod tests {
 
     #[test]
     fn replies_as_json() {
-        let check =
-            |reply: Reply, expect: &str| assert_eq!(serde_json::to_string(&Json(&reply)).unwrap(), expect);
+        let check = |reply: Reply, expect: &str| {
+            assert_eq!(serde_json::to_string(&Json(&reply)).unwrap(), expect)
+        };
         check(Reply::OK, r#""OK""#);
         check(Reply::Null, "null");
         check(Reply::Integer(-1), "-1");
         check(Reply::Bulk(vec![0xff].into()), r#"{"base64":"/w=="}"#);
-        check(Reply::Array(vec![Reply::text("a"), Reply::error("ERR b")]), r#"["a",{"error":"ERR b"}]"#);
+        check(
+            Reply::Array(vec![Reply::text("a"), Reply::error("ERR b")]),
+            r#"["a",{"error":"ERR b"}]"#,
+        );
         check(Reply::Pairs(vec![(Reply::text("a"), Reply::Integer(1))]), r#"[["a",1]]"#);
         check(Reply::Set(vec![Reply::text("a")]).memoized(), r#"["a"]"#);
     }

@@ -1,8 +1,8 @@
 //! Single keys of keyspaces with Redis data, as JSON: `/v1/keyspaces/NAME/keys/KEY`.
 //!
-//! **Idea.** As for leaderboards, each request becomes one command, with the permissions of the token's user. So it has
-//! the guarantees that the keyspace declares for Redis clients. With the header `quorate-session`, they hold for the
-//! client's session on all nodes.
+//! **Idea.** As for leaderboards, each request becomes one command, with the permissions of the
+//! token's user. So it has the guarantees that the keyspace declares for Redis clients. With the
+//! header `quorate-session`, they hold for the client's session on all nodes.
 
 mod routes;
 
@@ -24,7 +24,8 @@ use quorate_types::{Bytes, RequestFailure};
 use routes::Action;
 use std::time::Duration;
 
-/// How many nodes have what the request wrote. A causal keyspace accepts writes even if that is only one.
+/// How many nodes have what the request wrote. A causal keyspace accepts writes even if that is
+/// only one.
 const COPIES_HEADER: &str = "quorate-copies";
 
 /// Handles a request below `/v1/keyspaces` that is not for the catalog.
@@ -38,7 +39,8 @@ pub(super) async fn respond(
     let mut session = redis_command::session(&caller, &parts.headers)?;
     let keyspace = &*arguments.text("keyspace");
     let key = arguments.bytes("key");
-    let quorum = quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
+    let quorum =
+        quorum(&arguments.query).map_err(|text| json_error(ErrorCode::InvalidRequest, text))?;
     match session.enter(keyspace).await {
         Ok(()) | Err(CommandFailure::Failed(RequestFailure::NoKeyspace)) => {}
         Err(CommandFailure::Failed(failure)) => {
@@ -81,11 +83,21 @@ pub(super) async fn respond(
         Action::DeleteKey => run(&mut session, vec![arg(b"del"), key]).await,
         Action::RunCommands => {
             let body = to_parse(&server, value.clone(), parsed_len_bytes(&value)).await?;
-            return Ok(Page(commands::respond(caller, session, parts, keyspace, database, body).await?));
+            return Ok(Page(
+                commands::respond(caller, session, parts, keyspace, database, body).await?,
+            ));
         }
         Action::PutSibling | Action::GetSiblings | Action::DeleteSiblings => {
-            siblings::respond(&server, &mut session, &parts.method, &parts.headers, database, key, value)
-                .await
+            siblings::respond(
+                &server,
+                &mut session,
+                &parts.method,
+                &parts.headers,
+                database,
+                key,
+                value,
+            )
+            .await
         }
     };
     let is_write = matches!(parts.method, Method::PUT | Method::DELETE);
@@ -141,7 +153,9 @@ fn database(
     let first = *all.peek().ok_or_else(|| no_such_keyspace(declarations, keyspace))?;
     let Some(requested) = requested else { return Ok(first) };
     all.find(|(number, _)| requested.parse() == Ok(*number)).ok_or_else(|| {
-        format!("keyspace {keyspace:?} has no database {requested:?}: /v1/keyspaces lists its databases")
+        format!(
+            "keyspace {keyspace:?} has no database {requested:?}: /v1/keyspaces lists its databases"
+        )
     })
 }
 
@@ -154,8 +168,10 @@ mod tests {
 
     #[test]
     fn a_keyspace_has_a_database() {
-        let carts = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
-        let declarations = Declarations::parse(carts).and_then(Declarations::with_redis).expect("valid");
+        let carts =
+            "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
+        let declarations =
+            Declarations::parse(carts).and_then(Declarations::with_redis).expect("valid");
         let check = |keyspace, requested, expect| {
             assert_eq!(database(&declarations, keyspace, requested).ok(), expect);
         };
@@ -167,13 +183,19 @@ mod tests {
         }
         check("default", None, None);
         assert!(no_such_keyspace(&declarations, "default").contains("is for etcd clients"));
-        assert!(no_such_keyspace(&declarations, "cart").ends_with("those with Redis data are carts, redis"));
+        assert!(
+            no_such_keyspace(&declarations, "cart")
+                .ends_with("those with Redis data are carts, redis")
+        );
     }
 
     #[test]
     fn a_request_demands_numbers_of_nodes() {
         assert_eq!(quorum(&Query::parse("")), Ok(Quorum::default()));
-        assert_eq!(quorum(&Query::parse("writes=3&reads=1")), Ok(Quorum { reads: Some(1), writes: Some(3) }));
+        assert_eq!(
+            quorum(&Query::parse("writes=3&reads=1")),
+            Ok(Quorum { reads: Some(1), writes: Some(3) })
+        );
         for invalid in ["writes=0", "writes", "reads=x", "reads=300"] {
             assert!(quorum(&Query::parse(invalid)).is_err(), "{invalid}");
         }

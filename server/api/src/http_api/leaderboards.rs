@@ -1,7 +1,7 @@
 //! Leaderboards as JSON: `/v1/leaderboards/…`, as described in `docs/using/leaderboards.md`.
 //!
-//! **Idea.** Each request becomes one `LB` command, and is handled like that of a Redis client, with the permissions of
-//! the token's user.
+//! **Idea.** Each request becomes one `LB` command, and is handled like that of a Redis client,
+//! with the permissions of the token's user.
 
 mod json;
 mod routes;
@@ -15,7 +15,9 @@ use json::{LeaderboardRules, Shape};
 use quorate_front_end::gate::Caller;
 use quorate_front_end::http_request::{body_of, to_parse};
 use quorate_front_end::page::Page;
-use quorate_http::{Arguments, ErrorCode, Response, Route, json_error, json_response, parsed_len_bytes};
+use quorate_http::{
+    Arguments, ErrorCode, Response, Route, json_error, json_response, parsed_len_bytes,
+};
 use quorate_idempotency::{Problem, optional_key_of};
 use quorate_redis_data::OTHER_SCORES;
 use quorate_redis_server::Session;
@@ -52,9 +54,13 @@ pub(super) async fn respond(
     let key = optional_key_of(&parts.headers).map_err(Problem::buffered)?;
     let command = command_of(action, &arguments, key, &body)
         .map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
-    let Ok(database) = arguments.query.value("database").map_or(Ok(session.first_database()), str::parse)
+    let Ok(database) =
+        arguments.query.value("database").map_or(Ok(session.first_database()), str::parse)
     else {
-        return Err(Page(json_error(ErrorCode::InvalidRequest, "the number of the database is invalid")));
+        return Err(Page(json_error(
+            ErrorCode::InvalidRequest,
+            "the number of the database is invalid",
+        )));
     };
     if database >= server.redis.databases() {
         return Err(Page(json_error(ErrorCode::InvalidRequest, "this database does not exist")));
@@ -89,7 +95,9 @@ fn command_of(
         Action::EstimateRank => ("lb.estimate", vec![parameter("score", "")], Shape::Estimate),
         Action::GetRank => ("lb.rank", vec![player], Shape::Rank),
         Action::RemovePlayer => ("lb.rem", vec![player], Shape::Removed),
-        Action::ListNeighbors => ("lb.around", vec![player, parameter("count", AROUND_DEFAULT)], Shape::Rows),
+        Action::ListNeighbors => {
+            ("lb.around", vec![player, parameter("count", AROUND_DEFAULT)], Shape::Rows)
+        }
     };
     let mut args = vec![Bytes::from_static(command.as_bytes()), arguments.bytes("leaderboard")];
     args.extend(rest);
@@ -145,9 +153,10 @@ fn written(reply: Reply, shape: &Shape) -> Response {
         Reply::Null | Reply::NullArray => json_error(ErrorCode::PlayerNotFound, "no such player"),
         reply => match shape.write(reply) {
             Ok(body) => json_response(StatusCode::OK, &body),
-            Err(error) => {
-                json_error(ErrorCode::Internal, &format!("the reply has an unexpected form: {error}"))
-            }
+            Err(error) => json_error(
+                ErrorCode::Internal,
+                &format!("the reply has an unexpected form: {error}"),
+            ),
         },
     }
 }
@@ -156,7 +165,12 @@ fn written(reply: Reply, shape: &Shape) -> Response {
 mod tests {
     use super::{ROUTES, command_of};
 
-    async fn args(method: &str, path: &str, query: &str, body: &str) -> Result<String, &'static str> {
+    async fn args(
+        method: &str,
+        path: &str,
+        query: &str,
+        body: &str,
+    ) -> Result<String, &'static str> {
         let uri = format!("/v1/leaderboards/{path}?{query}").parse().expect("a URL");
         let found = ROUTES.resolve(&method.parse().expect("a method"), &uri).await;
         let super::Route { action, arguments } =
@@ -165,8 +179,14 @@ mod tests {
                 405 => "method",
                 _ => "request",
             })?;
-        let command = command_of(action, &arguments, None, body.as_bytes()).map_err(|_| "request")?;
-        Ok(command.args.iter().map(|arg| String::from_utf8_lossy(arg)).collect::<Vec<_>>().join(" "))
+        let command =
+            command_of(action, &arguments, None, body.as_bytes()).map_err(|_| "request")?;
+        Ok(command
+            .args
+            .iter()
+            .map(|arg| String::from_utf8_lossy(arg))
+            .collect::<Vec<_>>()
+            .join(" "))
     }
 
     #[tokio::test]
@@ -177,13 +197,25 @@ mod tests {
                            body: &str,
                            expect: Result<&str, &'static str>| {
             let found = args(method, path, query, body).await;
-            assert_eq!(found.as_deref().map_err(|wrong| *wrong), expect, "{method} {path}?{query} {body}");
+            assert_eq!(
+                found.as_deref().map_err(|wrong| *wrong),
+                expect,
+                "{method} {path}?{query} {body}"
+            );
         };
         check("GET", "game", "", "", Ok("lb.info game")).await;
-        check("PUT", "a%20b", "", r#"{"merge":"max","keep":3}"#, Ok("lb.create a b keep 3 merge max")).await;
+        check(
+            "PUT",
+            "a%20b",
+            "",
+            r#"{"merge":"max","keep":3}"#,
+            Ok("lb.create a b keep 3 merge max"),
+        )
+        .await;
         check("PUT", "game", "", r#"{"shards":2}"#, Ok("lb.create game shards 2")).await;
         check("POST", "game/scores", "", r#"{"ann":1.5}"#, Ok("lb.add game 1.5 ann")).await;
-        check("GET", "game/top", "season=-1&from=3", "", Ok("lb.top game 10 from 3 season -1")).await;
+        check("GET", "game/top", "season=-1&from=3", "", Ok("lb.top game 10 from 3 season -1"))
+            .await;
         check("GET", "game/players/a%2Fb", "", "", Ok("lb.rank game a/b")).await;
         check("GET", "game/players/ann/around", "count=2", "", Ok("lb.around game ann 2")).await;
         check("GET", "game/estimate", "score=1e%2B3", "", Ok("lb.estimate game 1e+3")).await;

@@ -1,5 +1,5 @@
-//! HTTP besides gRPC: the JSON API, health checks, version, metrics, status, keys, leaderboards, sagas, idempotency
-//! keys and rate limits.
+//! HTTP besides gRPC: the JSON API, health checks, version, metrics, status, keys, leaderboards,
+//! sagas, idempotency keys and rate limits.
 
 #![expect(clippy::result_large_err, reason = "an error is the response for the client")]
 
@@ -40,7 +40,9 @@ static ROUTER: LazyLock<axum::Router> = LazyLock::new(routes::router);
 pub(crate) async fn respond(server: Arc<Server>, request: Request<ClientBody>) -> Response<Body> {
     let request = RequestBody::of(request);
     let is_advertised = |host: &str| access::is_advertised(&server, host);
-    if let Err((code, refusal)) = access::check(&server.options, server.address, &request, is_advertised) {
+    if let Err((code, refusal)) =
+        access::check(&server.options, server.address, &request, is_advertised)
+    {
         return whole(json_error(code, &refusal), request.method() == Method::HEAD);
     }
     if !server.options.port.shows(request.uri().path()) {
@@ -48,7 +50,8 @@ pub(crate) async fn respond(server: Arc<Server>, request: Request<ClientBody>) -
         return whole(json_error(ErrorCode::PathNotFound, text), request.method() == Method::HEAD);
     }
     let allowed = access::allowed_origin(&server.options, request.headers());
-    let is_load = !request.headers().contains_key(console::MARKER) && !is_health_check(request.uri().path());
+    let is_load =
+        !request.headers().contains_key(console::MARKER) && !is_health_check(request.uri().path());
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Whole(None))
     } else if json_api::call_of(request.uri().path()).is_some() {
@@ -67,7 +70,10 @@ async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) ->
     let arrival = Arrival::new(server.clone());
     let (parts, body) = request.into_parts();
     let Some(charge) = server.charge_request(&parts.headers) else {
-        return whole(json_error(ErrorCode::Overloaded, "too many requests"), parts.method == Method::HEAD);
+        return whole(
+            json_error(ErrorCode::Overloaded, "too many requests"),
+            parts.method == Method::HEAD,
+        );
     };
     if parts.uri.path() == console::STREAM
         && parts.method == Method::GET
@@ -76,12 +82,13 @@ async fn respond_at_gate(server: &Arc<Server>, request: Request<RequestBody>) ->
         return console::stream(caller, charge);
     }
     // The budgets must know the user. Its route checks the right.
-    let is_user = !is_health_check(parts.uri.path()) && arrival.pass(&parts, Right::User).await.is_ok();
+    let is_user =
+        !is_health_check(parts.uri.path()) && arrival.pass(&parts, Right::User).await.is_ok();
     respond_within_budget(server, arrival, is_user, Request::from_parts(parts, body)).await
 }
 
-/// Responds with a page when there is memory for the request and the page. The page keeps its memory until the client
-/// has read it.
+/// Responds with a page when there is memory for the request and the page. The page keeps its
+/// memory until the client has read it.
 async fn respond_within_budget(
     server: &Arc<Server>,
     arrival: Arrival,
@@ -98,8 +105,12 @@ async fn respond_within_budget(
             // In the same order as for a call; otherwise, they could wait for each other.
             // No route reads the body of a stranger.
             if is_user {
-                Reservation::make(&mut request, server.inbox(), server.options.receive_limit_len_bytes())
-                    .await;
+                Reservation::make(
+                    &mut request,
+                    server.inbox(),
+                    server.options.receive_limit_len_bytes(),
+                )
+                .await;
             }
             server.responses.take(client, PAGE_LEN_BYTES).await
         };
@@ -114,7 +125,8 @@ async fn respond_within_budget(
         };
         permit
     };
-    let service = services::PREFIXES.into_iter().find(|prefix| request.uri().path().starts_with(prefix));
+    let service =
+        services::PREFIXES.into_iter().find(|prefix| request.uri().path().starts_with(prefix));
     let page = route(server, &arrival, service.or(Some(PAGE)).filter(|_| is_user), request).await;
     let (parts, body) = page.into_parts();
     let body = axum::body::to_bytes(body, usize::MAX).await.expect("pages are in memory");
@@ -122,7 +134,8 @@ async fn respond_within_budget(
     let len_bytes = page.body().len() as u64;
     if len_bytes > PAGE_LEN_BYTES && service.is_some() {
         // These wait for the store, so hundreds of them can get a large record at the same moment.
-        let text = "the node has no memory for the response; the request may have taken effect: repeat it";
+        let text =
+            "the node has no memory for the response; the request may have taken effect: repeat it";
         match server.records.take_now(client, len_bytes) {
             Some(larger) => permit = larger,
             None => page = json_error(ErrorCode::Interrupted, text),
@@ -134,7 +147,8 @@ async fn respond_within_budget(
     })
 }
 
-/// Runs the handler, and records its response. `command` is its name in metrics; the response to a stranger has none.
+/// Runs the handler, and records its response. `command` is its name in metrics; the response to a
+/// stranger has none.
 async fn route(
     server: &Server,
     arrival: &Arrival,

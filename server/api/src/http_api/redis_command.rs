@@ -24,8 +24,11 @@ pub(super) const DATABASE: Parameter = Parameter::query(
     Values::Between(0, 65_535),
     "The number of the Redis database; by default the lowest one",
 );
-pub(super) const SESSION: Parameter =
-    Parameter::header(session::HEADER, Values::Text, "Empty at first, then this header of the last response");
+pub(super) const SESSION: Parameter = Parameter::header(
+    session::HEADER,
+    Values::Text,
+    "Empty at first, then this header of the last response",
+);
 pub(super) const STALENESS: Parameter =
     Parameter::header(staleness::HEADER, Values::From(0), "How stale a read may be");
 /// The errors that any command can have.
@@ -46,7 +49,11 @@ struct Counter(usize);
 impl io::Write for Counter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0 += bytes.len();
-        if self.0 <= BODY_LEN_MAX_BYTES { Ok(bytes.len()) } else { Err(io::ErrorKind::FileTooLarge.into()) }
+        if self.0 <= BODY_LEN_MAX_BYTES {
+            Ok(bytes.len())
+        } else {
+            Err(io::ErrorKind::FileTooLarge.into())
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -54,9 +61,13 @@ impl io::Write for Counter {
     }
 }
 
-/// A response with the results of executed commands. JSON can be six times as long as a value, so its length is
-/// counted before the memory is used.
-pub(super) fn bounded_json(server: &Server, status: StatusCode, results: &impl Serialize) -> Response {
+/// A response with the results of executed commands. JSON can be six times as long as a value, so
+/// its length is counted before the memory is used.
+pub(super) fn bounded_json(
+    server: &Server,
+    status: StatusCode,
+    results: &impl Serialize,
+) -> Response {
     let mut counter = Counter(1);
     let is_counted = serde_json::to_writer(&mut counter, results).is_ok();
     let build = || {
@@ -67,7 +78,9 @@ pub(super) fn bounded_json(server: &Server, status: StatusCode, results: &impl S
     };
     let built = match counter.0 {
         ..SHORT_LEN_BYTES => Some(build()),
-        len_bytes => is_counted.then(|| server.options.memory.with_reserved(len_bytes, build)).flatten(),
+        len_bytes => {
+            is_counted.then(|| server.options.memory.with_reserved(len_bytes, build)).flatten()
+        }
     };
     built.unwrap_or_else(|| {
         let text = "the request was executed, but its response needs too much memory as JSON: request less at a time, \
@@ -91,7 +104,8 @@ pub(super) async fn with_token(
     page
 }
 
-/// A session with the permissions of its client. It continues the client's session, if the header has a token.
+/// A session with the permissions of its client. It continues the client's session, if the header
+/// has a token.
 ///
 /// # Errors
 /// The response, if the client 's session is invalid.
@@ -102,17 +116,21 @@ pub(super) fn session(
     let mut session = server.redis.session_of(principal);
     if let Some(token) = headers.get(session::HEADER) {
         let seen = Seen::decode(token.as_bytes(), server.handle.cluster_id());
-        session.resume_from(&seen.map_err(|bad| json_error(ErrorCode::InvalidRequest, &bad.to_string()))?);
+        session.resume_from(
+            &seen.map_err(|bad| json_error(ErrorCode::InvalidRequest, &bad.to_string()))?,
+        );
     }
-    *session.max_staleness() =
-        staleness::requested(headers).map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
+    *session.max_staleness() = staleness::requested(headers)
+        .map_err(|text| json_error(ErrorCode::InvalidRequest, &text))?;
     Ok(session)
 }
 
 /// The response for the text of an error reply.
 pub(super) fn failed(text: &[u8]) -> Response {
-    let mut response =
-        json_error(code_of(text), &String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text)));
+    let mut response = json_error(
+        code_of(text),
+        &String::from_utf8_lossy(text.strip_prefix(b"ERR ").unwrap_or(text)),
+    );
     // The session records its refusals, with their keys.
     response.extensions_mut().insert(quorate_front_end::audit::Recorded);
     response

@@ -1,7 +1,7 @@
 //! The routes of the HTTP API, except for etcd's calls.
 //!
-//! **Invariant.** The router knows only paths that are the same on every node. Those below `/v1` come from the
-//! tables that also generate the OpenAPI description.
+//! **Invariant.** The router knows only paths that are the same on every node. Those below `/v1`
+//! come from the tables that also generate the OpenAPI description.
 
 use super::{keys, leaderboards, services};
 use axum::Router;
@@ -31,7 +31,8 @@ const ERRORS: &[ErrorCode] = &[
 
 static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
     let mut description = openapi("Quorate", ERRORS, &api_sections());
-    let about = "The `token` in the response to `POST /v3/auth/authenticate`, if access control is on.";
+    let about =
+        "The `token` in the response to `POST /v3/auth/authenticate`, if access control is on.";
     let password = json!({ "type": "http", "scheme": "basic" });
     description["components"]["securitySchemes"] = json!({ "token": { "type": "http", "scheme": "bearer", "description": about }, "password": password });
     description["security"] = json!([{ "token": [] }, { "password": [] }, {}]);
@@ -57,7 +58,11 @@ fn all() -> Vec<(String, MethodRouter)> {
     all.extend(routes(&keys::ROUTES, |_| Right::User, keys::respond));
     all.extend(routes(&leaderboards::ROUTES, |_| Right::User, leaderboards::respond));
     all.extend(routes(&quorate_saga::driver::api::ROUTES, |_| Right::User, services::saga));
-    all.extend(routes(&quorate_idempotency::api::ROUTES, |_| Right::User, services::idempotency_key));
+    all.extend(routes(
+        &quorate_idempotency::api::ROUTES,
+        |_| Right::User,
+        services::idempotency_key,
+    ));
     all.extend(routes(&quorate_limits::driver::api::ROUTES, |_| Right::User, services::limit));
     all.extend(UNKNOWN.map(|path| (path.to_owned(), any(unknown_path))));
     all
@@ -67,7 +72,8 @@ pub(super) fn router() -> Router {
     quorate_http::router(all()).fallback_service(management::not_found())
 }
 
-/// The paths of all routes, for tests that try each one. Those with parameters are prefixes that end with `*`.
+/// The paths of all routes, for tests that try each one. Those with parameters are prefixes that
+/// end with `*`.
 #[cfg(test)]
 pub(crate) fn prefixes() -> std::collections::BTreeSet<String> {
     let prefix = |path: String| match path.split_once('{') {
@@ -85,11 +91,13 @@ mod tests {
     fn each_route_below_v1_is_described() {
         let operations = api_sections().into_iter().flat_map(|section| section.operations);
         let described: Vec<&str> = operations.map(|(_, operation)| operation.path).collect();
-        for (route, _) in
-            all().iter().filter(|(route, _)| route.starts_with("/v1/") && !super::UNKNOWN.contains(&&**route))
+        for (route, _) in all()
+            .iter()
+            .filter(|(route, _)| route.starts_with("/v1/") && !super::UNKNOWN.contains(&&**route))
         {
-            let is_served =
-                |path: &&str| [path.replace('?', ""), path.replace("{player?}", "")].contains(route);
+            let is_served = |path: &&str| {
+                [path.replace('?', ""), path.replace("{player?}", "")].contains(route)
+            };
             assert!(described.iter().any(is_served), "add {route} to a table of routes");
         }
     }

@@ -1,9 +1,9 @@
-//! Sagas, idempotency keys and rate limits as JSON, as described in `docs/using/sagas.md`, `docs/using/idempotency.md`
-//! and `docs/using/rate-limits.md`.
+//! Sagas, idempotency keys and rate limits as JSON, as described in `docs/using/sagas.md`,
+//! `docs/using/idempotency.md` and `docs/using/rate-limits.md`.
 //!
-//! Their records are ordinary keys in the [`Home`] of the request, so the caller needs permission to read or write
-//! these. Sagas have finer rights. A user who may only write them gets no content of a record, neither in a response
-//! nor in an error.
+//! Their records are ordinary keys in the [`Home`] of the request, so the caller needs permission
+//! to read or write these. Sagas have finer rights. A user who may only write them gets no content
+//! of a record, neither in a response nor in an error.
 
 use super::redis_command::failed;
 use axum::body::Body;
@@ -15,7 +15,9 @@ use quorate_front_end::gate::Caller;
 use quorate_front_end::home::{FOREIGN_LIMIT, Home};
 use quorate_front_end::http_request::{body_of, to_parse};
 use quorate_front_end::page::Page;
-use quorate_http::{ErrorCode, Response, Route, json_error, parsed_document_len_bytes, parsed_len_bytes};
+use quorate_http::{
+    ErrorCode, Response, Route, json_error, parsed_document_len_bytes, parsed_len_bytes,
+};
 use quorate_idempotency::api as idempotency;
 use quorate_kv::{KeyRange, Need};
 use quorate_limits::Demand;
@@ -35,8 +37,9 @@ fn permit(home: &Home, method: &Method, keys: &str) -> Result<(), Response> {
     if home.may(&[need]) {
         return Ok(());
     }
-    let text =
-        format!("permission denied: the user needs the permission for the keys that start with {keys:?}");
+    let text = format!(
+        "permission denied: the user needs the permission for the keys that start with {keys:?}"
+    );
     Err(json_error(ErrorCode::PermissionDenied, &text))
 }
 
@@ -48,8 +51,11 @@ async fn whole(
 ) -> Result<quorate_http::Request, Response> {
     let body = body_of(&mut parts, body, body_len_max_bytes).await?;
     // Definitions and rules can be TOML.
-    let len_bytes =
-        if parts.method == Method::PUT { parsed_document_len_bytes(&body) } else { parsed_len_bytes(&body) };
+    let len_bytes = if parts.method == Method::PUT {
+        parsed_document_len_bytes(&body)
+    } else {
+        parsed_len_bytes(&body)
+    };
     Ok(http::Request::from_parts(parts, to_parse(&home.server, body, len_bytes).await?))
 }
 
@@ -97,7 +103,8 @@ pub(super) async fn idempotency_key(
 ) -> Result<Page, Page> {
     let (parts, body) = request.into_parts();
     let home = Home::enter(caller, &parts).await?;
-    // A wider permission would let the user read and delete the records of others, through the etcd API.
+    // A wider permission would let the user read and delete the records of others, through the etcd
+    // API.
     let records = home.served.idempotency.prefix_of(&route.arguments.text("scope"));
     permit(&home, &parts.method, &records)?;
 
@@ -117,10 +124,13 @@ pub(super) async fn limit(
     let (parts, body) = request.into_parts();
     let home = Home::enter(caller, &parts).await?;
     let (domain, demand) = match limits::parse(&route)? {
-        limits::Target::Count { domain, entries, hits } => (domain, Demand { entries, hits, rate: None }),
+        limits::Target::Count { domain, entries, hits } => {
+            (domain, Demand { entries, hits, rate: None })
+        }
         limits::Target::Rules { domain } => {
             permit(&home, &parts.method, RULES)?;
-            let request = whole(&home, parts, body, home.server.options.receive_limit_len_bytes()).await?;
+            let request =
+                whole(&home, parts, body, home.server.options.receive_limit_len_bytes()).await?;
             if request.method() == Method::PUT {
                 home.check_space(request.body().len())?;
             }
@@ -130,8 +140,9 @@ pub(super) async fn limit(
     };
     // This comes first, so that a refusal does not reveal which rules exist.
     if !home.may(&[Need::WriteKey(counter_key(&domain, &demand.entries).as_bytes())]) {
-        let text =
-            format!("permission denied: the user needs the permission to write the keys {RULES}DOMAIN/…");
+        let text = format!(
+            "permission denied: the user needs the permission to write the keys {RULES}DOMAIN/…"
+        );
         return Err(Page(json_error(ErrorCode::PermissionDenied, &text)));
     } else if !home.is_own {
         return Err(Page(json_error(ErrorCode::InvalidRequest, FOREIGN_LIMIT)));
@@ -140,8 +151,9 @@ pub(super) async fn limit(
     let rules = node_limits.rules(&domain).ok_or_else(limits::no_rules)?;
     let memory = &home.server.options.memory;
     let members = home.server.member_count();
-    let checked =
-        node_limits.check(memory, members, home.counter_session(), &domain, &rules, &[demand]).await;
+    let checked = node_limits
+        .check(memory, members, home.counter_session(), &domain, &rules, &[demand])
+        .await;
     let verdict = checked.map(|verdicts| verdicts[0]);
     Ok(Page(limits::counted(verdict).map_err(|uncounted| failed(uncounted.reason.as_bytes()))?))
 }

@@ -1,16 +1,17 @@
 //! Keys that keep all concurrent values: `/v1/keyspaces/NAME/siblings/KEY`.
 //!
-//! **Problem.** Without a leader, two clients can write the same key at the same time, and the last write wins. Some
-//! values, such as documents, need the application to merge them. **Idea.** As in Dynamo, a read returns all values
-//! that no later write has replaced, called *siblings*, with a context. A write with this context replaces exactly
-//! these.
+//! **Problem.** Without a leader, two clients can write the same key at the same time, and the last
+//! write wins. Some values, such as documents, need the application to merge them. **Idea.** As in
+//! Dynamo, a read returns all values that no later write has replaced, called *siblings*, with a
+//! context. A write with this context replaces exactly these.
 //!
-//! The key is a hash: each value has a field with a random name, and the context is the list of these names. A write
-//! deletes the fields in its context, and adds one. So concurrent writes never touch the same field.
+//! The key is a hash: each value has a field with a random name, and the context is the list of
+//! these names. A write deletes the fields in its context, and adds one. So concurrent writes never
+//! touch the same field.
 //!
-//! Another node may not have these fields yet, and its clock may be behind. Then they would arrive as newer than their
-//! deletion, and return. So the context also has a session token, if other nodes may lack anything: such a node first
-//! waits for what the client has read.
+//! Another node may not have these fields yet, and its clock may be behind. Then they would arrive
+//! as newer than their deletion, and return. So the context also has a session token, if other
+//! nodes may lack anything: such a node first waits for what the client has read.
 
 use super::redis_command::{StoredValue, failed};
 use base64::Engine as _;
@@ -73,7 +74,8 @@ pub(super) async fn respond(
     let memory = &server.options.memory;
     match *method {
         Method::DELETE if seen.is_empty() => {
-            let text = format!("{HEADER} is missing: read the key first, and delete what you have seen");
+            let text =
+                format!("{HEADER} is missing: read the key first, and delete what you have seen");
             json_error(ErrorCode::ContextRequired, &text)
         }
         Method::DELETE => {
@@ -84,8 +86,9 @@ pub(super) async fn respond(
             match session.run(memory, vec![arg(b"hlen"), key.clone()], database).await {
                 Reply::Error(text) => return failed(&text),
                 Reply::Integer(count) if count - seen.len() as i64 >= SIBLINGS_MAX => {
-                    let text =
-                        format!("the key has {count} siblings: read them, and write with their context");
+                    let text = format!(
+                        "the key has {count} siblings: read them, and write with their context"
+                    );
                     return json_error(ErrorCode::Conflict, &text);
                 }
                 _ => {}
@@ -124,13 +127,20 @@ fn decode(context: &[u8], cluster: ClusterId) -> Option<(Vec<Bytes>, Seen)> {
     let (fields, token) = context.split_at(end);
     let fields = fields.chunks(FIELD_LEN_BYTES);
     let fields = fields.map(|field| is_field(field).then(|| Bytes::copy_from_slice(field)));
-    Some((fields.collect::<Option<_>>()?, Seen::decode(token.get(1..).unwrap_or_default(), cluster).ok()?))
+    Some((
+        fields.collect::<Option<_>>()?,
+        Seen::decode(token.get(1..).unwrap_or_default(), cluster).ok()?,
+    ))
 }
 
 /// The token after the fields in a context; empty if every node has what was read.
 fn token(seen: &Seen, cluster: ClusterId) -> Vec<u8> {
     let is_everywhere = *seen == Seen::default();
-    if is_everywhere { Vec::new() } else { [&[TOKEN_START], seen.token(cluster).as_bytes()].concat() }
+    if is_everywhere {
+        Vec::new()
+    } else {
+        [&[TOKEN_START], seen.token(cluster).as_bytes()].concat()
+    }
 }
 
 /// The field for a write with an idempotency key. Sixteen hexadecimal digits are a valid name, too.
@@ -156,21 +166,28 @@ fn read(reply: &Reply, token: Vec<u8>) -> Response {
         let text = "the key has a hash that was written with Redis commands: read it with these";
         return json_error(ErrorCode::WrongType, text);
     }
-    let text = |reply: &Reply| if let Reply::Bulk(text) = reply { text.clone() } else { Bytes::new() };
+    let text =
+        |reply: &Reply| if let Reply::Bulk(text) = reply { text.clone() } else { Bytes::new() };
     // Each node has the fields in an order of its own.
     let mut siblings: Vec<(Bytes, Bytes)> =
         pairs.iter().map(|(field, value)| (text(field), text(value))).collect();
     siblings.sort_unstable();
-    let context: Vec<u8> = siblings.iter().flat_map(|(field, _)| field.to_vec()).chain(token).collect();
+    let context: Vec<u8> =
+        siblings.iter().flat_map(|(field, _)| field.to_vec()).chain(token).collect();
     let siblings = siblings.iter().map(|(_, value)| StoredValue::of(value)).collect();
-    with_context(&Siblings { siblings, context: String::from_utf8_lossy(&context).into() }, &context)
+    with_context(
+        &Siblings { siblings, context: String::from_utf8_lossy(&context).into() },
+        &context,
+    )
 }
 
 /// `reply` is that of one command, or of several that were executed together.
 fn written(reply: &Reply, context: &[u8]) -> Response {
-    let replies = if let Reply::Array(replies) = reply { replies } else { std::slice::from_ref(reply) };
-    let failure =
-        replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
+    let replies =
+        if let Reply::Array(replies) = reply { replies } else { std::slice::from_ref(reply) };
+    let failure = replies
+        .iter()
+        .find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
     match failure {
         Some(text) => failed(text),
         None => with_context(

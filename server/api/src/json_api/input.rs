@@ -1,7 +1,8 @@
 //! Reads the JSON messages of a request.
 //!
-//! The messages of a stream follow each other, with or without white space. The end of a message is found by counting
-//! braces outside of strings. So each byte is read only once, however the text is split during transfer.
+//! The messages of a stream follow each other, with or without white space. The end of a message is
+//! found by counting braces outside of strings. So each byte is read only once, however the text is
+//! split during transfer.
 
 use super::json::{self, CONVERTED_AT_ONCE_LEN_BYTES};
 use super::routes::Route;
@@ -41,7 +42,9 @@ impl Chunks {
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         let body = match self {
             Chunks::Connection(body) => body,
-            Chunks::Messages(messages) => return messages.poll_recv(context).map(|message| message.map(Ok)),
+            Chunks::Messages(messages) => {
+                return messages.poll_recv(context).map(|message| message.map(Ok));
+            }
         };
         loop {
             let frame = ready!(Pin::new(&mut *body).poll_frame(context));
@@ -55,8 +58,8 @@ impl Chunks {
     }
 }
 
-/// Converts text as it arrives. After each chunk without the end of a message, it returns an empty frame, so that the
-/// reader can reserve memory for the rest.
+/// Converts text as it arrives. After each chunk without the end of a message, it returns an empty
+/// frame, so that the reader can reserve memory for the rest.
 pub(super) struct Input {
     chunks: Chunks,
     kind: MessageDescriptor,
@@ -67,7 +70,8 @@ pub(super) struct Input {
     has_ended: bool,
     /// Whether the only message of a call is still expected. Streams have any number.
     is_due: bool,
-    /// Until when it must arrive. The time begins when the reader waits again, because first it may wait for memory.
+    /// Until when it must arrive. The time begins when the reader waits again, because first it may
+    /// wait for memory.
     deadline: Option<Pin<Box<Sleep>>>,
     has_waited: bool,
     /// A long message, which is converted on another thread.
@@ -159,7 +163,8 @@ impl Input {
                 return Poll::Pending;
             }
             Poll::Pending => {
-                let deadline = self.deadline.get_or_insert_with(|| Box::pin(sleep(MESSAGE_TIMEOUT)));
+                let deadline =
+                    self.deadline.get_or_insert_with(|| Box::pin(sleep(MESSAGE_TIMEOUT)));
                 ready!(deadline.as_mut().poll(context));
                 let late = Status::deadline_exceeded("the request did not arrive in time");
                 return Poll::Ready(Some(Err(late)));
@@ -183,7 +188,8 @@ async fn convert_long(kind: MessageDescriptor, text: BytesMut) -> Result<Bytes, 
         // Keys and values are in base64, so they contain no braces.
         let objects = text.iter().fold(0, |count, byte| count + usize::from(*byte == b'{'));
         if objects > OBJECTS_MAX {
-            let text = format!("the request is too large ({objects} objects of JSON vs. {OBJECTS_MAX})");
+            let text =
+                format!("the request is too large ({objects} objects of JSON vs. {OBJECTS_MAX})");
             return Err(Status::new(Code::ResourceExhausted, text));
         }
         json::read(&kind, &text)
@@ -209,7 +215,8 @@ impl Body for Input {
     /// The memory of the message that has begun. If its length is unknown, it is short at first.
     fn size_hint(&self) -> SizeHint {
         let received_len_bytes = self.text.len() as u64;
-        let unknown = if self.text.len() < SHORT_LEN_BYTES { SHORT_LEN_BYTES as u64 } else { u64::MAX };
+        let unknown =
+            if self.text.len() < SHORT_LEN_BYTES { SHORT_LEN_BYTES as u64 } else { u64::MAX };
         let len_bytes = match &self.chunks {
             Chunks::Connection(body) if self.is_due => {
                 body.size_hint().upper().map_or(unknown, |rest| rest + received_len_bytes)
@@ -233,8 +240,8 @@ struct Splitter {
 }
 
 impl Splitter {
-    /// The length of the first message in `text`, if it is complete. `text` must be the text of the previous call with
-    /// more appended, without a message that was found.
+    /// The length of the first message in `text`, if it is complete. `text` must be the text of the
+    /// previous call with more appended, without a message that was found.
     fn next(&mut self, text: &[u8]) -> Option<usize> {
         for byte in &text[self.seen_len_bytes..] {
             self.seen_len_bytes += 1;
@@ -332,7 +339,8 @@ mod tests {
         assert!(input.deadline.is_none(), "the reader may have to wait for memory");
         assert!(input.poll_message(&mut context).is_pending() && input.deadline.is_some());
         input.deadline = Some(Box::pin(sleep(Duration::ZERO)));
-        let late = Messages::new(Incoming::Converted(Box::pin(input)), LIMIT_LEN_BYTES).only().await;
+        let late =
+            Messages::new(Incoming::Converted(Box::pin(input)), LIMIT_LEN_BYTES).only().await;
         assert_eq!(late.unwrap_err().code(), Code::DeadlineExceeded);
     }
 

@@ -15,8 +15,8 @@ const READ: DeserializeOptions = DeserializeOptions::new().deny_unknown_fields(f
 /// The conversion of a longer message would delay the other connections of its thread.
 pub(super) const CONVERTED_AT_ONCE_LEN_BYTES: usize = 16 << 10;
 
-/// The first message in `text` as a frame. Empty text is an empty message. As in etcd, any text after the message is
-/// ignored.
+/// The first message in `text` as a frame. Empty text is an empty message. As in etcd, any text
+/// after the message is ignored.
 pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Status> {
     if text.iter().all(u8::is_ascii_whitespace) {
         return encode(&DynamicMessage::new(kind.clone()));
@@ -26,8 +26,9 @@ pub(super) fn read(kind: &MessageDescriptor, text: &[u8]) -> Result<Bytes, Statu
     encode(&message.map_err(|error| Status::invalid_argument(error.to_string()))?)
 }
 
-/// Converts the messages in `frames`, each between `open` and `close`. The text is charged before it is allocated, and
-/// keeps its memory until the client has read it. That does not wait, because `frames` has waited for its memory.
+/// Converts the messages in `frames`, each between `open` and `close`. The text is charged before
+/// it is allocated, and keeps its memory until the client has read it. That does not wait, because
+/// `frames` has waited for its memory.
 pub(super) fn write(
     server: &Server,
     kind: &MessageDescriptor,
@@ -35,7 +36,8 @@ pub(super) fn write(
     open: &[u8],
     close: &[u8],
 ) -> Result<Bytes, Status> {
-    let unencodable = |error| Status::internal(format!("the response cannot be encoded as JSON: {error}"));
+    let unencodable =
+        |error| Status::internal(format!("the response cannot be encoded as JSON: {error}"));
     let mut length = Length::default();
     write_all(kind, frames, open, close, &mut length).map_err(unencodable)?;
     let budget = if length.0 > UNKNOWN_LEN_BYTES { &server.reads } else { &server.responses };
@@ -79,7 +81,8 @@ mod tests {
 
     #[test]
     fn what_is_taken_and_how_it_is_written() {
-        let check = |path: &str, text: &str, expect: &str| assert_eq!(again(path, text), expect, "{text}");
+        let check =
+            |path: &str, text: &str, expect: &str| assert_eq!(again(path, text), expect, "{text}");
         // Field names in both forms; base64 in both alphabets, with or without padding.
         let range = r#"{"key":"+/8=","range_end":"YQ==","keys_only":true}"#;
         check("kv/range", r#"{"key":"+/8=","range_end":"YQ==","keys_only":true}"#, range);
@@ -107,7 +110,11 @@ mod tests {
             r#"{"compare":[{"target":"CREATE","key":"YQ==","create_revision":"0"}]}"#,
         );
         check("watch", r#"{"create_request":{}}"#, r#"{"create_request":{}}"#);
-        check("cluster/member/add", r#"{"peerURLs":["http://a:1"]}"#, r#"{"peerURLs":["http://a:1"]}"#);
+        check(
+            "cluster/member/add",
+            r#"{"peerURLs":["http://a:1"]}"#,
+            r#"{"peerURLs":["http://a:1"]}"#,
+        );
     }
 
     #[test]
@@ -126,7 +133,11 @@ mod tests {
             r#"{"lease":1.5}"#,
             r#"{"prev_kv":"true"}"#,
         ] {
-            assert_eq!(read(kind, text.as_bytes()).expect_err(text).code(), Code::InvalidArgument, "{text}");
+            assert_eq!(
+                read(kind, text.as_bytes()).expect_err(text).code(),
+                Code::InvalidArgument,
+                "{text}"
+            );
         }
         let deep = |levels: usize| {
             let open = r#"{"success":[{"request_txn":"#.repeat(levels);
@@ -134,6 +145,9 @@ mod tests {
         };
         let kind = &find("kv/txn").expect("a route").input;
         assert!(read(kind, deep(20).as_bytes()).is_ok());
-        assert_eq!(read(kind, deep(5000).as_bytes()).expect_err("deep").code(), Code::InvalidArgument);
+        assert_eq!(
+            read(kind, deep(5000).as_bytes()).expect_err("deep").code(),
+            Code::InvalidArgument
+        );
     }
 }

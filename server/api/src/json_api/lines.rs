@@ -1,7 +1,7 @@
 //! Converts the responses of a stream to lines of JSON.
 //!
-//! Each message is `{"result":…}`. If the stream fails, its last line is `{"error":…}`, because the HTTP status was
-//! already sent.
+//! Each message is `{"result":…}`. If the stream fails, its last line is `{"error":…}`, because the
+//! HTTP status was already sent.
 
 use super::{json, refusal};
 use http_body::Frame;
@@ -24,7 +24,8 @@ pub(super) struct Lines {
     body: Option<Body>,
     kind: MessageDescriptor,
     first: Option<Frame<Bytes>>,
-    /// The source of the last lines. The stream creates no further message until the connection polls for more.
+    /// The source of the last lines. The stream creates no further message until the connection
+    /// polls for more.
     source: Bytes,
 }
 

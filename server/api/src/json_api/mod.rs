@@ -1,11 +1,13 @@
 //! etcd's API as JSON over HTTP: `POST /v3/…`.
 //!
-//! **Problem.** Shell scripts and programs without gRPC need the same calls. **Idea.** This module makes no decisions.
-//! It uses the protocol's descriptors to convert a JSON message to the gRPC message, sends the call through the same
-//! dispatch as every gRPC call, and converts the response back. So everything that applies to a gRPC call applies here,
-//! too. **Invariant.** No route has its own code. A request is received and converted only after its client was
-//! authorized, and only when there is memory for it. **Source.** etcd 3.6 with grpc-gateway 2; the JSON mapping of
-//! protocol buffers with etcd's options: original field names, default values left out, unknown fields ignored.
+//! **Problem.** Shell scripts and programs without gRPC need the same calls. **Idea.** This module
+//! makes no decisions. It uses the protocol's descriptors to convert a JSON message to the gRPC
+//! message, sends the call through the same dispatch as every gRPC call, and converts the response
+//! back. So everything that applies to a gRPC call applies here, too. **Invariant.** No route has
+//! its own code. A request is received and converted only after its client was authorized, and only
+//! when there is memory for it. **Source.** etcd 3.6 with grpc-gateway 2; the JSON mapping of
+//! protocol buffers with etcd's options: original field names, default values left out, unknown
+//! fields ignored.
 
 mod input;
 mod json;
@@ -53,7 +55,9 @@ pub(crate) fn call_of(path: &str) -> Option<&str> {
 pub(crate) fn respond(server: Arc<Server>, request: Request<RequestBody>) -> PendingResponse {
     Box::pin(async move {
         match find(&request) {
-            Ok(route) if socket::is_requested(request.headers()) => socket::open(server, route, request),
+            Ok(route) if socket::is_requested(request.headers()) => {
+                socket::open(server, route, request)
+            }
             Ok(route) => {
                 let (parts, body) = request.into_parts();
                 call(server, route, &parts.headers, Chunks::Connection(body)).await
@@ -98,13 +102,17 @@ async fn call(
     response
 }
 
-/// Converts HTTP headers to the metadata of a call. The client certificate is not used: JSON clients need a token.
+/// Converts HTTP headers to the metadata of a call. The client certificate is not used: JSON
+/// clients need a token.
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        let own = name.as_str().starts_with(OWN_PREFIX) || [header::AUTHORIZATION, TIMEOUT].contains(name);
-        let carried =
-            name.as_str().strip_prefix(METADATA_PREFIX).and_then(|name| HeaderName::try_from(name).ok());
+        let own = name.as_str().starts_with(OWN_PREFIX)
+            || [header::AUTHORIZATION, TIMEOUT].contains(name);
+        let carried = name
+            .as_str()
+            .strip_prefix(METADATA_PREFIX)
+            .and_then(|name| HeaderName::try_from(name).ok());
         if let Some(name) = if own { Some(name.clone()) } else { carried } {
             metadata.append(name, value.clone());
         }
@@ -153,7 +161,11 @@ mod tests {
         }
         let metadata = metadata(&headers);
         let check = |name: &str, expect: Option<&str>| {
-            assert_eq!(metadata.get(name).map(|value| value.to_str().expect("text")), expect, "{name}");
+            assert_eq!(
+                metadata.get(name).map(|value| value.to_str().expect("text")),
+                expect,
+                "{name}"
+            );
         };
         check("authorization", Some("abc.1"));
         check("token", Some("abc.1"));

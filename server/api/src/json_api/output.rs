@@ -1,8 +1,8 @@
 //! Writes a response as JSON, directly from its encoding.
 //!
-//! **Problem.** A decoded message needs about a kilobyte for each key-value pair. **Idea.** The encoding already has
-//! the fields in order, and without default values. So one pass finds the length of the text, and a second one writes
-//! it.
+//! **Problem.** A decoded message needs about a kilobyte for each key-value pair. **Idea.** The
+//! encoding already has the fields in order, and without default values. So one pass finds the
+//! length of the text, and a second one writes it.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -52,7 +52,11 @@ fn base64_len_bytes(bytes: &[u8]) -> usize {
 ///
 /// # Errors
 /// If the message has a type of field that no response has.
-pub(super) fn write(kind: &MessageDescriptor, mut rest: &[u8], out: &mut impl Text) -> io::Result<()> {
+pub(super) fn write(
+    kind: &MessageDescriptor,
+    mut rest: &[u8],
+    out: &mut impl Text,
+) -> io::Result<()> {
     let mut last: Option<FieldDescriptor> = None;
     out.write_all(b"{")?;
     while !rest.is_empty() {
@@ -128,7 +132,10 @@ mod tests {
                 Kind::Message(kind) => Value::Message(filled(&kind, depth - 1)),
                 other => panic!("{other:?} needs a value here"),
             };
-            message.set_field(&field, if field.is_list() { Value::List(vec![value; 2]) } else { value });
+            message.set_field(
+                &field,
+                if field.is_list() { Value::List(vec![value; 2]) } else { value },
+            );
         }
         message
     }
@@ -147,7 +154,11 @@ mod tests {
                 write(kind, &message.encode_to_vec(), &mut text).expect("it is valid");
                 write(kind, &message.encode_to_vec(), &mut length).expect("it is valid");
                 assert_eq!(length.0, text.len());
-                assert_eq!(String::from_utf8(text), String::from_utf8(expected.into_inner()), "{path}");
+                assert_eq!(
+                    String::from_utf8(text),
+                    String::from_utf8(expected.into_inner()),
+                    "{path}"
+                );
             }
         }
     }

@@ -30,7 +30,9 @@ fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
         Code::Cancelled => StatusCode::from_u16(499).expect("it has three digits"),
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            StatusCode::BAD_REQUEST
+        }
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
@@ -50,8 +52,9 @@ mod tests {
 
     #[test]
     fn statuses() {
-        let check =
-            |code, expect: u16| assert_eq!(refuse(&Status::new(code, "x")).status(), expect, "{code:?}");
+        let check = |code, expect: u16| {
+            assert_eq!(refuse(&Status::new(code, "x")).status(), expect, "{code:?}")
+        };
         check(Code::Cancelled, 499);
         check(Code::Unknown, 500);
         check(Code::InvalidArgument, 400);
@@ -70,7 +73,10 @@ mod tests {
     #[test]
     fn error_texts_are_complete() {
         let status = Status::not_found("etcdserver: \"x\" is not there");
-        assert_eq!(text(&status), r#"{"code":5,"message":"etcdserver: \"x\" is not there","details":[]}"#);
+        assert_eq!(
+            text(&status),
+            r#"{"code":5,"message":"etcdserver: \"x\" is not there","details":[]}"#
+        );
     }
 
     #[test]

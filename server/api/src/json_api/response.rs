@@ -36,7 +36,8 @@ pub(super) async fn start_response(
             let is_long = frame.len() > json::CONVERTED_AT_ONCE_LEN_BYTES;
             let write = move || json::write(&server, &kind, &frame, b"", b"");
             let failed = |_| Err(Status::internal("the response cannot be converted"));
-            let text = if is_long { spawn_blocking(write).await.unwrap_or_else(failed) } else { write() };
+            let text =
+                if is_long { spawn_blocking(write).await.unwrap_or_else(failed) } else { write() };
             let body = Body::Unary { frame: Some(text?), trailers: None };
             Ok(StartedResponse { body })
         }

@@ -81,8 +81,8 @@ pub(crate) const PATHS: &[(&str, Method)] = &[
 /// Finds the call for a path after `/v3/`.
 pub(super) fn find(path: &str) -> Option<&'static Route> {
     static ROUTES: LazyLock<BTreeMap<&'static str, Route>> = LazyLock::new(|| {
-        let pool =
-            DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("the build has checked the definitions");
+        let pool = DescriptorPool::decode(FILE_DESCRIPTOR_SET)
+            .expect("the build has checked the definitions");
         PATHS.iter().map(|(path, method)| (*path, route(&pool, *method))).collect()
     });
     ROUTES.get(path)
@@ -130,7 +130,11 @@ mod tests {
     fn streams_are_known_as_such() {
         let check = |path, takes_stream, gives_stream| {
             let route = find(path).expect("it is there");
-            assert_eq!((route.takes_stream, route.gives_stream), (takes_stream, gives_stream), "{path}");
+            assert_eq!(
+                (route.takes_stream, route.gives_stream),
+                (takes_stream, gives_stream),
+                "{path}"
+            );
         };
         check("watch", true, true);
         check("lease/keepalive", true, true);

@@ -1,7 +1,8 @@
-//! Calls over WebSocket, because web pages cannot send a request stream and read the response at the same time.
+//! Calls over WebSocket, because web pages cannot send a request stream and read the response at
+//! the same time.
 //!
-//! Each message of the client is JSON as in a request's body. Each line of the response is a message to the client. The
-//! call ends with the connection, and the connection with the call.
+//! Each message of the client is JSON as in a request's body. Each line of the response is a
+//! message to the client. The call ends with the connection, and the connection with the call.
 
 use super::call;
 use super::input::Chunks;
@@ -45,11 +46,13 @@ pub(super) fn open(
     mut request: Request<RequestBody>,
 ) -> Response<Body> {
     let headers = request.headers();
-    let Some(accept) = headers.get(header::SEC_WEBSOCKET_KEY).map(|key| derive_accept_key(key.as_bytes()))
+    let Some(accept) =
+        headers.get(header::SEC_WEBSOCKET_KEY).map(|key| derive_accept_key(key.as_bytes()))
     else {
         return refuse(&Status::invalid_argument("the header Sec-WebSocket-Key is missing"));
     };
-    let Some(charge) = server.connection.holder.try_charge(QUEUE_LEN * MESSAGE_LEN_MAX_BYTES) else {
+    let Some(charge) = server.connection.holder.try_charge(QUEUE_LEN * MESSAGE_LEN_MAX_BYTES)
+    else {
         return refuse(&error::overloaded());
     };
     let headers = headers.clone();
@@ -59,9 +62,13 @@ pub(super) fn open(
         match upgrading.await {
             Ok(upgraded) => {
                 let limit = Some(MESSAGE_LEN_MAX_BYTES);
-                let config = WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
-                let socket =
-                    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config));
+                let config =
+                    WebSocketConfig::default().max_message_size(limit).max_frame_size(limit);
+                let socket = WebSocketStream::from_raw_socket(
+                    TokioIo::new(upgraded),
+                    Role::Server,
+                    Some(config),
+                );
                 serve_connection(server, route, &headers, socket.await).await;
             }
             Err(error) => tracing::debug!(%error, "a WebSocket upgrade failed"),
@@ -72,20 +79,27 @@ pub(super) fn open(
     let headers = response.headers_mut();
     headers.insert(header::UPGRADE, PROTOCOL);
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
-    let accept = HeaderValue::try_from(accept).expect("base64 has only characters that a header may have");
+    let accept =
+        HeaderValue::try_from(accept).expect("base64 has only characters that a header may have");
     headers.insert(header::SEC_WEBSOCKET_ACCEPT, accept);
     response
 }
 
 /// Passes messages in both directions until the client or the call ends.
-async fn serve_connection(server: Arc<Server>, route: &'static Route, headers: &HeaderMap, socket: Socket) {
+async fn serve_connection(
+    server: Arc<Server>,
+    route: &'static Route,
+    headers: &HeaderMap,
+    socket: Socket,
+) {
     let (mut sink, mut stream) = socket.split();
     let (chunks, taken) = mpsc::channel(QUEUE_LEN);
     let receiving = async {
         while let Some(Ok(message)) = stream.next().await {
             match message {
                 Message::Text(_) | Message::Binary(_) => {
-                    // A call that has ended accepts no more messages, and then its response ends, too.
+                    // A call that has ended accepts no more messages, and then its response ends,
+                    // too.
                     let _ = chunks.send(message.into_data()).await;
                 }
                 Message::Close(_) => return,
@@ -94,7 +108,8 @@ async fn serve_connection(server: Arc<Server>, route: &'static Route, headers: &
         }
     };
     let responding = async {
-        let mut body = call(server.clone(), route, headers, Chunks::Messages(taken)).await.into_body();
+        let mut body =
+            call(server.clone(), route, headers, Chunks::Messages(taken)).await.into_body();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {
             let Ok(lines) = frame.unwrap_or_else(|never| match never {}).into_data() else { break };
             for line in text(&lines) {

@@ -11,13 +11,17 @@ use quorate_types::Bytes;
 use tonic::{Code, Status};
 
 fn txn(requests: Vec<Request>) -> pb::TxnRequest {
-    let success = requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
+    let success =
+        requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect();
     pb::TxnRequest { success, ..Default::default() }
 }
 
 fn check_refused<T>(response: Result<T, Status>, text: &str) {
     let status = response.map(drop).unwrap_err();
-    assert!(status.code() == Code::InvalidArgument && status.message().contains(text), "{status:?}");
+    assert!(
+        status.code() == Code::InvalidArgument && status.message().contains(text),
+        "{status:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -44,12 +48,19 @@ async fn large_requests_are_served_up_to_the_limit_of_the_node() {
         kv.txn(txn([vec![write.clone()], vec![read.clone(); 20]].concat())).await,
         "nothing was changed",
     );
-    let delete =
-        |end: &'static str| pb::DeleteRangeRequest { key: "k".into(), range_end: end.into(), prev_kv: true };
+    let delete = |end: &'static str| pb::DeleteRangeRequest {
+        key: "k".into(),
+        range_end: end.into(),
+        prev_kv: true,
+    };
     check_refused(kv.delete_range(delete("l")).await, "more than the 128 MiB");
     assert_eq!(kv.range(get("x")).await.unwrap().into_inner().count, 0);
     assert_eq!(kv.txn(txn(vec![write, read])).await.unwrap().into_inner().responses.len(), 2);
-    assert_eq!(kv.range(get("x")).await.unwrap().into_inner().kvs[0].version, 1, "it was applied once");
+    assert_eq!(
+        kv.range(get("x")).await.unwrap().into_inner().kvs[0].version,
+        1,
+        "it was applied once"
+    );
     assert_eq!(kv.delete_range(delete("k2")).await.unwrap().into_inner().prev_kvs.len(), 10);
     front.close().await;
     node.close().await;

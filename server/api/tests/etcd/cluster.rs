@@ -103,7 +103,10 @@ async fn a_session_goes_from_node_to_node() {
         token = written.metadata().get("quorate-session").unwrap().to_str().unwrap().to_owned();
         let request = in_session(get("a"), &token);
         let read = clients[(round + 1) % 3].range(request).await.unwrap().into_inner();
-        assert_eq!(read.kvs[0].version, round as i64, "a session reads its own write, on whatever node");
+        assert_eq!(
+            read.kvs[0].version, round as i64,
+            "a session reads its own write, on whatever node"
+        );
     }
     cluster.close().await;
 }
@@ -119,7 +122,10 @@ async fn the_leader_transfers_leadership_on_request() {
         client.move_leader(pb::MoveLeaderRequest { target_id }).await
     };
     let refused = send_request((leader + 2) % 3).await.unwrap_err();
-    assert_eq!((refused.code(), refused.message()), (Code::FailedPrecondition, "etcdserver: not leader"));
+    assert_eq!(
+        (refused.code(), refused.message()),
+        (Code::FailedPrecondition, "etcdserver: not leader")
+    );
     send_request(leader).await.unwrap();
     cluster.close().await;
 }
@@ -133,8 +139,10 @@ async fn a_learner_that_does_not_run_is_not_promoted_by_any_member() {
         let mut client = pb::cluster_client::ClusterClient::new(channel);
         if id.is_none() {
             let peer_ur_ls = vec!["http://127.0.0.1:1".to_owned()];
-            let added =
-                client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: true }).await.unwrap();
+            let added = client
+                .member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: true })
+                .await
+                .unwrap();
             id = added.into_inner().member.map(|member| member.id);
         }
         let mut request = Request::new(pb::MemberPromoteRequest { id: id.unwrap() });
@@ -183,8 +191,10 @@ async fn a_new_member_gets_its_keyspaces_from_the_catalog() {
     let mut client = pb::cluster_client::ClusterClient::new(cluster.channels().await.remove(0));
     let address = quorate_processes::free_address();
     let peer_ur_ls = vec![format!("http://{address}")];
-    let added = client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }).await.unwrap();
-    let listed = client.member_list(pb::MemberListRequest::default()).await.unwrap().into_inner().members;
+    let added =
+        client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: false }).await.unwrap();
+    let listed =
+        client.member_list(pb::MemberListRequest::default()).await.unwrap().into_inner().members;
     let new = Member::new(NodeId(added.into_inner().member.unwrap().id), "d", &address);
     let join = &listed.iter().find(|member| member.id != new.id.0).unwrap().peer_ur_ls[0];
     let node = start(&NodeConfig {
@@ -205,7 +215,10 @@ async fn a_new_member_gets_its_keyspaces_from_the_catalog() {
     let remove = |id: NodeId| pb::MemberRemoveRequest { id: id.0, ..Default::default() };
     let old = cluster.nodes[2].0.handle().node_id();
     let mut status = node.handle().find_keyspace("catalogue").await.unwrap().unwrap().status();
-    status.wait_for(|status| status.members.is_voter(new.id) && !status.members.is_joint()).await.unwrap();
+    status
+        .wait_for(|status| status.members.is_voter(new.id) && !status.members.is_joint())
+        .await
+        .unwrap();
     drop(status);
     client.member_remove(remove(old)).await.unwrap();
     cluster.nodes.push((node, front));
@@ -220,11 +233,19 @@ async fn a_client_address_is_no_peer_address() {
     let options = quorate_api::ServerOptions { advertise_client_urls, ..Default::default() };
     let front = super::serve_with(cluster.handles().remove(0), options).await;
     let mut client = pb::cluster_client::ClusterClient::new(front.channel().await);
-    while cluster.handles()[0].keyspace("default").unwrap().local_view().members().present.is_empty() {
+    while cluster.handles()[0]
+        .keyspace("default")
+        .unwrap()
+        .local_view()
+        .members()
+        .present
+        .is_empty()
+    {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
     let peer_ur_ls = vec!["http://10.9.0.2:2379".to_owned()];
-    let refused = client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: true }).await.unwrap_err();
+    let refused =
+        client.member_add(pb::MemberAddRequest { peer_ur_ls, is_learner: true }).await.unwrap_err();
     assert!(refused.message().contains("serves clients at http://10.9.0.2:2379"), "{refused}");
     front.close().await;
     cluster.close().await;

@@ -36,11 +36,13 @@ async fn a_browser_gets_a_page_and_a_stream_of_states() {
 
 #[tokio::test]
 async fn requests_of_the_console_are_no_load_but_their_refusals_count() {
-    let declared = "[[keyspace]]\nname = 'redis'\nlevel = 'linearizable'\ndata = 'redis'\nmaxmemory = '1mb'";
+    let declared =
+        "[[keyspace]]\nname = 'redis'\nlevel = 'linearizable'\ndata = 'redis'\nmaxmemory = '1mb'";
     let fixture = Fixture::with(declared).await;
     let address = fixture.front.address;
     let node = fixture.node.handle().clone();
-    let counts = || node.keyspaces().flat_map(|keyspace| keyspace.request_counts()).collect::<Vec<_>>();
+    let counts =
+        || node.keyspaces().flat_map(|keyspace| keyspace.request_counts()).collect::<Vec<_>>();
     let marker = "quorate-console: 1\r\n";
     let commands = "POST /v1/keyspaces/redis/commands";
     for (headers, expect) in [(marker, [0, 0]), ("", [2, 1])] {

@@ -46,7 +46,8 @@ async fn leaders_follow_one_another_and_are_observed() {
         (proclaimed(&response).as_str(), response.kv.as_ref().unwrap().create_revision),
         ("one", key.rev)
     );
-    let proclaim = |value: &'static str| ProclaimRequest { leader: Some(key.clone()), value: value.into() };
+    let proclaim =
+        |value: &'static str| ProclaimRequest { leader: Some(key.clone()), value: value.into() };
     elections.proclaim(proclaim("one more")).await.unwrap();
     assert_eq!(proclaimed(&news.message().await.unwrap().unwrap()), "one more");
     let mut other = client(&fixture).await;

@@ -38,7 +38,9 @@ async fn start(options: ServerOptions) -> (Quorate, Front) {
 
 type WatchSender = mpsc::Sender<pb::WatchRequest>;
 
-async fn watch(front: &Front) -> Result<(WatchSender, Streaming<pb::WatchResponse>), tonic::Status> {
+async fn watch(
+    front: &Front,
+) -> Result<(WatchSender, Streaming<pb::WatchResponse>), tonic::Status> {
     let mut client = WatchClient::new(front.channel().await);
     open(&mut client).await
 }
@@ -64,7 +66,8 @@ async fn a_greedy_client_starves_nobody() {
         start(ServerOptions { read_budget_len_bytes: 1 << 10, ..ServerOptions::default() }).await;
     let mut small = KvClient::new(front.channel().await);
     for n in 0..KEYS {
-        let value = pb::PutRequest { key: format!("k{n}").into(), value: "v".into(), ..Default::default() };
+        let value =
+            pb::PutRequest { key: format!("k{n}").into(), value: "v".into(), ..Default::default() };
         small.put(value).await.unwrap();
     }
     small.put(put("small", "0")).await.unwrap();
@@ -101,7 +104,8 @@ async fn a_greedy_client_starves_nobody() {
     small_sender.send(create("small")).await.unwrap();
     assert!(events.message().await.unwrap().unwrap().created);
     for _ in 0..SMALL_ROUNDS {
-        let written = small.put(put("small", "1")).await.unwrap().into_inner().header.unwrap().revision;
+        let written =
+            small.put(put("small", "1")).await.unwrap().into_inner().header.unwrap().revision;
         let read = small.range(get("small")).await.unwrap().into_inner();
         assert_eq!(read.kvs[0].mod_revision, written);
         let responses = events.message().await.unwrap().unwrap();
@@ -123,7 +127,8 @@ async fn a_greedy_client_starves_nobody() {
 async fn writes_are_taken_in_turns() {
     // Memory for two small writes at a time.
     let write_budget_len_bytes = 3 * WRITE_OVERHEAD_LEN_BYTES;
-    let (node, front) = start(ServerOptions { write_budget_len_bytes, ..ServerOptions::default() }).await;
+    let (node, front) =
+        start(ServerOptions { write_budget_len_bytes, ..ServerOptions::default() }).await;
     let greedy = KvClient::new(front.channel().await);
     let mut small = KvClient::new(front.channel().await);
     small.put(put("small", "0")).await.unwrap();
@@ -152,7 +157,8 @@ async fn writes_are_taken_in_turns() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_one_client_may_have_is_bounded() {
-    let options = ServerOptions { client_streams_max: 1, client_watchers_max: 2, ..ServerOptions::default() };
+    let options =
+        ServerOptions { client_streams_max: 1, client_watchers_max: 2, ..ServerOptions::default() };
     let (node, front) = start(options).await;
     let mut client = WatchClient::new(front.channel().await);
     let (sender, mut responses) = open(&mut client).await.unwrap();
@@ -195,7 +201,8 @@ async fn unread(channel: &Channel, key: &'static str) -> Streaming<pb::RangeResp
 async fn unread_responses_take_their_clients_share_and_no_more() {
     // A client's share is less than two responses.
     let (node, front) =
-        start(ServerOptions { response_budget_len_bytes: 4 << 20, ..ServerOptions::default() }).await;
+        start(ServerOptions { response_budget_len_bytes: 4 << 20, ..ServerOptions::default() })
+            .await;
     let mut small = KvClient::new(front.channel().await);
     let value = vec![b'v'; 1 << 20].into();
     small.put(pb::PutRequest { key: "large".into(), value, ..Default::default() }).await.unwrap();
@@ -221,7 +228,8 @@ async fn unread_responses_take_their_clients_share_and_no_more() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_that_is_not_read_ends_and_can_be_resumed() {
     let watch_read_timeout = Duration::from_millis(50);
-    let (node, front) = start(ServerOptions { watch_read_timeout, ..ServerOptions::default() }).await;
+    let (node, front) =
+        start(ServerOptions { watch_read_timeout, ..ServerOptions::default() }).await;
     let address = Channel::from_shared(format!("http://{}", front.address)).unwrap();
     let channel = address.initial_stream_window_size(1 << 16).connect().await.unwrap();
     let (_sender, mut responses) = {
@@ -256,10 +264,10 @@ async fn a_watch_that_is_not_read_ends_and_can_be_resumed() {
 async fn clients_that_send_slowly_do_not_make_a_node_look_broken() {
     // Memory for one request.
     let (node, front) =
-        start(ServerOptions { response_budget_len_bytes: 1 << 10, ..ServerOptions::default() }).await;
+        start(ServerOptions { response_budget_len_bytes: 1 << 10, ..ServerOptions::default() })
+            .await;
     let mut slow = TcpStream::connect(front.address).await.unwrap();
-    let head =
-        "PUT /v1/limits/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
+    let head = "PUT /v1/limits/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9\r\nExpect: 100-continue\r\n\r\n";
     slow.write_all(head.as_bytes()).await.unwrap();
     let mut responses = [0; 12];
     slow.read_exact(&mut responses).await.unwrap();

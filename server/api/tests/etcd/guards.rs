@@ -22,7 +22,8 @@ async fn a_holder_that_has_lost_its_lock_cannot_write() {
     old.put("books", "7").await.unwrap();
     let waiting = tokio::spawn(async move { second.lock("stock", TTL).await });
     // The key of the first holder is the oldest one in the queue, and names its lease.
-    let queue = RangeRequest { key: "stock/".into(), range_end: "stock0".into(), ..Default::default() };
+    let queue =
+        RangeRequest { key: "stock/".into(), range_end: "stock0".into(), ..Default::default() };
     let lease = loop {
         let keys = first.range(queue.clone()).await.unwrap().kvs;
         if keys.len() == 2 {
@@ -59,7 +60,9 @@ async fn a_client_waits_quietly_for_a_holder_that_is_older_than_the_history() {
     let waiting = tokio::spawn(async move { second.lock("stock", ttl).await });
     let watches = async || {
         let (_, page) = http_get(fixture.front.address, "/metrics").await;
-        let is_it = |line: &&str| line.starts_with("grpc_server_started_total") && line.contains("\"Watch\"");
+        let is_it = |line: &&str| {
+            line.starts_with("grpc_server_started_total") && line.contains("\"Watch\"")
+        };
         page.lines().find(is_it).map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
     };
     while watches().await == 0 {}

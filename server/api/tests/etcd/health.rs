@@ -13,7 +13,11 @@ use serde::de::DeserializeOwned;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-async fn until<T: DeserializeOwned>(address: SocketAddr, path: &str, is_due: impl Fn(&T) -> bool) -> T {
+async fn until<T: DeserializeOwned>(
+    address: SocketAddr,
+    path: &str,
+    is_due: impl Fn(&T) -> bool,
+) -> T {
     loop {
         let page = serde_json::from_str(&http_get(address, path).await.1).unwrap();
         if is_due(&page) {
@@ -29,7 +33,8 @@ async fn one_node_knows_the_status_of_all_and_who_has_shut_down() {
     let mut cluster = Cluster::start().await;
     cluster.leader().await;
     let address = cluster.nodes[0].1.address;
-    let all: Vec<NodeStatus> = until(address, "/v1/statuses", |all: &Vec<NodeStatus>| all.len() == 3).await;
+    let all: Vec<NodeStatus> =
+        until(address, "/v1/statuses", |all: &Vec<NodeStatus>| all.len() == 3).await;
     assert_eq!(all[0].name, "a");
     let tolerates = |nodes| {
         move |health: &Health| {
@@ -40,7 +45,9 @@ async fn one_node_knows_the_status_of_all_and_who_has_shut_down() {
     let (node, front) = cluster.nodes.pop().unwrap();
     front.close().await;
     node.shut_down().await;
-    let health = until(address, "/v1/health", |health: &Health| health.nodes[2].state != NodeState::Up).await;
+    let health =
+        until(address, "/v1/health", |health: &Health| health.nodes[2].state != NodeState::Up)
+            .await;
     assert_eq!(health.nodes[2].state, NodeState::Restarting);
     until(address, "/v1/health", tolerates(0)).await;
     cluster.close().await;
@@ -72,7 +79,8 @@ async fn keys_are_sampled() {
     // The first request is always a sample.
     kv.put(put("often", "1")).await.unwrap();
     let busiest = |status: &NodeStatus| status.keyspaces[0].busiest_key.clone();
-    let status = until(fixture.front.address, "/v1/status", |status| busiest(status).is_some()).await;
+    let status =
+        until(fixture.front.address, "/v1/status", |status| busiest(status).is_some()).await;
     assert_eq!(busiest(&status).unwrap().key.as_deref(), Some("often"));
     fixture.close().await;
 }
@@ -85,7 +93,10 @@ async fn a_pause_of_redis_clients_is_a_finding() {
         |health: &Health| health.findings.iter().any(|finding| finding.kind == Kind::ClientsPaused);
     node.handle().pubsub().set_pause(Pause { left_ms: 3_600_000, only_writes: true }).await;
     let health = until(front.address, "/v1/health", is_paused).await;
-    assert!(health.summary.starts_with("CLIENT PAUSE holds back Redis writes on embedded"), "{health:?}");
+    assert!(
+        health.summary.starts_with("CLIENT PAUSE holds back Redis writes on embedded"),
+        "{health:?}"
+    );
     node.handle().pubsub().set_pause(Pause::default()).await;
     until(front.address, "/v1/health", |health| !is_paused(health)).await;
     front.close().await;
@@ -102,15 +113,19 @@ async fn a_node_that_waits_for_access_control_shows_only_its_status_and_only_to_
     let default = handle.keyspace("default").unwrap();
     let root = InitialRoot::new("first", 4).unwrap();
     default.status().wait_for(|status| status.leader.is_none()).await.unwrap();
-    let front =
-        serve_with(handle, ServerOptions { barrier: Some(root.barrier()), ..ServerOptions::default() }).await;
+    let front = serve_with(
+        handle,
+        ServerOptions { barrier: Some(root.barrier()), ..ServerOptions::default() },
+    )
+    .await;
     let enabling = tokio::spawn(root.enable_access_control(default));
     // `root:first` and `root:other`.
     let [first, other] = ["cm9vdDpmaXJzdA==", "cm9vdDpvdGhlcg=="]
         .map(|credentials| format!("authorization: Basic {credentials}\r\n"));
     let get = async |line, header| crate::json_api::send(front.address, line, header, "").await;
-    let status =
-        async || serde_json::from_str::<NodeStatus>(&get("GET /v1/status", &first).await.body).unwrap();
+    let status = async || {
+        serde_json::from_str::<NodeStatus>(&get("GET /v1/status", &first).await.body).unwrap()
+    };
     let observed = async {
         let observed_ms = status().await.uptime_ms + 1500;
         while status().await.uptime_ms < observed_ms {

@@ -26,7 +26,8 @@ impl TestResponse {
 
     /// The body without what differs from run to run.
     pub(super) fn json(&self) -> Value {
-        let mut value = serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("no JSON: {}", self.body));
+        let mut value =
+            serde_json::from_str(&self.body).unwrap_or_else(|_| panic!("no JSON: {}", self.body));
         mask(&mut value);
         value
     }
@@ -56,7 +57,12 @@ pub(super) async fn open(address: SocketAddr, line: &str, headers: &str, body: &
     socket
 }
 
-pub(super) async fn send(address: SocketAddr, line: &str, headers: &str, body: &str) -> TestResponse {
+pub(super) async fn send(
+    address: SocketAddr,
+    line: &str,
+    headers: &str,
+    body: &str,
+) -> TestResponse {
     let mut text = String::new();
     open(address, line, headers, body).await.read_to_string(&mut text).await.unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
@@ -89,7 +95,8 @@ fn at(revision: u64) -> Value {
 #[tokio::test]
 async fn keys_and_leases() {
     let fixture = Fixture::start().await;
-    let check = async |path: &str, body: &str, expect| check(&fixture, path, body, 200, expect).await;
+    let check =
+        async |path: &str, body: &str, expect| check(&fixture, path, body, 200, expect).await;
     check("/v3/kv/put", r#"{"key":"YQ==","value":"MQ=="}"#, json!({ "header": at(2) })).await;
     let pair = json!({
         "key": "YQ==", "create_revision": "2", "mod_revision": "2", "version": "1", "value": "MQ==",
@@ -116,12 +123,21 @@ async fn keys_and_leases() {
     let delete = r#"{"key":"AA==","range_end":"AA=="}"#;
     check("/v3/kv/deleterange", delete, json!({ "header": at(5), "deleted": "2" })).await;
     check("/v3/kv/compaction", r#"{"revision":"3"}"#, json!({ "header": at(5) })).await;
-    check("/v3/lease/grant", r#"{"TTL":100,"ID":"7"}"#, json!({ "header": at(5), "ID": "7", "TTL": "100" }))
-        .await;
+    check(
+        "/v3/lease/grant",
+        r#"{"TTL":100,"ID":"7"}"#,
+        json!({ "header": at(5), "ID": "7", "TTL": "100" }),
+    )
+    .await;
     let leases = json!({ "header": at(5), "leases": [{ "ID": "7" }] });
     check("/v3/lease/leases", "", leases.clone()).await;
     check("/v3/kv/lease/leases", "{}", leases).await;
-    check("/v3/lease/timetolive", r#"{"ID":8}"#, json!({ "header": at(5), "ID": "8", "TTL": "-1" })).await;
+    check(
+        "/v3/lease/timetolive",
+        r#"{"ID":8}"#,
+        json!({ "header": at(5), "ID": "8", "TTL": "-1" }),
+    )
+    .await;
     check("/v3/lease/revoke", r#"{"ID":7}"#, json!({ "header": at(5) })).await;
     fixture.close().await;
 }
@@ -129,10 +145,20 @@ async fn keys_and_leases() {
 #[tokio::test]
 async fn locks_elections_and_operators() {
     let fixture = Fixture::start().await;
-    let check = async |path: &str, body: &str, expect| check(&fixture, path, body, 200, expect).await;
-    check("/v3/lease/grant", r#"{"TTL":100,"ID":7}"#, json!({ "header": at(1), "ID": "7", "TTL": "100" }))
-        .await;
-    check("/v3/lock/lock", r#"{"name":"bA==","lease":7}"#, json!({ "header": at(2), "key": "bC83" })).await;
+    let check =
+        async |path: &str, body: &str, expect| check(&fixture, path, body, 200, expect).await;
+    check(
+        "/v3/lease/grant",
+        r#"{"TTL":100,"ID":7}"#,
+        json!({ "header": at(1), "ID": "7", "TTL": "100" }),
+    )
+    .await;
+    check(
+        "/v3/lock/lock",
+        r#"{"name":"bA==","lease":7}"#,
+        json!({ "header": at(2), "key": "bC83" }),
+    )
+    .await;
     check("/v3/lock/unlock", r#"{"key":"bC83"}"#, json!({ "header": at(3) })).await;
     let leader = json!({ "name": "ZQ==", "key": "ZS83", "rev": "4", "lease": "7" });
     let campaign = r#"{"name":"ZQ==","lease":"7","value":"eA=="}"#;
@@ -140,13 +166,15 @@ async fn locks_elections_and_operators() {
     let pair = json!({
         "key": "ZS83", "create_revision": "4", "mod_revision": "4", "version": "1", "value": "eA==", "lease": "7",
     });
-    check("/v3/election/leader", r#"{"name":"ZQ=="}"#, json!({ "header": at(4), "kv": pair })).await;
+    check("/v3/election/leader", r#"{"name":"ZQ=="}"#, json!({ "header": at(4), "kv": pair }))
+        .await;
     let proclaim = json!({ "leader": leader, "value": "eQ==" }).to_string();
     check("/v3/election/proclaim", &proclaim, json!({ "header": at(5) })).await;
     let resign = json!({ "leader": leader }).to_string();
     check("/v3/election/resign", &resign, json!({ "header": at(6) })).await;
     check("/v3/auth/status", "{}", json!({ "header": at(6), "authRevision": "1" })).await;
-    let members = post(&fixture, "/v3/cluster/member/list", r#"{"linearizable":true}"#).await.json();
+    let members =
+        post(&fixture, "/v3/cluster/member/list", r#"{"linearizable":true}"#).await.json();
     let id = fixture.node.handle().node_id().0.to_string();
     assert_eq!(members["members"][0]["ID"], id);
     let status = post(&fixture, "/v3/maintenance/status", "").await.json();
@@ -175,7 +203,12 @@ async fn failures_have_a_status_a_code_and_a_text() {
             500,
             failed(2, "etcdserver: requested lease not found"),
         ),
-        ("auth/authenticate", r#"{"name":"a"}"#, 400, failed(9, "etcdserver: authentication is not enabled")),
+        (
+            "auth/authenticate",
+            r#"{"name":"a"}"#,
+            400,
+            failed(9, "etcdserver: authentication is not enabled"),
+        ),
         ("kv/get", "{}", 404, failed(5, "Not Found")),
     ];
     for (path, body, status, expect) in table {
@@ -238,7 +271,10 @@ async fn streams_come_line_by_line() {
     assert_eq!(watch.json().await, Some(put));
     post(&fixture, "/v3/kv/deleterange", r#"{"key":"YWI="}"#).await;
     let gone = json!({ "type": "DELETE", "kv": { "key": "YWI=", "mod_revision": "3" } });
-    assert_eq!(watch.json().await, Some(json!({ "result": { "header": at(3), "events": [gone] } })));
+    assert_eq!(
+        watch.json().await,
+        Some(json!({ "result": { "header": at(3), "events": [gone] } }))
+    );
     post(&fixture, "/v3/lease/grant", r#"{"ID":7,"TTL":100}"#).await;
     let mut renewals = Lines::open(&fixture, "/v3/lease/keepalive", r#"{"ID":7}{"ID":"8"}"#).await;
     let renewed = json!({ "result": { "header": at(3), "ID": "7", "TTL": "100" } });
@@ -278,7 +314,8 @@ impl Lines {
 async fn pages_from_elsewhere_are_kept_out_if_that_is_wanted() {
     let fixture = Fixture::start().await;
     let headers = "Origin: http://a.example\r\nAccess-Control-Request-Method: POST\r\n";
-    let refused = send(fixture.front.address, "POST /v3/kv/put", headers, r#"{"key":"YQ=="}"#).await;
+    let refused =
+        send(fixture.front.address, "POST /v3/kv/put", headers, r#"{"key":"YQ=="}"#).await;
     assert_eq!(refused.status, 403);
     let options = ServerOptions { cors: Some(vec!["*".to_owned()]), ..ServerOptions::default() };
     let open = serve_with(fixture.node.handle().clone(), options).await;
@@ -300,7 +337,11 @@ async fn pages_from_elsewhere_are_kept_out_if_that_is_wanted() {
     let refused = send(front.address, "OPTIONS /v3/kv/put", headers, "").await;
     assert!(!refused.head.contains("access-control"), "{}", refused.head);
     let listed = send(front.address, "GET /version", "Origin: http://b.example\r\n", "").await;
-    assert!(listed.head.contains("access-control-allow-origin: http://b.example"), "{}", listed.head);
+    assert!(
+        listed.head.contains("access-control-allow-origin: http://b.example"),
+        "{}",
+        listed.head
+    );
     let mut socket = TcpStream::connect(front.address).await.unwrap();
     socket.write_all(b"GET /version HTTP/1.0\r\nHost: c.example\r\n\r\n").await.unwrap();
     let mut text = String::new();

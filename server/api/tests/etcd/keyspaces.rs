@@ -70,8 +70,13 @@ async fn invalid_paths_and_options_are_refused() {
 async fn commands_can_be_binary_and_conditional_in_any_database() {
     let fixture = Fixture::with(KEYSPACES).await;
     let check = async |path: &str, body: &str, status: u16, expect: &str| {
-        let response = send(fixture.front.address, &format!("POST /v1/keyspaces/{path}"), "", body).await;
-        assert!(response.status == status && response.body.contains(expect), "{body}: {}", response.body);
+        let response =
+            send(fixture.front.address, &format!("POST /v1/keyspaces/{path}"), "", body).await;
+        assert!(
+            response.status == status && response.body.contains(expect),
+            "{body}: {}",
+            response.body
+        );
     };
     let last = "redis/commands?database=15";
     let key = r#"{"base64":"/w=="}"#;
@@ -90,7 +95,10 @@ async fn commands_can_be_binary_and_conditional_in_any_database() {
     check("my-carts/commands", &set_if("null"), 400, "linearizable keyspace").await;
     check("redis/commands?database=2", r#"["DBSIZE"]"#, 404, "has no database").await;
     let listed = send(fixture.front.address, "GET /v1/keyspaces", "", "").await.body;
-    assert!(listed.contains(r#""databases":[0,1,3,"#) && listed.contains(r#""databases":[2]"#), "{listed}");
+    assert!(
+        listed.contains(r#""databases":[0,1,3,"#) && listed.contains(r#""databases":[2]"#),
+        "{listed}"
+    );
     fixture.close().await;
 }
 
@@ -109,7 +117,8 @@ async fn of_concurrent_conditional_writes_one_succeeds() {
 async fn commands_run_over_http() {
     let fixture = Fixture::with(KEYSPACES).await;
     let check = async |body: &str, status: u16, expect: &str| {
-        let response = send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
+        let response =
+            send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
         assert_eq!((response.status, response.body.trim()), (status, expect), "{body}");
     };
     check(r#"["SET", "a", 1]"#, 200, r#"{"result":"OK"}"#).await;
@@ -121,8 +130,13 @@ async fn commands_run_over_http() {
     check("[[]]", 200, r#"[{"error":"a command needs a name"}]"#).await;
     check("[]", 200, "[]").await;
     let refused = async |body: &str, status: u16, code: &str, detail: &str| {
-        let response = send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
-        assert!(response.head.contains("content-type: application/problem+json"), "{}", response.head);
+        let response =
+            send(fixture.front.address, "POST /v1/keyspaces/my-carts/commands", "", body).await;
+        assert!(
+            response.head.contains("content-type: application/problem+json"),
+            "{}",
+            response.head
+        );
         let error = response.json();
         assert_eq!(
             (response.status, &error["code"], &error["detail"]),
@@ -131,7 +145,8 @@ async fn commands_run_over_http() {
     };
     let wrong_type = "WRONGTYPE Operation against a key holding the wrong kind of value";
     refused(r#"["HGET", "a", "b"]"#, 409, "wrong_type", wrong_type).await;
-    let malformed = r#"send a command as a JSON array, such as ["GET", "key"], or an array of commands"#;
+    let malformed =
+        r#"send a command as a JSON array, such as ["GET", "key"], or an array of commands"#;
     refused("GET a", 400, "invalid_request", malformed).await;
     fixture.close().await;
 }
@@ -141,9 +156,13 @@ async fn concurrent_values_stay_until_a_client_has_seen_them() {
     let fixture = Fixture::with(KEYSPACES).await;
     let path = "/v1/keyspaces/my-carts/siblings/list";
     let send_request = async |method: &str, context: &str, body: &str, status: u16| {
-        let header =
-            if context.is_empty() { String::new() } else { format!("quorate-context: {context}\r\n") };
-        let response = send(fixture.front.address, &format!("{method} {path}"), &header, body).await;
+        let header = if context.is_empty() {
+            String::new()
+        } else {
+            format!("quorate-context: {context}\r\n")
+        };
+        let response =
+            send(fixture.front.address, &format!("{method} {path}"), &header, body).await;
         assert_eq!(response.status, status, "{method}: {}", response.body);
         let json = response.json();
         let values = json["siblings"].as_array().cloned().unwrap_or_default();
@@ -184,7 +203,8 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     let fixture = Fixture::with(KEYSPACES).await;
     let http = async |line: &str, token: &str| {
         let response =
-            send(fixture.front.address, line, &format!("quorate-session: {token}\r\n"), "apples").await;
+            send(fixture.front.address, line, &format!("quorate-session: {token}\r\n"), "apples")
+                .await;
         assert_eq!(response.status, 200, "{line}: {}", response.body);
         (response.session().to_owned(), response.body)
     };
@@ -195,7 +215,11 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     // The only entry is between the cluster with the count, and the checksum.
     let entry = &first[first.iter().position(|byte| *byte < 0x80).unwrap() + 2..first.len() - 4];
     let has_default = |token: &str| {
-        BASE64_URL_SAFE_NO_PAD.decode(token).unwrap().windows(entry.len()).any(|other| other == entry)
+        BASE64_URL_SAFE_NO_PAD
+            .decode(token)
+            .unwrap()
+            .windows(entry.len())
+            .any(|other| other == entry)
     };
     let (token, _) = http("PUT /v1/keyspaces/my-carts/keys/a", &token).await;
     assert!(has_default(&token));
@@ -221,7 +245,8 @@ async fn a_session_goes_from_http_to_the_redis_protocol_and_back() {
     second.resume(&token).unwrap();
     let read = second.execute(send_request("GET a", 2)).await.unwrap();
     assert_eq!(read, Response::Replies(vec![Reply::text("pears")]));
-    let (_, body) = http("GET /v1/keyspaces/my-carts/keys/a", std::str::from_utf8(&token).unwrap()).await;
+    let (_, body) =
+        http("GET /v1/keyspaces/my-carts/keys/a", std::str::from_utf8(&token).unwrap()).await;
     assert!(body.contains("pears"), "{body}");
     fixture.close().await;
 }

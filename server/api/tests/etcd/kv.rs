@@ -34,7 +34,10 @@ async fn put_get_delete() {
     assert_eq!(kv.range(past).await.unwrap().into_inner().kvs[0].value, "1");
     let delete = pb::DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
     let response = kv.delete_range(delete).await.unwrap().into_inner();
-    assert_eq!((response.deleted, response.prev_kvs.len(), response.header.unwrap().revision), (1, 1, 4));
+    assert_eq!(
+        (response.deleted, response.prev_kvs.len(), response.header.unwrap().revision),
+        (1, 1, 4)
+    );
     assert!(kv.range(get("a")).await.unwrap().into_inner().kvs.is_empty());
     fixture.close().await;
 }
@@ -54,18 +57,31 @@ async fn refusals() {
     check(kv.put(leased).await, Code::NotFound, "etcdserver: requested lease not found");
     let kept = pb::PutRequest { ignore_value: true, ..put("a", "") };
     check(kv.put(kept).await, Code::InvalidArgument, "etcdserver: key not found");
-    let empty = pb::TxnRequest { success: vec![pb::RequestOp { request: None }], ..Default::default() };
+    let empty =
+        pb::TxnRequest { success: vec![pb::RequestOp { request: None }], ..Default::default() };
     check(kv.txn(empty).await, Code::InvalidArgument, "etcdserver: key not found");
-    let twice =
-        vec![operation(Request::RequestPut(put("a", "1"))), operation(Request::RequestPut(put("a", "2")))];
+    let twice = vec![
+        operation(Request::RequestPut(put("a", "1"))),
+        operation(Request::RequestPut(put("a", "2"))),
+    ];
     let twice = pb::TxnRequest { success: twice, ..Default::default() };
-    check(kv.txn(twice).await, Code::InvalidArgument, "etcdserver: duplicate key given in txn request");
+    check(
+        kv.txn(twice).await,
+        Code::InvalidArgument,
+        "etcdserver: duplicate key given in txn request",
+    );
     let many = vec![operation(Request::RequestRange(get("a"))); 129];
     let many = pb::TxnRequest { success: many, ..Default::default() };
-    check(kv.txn(many).await, Code::InvalidArgument, "etcdserver: too many operations in txn request");
-    let large = pb::PutRequest { key: "a".into(), value: vec![0; 1_572_864].into(), ..Default::default() };
+    check(
+        kv.txn(many).await,
+        Code::InvalidArgument,
+        "etcdserver: too many operations in txn request",
+    );
+    let large =
+        pb::PutRequest { key: "a".into(), value: vec![0; 1_572_864].into(), ..Default::default() };
     check(kv.put(large).await, Code::InvalidArgument, "etcdserver: request is too large");
-    let larger = pb::PutRequest { key: "a".into(), value: vec![0; 3 << 20].into(), ..Default::default() };
+    let larger =
+        pb::PutRequest { key: "a".into(), value: vec![0; 3 << 20].into(), ..Default::default() };
     assert_eq!(kv.put(larger).await.unwrap_err().code(), Code::ResourceExhausted);
     fixture.close().await;
 }
@@ -81,8 +97,10 @@ async fn transactions() {
         target_union: Some(TargetUnion::Version(0)),
         ..Default::default()
     };
-    let nested =
-        pb::TxnRequest { success: vec![operation(Request::RequestPut(put("b", "1")))], ..Default::default() };
+    let nested = pb::TxnRequest {
+        success: vec![operation(Request::RequestPut(put("b", "1")))],
+        ..Default::default()
+    };
     let create = pb::TxnRequest {
         compare: vec![is_new],
         success: vec![
@@ -95,12 +113,15 @@ async fn transactions() {
     let reply = kv.txn(create.clone()).await.unwrap().into_inner();
     assert!(reply.succeeded);
     assert_eq!(reply.header.unwrap().revision, 2);
-    let headers: Vec<_> = reply.responses.iter().map(|response| header(response).unwrap()).collect();
+    let headers: Vec<_> =
+        reply.responses.iter().map(|response| header(response).unwrap()).collect();
     assert_eq!(headers.iter().map(|header| header.revision).collect::<Vec<_>>(), [1, 2, 0]);
     assert!(headers.iter().all(|header| header.member_id == 0 && header.raft_term == 0));
     let reply = kv.txn(create).await.unwrap().into_inner();
     assert!(!reply.succeeded);
-    let Some(Response::ResponseRange(range)) = &reply.responses[0].response else { panic!("{reply:?}") };
+    let Some(Response::ResponseRange(range)) = &reply.responses[0].response else {
+        panic!("{reply:?}")
+    };
     assert_eq!((range.kvs.len(), reply.header.unwrap().revision), (1, 2));
     let reads = vec![operation(Request::RequestRange(all()))];
     let read = pb::TxnRequest { success: reads, ..Default::default() };

@@ -39,7 +39,8 @@ async fn request(address: SocketAddr, line: &str, body: &str) -> (u16, Value) {
     let response = send(address, line, "", body).await;
     (
         response.status,
-        serde_json::from_str(&response.body).unwrap_or_else(|_| panic!("{line}: {}", response.body)),
+        serde_json::from_str(&response.body)
+            .unwrap_or_else(|_| panic!("{line}: {}", response.body)),
     )
 }
 
@@ -47,7 +48,11 @@ async fn request(address: SocketAddr, line: &str, body: &str) -> (u16, Value) {
 async fn a_leaderboard_is_kept_by_http() {
     let fixture = Fixture::with(KEYSPACES).await;
     let check = async |line: &str, body: &str, status: u16, expect: Value| {
-        assert_eq!(request(fixture.front.address, line, body).await, (status, expect), "{line} {body}");
+        assert_eq!(
+            request(fixture.front.address, line, body).await,
+            (status, expect),
+            "{line} {body}"
+        );
     };
     let refused = async |line: &str, status: u16, code: &str, detail: &str| {
         let (found, error) = request(fixture.front.address, line, "").await;
@@ -59,8 +64,13 @@ async fn a_leaderboard_is_kept_by_http() {
     };
     let missing = "no such leaderboard: create it with LB.CREATE";
     refused("GET /v1/leaderboards/game/top", 404, "leaderboard_not_found", missing).await;
-    check("PUT /v1/leaderboards/game", r#"{"merge": "max", "season": "week"}"#, 200, json!({"ok": true}))
-        .await;
+    check(
+        "PUT /v1/leaderboards/game",
+        r#"{"merge": "max", "season": "week"}"#,
+        200,
+        json!({"ok": true}),
+    )
+    .await;
     check(
         "POST /v1/leaderboards/game/scores",
         r#"{"ann": 5, "bob": 7.5}"#,
@@ -75,16 +85,27 @@ async fn a_leaderboard_is_kept_by_http() {
     check("GET /v1/leaderboards/game/players/ann/around", "", 200, json!([bob, ann])).await;
     let rank = json!({"rank": 1, "score": 7.5, "players": 2, "behind_percent": 50});
     check("GET /v1/leaderboards/game/players/bob", "", 200, rank).await;
-    refused("GET /v1/leaderboards/game/players/eve", 404, "player_not_found", "no such player").await;
-    refused("GET /v1/leaderboards/game/players/bob?season=-1", 404, "player_not_found", "no such player")
+    refused("GET /v1/leaderboards/game/players/eve", 404, "player_not_found", "no such player")
         .await;
+    refused(
+        "GET /v1/leaderboards/game/players/bob?season=-1",
+        404,
+        "player_not_found",
+        "no such player",
+    )
+    .await;
     let estimate = json!({"rank": 2, "error": 0, "players": 2, "age_ms": 0});
     check("GET /v1/leaderboards/game/estimate?score=6", "", 200, estimate).await;
     check("DELETE /v1/leaderboards/game/players/bob", "", 200, json!({"removed": 1})).await;
     let (status, info) = request(fixture.front.address, "GET /v1/leaderboards/game", "").await;
     assert_eq!((status, &info["players"], &info["merge"]), (200, &json!(1), &json!("max")));
-    refused("GET /v1/leaderboards/game?database=99", 400, "invalid_request", "this database does not exist")
-        .await;
+    refused(
+        "GET /v1/leaderboards/game?database=99",
+        400,
+        "invalid_request",
+        "this database does not exist",
+    )
+    .await;
     refused(
         "POST /v1/leaderboards/game",
         405,
@@ -105,7 +126,8 @@ async fn scores_that_arrive_twice_count_once() {
             send(fixture.front.address, "POST /v1/leaderboards/points/scores", &header, body).await;
         (response.status, response.json())
     };
-    let created = request(fixture.front.address, "PUT /v1/leaderboards/points", r#"{"merge": "sum"}"#).await;
+    let created =
+        request(fixture.front.address, "PUT /v1/leaderboards/points", r#"{"merge": "sum"}"#).await;
     assert_eq!(created.0, 200);
     for _ in 0..2 {
         assert_eq!(add("\"e1\"", r#"{"ann": 5}"#).await, (200, json!({"ann": 5})));
@@ -123,8 +145,12 @@ async fn a_full_node_refuses_scores_but_serves_reads() {
     let full = serve_with(fixture.node.handle().clone(), options).await;
     let (status, _) = request(fixture.front.address, "PUT /v1/leaderboards/game", "{}").await;
     assert_eq!(status, 200);
-    let (status, why) = request(full.address, "POST /v1/leaderboards/game/scores", r#"{"ann": 5}"#).await;
-    assert!(status == 507 && why["detail"].as_str().is_some_and(|why| why.starts_with("OOM")), "{why}");
+    let (status, why) =
+        request(full.address, "POST /v1/leaderboards/game/scores", r#"{"ann": 5}"#).await;
+    assert!(
+        status == 507 && why["detail"].as_str().is_some_and(|why| why.starts_with("OOM")),
+        "{why}"
+    );
     let top = request(full.address, "GET /v1/leaderboards/game/top", "").await;
     assert_eq!(top, (200, json!([])));
     fixture.close().await;
@@ -133,11 +159,18 @@ async fn a_full_node_refuses_scores_but_serves_reads() {
 #[tokio::test]
 async fn our_client_keeps_a_leaderboard() {
     let fixture = Fixture::with(KEYSPACES).await;
-    let client = quorate_client::Client::connect(Config::new([fixture.front.address.to_string()])).unwrap();
+    let client =
+        quorate_client::Client::connect(Config::new([fixture.front.address.to_string()])).unwrap();
     let board = client.leaderboard("a/b c");
     assert!(matches!(board.rank("ann").await, Err(Error::Refused { .. })));
     let season = Some("day".to_owned());
-    let rules = Rules { merge: Merge::Sum, ties: Ties::Member, season, shards: Some(2), ..Rules::default() };
+    let rules = Rules {
+        merge: Merge::Sum,
+        ties: Ties::Member,
+        season,
+        shards: Some(2),
+        ..Rules::default()
+    };
     board.declare(&rules).await.unwrap();
     board.declare(&rules).await.unwrap();
     let scores = board.add([("ann", 5.0), ("b?b", 7.5), ("dan", 1.0)]).await.unwrap();
@@ -148,7 +181,10 @@ async fn our_client_keeps_a_leaderboard() {
     assert_eq!(board.rank("eve").await.unwrap(), None);
     let row = |rank, player: &str, score| Ranked { rank, player: player.to_owned(), score };
     assert_eq!(board.list(1, 2).await.unwrap(), [row(1, "ann", 8.0), row(2, "b?b", 7.5)]);
-    assert_eq!(board.around("dan", 1).await.unwrap(), Some(vec![row(2, "b?b", 7.5), row(3, "dan", 1.0)]));
+    assert_eq!(
+        board.around("dan", 1).await.unwrap(),
+        Some(vec![row(2, "b?b", 7.5), row(3, "dan", 1.0)])
+    );
     assert_eq!(board.estimate(7.9).await.unwrap().rank, 2);
     assert_eq!(board.clone().in_season(-1).list(1, 9).await.unwrap(), []);
     assert!(board.remove("dan").await.unwrap() && !board.remove("dan").await.unwrap());
@@ -162,7 +198,8 @@ async fn our_client_keeps_a_leaderboard() {
 #[tokio::test]
 async fn scores_that_come_one_by_one_are_given_together() {
     let fixture = Fixture::with(KEYSPACES).await;
-    let client = quorate_client::Client::connect(Config::new([fixture.front.address.to_string()])).unwrap();
+    let client =
+        quorate_client::Client::connect(Config::new([fixture.front.address.to_string()])).unwrap();
     for (merge, expect) in
         [(Merge::Last, 999.0), (Merge::Max, 999.0), (Merge::Min, 0.0), (Merge::Sum, 499_500.0)]
     {
@@ -175,7 +212,11 @@ async fn scores_that_come_one_by_one_are_given_together() {
         }
         scores.settle().await.unwrap();
         let standing = board.rank("ann").await.unwrap().unwrap();
-        assert_eq!((standing.score.to_bits(), standing.players), (f64::to_bits(expect), 1001), "{merge:?}");
+        assert_eq!(
+            (standing.score.to_bits(), standing.players),
+            (f64::to_bits(expect), 1001),
+            "{merge:?}"
+        );
         scores.give("bob", 7.0).await.unwrap();
         scores.finish().await.unwrap();
         assert!(board.rank("bob").await.unwrap().is_some());
@@ -188,7 +229,11 @@ async fn scores_that_come_one_by_one_are_given_together() {
     assert_eq!(scores.give("bob", f64::NAN).await, Err(NotTaken::NotFinite));
     let undelivered = scores.finish().await.unwrap_err();
     assert_eq!(undelivered.scores.into_iter().collect::<Vec<_>>(), [("ann".to_owned(), 1.0)]);
-    assert!(undelivered.error.to_string().contains("this database does not exist"), "{}", undelivered.error);
+    assert!(
+        undelivered.error.to_string().contains("this database does not exist"),
+        "{}",
+        undelivered.error
+    );
     fixture.close().await;
 }
 
@@ -205,8 +250,8 @@ async fn send_in(session: &mut RedisSession, database: u16, line: &str) -> Reply
     }
 }
 
-/// One leaderboard has one key, another one has two shards in an ordinary keyspace, and the third one is in several
-/// shards of a keyspace. All give the same replies.
+/// One leaderboard has one key, another one has two shards in an ordinary keyspace, and the third
+/// one is in several shards of a keyspace. All give the same replies.
 #[tokio::test]
 async fn a_leaderboard_with_shards_replies_like_others() {
     let fixture = Fixture::with(KEYSPACES).await;
@@ -219,12 +264,18 @@ async fn a_leaderboard_with_shards_replies_like_others() {
     });
     let mut rng = Rng::new(7);
     for merge in ["max", "min"] {
-        assert_eq!(send_request(&mut session, &format!("LB.CREATE one MERGE {merge}")).await, Reply::OK);
+        assert_eq!(
+            send_request(&mut session, &format!("LB.CREATE one MERGE {merge}")).await,
+            Reply::OK
+        );
         assert_eq!(
             send_in(&mut session, 1, &format!("LB.CREATE two MERGE {merge} SHARDS 2")).await,
             Reply::OK
         );
-        assert_eq!(send_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
+        assert_eq!(
+            send_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await,
+            Reply::OK
+        );
         let mut questions = Vec::new();
         for _ in 0..60 {
             let mut player = || format!("{} p{}", rng.below(50), rng.below(200));
@@ -238,9 +289,11 @@ async fn a_leaderboard_with_shards_replies_like_others() {
             questions.push(format!("LB.AROUND {{}} p{player} {}", 1 + player % 7));
             questions.push(format!("LB.AHEAD {{}} {player} p{player}"));
         }
-        questions.extend(["LB.TOP {} 1000", "LB.TOP {} 10 FROM 20", "LB.TOP {} 0"].map(str::to_owned));
         questions
-            .extend(["LB.REM {} p1 p2 p3 p4 nobody", "LB.ADD {} x p1", "LB.TOP {} 3"].map(str::to_owned));
+            .extend(["LB.TOP {} 1000", "LB.TOP {} 10 FROM 20", "LB.TOP {} 0"].map(str::to_owned));
+        questions.extend(
+            ["LB.REM {} p1 p2 p3 p4 nobody", "LB.ADD {} x p1", "LB.TOP {} 3"].map(str::to_owned),
+        );
         for question in questions {
             let one = send_request(&mut session, &question.replace("{}", "one")).await;
             for database in [1, 3] {
@@ -253,16 +306,23 @@ async fn a_leaderboard_with_shards_replies_like_others() {
             let one = send_request(&mut session, &format!("LB.ESTIMATE one {score}")).await;
             let Reply::Array(one) = one else { panic!("{one:?}") };
             for database in [1, 3] {
-                let two = send_in(&mut session, database, &format!("LB.ESTIMATE two {score}")).await;
+                let two =
+                    send_in(&mut session, database, &format!("LB.ESTIMATE two {score}")).await;
                 let Reply::Array(two) = two else { panic!("{two:?}") };
                 assert_eq!(one[..3], two[..3], "{merge} {score} in {database}");
             }
         }
-        assert_eq!(send_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await, Reply::OK);
+        assert_eq!(
+            send_in(&mut session, 3, &format!("LB.CREATE two MERGE {merge}")).await,
+            Reply::OK
+        );
         // This deletes only the rules.
         assert_eq!(send_in(&mut session, 3, "DEL two").await, Reply::Integer(1));
         let refused = send_in(&mut session, 3, "LB.CREATE two").await;
-        assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"create it again")), "{refused:?}");
+        assert!(
+            matches!(&refused, Reply::Error(text) if text.ends_with(b"create it again")),
+            "{refused:?}"
+        );
         assert_eq!(send_in(&mut session, 3, "LB.DROP two").await, Reply::Integer(1));
         assert_eq!(send_request(&mut session, "LB.DROP one").await, Reply::Integer(1));
         assert_eq!(send_in(&mut session, 1, "LB.DROP two").await, Reply::Integer(1));
@@ -281,7 +341,10 @@ async fn a_leaderboard_with_shards_replies_like_others() {
         "{response:?}"
     );
     let refused = send_in(&mut session, 3, "LB.CREATE far} TIES time").await;
-    assert!(matches!(&refused, Reply::Error(text) if text.ends_with(b"call it '{far}'")), "{refused:?}");
+    assert!(
+        matches!(&refused, Reply::Error(text) if text.ends_with(b"call it '{far}'")),
+        "{refused:?}"
+    );
     assert_eq!(send_in(&mut session, 3, "LB.CREATE {one}").await, Reply::OK);
     assert_eq!(send_in(&mut session, 3, "ZADD {one} 5 ann").await, Reply::Integer(1));
     let left = send_request(&mut session, "DBSIZE").await;

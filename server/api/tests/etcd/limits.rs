@@ -26,7 +26,11 @@ const RULES: &str = r#"
 async fn clients_of_both_protocols_share_a_limit() {
     let fixture = Fixture::with(REDIS).await;
     let address = fixture.front.address;
-    assert_eq!(send(address, "POST /v1/limits/api/user=ann", "", "").await.status, 404, "no rules yet");
+    assert_eq!(
+        send(address, "POST /v1/limits/api/user=ann", "", "").await.status,
+        404,
+        "no rules yet"
+    );
     let bad = send(address, "PUT /v1/limits/api", "", "descriptors = 1").await;
     assert!(bad.status == 400 && bad.body.contains("sequence"), "{}", bad.body);
     assert_eq!(send(address, "PUT /v1/limits/api", "", RULES).await.status, 200);
@@ -37,9 +41,12 @@ async fn clients_of_both_protocols_share_a_limit() {
 
     let mut envoy = RateLimitServiceClient::new(fixture.channel().await);
     let mut check = async |pairs: &[(&str, &str)], expect: Code| {
-        let entry = |(key, value): &(&str, &str)| Entry { key: key.to_string(), value: value.to_string() };
-        let descriptor =
-            |pair| RateLimitDescriptor { entries: vec![entry(pair)], ..RateLimitDescriptor::default() };
+        let entry =
+            |(key, value): &(&str, &str)| Entry { key: key.to_string(), value: value.to_string() };
+        let descriptor = |pair| RateLimitDescriptor {
+            entries: vec![entry(pair)],
+            ..RateLimitDescriptor::default()
+        };
         let descriptors = pairs.iter().map(descriptor).collect();
         let request = RateLimitRequest { domain: "api".to_owned(), descriptors, hits_addend: 0 };
         let response = envoy.should_rate_limit(request).await.unwrap().into_inner();
@@ -84,7 +91,10 @@ async fn any_etcd_cluster_can_count() {
     fixture.close().await;
 }
 
-async fn respond(limits: &RecordStoreLimits, request: &quorate_http::Request) -> quorate_http::Response {
+async fn respond(
+    limits: &RecordStoreLimits,
+    request: &quorate_http::Request,
+) -> quorate_http::Response {
     let route = quorate_limits::driver::api::ROUTES.resolve(request.method(), request.uri()).await;
     limits.respond(&route.unwrap(), request).await
 }

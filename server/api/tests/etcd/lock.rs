@@ -35,7 +35,8 @@ async fn waiting(
     before: i64,
 ) -> JoinHandle<Result<LockResponse, Status>> {
     let mut client = client(fixture).await;
-    let call = tokio::spawn(async move { client.lock(request).await.map(tonic::Response::into_inner) });
+    let call =
+        tokio::spawn(async move { client.lock(request).await.map(tonic::Response::into_inner) });
     in_line(fixture, before + 1).await;
     call
 }
@@ -114,9 +115,11 @@ async fn a_canceled_waiter_leaves_the_queue() {
     assert!([Code::DeadlineExceeded, Code::Cancelled].contains(&status.code()), "{status}");
     assert_eq!(in_line(&fixture, 1).await[0].key, held.key);
     let mut leases = pb::lease_client::LeaseClient::new(fixture.channel().await);
-    // The leases of the holder and of the aborted call remain; the lease of the call that timed out was revoked.
+    // The leases of the holder and of the aborted call remain; the lease of the call that timed out
+    // was revoked.
     loop {
-        let left = leases.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner().leases.len();
+        let left =
+            leases.lease_leases(pb::LeaseLeasesRequest {}).await.unwrap().into_inner().leases.len();
         if left == 2 {
             break;
         }
@@ -150,7 +153,8 @@ async fn a_call_that_ends_does_not_take_the_key_of_a_later_one() {
 async fn locks_need_a_linearizable_keyspace() {
     let fixture = Fixture::with("[[keyspace]]\nname = \"feeds\"\nlevel = \"sequential\"\n").await;
     let mut locks = client(&fixture).await;
-    let refused = locks.lock(super::with(named("l", 0), "quorate-keyspace", "feeds")).await.unwrap_err();
+    let refused =
+        locks.lock(super::with(named("l", 0), "quorate-keyspace", "feeds")).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     fixture.close().await;
 }

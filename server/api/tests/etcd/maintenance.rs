@@ -33,14 +33,20 @@ async fn hashes_say_what_they_cover() {
         kv.put(put("a", value)).await.unwrap();
     }
     let whole = hash(0).await.unwrap();
-    assert_eq!((whole.compact_revision, whole.hash_revision, whole.header.unwrap().revision), (-1, 4, 4));
+    assert_eq!(
+        (whole.compact_revision, whole.hash_revision, whole.header.unwrap().revision),
+        (-1, 4, 4)
+    );
     assert_eq!(hash(4).await.unwrap().hash, whole.hash);
     assert_ne!(hash(3).await.unwrap().hash, whole.hash);
     check(hash(5).await, Code::OutOfRange, FUTURE);
     kv.compact(pb::CompactionRequest { revision: 3, physical: false }).await.unwrap();
     check(hash(2).await, Code::OutOfRange, COMPACTED);
     let rest = hash(3).await.unwrap();
-    assert_eq!((rest.compact_revision, rest.hash_revision, rest.header.unwrap().revision), (3, 3, 4));
+    assert_eq!(
+        (rest.compact_revision, rest.hash_revision, rest.header.unwrap().revision),
+        (3, 3, 4)
+    );
     let all = maintenance.hash(pb::HashRequest {}).await.unwrap().into_inner();
     assert_eq!(all.header.unwrap().revision, 4);
     assert_ne!(all.hash, 0);
@@ -140,11 +146,16 @@ async fn a_full_store_takes_deletions_and_then_writes_again() {
     kv.put(pb::PutRequest { value: vec![0; 200].into(), ..put("d", "") }).await.unwrap();
     check(kv.put(large("c")).await, Code::ResourceExhausted, NO_SPACE);
     let me = node.handle().node_id().0;
-    assert_eq!(alarm(&mut client, AlarmAction::Get, AlarmType::None).await, [(me, AlarmType::Nospace)]);
+    assert_eq!(
+        alarm(&mut client, AlarmAction::Get, AlarmType::None).await,
+        [(me, AlarmType::Nospace)]
+    );
     let status = client.status(pb::StatusRequest {}).await.unwrap().into_inner();
     assert_eq!(status.db_size_quota, 10_000);
-    let deleted =
-        kv.delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await.unwrap();
+    let deleted = kv
+        .delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() })
+        .await
+        .unwrap();
     check(kv.put(put("e", "")).await, Code::ResourceExhausted, NO_SPACE);
     kv.compact(pb::CompactionRequest {
         revision: deleted.into_inner().header.unwrap().revision,
@@ -199,7 +210,10 @@ async fn there_is_nothing_to_downgrade_to() {
     let invalid = "etcdserver: invalid downgrade target version";
     check(downgrade(DowngradeAction::Validate, "3.4.0").await, Code::InvalidArgument, invalid);
     check(downgrade(DowngradeAction::Enable, "3.4.0").await, Code::InvalidArgument, invalid);
-    assert_eq!(downgrade(DowngradeAction::Enable, "3.5").await.unwrap_err().code(), Code::FailedPrecondition);
+    assert_eq!(
+        downgrade(DowngradeAction::Enable, "3.5").await.unwrap_err().code(),
+        Code::FailedPrecondition
+    );
     let none = "etcdserver: no inflight downgrade job";
     check(downgrade(DowngradeAction::Cancel, "").await, Code::FailedPrecondition, none);
     fixture.close().await;

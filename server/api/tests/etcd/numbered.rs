@@ -11,7 +11,12 @@ fn numbered<T>(message: T, value: &str) -> Request<T> {
 }
 
 fn put(value: &'static str) -> pb::PutRequest {
-    pb::PutRequest { key: "k".into(), value: value.into(), prev_kv: true, ..pb::PutRequest::default() }
+    pb::PutRequest {
+        key: "k".into(),
+        value: value.into(),
+        prev_kv: true,
+        ..pb::PutRequest::default()
+    }
 }
 
 async fn open(channel: Channel) -> String {

@@ -1,4 +1,5 @@
-//! The OpenAPI description is true, and the manual shows it. `cargo xtask compat openapi` tries many more requests.
+//! The OpenAPI description is true, and the manual shows it. `cargo xtask compat openapi` tries
+//! many more requests.
 
 use super::json_api::send;
 use super::{Fixture, serve_with};
@@ -10,7 +11,8 @@ use std::fmt::Write;
 use std::path::Path;
 
 const UPDATE: &str = "UPDATE=1 cargo test -p quorate-api --test etcd openapi";
-const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
+const KEYSPACES: &str =
+    "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 /// The examples that do not fit the state that the earlier ones leave, with their errors.
 const REFUSED: &[(&str, &str)] = &[
     ("SplitKeyspace", "invalid_request"),
@@ -27,7 +29,8 @@ const REFUSED: &[(&str, &str)] = &[
     ("FeedLoad", "invalid_request"),
 ];
 
-/// The types that a schema allows, if it has several. Each one gets the fields that they have in common.
+/// The types that a schema allows, if it has several. Each one gets the fields that they have in
+/// common.
 fn alternatives(schema: &Value) -> Option<Vec<Value>> {
     if let Some(types) = schema["type"].as_array() {
         let mut all = vec![schema.clone(); types.len()];
@@ -46,8 +49,8 @@ fn alternatives(schema: &Value) -> Option<Vec<Value>> {
     Some(all)
 }
 
-/// Whether `value` has this type. Unlike in JSON Schema, an object with listed fields must have no others. So a new
-/// field fails this test until it is described.
+/// Whether `value` has this type. Unlike in JSON Schema, an object with listed fields must have no
+/// others. So a new field fails this test until it is described.
 fn conforms(description: &Value, schema: &Value, value: &Value) -> bool {
     let of = |schema: &Value, value: &Value| conforms(description, schema, value);
     if let Some(name) = schema["$ref"].as_str() {
@@ -63,10 +66,13 @@ fn conforms(description: &Value, schema: &Value, value: &Value) -> bool {
     }
     match (schema["type"].as_str(), value) {
         (Some("object"), Value::Object(fields)) if schema.get("properties").is_some() => {
-            let schema_of = |name| schema["properties"].get(name).or(schema.get("additionalProperties"));
+            let schema_of =
+                |name| schema["properties"].get(name).or(schema.get("additionalProperties"));
             let mut required = schema["required"].as_array().into_iter().flatten();
             required.all(|name| fields.contains_key(name.as_str().unwrap()))
-                && fields.iter().all(|(name, field)| schema_of(name).is_some_and(|schema| of(schema, field)))
+                && fields
+                    .iter()
+                    .all(|(name, field)| schema_of(name).is_some_and(|schema| of(schema, field)))
         }
         (Some("array"), Value::Array(items)) => items.iter().all(|item| of(&schema["items"], item)),
         (Some("integer"), Value::Number(number)) => !number.is_f64(),
@@ -106,7 +112,8 @@ async fn each_example_gets_a_described_response() {
     let sagas = Some(start_sagas(fixture.node.handle(), Vec::new(), None).unwrap());
     let options = ServerOptions { sagas, ..ServerOptions::default() };
     let front = serve_with(fixture.node.handle().clone(), options).await;
-    let description: Value = send(front.address, "GET /v1/openapi.json", "", "").await.body.parse().unwrap();
+    let description: Value =
+        send(front.address, "GET /v1/openapi.json", "", "").await.body.parse().unwrap();
     for reference in description.to_string().split("\"$ref\":\"#").skip(1) {
         let (name, _) = reference.split_once('"').unwrap();
         assert!(description.pointer(name).is_some(), "the type {name} is missing");
@@ -129,13 +136,16 @@ async fn each_example_gets_a_described_response() {
         let line = if id == "StartSaga" { format!("{line}id=order-7") } else { line };
         let line = line.replace("/v1/jobs/7", &job);
         let response = send(front.address, &line, &headers, body).await;
-        let kind = response.head.lines().find_map(|line| line.strip_prefix("content-type: ")).unwrap();
-        let schema = described["responses"][response.status.to_string()]["content"][kind].get("schema");
+        let kind =
+            response.head.lines().find_map(|line| line.strip_prefix("content-type: ")).unwrap();
+        let schema =
+            described["responses"][response.status.to_string()]["content"][kind].get("schema");
         let value: Value = response.body.parse().unwrap();
         if id == "CopyKeyspace" {
             // The job holds its keyspace until it has ended. The examples about jobs name it.
             job = format!("/v1/jobs/{}", value["id"]);
-            let ended = send(front.address, &format!("GET {job}?wait_ms=60000"), "", "").await.json();
+            let ended =
+                send(front.address, &format!("GET {job}?wait_ms=60000"), "", "").await.json();
             assert_eq!(ended["phase"], "done");
         }
         let code = REFUSED.iter().find(|(refused, _)| *refused == id).map(|(_, code)| *code);
@@ -213,7 +223,12 @@ fn notation(schema: &Value) -> String {
     } else if let Some(values) = schema["enum"].as_array() {
         return values.iter().map(literal).collect::<Vec<_>>().join(" | ");
     } else if let Some(all) = alternatives(schema) {
-        return all.iter().map(notation).collect::<Vec<_>>().join(" | ").replace("null | null", "null");
+        return all
+            .iter()
+            .map(notation)
+            .collect::<Vec<_>>()
+            .join(" | ")
+            .replace("null | null", "null");
     } else if let Some(value) = schema.get("const") {
         return literal(value);
     }
@@ -227,9 +242,14 @@ fn notation(schema: &Value) -> String {
             for (name, field) in schema["properties"].as_object().into_iter().flatten() {
                 let is_required =
                     schema["required"].as_array().into_iter().flatten().any(|other| other == name);
-                fields.push(format!("{name}{}: {}", if is_required { "" } else { "?" }, notation(field)));
+                fields.push(format!(
+                    "{name}{}: {}",
+                    if is_required { "" } else { "?" },
+                    notation(field)
+                ));
             }
-            let others = schema.get("additionalProperties").filter(|others| others.as_bool() != Some(false));
+            let others =
+                schema.get("additionalProperties").filter(|others| others.as_bool() != Some(false));
             fields.extend(others.map(|others| format!("*: {}", notation(others))));
             format!("{{{}}}", fields.join(", "))
         }
@@ -252,7 +272,11 @@ fn described<'a>(description: &'a Value, operation: &Operation) -> &'a Value {
     &description["paths"][operation.template()][operation.method.to_lowercase()]
 }
 
-fn write_operation(page: &mut String, operation: &Operation, described: &Value) -> std::fmt::Result {
+fn write_operation(
+    page: &mut String,
+    operation: &Operation,
+    described: &Value,
+) -> std::fmt::Result {
     writeln!(
         page,
         "\n### {} {}\n\n{}.\n",
@@ -285,7 +309,11 @@ fn write_operation(page: &mut String, operation: &Operation, described: &Value) 
         writeln!(page, "- Status {status}: `{schema}`")?;
     }
     if !operation.errors.is_empty() {
-        writeln!(page, "- Specific errors: {}", quoted(operation.errors.iter().map(|code| code.name())))?;
+        writeln!(
+            page,
+            "- Specific errors: {}",
+            quoted(operation.errors.iter().map(|code| code.name()))
+        )?;
     }
     Ok(())
 }
@@ -295,7 +323,11 @@ fn write_section(
     Section { topic, operations }: &Section,
     description: &Value,
 ) -> std::fmt::Result {
-    writeln!(page, "\n## {}\n\n[The guide](../{}) explains these requests.", topic.name, topic.page)?;
+    writeln!(
+        page,
+        "\n## {}\n\n[The guide](../{}) explains these requests.",
+        topic.name, topic.page
+    )?;
     let mut rows = Vec::new();
     for (_, operation) in operations {
         for (position, parameter) in operation.parameters.iter().enumerate() {
@@ -305,18 +337,25 @@ fn write_section(
                 _ => notation(&described(description, operation)["parameters"][position]["schema"])
                     .replace('|', "\\|"),
             };
-            let row = format!("| `{}` | {location} | `{schema}` | {} |", parameter.name, parameter.meaning);
+            let row = format!(
+                "| `{}` | {location} | `{schema}` | {} |",
+                parameter.name, parameter.meaning
+            );
             if !rows.contains(&row) {
                 rows.push(row);
             }
         }
     }
     if !rows.is_empty() {
-        writeln!(page, "\n| parameter | in | type | meaning |\n|---|---|---|---|\n{}", rows.join("\n"))?;
+        writeln!(
+            page,
+            "\n| parameter | in | type | meaning |\n|---|---|---|---|\n{}",
+            rows.join("\n")
+        )?;
     }
-    operations
-        .iter()
-        .try_for_each(|(_, operation)| write_operation(page, operation, described(description, operation)))
+    operations.iter().try_for_each(|(_, operation)| {
+        write_operation(page, operation, described(description, operation))
+    })
 }
 
 #[test]
@@ -325,10 +364,14 @@ fn the_manual_shows_the_routes() {
         "# HTTP requests\n\n<!-- Generated from the code. To update it: {UPDATE} -->\n\n{INTRODUCTION}"
     );
     for code in ErrorCode::ALL {
-        writeln!(page, "| {} | `{}` | {} |", code.status().as_u16(), code.name(), code.title()).unwrap();
+        writeln!(page, "| {} | `{}` | {} |", code.status().as_u16(), code.name(), code.title())
+            .unwrap();
     }
     let description = quorate_http::openapi("", &[], &api_sections());
-    api_sections().iter().try_for_each(|section| write_section(&mut page, section, &description)).unwrap();
+    api_sections()
+        .iter()
+        .try_for_each(|section| write_section(&mut page, section, &description))
+        .unwrap();
     page += "\n## Types\n\nThe OpenAPI description also explains the fields.\n\n| type | definition |\n|---|---|\n";
     for (name, schema) in description["components"]["schemas"].as_object().unwrap() {
         writeln!(page, "| `{name}` | `{}` |", notation(schema).replace('|', "\\|")).unwrap();

@@ -32,21 +32,34 @@ async fn status_members_and_what_is_missing() {
     assert!(status.raft_applied_index > 0 && status.raft_index >= status.raft_applied_index);
     let alarms = maintenance.alarm(pb::AlarmRequest::default()).await.unwrap().into_inner();
     assert!(alarms.alarms.is_empty() && alarms.header.is_some());
-    assert!(maintenance.defragment(pb::DefragmentRequest {}).await.unwrap().into_inner().header.is_none());
+    assert!(
+        maintenance
+            .defragment(pb::DefragmentRequest {})
+            .await
+            .unwrap()
+            .into_inner()
+            .header
+            .is_none()
+    );
     let to_itself = pb::MoveLeaderRequest { target_id: status.leader };
     maintenance.move_leader(to_itself).await.unwrap();
     let nowhere = maintenance.move_leader(pb::MoveLeaderRequest { target_id: 1 }).await;
     check(nowhere, Code::FailedPrecondition, "etcdserver: bad leader transferee");
     let mut cluster = pb::cluster_client::ClusterClient::new(fixture.channel().await);
-    let members =
-        cluster.member_list(pb::MemberListRequest { linearizable: true }).await.unwrap().into_inner();
+    let members = cluster
+        .member_list(pb::MemberListRequest { linearizable: true })
+        .await
+        .unwrap()
+        .into_inner();
     assert_eq!((members.members.len(), members.header.unwrap().revision), (1, 0));
     assert_eq!(members.members[0].id, status.leader);
     let mut auth = pb::auth_client::AuthClient::new(fixture.channel().await);
     assert!(!auth.auth_status(pb::AuthStatusRequest {}).await.unwrap().into_inner().enabled);
     let refused = auth.authenticate(pb::AuthenticateRequest::default()).await;
     check(refused, Code::FailedPrecondition, "etcdserver: authentication is not enabled");
-    assert!(auth.user_list(pb::AuthUserListRequest {}).await.unwrap().into_inner().users.is_empty());
+    assert!(
+        auth.user_list(pb::AuthUserListRequest {}).await.unwrap().into_inner().users.is_empty()
+    );
     let mut health = HealthClient::new(fixture.channel().await);
     assert_eq!(health.check(HealthCheckRequest::default()).await.unwrap().into_inner().status, 1);
     let other = HealthCheckRequest { service: "other".into() };
@@ -59,7 +72,11 @@ async fn http_beside_grpc() {
     let fixture = Fixture::start().await;
     fixture.kv().await.put(put("a", "1")).await.unwrap();
     let check = async |path: &str, status, body: &str| {
-        assert_eq!(http_get(fixture.front.address, path).await, (status, body.to_owned()), "{path}");
+        assert_eq!(
+            http_get(fixture.front.address, path).await,
+            (status, body.to_owned()),
+            "{path}"
+        );
     };
     check("/health", 200, r#"{"health":"true","reason":""}"#).await;
     check("/health?serializable=true", 200, r#"{"health":"true","reason":""}"#).await;
@@ -82,7 +99,9 @@ async fn http_beside_grpc() {
         assert!(metrics.lines().any(|found| found == line), "{line} is missing in\n{metrics}");
     }
     assert!(metrics.contains("process_resident_memory_bytes "));
-    for name in ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds"] {
+    for name in
+        ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds"]
+    {
         let count = metrics.lines().find_map(|line| line.strip_prefix(&format!("{name}_count ")));
         assert!(count.is_some_and(|count| count != "0"), "{name} in\n{metrics}");
     }
@@ -128,7 +147,8 @@ async fn without_a_quorum() {
 }
 
 fn start_one_of(members: &[Member], name: &str, declared: &str) -> Running {
-    let address = members.iter().find(|member| member.name == name).map(|me| me.peer_address().to_owned());
+    let address =
+        members.iter().find(|member| member.name == name).map(|me| me.peer_address().to_owned());
     let config = NodeConfig {
         name: name.to_owned(),
         cluster_token: "t".to_owned(),
@@ -149,8 +169,11 @@ async fn a_call_that_needs_a_leader_waits_for_the_first_one() {
     let mut watches = pb::watch_client::WatchClient::new(front.channel().await);
     let nothing = tokio_stream::pending::<pb::WatchRequest>();
     let watch =
-        tokio::spawn(async move { watches.watch(with(nothing, "hasleader", "true")).await.map(drop) });
-    let has_begun = r#"grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch""#;
+        tokio::spawn(
+            async move { watches.watch(with(nothing, "hasleader", "true")).await.map(drop) },
+        );
+    let has_begun =
+        r#"grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch""#;
     while !http_get(front.address, "/metrics").await.1.contains(has_begun) {
         tokio::task::yield_now().await;
     }
@@ -167,7 +190,8 @@ async fn a_keyspace_that_others_do_not_know_yet_leaves_a_node_ready() {
     let members: Vec<Member> = ["a", "b"].map(member_on_a_free_port).into();
     let node = |name, declared| start_one_of(&members, name, declared);
     // The first node of a rolling update, and one that waits for its turn.
-    let nodes = [node("a", "[[keyspace]]\nname = \"new\"\nlevel = \"linearizable\"\n"), node("b", "")];
+    let nodes =
+        [node("a", "[[keyspace]]\nname = \"new\"\nlevel = \"linearizable\"\n"), node("b", "")];
     for node in &nodes {
         let mut status = node.handle().keyspace(DEFAULT_KEYSPACE).unwrap().status();
         status.wait_for(|status| status.leader.is_some()).await.unwrap();
@@ -180,7 +204,9 @@ async fn a_keyspace_that_others_do_not_know_yet_leaves_a_node_ready() {
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
     };
-    tokio::time::timeout(std::time::Duration::from_secs(60), ready).await.expect("the node gets ready");
+    tokio::time::timeout(std::time::Duration::from_secs(60), ready)
+        .await
+        .expect("the node gets ready");
     assert_eq!(http_get(front.address, "/health").await.0, 200);
     other.close().await;
     front.close().await;

@@ -67,7 +67,8 @@ async fn silent_connections_evict_one_another() {
         silent.push(TcpStream::connect(address).await.unwrap());
         if silent.len() > 4 {
             // Several threads serve them, so it is not always the oldest one of this client.
-            let reads = silent.iter_mut().map(|socket| Box::pin(async { socket.read(&mut [0]).await }));
+            let reads =
+                silent.iter_mut().map(|socket| Box::pin(async { socket.read(&mut [0]).await }));
             let (read, closed, _) = futures_util::future::select_all(reads).await;
             assert!(matches!(read, Ok(0) | Err(_)), "one of them is closed");
             silent.remove(closed);
@@ -98,10 +99,16 @@ async fn a_connection_too_many_is_closed_at_once() {
     assert!(matches!(refused.read(&mut [0]).await, Ok(0) | Err(_)), "it is closed");
     kv.range(get("a")).await.unwrap();
     let metrics = http_get(fixture.front.address, "/metrics").await.1;
-    assert!(metrics.contains("quorate_client_connections_max 16384"), "another process has its own bound");
+    assert!(
+        metrics.contains("quorate_client_connections_max 16384"),
+        "another process has its own bound"
+    );
     // Monitoring sees the clients' connections, and needs none of them.
-    let monitoring =
-        serve_with(fixture.node.handle().clone(), ServerOptions { port: Port::Metrics, ..options() }).await;
+    let monitoring = serve_with(
+        fixture.node.handle().clone(),
+        ServerOptions { port: Port::Metrics, ..options() },
+    )
+    .await;
     let metrics = http_get(monitoring.address, "/metrics").await.1;
     for line in ["connections 2\n", "connections_max 2\n", "connections_refused_total 1\n"] {
         assert!(metrics.contains(&format!("quorate_client_{line}")), "{line}: {metrics}");

@@ -14,7 +14,8 @@ const KEYSPACES: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\
                          [[keyspace]]\nname = \"visits\"\nlevel = \"eventual\"\ndata = \"redis\"\nselect = 2\n";
 
 fn start_nodes() -> Vec<(Running, RedisStore)> {
-    let member = |name: &str| Member::new(node_id(TOKEN, name), name, &quorate_processes::free_address());
+    let member =
+        |name: &str| Member::new(node_id(TOKEN, name), name, &quorate_processes::free_address());
     let members = ["a", "b", "c"].map(member).to_vec();
     let election_min = Duration::from_millis(500);
     let election_max = Duration::from_secs(1);
@@ -45,7 +46,8 @@ fn session(store: &RedisStore) -> impl Session {
 }
 
 async fn send(session: &mut impl Session, line: &str) -> Reply {
-    let command = Command::parse(line.split(' ').map(|word| word.to_owned().into()).collect(), 0).unwrap();
+    let command =
+        Command::parse(line.split(' ').map(|word| word.to_owned().into()).collect(), 0).unwrap();
     match session.execute(Request::Commands(vec![command])).await {
         Ok(Response::Replies(mut replies)) => replies.remove(0),
         other => Reply::error(format!("{other:?}")),
@@ -73,24 +75,35 @@ async fn a_node_that_loses_the_others_sends_its_clients_to_them() {
         reply == Reply::OK && !store.is_cut_off(0) && !info.is_in_minority && info.nodes.len() == 3
     })
     .await;
-    let names_master =
-        async |database| quorate_redis_server::sentinel_master(&store.info(database).await.nodes).is_some();
+    let names_master = async |database| {
+        quorate_redis_server::sentinel_master(&store.info(database).await.nodes).is_some()
+    };
     eventually("it is the master of the eventual keyspace", async || names_master(2).await).await;
     for (node, _) in nodes.split_off(1) {
         node.shut_down().await;
     }
-    eventually("the node is cut off", async || store.is_cut_off(0) && store.info(0).await.is_in_minority)
-        .await;
+    eventually("the node is cut off", async || {
+        store.is_cut_off(0) && store.info(0).await.is_in_minority
+    })
+    .await;
     eventually("it names both other nodes in turn", async || {
-        let mut hosts = [(); 2].map(|()| session.leader_elsewhere(0, &"a".into(), false).map(|to| to.host));
+        let mut hosts =
+            [(); 2].map(|()| session.leader_elsewhere(0, &"a".into(), false).map(|to| to.host));
         hosts.sort();
         hosts == ["b", "c"].map(|host| Some(host.to_owned()))
     })
     .await;
     assert!(!store.reads_without_leader(0));
-    assert!(!store.is_cut_off(1) && !store.info(1).await.is_in_minority, "a causal keyspace needs no leader");
-    eventually("a write to the eventual keyspace needs two nodes", async || store.is_cut_off(2)).await;
-    assert_eq!([names_master(0).await, names_master(1).await, names_master(2).await], [false, true, false]);
+    assert!(
+        !store.is_cut_off(1) && !store.info(1).await.is_in_minority,
+        "a causal keyspace needs no leader"
+    );
+    eventually("a write to the eventual keyspace needs two nodes", async || store.is_cut_off(2))
+        .await;
+    assert_eq!(
+        [names_master(0).await, names_master(1).await, names_master(2).await],
+        [false, true, false]
+    );
     nodes.remove(0).0.shut_down().await;
 }
 

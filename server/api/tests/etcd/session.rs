@@ -55,7 +55,10 @@ async fn a_level_can_be_weakened_and_not_strengthened() {
     let mut kv = fixture.kv().await;
     kv.range(with(all(), CONSISTENCY, "eventual")).await.unwrap();
     kv.range(with(all(), CONSISTENCY, "linearizable")).await.unwrap();
-    assert_eq!(kv.range(with(all(), CONSISTENCY, "best")).await.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(
+        kv.range(with(all(), CONSISTENCY, "best")).await.unwrap_err().code(),
+        Code::InvalidArgument
+    );
     let mut stronger = with(all(), CONSISTENCY, "linearizable");
     stronger.metadata_mut().insert(KEYSPACE, "catalogue".parse().unwrap());
     let refused = kv.range(stronger).await.unwrap_err();

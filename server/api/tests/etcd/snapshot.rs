@@ -17,7 +17,9 @@ async fn a_snapshot_is_a_whole_backup() {
     let mut kv = fixture.kv().await;
     for number in 0..50 {
         let key = format!("key/{number}").into();
-        kv.put(pb::PutRequest { key, value: vec![7; 2000].into(), ..Default::default() }).await.unwrap();
+        kv.put(pb::PutRequest { key, value: vec![7; 2000].into(), ..Default::default() })
+            .await
+            .unwrap();
     }
     kv.put(put("key/7", "newer")).await.unwrap();
     let revision = kv.range(super::all()).await.unwrap().into_inner().header.unwrap().revision;
@@ -28,7 +30,9 @@ async fn a_snapshot_is_a_whole_backup() {
     let mut left = None;
     while let Some(chunk) = chunks.message().await.unwrap() {
         assert!(chunk.header.is_none() && chunk.blob.len() <= CHUNK_LEN_BYTES);
-        assert!(left.is_none_or(|left| left == chunk.remaining_bytes + chunk.blob.len() as u64 || left == 0));
+        assert!(left.is_none_or(
+            |left| left == chunk.remaining_bytes + chunk.blob.len() as u64 || left == 0
+        ));
         left = Some(chunk.remaining_bytes);
         file.extend_from_slice(&chunk.blob);
     }
@@ -40,7 +44,8 @@ async fn a_snapshot_is_a_whole_backup() {
     let path = dir.path().join("snapshot");
     std::fs::write(&path, &file).unwrap();
     let backup = Backup::open(&path, false).unwrap();
-    let filled = backup.fill(Box::new(MemoryTables::new()), None, None, LogIndex(1), Term(1)).unwrap().1;
+    let filled =
+        backup.fill(Box::new(MemoryTables::new()), None, None, LogIndex(1), Term(1)).unwrap().1;
     assert_eq!((filled.keys, filled.revision.0), (50, revision));
     fixture.close().await;
 }
@@ -51,7 +56,9 @@ async fn only_some_are_made_at_a_time_and_a_stopping_server_ends_them() {
     let mut kv = fixture.kv().await;
     for number in 0..40 {
         let key = format!("key/{number}").into();
-        kv.put(pb::PutRequest { key, value: vec![7; 500_000].into(), ..Default::default() }).await.unwrap();
+        kv.put(pb::PutRequest { key, value: vec![7; 500_000].into(), ..Default::default() })
+            .await
+            .unwrap();
     }
     let mut client = MaintenanceClient::new(fixture.channel().await);
     let first = client.snapshot(pb::SnapshotRequest {}).await.unwrap();

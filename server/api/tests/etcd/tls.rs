@@ -40,7 +40,8 @@ impl Secured {
         let node = Quorate::open_with(None, Declarations::default()).unwrap();
         let tls = Some(Acceptor::new(&options, HTTP).unwrap());
         let front =
-            serve_with(node.handle().clone(), ServerOptions { tls, ..ServerOptions::default() }).await;
+            serve_with(node.handle().clone(), ServerOptions { tls, ..ServerOptions::default() })
+                .await;
         Secured { dir, authority, node, front }
     }
 
@@ -61,8 +62,8 @@ impl Secured {
         side(Some(identity), &self.authority)
     }
 
-    /// The error of a client that should be rejected. In TLS 1.3, it may send before it learns of that, so the texts
-    /// differ.
+    /// The error of a client that should be rejected. In TLS 1.3, it may send before it learns of
+    /// that, so the texts differ.
     async fn refused(&self, tls: TlsOptions) -> String {
         let outcome = self.client_within(SHORT_TIMEOUT, tls).get("a").await;
         outcome.expect_err("this client must not get in").to_string()
@@ -116,12 +117,15 @@ async fn client_certificates_are_demanded_and_judged() {
     secured.refused(side(None, &secured.authority)).await;
     secured.refused(secured.with_certificate(&with_serial(66))).await;
     secured
-        .refused(secured.with_certificate(&CertificateOptions { until_year: 2001, ..with_serial(3) }))
+        .refused(
+            secured.with_certificate(&CertificateOptions { until_year: 2001, ..with_serial(3) }),
+        )
         .await;
     secured
-        .refused(
-            secured.with_certificate(&CertificateOptions { hosts: &["elsewhere.example"], ..with_serial(4) }),
-        )
+        .refused(secured.with_certificate(&CertificateOptions {
+            hosts: &["elsewhere.example"],
+            ..with_serial(4)
+        }))
         .await;
     let other = Authority::new(secured.dir.path(), "other");
     secured.refused(side(Some(other.issue("client", &with_serial(5))), &secured.authority)).await;
@@ -137,10 +141,13 @@ async fn new_files_count_without_a_restart() {
         options.crl = Some(authority.revoke(&[66]));
     })
     .await;
-    let kept = secured
-        .client(secured.with_certificate(&CertificateOptions { serial: 2, ..CertificateOptions::default() }));
+    let kept = secured.client(
+        secured
+            .with_certificate(&CertificateOptions { serial: 2, ..CertificateOptions::default() }),
+    );
     kept.put("a", "1").await.unwrap();
-    let client = secured.with_certificate(&CertificateOptions { serial: 3, ..CertificateOptions::default() });
+    let client = secured
+        .with_certificate(&CertificateOptions { serial: 3, ..CertificateOptions::default() });
     secured.until(&client, Result::is_ok).await;
     secured.authority.revoke(&[3, 66]);
     secured.until(&client, Result::is_err).await;

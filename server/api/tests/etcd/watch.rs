@@ -17,7 +17,8 @@ impl Watching {
     async fn open(fixture: &Fixture) -> Self {
         let (requests, stream) = mpsc::unbounded_channel();
         let mut client = pb::watch_client::WatchClient::new(fixture.channel().await);
-        let responses = client.watch(UnboundedReceiverStream::new(stream)).await.unwrap().into_inner();
+        let responses =
+            client.watch(UnboundedReceiverStream::new(stream)).await.unwrap().into_inner();
         Watching { requests, responses }
     }
 
@@ -45,18 +46,22 @@ async fn events_arrive_in_order_and_from_the_past() {
     let mut kv = fixture.kv().await;
     kv.put(put("a", "1")).await.unwrap();
     let mut watching = Watching::open(&fixture).await;
-    let created = watching.create(pb::WatchCreateRequest { start_revision: 2, prev_kv: true, ..all() }).await;
+    let created =
+        watching.create(pb::WatchCreateRequest { start_revision: 2, prev_kv: true, ..all() }).await;
     assert!(created.created && !created.canceled && created.watch_id == 0);
     assert_eq!(created.header.unwrap().revision, 2);
     kv.put(put("a", "2")).await.unwrap();
-    kv.delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() }).await.unwrap();
+    kv.delete_range(pb::DeleteRangeRequest { key: "a".into(), ..Default::default() })
+        .await
+        .unwrap();
     let mut events = Vec::new();
     while events.len() < 3 {
         let response = watching.next().await;
         assert!(response.header.unwrap().cluster_id != 0);
         events.extend(response.events);
     }
-    let revisions: Vec<_> = events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect();
+    let revisions: Vec<_> =
+        events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect();
     assert_eq!(revisions, [2, 3, 4]);
     assert_eq!(events[1].prev_kv.as_ref().unwrap().value, "1");
     assert_eq!(events[2].r#type, mvccpb::event::EventType::Delete as i32);
@@ -79,7 +84,8 @@ async fn invalid_watches_are_refused_as_in_etcd() {
     }
     kv.compact(pb::CompactionRequest { revision: 3, ..Default::default() }).await.unwrap();
     let mut watching = Watching::open(&fixture).await;
-    let empty = pb::WatchCreateRequest { key: "b".into(), range_end: "a".into(), ..Default::default() };
+    let empty =
+        pb::WatchCreateRequest { key: "b".into(), range_end: "a".into(), ..Default::default() };
     let refused = watching.create(empty).await;
     assert!(refused.created && refused.canceled && refused.watch_id == -1);
     assert_eq!(refused.cancel_reason, "mvcc: watcher range is empty");

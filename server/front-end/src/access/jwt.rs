@@ -1,7 +1,8 @@
-//! Tokens of the type `jwt`, signed with configured keys, so that other programs can issue them too.
+//! Tokens of the type `jwt`, signed with configured keys, so that other programs can issue them
+//! too.
 //!
-//! The claims are etcd's: `username`, `revision` (of users and roles; once these have changed, the client must log in
-//! again) and `exp`.
+//! The claims are etcd's: `username`, `revision` (of users and roles; once these have changed, the
+//! client must log in again) and `exp`.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
@@ -53,12 +54,16 @@ impl JwtTokens {
         JwtTokens { keys, validation }
     }
 
-    pub(super) fn issue(&self, username: &str, revision: u64, now_s: u64) -> Result<String, Status> {
-        let signing = self
-            .keys
-            .signing
-            .as_ref()
-            .ok_or_else(|| Status::unknown("auth: token signing attempted with verify-only key"))?;
+    pub(super) fn issue(
+        &self,
+        username: &str,
+        revision: u64,
+        now_s: u64,
+    ) -> Result<String, Status> {
+        let signing =
+            self.keys.signing.as_ref().ok_or_else(|| {
+                Status::unknown("auth: token signing attempted with verify-only key")
+            })?;
         let exp = now_s.saturating_add(self.keys.ttl.as_secs());
         let claims = Claims { username: username.to_owned(), revision, exp };
         jsonwebtoken::encode(&Header::new(self.keys.algorithm), &claims, signing)
@@ -66,7 +71,9 @@ impl JwtTokens {
     }
 
     pub(super) fn check(&self, token: &str) -> Option<Claims> {
-        jsonwebtoken::decode(token, &self.keys.verifying, &self.validation).ok().map(|data| data.claims)
+        jsonwebtoken::decode(token, &self.keys.verifying, &self.validation)
+            .ok()
+            .map(|data| data.claims)
     }
 
     pub(super) fn revision_hint(token: &str) -> Option<u64> {

@@ -14,7 +14,8 @@ const COSTS: std::ops::RangeInclusive<u32> = 4..=31;
 #[derive(Clone, Debug)]
 pub struct AuthOptions {
     pub tokens: TokenKind,
-    /// How long a simple token is valid, counted from its last use on a member, or else from its issue.
+    /// How long a simple token is valid, counted from its last use on a member, or else from its
+    /// issue.
     pub token_ttl: Duration,
     /// The cost of hashing a password, as an exponent of two.
     pub bcrypt_cost: u32,
@@ -22,7 +23,11 @@ pub struct AuthOptions {
 
 impl Default for AuthOptions {
     fn default() -> Self {
-        AuthOptions { tokens: TokenKind::Simple, token_ttl: Duration::from_secs(300), bcrypt_cost: 10 }
+        AuthOptions {
+            tokens: TokenKind::Simple,
+            token_ttl: Duration::from_secs(300),
+            bcrypt_cost: 10,
+        }
     }
 }
 
@@ -76,7 +81,11 @@ impl AuthOptions {
     ///
     /// # Errors
     /// [`AuthOptionsError`].
-    pub fn new(auth_token: &str, token_ttl: Duration, bcrypt_cost: u32) -> Result<Self, AuthOptionsError> {
+    pub fn new(
+        auth_token: &str,
+        token_ttl: Duration,
+        bcrypt_cost: u32,
+    ) -> Result<Self, AuthOptionsError> {
         if !COSTS.contains(&bcrypt_cost) {
             return Err(AuthOptionsError::BadCost(bcrypt_cost));
         }
@@ -189,12 +198,21 @@ mod tests {
     #[test]
     fn kinds_of_tokens() {
         let check = |text: &str, is_right: bool| {
-            assert_eq!(AuthOptions::new(text, Duration::from_secs(1), 10).is_ok(), is_right, "{text}");
+            assert_eq!(
+                AuthOptions::new(text, Duration::from_secs(1), 10).is_ok(),
+                is_right,
+                "{text}"
+            );
         };
         check("simple", true);
-        for wrong in
-            ["", "simple,ttl=5m", "jwt", "jwt,sign-method=HS256", "jwt,sign-method=none,priv-key=x", "other"]
-        {
+        for wrong in [
+            "",
+            "simple,ttl=5m",
+            "jwt",
+            "jwt,sign-method=HS256",
+            "jwt,sign-method=none,priv-key=x",
+            "other",
+        ] {
             check(wrong, false);
         }
         check("jwt,sign-method=HS256,priv-key=/nowhere", false);

@@ -1,6 +1,7 @@
 //! The authenticated identity of a client, for all protocols.
 //!
-//! **Invariant:** a principal contains no rights. Each check uses the users and roles of its own moment.
+//! **Invariant:** a principal contains no rights. Each check uses the users and roles of its own
+//! moment.
 
 use crate::error;
 use quorate_driver::{AuditEvent, Keyspace, Requester, audit_name};
@@ -61,7 +62,9 @@ impl Principal {
     pub(crate) fn identity(&self) -> Option<&Identity> {
         match &self.proof {
             Proof::Password(identity) | Proof::Signature(identity) => Some(identity),
-            Proof::None | Proof::InvalidToken | Proof::WrongPassword(_) | Proof::Unconfirmed(_) => None,
+            Proof::None | Proof::InvalidToken | Proof::WrongPassword(_) | Proof::Unconfirmed(_) => {
+                None
+            }
         }
     }
 
@@ -72,16 +75,26 @@ impl Principal {
     }
 
     /// This client in the lists of slow and busy ones.
-    pub(crate) fn requester(&self, address: &Option<ClientAddress>, keyspace: &Keyspace) -> Requester {
-        let address = address.as_ref().map_or_else(|| self.address.to_string(), ToString::to_string);
-        Requester { address, user: self.name().map(str::to_owned), keyspace: keyspace.name().to_owned() }
+    pub(crate) fn requester(
+        &self,
+        address: &Option<ClientAddress>,
+        keyspace: &Keyspace,
+    ) -> Requester {
+        let address =
+            address.as_ref().map_or_else(|| self.address.to_string(), ToString::to_string);
+        Requester {
+            address,
+            user: self.name().map(str::to_owned),
+            keyspace: keyspace.name().to_owned(),
+        }
     }
 
     /// Its user, if access control is enabled and the credentials still count.
     pub(crate) fn user<'a>(&self, auth: &'a Auth) -> Option<&'a User> {
         let identity = self.identity().filter(|_| auth.is_enabled())?;
-        auth.user(&identity.name)
-            .filter(|user| !user.is_disabled() && identity.since.is_none_or(|since| since == user.since))
+        auth.user(&identity.name).filter(|user| {
+            !user.is_disabled() && identity.since.is_none_or(|since| since == user.since)
+        })
     }
 
     /// The same client, for whom an unconfirmed login counts.
@@ -92,7 +105,8 @@ impl Principal {
 
     /// The same client for a stream, which outlives its token, but not its password.
     pub(crate) fn lasting(&self) -> Principal {
-        let lasting = |identity: &Identity| Proof::Signature(Identity { bound_to: None, ..identity.clone() });
+        let lasting =
+            |identity: &Identity| Proof::Signature(Identity { bound_to: None, ..identity.clone() });
         Principal { address: self.address, proof: self.identity().map_or(Proof::None, lasting) }
     }
 
@@ -100,7 +114,10 @@ impl Principal {
     pub(crate) fn by(&self, auth: &Auth) -> Option<By> {
         let identity = self.identity()?;
         let newest = auth.revision().max(identity.admitted_at);
-        Some(By::User { name: identity.name.clone(), auth_revision: identity.bound_to.unwrap_or(newest) })
+        Some(By::User {
+            name: identity.name.clone(),
+            auth_revision: identity.bound_to.unwrap_or(newest),
+        })
     }
 
     /// Checks its permissions in a keyspace. `view` has the leases that `needs` names.
@@ -120,16 +137,22 @@ impl Principal {
                 return Err(Status::unauthenticated("the user name or the password is wrong"));
             }
             Proof::None => {}
-            Proof::Password(identity) | Proof::Signature(identity) if identity.is_current(auth) => {}
+            Proof::Password(identity) | Proof::Signature(identity) if identity.is_current(auth) => {
+            }
             _ => return Err(error::invalid_token()),
         }
-        view.permit_with(auth, self.by(auth).as_ref(), scope, needs).map_err(|refused| error::read(&refused))
+        view.permit_with(auth, self.by(auth).as_ref(), scope, needs)
+            .map_err(|refused| error::read(&refused))
     }
 
     /// What the audit log says about a request of this client, without targets and outcome.
     #[must_use]
     pub fn audit_event(&self, action: &str) -> AuditEvent {
-        let user = if let Proof::WrongPassword(user) = &self.proof { user.as_deref() } else { self.name() };
+        let user = if let Proof::WrongPassword(user) = &self.proof {
+            user.as_deref()
+        } else {
+            self.name()
+        };
         AuditEvent {
             user: user.map(str::to_owned),
             is_unproven: self.name().is_none(),

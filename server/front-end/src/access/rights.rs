@@ -68,13 +68,14 @@ pub fn of(method: Method) -> Right {
     }
 }
 
-/// The maximum length of a method's messages, if it is less than the node's. Unauthenticated clients can call these
-/// methods, and must not use up the memory for requests.
+/// The maximum length of a method's messages, if it is less than the node's. Unauthenticated
+/// clients can call these methods, and must not use up the memory for requests.
 pub fn message_len_max_bytes(method: Method) -> usize {
     // A watch stream is accepted with an invalid token.
     let is_open = of(method) == Right::Open || method == Method::Watch;
     // Their lists need far more memory when they are decoded.
-    let has_lists = matches!(method, Method::ShouldRateLimit | Method::MemberAdd | Method::MemberUpdate);
+    let has_lists =
+        matches!(method, Method::ShouldRateLimit | Method::MemberAdd | Method::MemberUpdate);
     if is_open || has_lists { 64 << 10 } else { usize::MAX }
 }
 
@@ -86,7 +87,11 @@ mod tests {
     #[test]
     fn what_manages_the_cluster_needs_root_and_what_shows_a_whole_keyspace_its_owner() {
         let needing = |right| -> Vec<&str> {
-            Method::ALL.iter().filter(|method| of(**method) == right).map(|method| method.name()).collect()
+            Method::ALL
+                .iter()
+                .filter(|method| of(**method) == right)
+                .map(|method| method.name())
+                .collect()
         };
         assert_eq!(needing(Right::Owner), ["Compact", "Hash", "HashKV", "Snapshot"]);
         let expect = [

@@ -6,8 +6,8 @@
 //!
 //! The kind is 1, or 2 if no majority has confirmed the login.
 //!
-//! A token expires some time after its issue, or after its last use on a member. Each member keeps up to [`USES_MAX`]
-//! last uses in memory; other tokens expire after their issue.
+//! A token expires some time after its issue, or after its last use on a member. Each member keeps
+//! up to [`USES_MAX`] last uses in memory; other tokens expire after their issue.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
@@ -72,7 +72,8 @@ impl SimpleTokens {
         BASE64.encode(bytes)
     }
 
-    /// The content of `token`, if the signature is valid and it has not expired at `now_ms`. Records the use.
+    /// The content of `token`, if the signature is valid and it has not expired at `now_ms`.
+    /// Records the use.
     pub(super) fn check(&self, token: &str, auth: &Auth, now_ms: u64) -> Option<TokenContent> {
         if auth.secret().is_empty() {
             // Without a secret, anybody could have signed it.
@@ -81,7 +82,8 @@ impl SimpleTokens {
         let Parts { content, body, tag } = parts(token)?;
         hmac::verify(&key(self.cluster, auth), &body, &tag).ok()?;
         let mut uses = self.uses.hold();
-        let last_ms = uses.get(&tag).map_or(content.issued_ms, |used_ms| content.issued_ms.max(*used_ms));
+        let last_ms =
+            uses.get(&tag).map_or(content.issued_ms, |used_ms| content.issued_ms.max(*used_ms));
         if now_ms.saturating_sub(last_ms) >= self.ttl_ms {
             uses.remove(&tag);
             return None;
@@ -110,12 +112,18 @@ fn parts(token: &str) -> Option<Parts> {
     let bytes = BASE64.decode(token).ok()?;
     let (body, tag) = bytes.split_last_chunk::<TAG_LEN_BYTES>()?;
     let mut reader = Reader::new(Bytes::copy_from_slice(body));
-    let mut numbers =
-        || Ok::<_, DecodeError>((reader.u8()?, reader.varint()?, reader.varint()?, reader.varint()?));
+    let mut numbers = || {
+        Ok::<_, DecodeError>((reader.u8()?, reader.varint()?, reader.varint()?, reader.varint()?))
+    };
     let (kind, issued_ms, since, revision) = numbers().ok()?;
     let name = str::from_utf8(&reader.rest()).ok()?.to_owned();
-    let content = TokenContent { issued_ms, since, revision, name, is_confirmed: kind == CONFIRMED };
-    matches!(kind, CONFIRMED | UNCONFIRMED).then(|| Parts { content, body: body.to_vec(), tag: *tag })
+    let content =
+        TokenContent { issued_ms, since, revision, name, is_confirmed: kind == CONFIRMED };
+    matches!(kind, CONFIRMED | UNCONFIRMED).then(|| Parts {
+        content,
+        body: body.to_vec(),
+        tag: *tag,
+    })
 }
 
 #[cfg(test)]
@@ -151,7 +159,13 @@ mod tests {
     }
 
     fn content() -> TokenContent {
-        TokenContent { issued_ms: 1_000_000, since: 3, revision: 300, name: "ann".into(), is_confirmed: true }
+        TokenContent {
+            issued_ms: 1_000_000,
+            since: 3,
+            revision: 300,
+            name: "ann".into(),
+            is_confirmed: true,
+        }
     }
 
     #[test]

@@ -35,22 +35,34 @@ impl Tokens {
         }
     }
 
-    /// Issues a token for a login that no majority has confirmed. Only [`Tokens::unconfirmed_identity`] accepts it.
+    /// Issues a token for a login that no majority has confirmed. Only
+    /// [`Tokens::unconfirmed_identity`] accepts it.
     pub(crate) fn issue_unconfirmed(&self, auth: &Auth, name: &str, now: SystemTime) -> String {
         simple_token(&self.simple, auth, name, now, false)
     }
 
-    /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has changed.
+    /// The user of `token`. Nobody, if the token is forged, expired or unconfirmed, or its user has
+    /// changed.
     pub(crate) fn identity(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Identity> {
         let Some(jwt) = &self.jwt else { return self.simple_identity(token, auth, now, true) };
         let claims = jwt.check(token)?;
         let admitted_at = auth.revision();
-        Some(Identity { name: claims.username, admitted_at, bound_to: Some(claims.revision), since: None })
+        Some(Identity {
+            name: claims.username,
+            admitted_at,
+            bound_to: Some(claims.revision),
+            since: None,
+        })
     }
 
-    /// The user of a token from [`Tokens::issue_unconfirmed`]. Unless `auth` is the newest, this user may have been
-    /// deleted, or have another password.
-    pub(crate) fn unconfirmed_identity(&self, token: &str, auth: &Auth, now: SystemTime) -> Option<Identity> {
+    /// The user of a token from [`Tokens::issue_unconfirmed`]. Unless `auth` is the newest, this
+    /// user may have been deleted, or have another password.
+    pub(crate) fn unconfirmed_identity(
+        &self,
+        token: &str,
+        auth: &Auth,
+        now: SystemTime,
+    ) -> Option<Identity> {
         self.simple_identity(token, auth, now, false)
     }
 
@@ -68,7 +80,8 @@ impl Tokens {
         (content.is_confirmed == is_confirmed && identity.is_current(auth)).then_some(identity)
     }
 
-    /// The revision of users and roles that the issuer of `token` knew. The signature is not verified.
+    /// The revision of users and roles that the issuer of `token` knew. The signature is not
+    /// verified.
     pub(crate) fn revision_hint(&self, token: &str) -> Option<u64> {
         match self.jwt {
             None => SimpleTokens::revision_hint(token),
@@ -86,8 +99,13 @@ fn simple_token(
 ) -> String {
     let since = auth.user(name).map_or(0, |user| user.since);
     let revision = auth.revision();
-    let content =
-        TokenContent { issued_ms: unix_ms(now), since, revision, name: name.to_owned(), is_confirmed };
+    let content = TokenContent {
+        issued_ms: unix_ms(now),
+        since,
+        revision,
+        name: name.to_owned(),
+        is_confirmed,
+    };
     tokens.issue(auth, &content)
 }
 

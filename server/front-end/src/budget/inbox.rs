@@ -1,9 +1,10 @@
 //! Memory for requests that do not arrive at once.
 //!
-//! **Problem.** Anybody can begin thousands of requests and finish none. They must neither use up the memory nor delay
-//! the requests of others, even of those with the same address, such as all clients of a proxy. **Idea.** Only long
-//! requests wait for memory. Short ones are received at once. If they use too much, the connections with the oldest
-//! ones of the busiest address are closed, because a client that sends its request needs less time than that.
+//! **Problem.** Anybody can begin thousands of requests and finish none. They must neither use up
+//! the memory nor delay the requests of others, even of those with the same address, such as all
+//! clients of a proxy. **Idea.** Only long requests wait for memory. Short ones are received at
+//! once. If they use too much, the connections with the oldest ones of the busiest address are
+//! closed, because a client that sends its request needs less time than that.
 
 use super::{Budget, Permit};
 use crate::client::ClientId;
@@ -46,8 +47,8 @@ impl Requests {
 }
 
 impl Inbox {
-    /// Waits for the memory of a request, if it is long. While others wait, its client has as much time to send it as
-    /// to read a response.
+    /// Waits for the memory of a request, if it is long. While others wait, its client has as much
+    /// time to send it as to read a response.
     pub(crate) async fn receive(&self, len_bytes: usize) -> Permit {
         let is_short = len_bytes <= SHORT_LEN_BYTES;
         let budget = if is_short { &self.requests.short } else { &self.requests.long };
@@ -77,7 +78,11 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     /// The memory of a request and its connection; `None` if it must wait.
-    fn begin(requests: &Requests, client: ClientId, len_bytes: usize) -> Option<(Permit, Arc<Connection>)> {
+    fn begin(
+        requests: &Requests,
+        client: ClientId,
+        len_bytes: usize,
+    ) -> Option<(Permit, Arc<Connection>)> {
         let connection = Arc::new(Connection::none());
         let inbox = requests.inbox(client, connection.clone());
         match pin!(inbox.receive(len_bytes)).poll(&mut Context::from_waker(Waker::noop())) {
@@ -89,8 +94,9 @@ mod tests {
     #[tokio::test]
     async fn a_short_request_never_waits_behind_unfinished_ones() {
         let requests = Requests::new(64 << 20);
-        let long: Vec<_> =
-            (0..1500).map_while(|number| begin(&requests, ClientId::at(1, number), 1 << 20)).collect();
+        let long: Vec<_> = (0..1500)
+            .map_while(|number| begin(&requests, ClientId::at(1, number), 1 << 20))
+            .collect();
         assert_eq!(long.len(), 48, "the share of an address");
         let short = begin(&requests, ClientId::at(1, 2000), 31);
         assert!(short.is_some_and(|(_, connection)| !connection.stalled().is_raised()));
@@ -100,8 +106,9 @@ mod tests {
     #[test]
     fn too_many_short_requests_cost_their_address_the_oldest_connections() {
         let requests = Requests::new(8 * SHORT_LEN_BYTES);
-        let short =
-            |address, number| begin(&requests, ClientId::at(address, number), SHORT_LEN_BYTES).unwrap();
+        let short = |address, number| {
+            begin(&requests, ClientId::at(address, number), SHORT_LEN_BYTES).unwrap()
+        };
         let other = short(2, 0);
         let mut greedy: Vec<_> = (0..6).map(|number| short(1, number)).collect();
         greedy[0].0.received();

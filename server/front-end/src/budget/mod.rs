@@ -1,19 +1,22 @@
 //! Limits the memory of requests in progress, and shares it fairly among clients.
 //!
-//! **Problem.** Some reads of all data can use up the memory, and occupy the threads that serve small requests. A
-//! client with many writes can delay the writes of all others. And a client can request everything in a loop, or not
-//! read the responses. **Idea.** Each request takes its estimated size from a budget, and returns it once it has its
-//! response or its client has disconnected. Large reads and writes have separate budgets. Waiting clients take turns,
-//! and no client gets more than its share, even if no others wait. A client can open many connections, each of which
-//! counts as a client if it has no certificate. So addresses take turns as well, and none gets everything.
+//! **Problem.** Some reads of all data can use up the memory, and occupy the threads that serve
+//! small requests. A client with many writes can delay the writes of all others. And a client can
+//! request everything in a loop, or not read the responses. **Idea.** Each request takes its
+//! estimated size from a budget, and returns it once it has its response or its client has
+//! disconnected. Large reads and writes have separate budgets. Waiting clients take turns, and no
+//! client gets more than its share, even if no others wait. A client can open many connections,
+//! each of which counts as a client if it has no certificate. So addresses take turns as well, and
+//! none gets everything.
 //!
-//! A response keeps its part of the budget until its last byte was written to the client's socket ([`Permit::hold`]),
-//! because HTTP/2 may buffer it until the client reads. While others wait, connections whose clients have not read for
-//! some time are closed. **Invariant.** The requests in progress use no more than the budget, or there is only one. A
-//! client uses no more than its share, or it has only one request, and so does an address. A waiting address gets its
-//! turn before any other one gets two, and so do the clients of an address. If a response is larger than expected, the
-//! budget becomes negative, and no request is admitted until it is positive again. The exception is
-//! [`Budget::with_minimum`].
+//! A response keeps its part of the budget until its last byte was written to the client's socket
+//! ([`Permit::hold`]), because HTTP/2 may buffer it until the client reads. While others wait,
+//! connections whose clients have not read for some time are closed. **Invariant.** The requests in
+//! progress use no more than the budget, or there is only one. A client uses no more than its
+//! share, or it has only one request, and so does an address. A waiting address gets its turn
+//! before any other one gets two, and so do the clients of an address. If a response is larger than
+//! expected, the budget becomes negative, and no request is admitted until it is positive again.
+//! The exception is [`Budget::with_minimum`].
 
 mod inbox;
 mod state;
@@ -34,7 +37,8 @@ const RESPONSE_OVERHEAD_LEN_BYTES: u64 = 1 << 10;
 const UNREAD_LEN_BYTES: usize = 4 << 10;
 /// The assumed size of a small read, until its length is known.
 pub const UNKNOWN_LEN_BYTES: usize = 1 << 20;
-/// Shorter messages of streams do not wait, so that clients that do not read cannot delay the leases of others.
+/// Shorter messages of streams do not wait, so that clients that do not read cannot delay the
+/// leases of others.
 const PROMPT_LEN_BYTES: usize = 4 << 10;
 /// How often waiting requests check for clients that do not read.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -85,7 +89,8 @@ impl Budget {
         Budget { state: Arc::new(Mutex::new(BudgetState::new(len_bytes))) }
     }
 
-    /// A budget that each user can exceed by one small request. So unread responses of others cannot stop a user.
+    /// A budget that each user can exceed by one small request. So unread responses of others
+    /// cannot stop a user.
     pub fn with_minimum(len_bytes: usize) -> Self {
         let budget = Budget::new(len_bytes);
         budget.state.hold().minimum_len_bytes = UNKNOWN_LEN_BYTES as u32;
@@ -99,8 +104,8 @@ impl Budget {
         state.take_at_once(client, len_bytes).then(|| self.permit(client, len_bytes))
     }
 
-    /// Waits for a part of the budget. A request for more than the whole budget waits for all of it. The limit on open
-    /// calls bounds the number of waiting requests.
+    /// Waits for a part of the budget. A request for more than the whole budget waits for all of
+    /// it. The limit on open calls bounds the number of waiting requests.
     pub async fn take(&self, client: ClientId, len_bytes: u64) -> Permit {
         let (granted, mut grant) = oneshot::channel();
         {
@@ -114,8 +119,9 @@ impl Budget {
         self.admit_waiting(|_| {});
         loop {
             if let Ok(granted) = tokio::time::timeout(STALL_CHECK_INTERVAL, &mut grant).await {
-                return granted
-                    .expect("every permit is returned, so a waiting request is eventually admitted");
+                return granted.expect(
+                    "every permit is returned, so a waiting request is eventually admitted",
+                );
             }
             self.close_stalled(Instant::now());
             // The next one may have given up.
@@ -165,8 +171,8 @@ impl Budget {
 }
 
 impl Permit {
-    /// Adjusts the permit to the size of the encoded response and attaches it. It is released with the last copy of the
-    /// bytes, when the client's socket has them or the connection has ended.
+    /// Adjusts the permit to the size of the encoded response and attaches it. It is released with
+    /// the last copy of the bytes, when the client's socket has them or the connection has ended.
     pub fn hold(mut self, response: Bytes, connection: &Arc<Connection>) -> Bytes {
         let len_bytes = response.len() as u64 + RESPONSE_OVERHEAD_LEN_BYTES;
         let client = self.client;
@@ -178,7 +184,8 @@ impl Permit {
             self.unread = Some(state.sent(client.origin, len_bytes, connection));
         });
         // The budget bounds long responses, and the account their number.
-        let charge = connection.holder.charge(UNREAD_LEN_BYTES + response.len().min(PROMPT_LEN_BYTES));
+        let charge =
+            connection.holder.charge(UNREAD_LEN_BYTES + response.len().min(PROMPT_LEN_BYTES));
         Bytes::from_owner(ChargedMessage { bytes: response, _permit: self, _charge: Some(charge) })
     }
 
@@ -206,7 +213,8 @@ impl AsRef<[u8]> for ChargedMessage {
 }
 
 impl Outbox {
-    /// Waits like [`Budget::take`], for the message with this `turn`. A short message does not wait.
+    /// Waits like [`Budget::take`], for the message with this `turn`. A short message does not
+    /// wait.
     pub async fn take(&self, len_bytes: usize, turn: OwnedSemaphorePermit) -> Permit {
         let mut permit = if len_bytes <= PROMPT_LEN_BYTES {
             self.budget.charge(self.client, 1)

@@ -1,7 +1,7 @@
 //! Decides which request gets memory next.
 //!
-//! There are two levels: addresses take turns, and so do the clients of an address. So an attacker who opens thousands
-//! of connections gets one turn, like everybody else.
+//! There are two levels: addresses take turns, and so do the clients of an address. So an attacker
+//! who opens thousands of connections gets one turn, like everybody else.
 
 use super::{READ_TIMEOUT, READ_TIMEOUT_PER_MIB, STALL_CHECK_INTERVAL, Waiting};
 use crate::client::{ClientId, Origin};
@@ -79,17 +79,18 @@ fn would_exceed(share_len_bytes: u64, held_len_bytes: u64, len_bytes: u64) -> bo
 }
 
 impl Unread {
-    /// When the client should have read it. The responses of a connection are sent concurrently, so each may take as
-    /// long as all of them.
+    /// When the client should have read it. The responses of a connection are sent concurrently, so
+    /// each may take as long as all of them.
     fn due(&self) -> Instant {
-        let ahead =
-            self.connection.responses.sent_len_bytes.load(Ordering::Relaxed) - self.read_before_len_bytes;
+        let ahead = self.connection.responses.sent_len_bytes.load(Ordering::Relaxed)
+            - self.read_before_len_bytes;
         self.sent_at + READ_TIMEOUT + READ_TIMEOUT_PER_MIB.saturating_mul((ahead >> 20) as u32)
     }
 }
 
 impl Clients {
-    /// What this origin may hold. It leaves a part of what the others have left, so a few together cannot take all.
+    /// What this origin may hold. It leaves a part of what the others have left, so a few together
+    /// cannot take all.
     fn share(&self, limits: Limits) -> u64 {
         let left = self.held_len_bytes.saturating_add_signed(limits.free_len_bytes);
         left - left / SHARES
@@ -122,7 +123,8 @@ impl Clients {
                 passed_over.push(client);
                 continue;
             }
-            // Wait until enough is free for this one. Otherwise, a large request might wait forever.
+            // Wait until enough is free for this one. Otherwise, a large request might wait
+            // forever.
             let is_share_used = would_exceed(share_len_bytes, self.held_len_bytes, wanted);
             if is_share_used || wanted.cast_signed() > limits.free_len_bytes {
                 self.turns.push_front(client);
@@ -229,7 +231,8 @@ impl BudgetState {
                     if !clients.turns.is_empty() {
                         self.turns.push_back(origin);
                     }
-                    // Only its response counts. Its reservation would use up what earlier requests wait for.
+                    // Only its response counts. Its reservation would use up what earlier requests
+                    // wait for.
                     if waiting.len_bytes.cast_signed() > free_len_bytes {
                         self.give_back(client, waiting.len_bytes - 1);
                         waiting.len_bytes = 1;
@@ -274,7 +277,12 @@ impl BudgetState {
     }
 
     /// Records a response that was sent. Returns its number.
-    pub(super) fn sent(&mut self, origin: Origin, len_bytes: u64, connection: &Arc<Connection>) -> u64 {
+    pub(super) fn sent(
+        &mut self,
+        origin: Origin,
+        len_bytes: u64,
+        connection: &Arc<Connection>,
+    ) -> u64 {
         let number = self.next_unread;
         self.next_unread += 1;
         connection.responses.sent_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
@@ -293,7 +301,8 @@ impl BudgetState {
         }
     }
 
-    /// The connections with a response that should have been read before `now`; none if that was checked a moment ago.
+    /// The connections with a response that should have been read before `now`; none if that was
+    /// checked a moment ago.
     pub(super) fn stalled(&mut self, now: Instant) -> Vec<Arc<Connection>> {
         if now < self.next_stall_check {
             return Vec::new();
@@ -303,8 +312,8 @@ impl BudgetState {
         late.map(|unread| unread.connection.clone()).collect()
     }
 
-    /// The connections to close if requests that did not wait use too much: the oldest ones of the origin that uses
-    /// most.
+    /// The connections to close if requests that did not wait use too much: the oldest ones of the
+    /// origin that uses most.
     pub(super) fn crowding(&self) -> Vec<Arc<Connection>> {
         let limits = self.limits();
         if limits.free_len_bytes >= limits.client_len_bytes.cast_signed() {
@@ -312,13 +321,15 @@ impl BudgetState {
         }
         let most = self.origins.iter().max_by_key(|(_, clients)| clients.held_len_bytes);
         let Some((origin, clients)) = most else { return Vec::new() };
-        let above_share = clients.held_len_bytes.cast_signed() - limits.origin_len_bytes.cast_signed();
+        let above_share =
+            clients.held_len_bytes.cast_signed() - limits.origin_len_bytes.cast_signed();
         let mut excess_len_bytes = above_share.max(-limits.free_len_bytes);
-        let oldest = self.unread.values().filter(|unread| unread.origin == *origin).take_while(|unread| {
-            let is_crowded = excess_len_bytes > 0;
-            excess_len_bytes -= unread.len_bytes.cast_signed();
-            is_crowded
-        });
+        let oldest =
+            self.unread.values().filter(|unread| unread.origin == *origin).take_while(|unread| {
+                let is_crowded = excess_len_bytes > 0;
+                excess_len_bytes -= unread.len_bytes.cast_signed();
+                is_crowded
+            });
         oldest.map(|unread| unread.connection.clone()).collect()
     }
 }

@@ -55,7 +55,8 @@ async fn one_client_has_its_share_and_the_others_theirs() {
     let mut held: Vec<Option<Permit>> = greedy.iter_mut().map(granted).collect();
     assert_eq!(held.iter().flatten().count(), 2, "its share, although more is free");
     let mut small = take(&budget, SMALL, share);
-    let of_small = granted(&mut small).expect("whoever waits for its share keeps nobody else waiting");
+    let of_small =
+        granted(&mut small).expect("whoever waits for its share keeps nobody else waiting");
     held.clear();
     assert!(granted(&mut greedy[2]).is_some() && granted(&mut greedy[3]).is_some());
     drop(of_small);
@@ -137,7 +138,10 @@ async fn connections_of_one_address_leave_memory_to_others() {
     assert!(granted(&mut next).is_none(), "two addresses leave a part to a third");
     assert!(granted(&mut take(&budget, ClientId::at(3, 3), share)).is_some());
     held.pop();
-    assert!(granted(&mut next).is_none(), "the connections with the others' address have waited longer");
+    assert!(
+        granted(&mut next).is_none(),
+        "the connections with the others' address have waited longer"
+    );
     held.pop();
     assert!(granted(&mut next).is_some(), "but it is not their turn again");
     drop((small, held, greedy, next));
@@ -149,8 +153,10 @@ async fn each_user_gets_one_small_response_while_others_hold_everything() {
     let budget = Budget::with_minimum(16 << 20);
     let user = |id| ClientId { origin: Origin::User(id), number: 1 };
     let _unread = budget.charge(user(1), 40 << 20);
-    let mut refused = [take(&budget, SMALL, 1), take(&budget, user(1), 1), take(&budget, user(2), 2 << 20)];
-    let first = granted(&mut take(&budget, user(3), 1 << 20)).expect("it does not wait behind them");
+    let mut refused =
+        [take(&budget, SMALL, 1), take(&budget, user(1), 1), take(&budget, user(2), 2 << 20)];
+    let first =
+        granted(&mut take(&budget, user(3), 1 << 20)).expect("it does not wait behind them");
     assert_eq!(budget.held_len_bytes(), (40 << 20) + 1, "it does not take what they wait for");
     let mut second = take(&budget, user(3), 1 << 20);
     assert!(granted(&mut second).is_none(), "one at a time");

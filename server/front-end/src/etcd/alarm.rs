@@ -7,14 +7,18 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};
 use quorate_types::NodeId;
 
-/// Lists, raises or clears alarms of the selected keyspace. Without a type, all are listed, and nothing is changed.
+/// Lists, raises or clears alarms of the selected keyspace. Without a type, all are listed, and
+/// nothing is changed.
 pub(super) async fn alarm(call: Rpc, request: pb::AlarmRequest) -> Result<Reply, Status> {
     let kind = kind_of(request.alarm)?;
-    let action = AlarmAction::try_from(request.action)
-        .map_err(|_| Status::invalid_argument("the alarm action must be GET, ACTIVATE or DEACTIVATE"))?;
+    let action = AlarmAction::try_from(request.action).map_err(|_| {
+        Status::invalid_argument("the alarm action must be GET, ACTIVATE or DEACTIVATE")
+    })?;
     let named = kind.map(|kind| Alarm { kind, member: NodeId(request.member_id) });
     let command = match (action, named) {
-        (AlarmAction::Activate, Some(alarm)) => AlarmCommand::Raise { alarm, by: RaisedBy::Operator },
+        (AlarmAction::Activate, Some(alarm)) => {
+            AlarmCommand::Raise { alarm, by: RaisedBy::Operator }
+        }
         (AlarmAction::Deactivate, Some(alarm)) => AlarmCommand::Disarm { alarm },
         (AlarmAction::Get, _) => {
             let view = call.view(false).await?;
@@ -27,7 +31,9 @@ pub(super) async fn alarm(call: Rpc, request: pb::AlarmRequest) -> Result<Reply,
         }
     };
     let done = call.execute(Command::Alarm(command)).await?;
-    let Outcome::Alarms { alarms } = done.outcome else { unreachable!("an alarm has an alarm's outcome") };
+    let Outcome::Alarms { alarms } = done.outcome else {
+        unreachable!("an alarm has an alarm's outcome")
+    };
     reply(&call, &call.served.keyspace.local_view(), alarms.into_iter())
 }
 

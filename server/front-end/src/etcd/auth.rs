@@ -1,11 +1,12 @@
 //! The Auth service: enabling access control, and logging in. `users` and `roles` have the rest.
 //!
-//! Users and roles are in the default keyspace. Deviation: enabling access control that is already enabled, or
-//! disabling it twice, also writes to the log. The response is the same as in etcd.
+//! Users and roles are in the default keyspace. Deviation: enabling access control that is already
+//! enabled, or disabling it twice, also writes to the log. The response is the same as in etcd.
 //!
-//! Deviation: a node that reaches no majority checks a password against its own copy of the users, because operators
-//! must get in during an outage. The user may have been deleted meanwhile, so the token is *unconfirmed*: without a
-//! majority, it shows only the state of the cluster (see `admission`).
+//! Deviation: a node that reaches no majority checks a password against its own copy of the users,
+//! because operators must get in during an outage. The user may have been deleted meanwhile, so the
+//! token is *unconfirmed*: without a majority, it shows only the state of the cluster (see
+//! `admission`).
 
 use crate::access::Principal;
 use crate::call::{Rpc, WriteOutcome};
@@ -31,8 +32,11 @@ pub(super) async fn change(call: &Rpc, change: AuthCommand) -> Result<WriteOutco
 
 /// A keyspace that a home or a permission names. It must exist, so that a typing error is noticed.
 pub(super) async fn keyspace(call: &Rpc, name: &str) -> Result<Keyspace, Status> {
-    let found = call.server.handle.find_keyspace(name).await.map_err(|failure| call.failed(failure))?;
-    found.ok_or_else(|| Status::not_found(ChangeRefusal::NotFound { name: name.to_owned() }.to_string()))
+    let found =
+        call.server.handle.find_keyspace(name).await.map_err(|failure| call.failed(failure))?;
+    found.ok_or_else(|| {
+        Status::not_found(ChangeRefusal::NotFound { name: name.to_owned() }.to_string())
+    })
 }
 
 /// The newest users and roles.
@@ -98,17 +102,26 @@ pub(super) async fn status(call: Rpc, _: pb::AuthStatusRequest) -> Result<Reply,
     Reply::new(&pb::AuthStatusResponse { header, enabled, auth_revision })
 }
 
-/// Issues a token for a name and a password. If access control is disabled, clients with a user continue without a
-/// token.
-pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) -> Result<Reply, Status> {
+/// Issues a token for a name and a password. If access control is disabled, clients with a user
+/// continue without a token.
+pub(super) async fn authenticate(
+    call: Rpc,
+    request: pb::AuthenticateRequest,
+) -> Result<Reply, Status> {
     let (view, is_newest) = rules_for_login(&call).await?;
     let auth = view.auth();
     if !auth.is_enabled() {
         return Err(error::auth_not_enabled());
     }
     let claim = call.server.claim(&request.name);
-    let principal =
-        Principal::by_password(&call.server.passwords, auth, claim, request.password, call.timeout()).await?;
+    let principal = Principal::by_password(
+        &call.server.passwords,
+        auth,
+        claim,
+        request.password,
+        call.timeout(),
+    )
+    .await?;
     if principal.name().is_none() {
         let event = AuditEvent {
             outcome: "wrong name or password".to_owned(),
@@ -116,7 +129,11 @@ pub(super) async fn authenticate(call: Rpc, request: pb::AuthenticateRequest) ->
         };
         tracing::info!(user = event.user, "login failed: wrong password");
         call.server.handle.audit().record(AuditKind::Refusal, || event);
-        return Err(if is_newest { error::auth_failed() } else { error::auth_failed_without_majority() });
+        return Err(if is_newest {
+            error::auth_failed()
+        } else {
+            error::auth_failed_without_majority()
+        });
     }
     let token = match is_newest {
         true => call.server.tokens.issue(auth, &request.name, SystemTime::now())?,

@@ -1,8 +1,8 @@
 //! The Cluster service: lists and changes the members.
 //!
-//! A call changes the member list in the default keyspace's log. The leaders of the groups then change their voters to
-//! match it. A new member first receives all data without a vote, and gets its vote automatically once it has caught
-//! up. So adding a member never delays writes.
+//! A call changes the member list in the default keyspace's log. The leaders of the groups then
+//! change their voters to match it. A new member first receives all data without a vote, and gets
+//! its vote automatically once it has caught up. So adding a member never delays writes.
 
 use crate::call::Rpc;
 use crate::error;
@@ -29,8 +29,15 @@ const REPLICAS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a call checks for the initial members, just after the cluster was created.
 const BOOTSTRAP_POLL: Duration = Duration::from_millis(20);
 
-pub(super) async fn member_list(call: Rpc, request: pb::MemberListRequest) -> Result<Reply, Status> {
-    let view = if request.linearizable { call.view(false).await? } else { call.served.keyspace.local_view() };
+pub(super) async fn member_list(
+    call: Rpc,
+    request: pb::MemberListRequest,
+) -> Result<Reply, Status> {
+    let view = if request.linearizable {
+        call.view(false).await?
+    } else {
+        call.served.keyspace.local_view()
+    };
     let header = Some(call.header(Revision(0)));
     let members = match call.member_option {
         Some(MemberOption::Removed) => {
@@ -71,8 +78,8 @@ pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Resu
     let list = call.view(false).await?.members().clone();
     let peer_urls = checked_peer_urls(&call.server, &list, request.peer_ur_ls)?;
     // The number is so large that a duplicate is practically impossible. The log would reject it.
-    let random =
-        getrandom::u64().map_err(|_| Status::internal("the operating system provides no random numbers"))?;
+    let random = getrandom::u64()
+        .map_err(|_| Status::internal("the operating system provides no random numbers"))?;
     let id = NodeId((random >> 1).max(1));
     let member = Member { id, peer_urls, is_learner: request.is_learner, ..Member::default() };
     let list = change(&call, MemberCommand::Add { member: member.clone() }).await?;
@@ -84,7 +91,10 @@ pub(super) async fn member_add(call: Rpc, request: pb::MemberAddRequest) -> Resu
 }
 
 /// Removes a member, unless too few of the others could serve a keyspace.
-pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -> Result<Reply, Status> {
+pub(super) async fn member_remove(
+    call: Rpc,
+    request: pb::MemberRemoveRequest,
+) -> Result<Reply, Status> {
     let id = NodeId(request.id);
     let list = call.view(false).await?.members().clone();
     let handle = &call.server.handle;
@@ -95,8 +105,10 @@ pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -
     });
     checked.map_err(|refusal| refused(&refusal))?;
     if list.is_last_replica(id) {
-        settle_replicas(&call, |list| list.replicas.values().any(|placement| placement.replicas.is_moving()))
-            .await;
+        settle_replicas(&call, |list| {
+            list.replicas.values().any(|placement| placement.replicas.is_moving())
+        })
+        .await;
     }
     let is_last_replica = call.view(false).await?.members().is_last_replica(id);
     if request.accept_lost_data && is_last_replica {
@@ -110,8 +122,10 @@ pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -
     }
     let list = change(&call, MemberCommand::Remove { id }).await?;
     settle(&call, |members| !members.contains(id)).await;
-    settle_replicas(&call, |list| list.replicas.values().any(|placement| placement.replicas.is_shrinking()))
-        .await;
+    settle_replicas(&call, |list| {
+        list.replicas.values().any(|placement| placement.replicas.is_shrinking())
+    })
+    .await;
     let header = Some(call.header(Revision(0)));
     Reply::new(&pb::MemberRemoveResponse { header, members: members(&call, &list) })
 }
@@ -119,8 +133,9 @@ pub(super) async fn member_remove(call: Rpc, request: pb::MemberRemoveRequest) -
 /// Whether this node receives nothing from the member for a while.
 async fn is_silent(call: &Rpc, id: NodeId) -> bool {
     let traffic = &call.server.handle.meters().traffic;
-    let received =
-        || traffic.by_peer().get(&id).map(|traffic| traffic.received_len_bytes.load(Ordering::Relaxed));
+    let received = || {
+        traffic.by_peer().get(&id).map(|traffic| traffic.received_len_bytes.load(Ordering::Relaxed))
+    };
     let before = received();
     let contact = async {
         while received() == before {
@@ -130,11 +145,15 @@ async fn is_silent(call: &Rpc, id: NodeId) -> bool {
     id != call.server.handle.node_id() && tokio::time::timeout(SILENCE_MAX, contact).await.is_err()
 }
 
-pub(super) async fn member_update(call: Rpc, request: pb::MemberUpdateRequest) -> Result<Reply, Status> {
+pub(super) async fn member_update(
+    call: Rpc,
+    request: pb::MemberUpdateRequest,
+) -> Result<Reply, Status> {
     let peer_urls = match checked_urls(request.peer_ur_ls) {
         Ok(urls) => urls,
         Err(refused) => {
-            let is_known = call.view(false).await?.members().present.contains_key(&NodeId(request.id));
+            let is_known =
+                call.view(false).await?.members().present.contains_key(&NodeId(request.id));
             return Err(if is_known {
                 refused
             } else {
@@ -153,9 +172,13 @@ pub(super) async fn member_update(call: Rpc, request: pb::MemberUpdateRequest) -
     Reply::new(&pb::MemberUpdateResponse { header, members: members(&call, &list) })
 }
 
-/// Gives a learner its vote. The leader rejects it if the learner has not caught up. Other members only know whether it
-/// runs. They accept it then, and the learner gets its vote once it has caught up.
-pub(super) async fn member_promote(call: Rpc, request: pb::MemberPromoteRequest) -> Result<Reply, Status> {
+/// Gives a learner its vote. The leader rejects it if the learner has not caught up. Other members
+/// only know whether it runs. They accept it then, and the learner gets its vote once it has caught
+/// up.
+pub(super) async fn member_promote(
+    call: Rpc,
+    request: pb::MemberPromoteRequest,
+) -> Result<Reply, Status> {
     let id = NodeId(request.id);
     let status = call.served.status();
     let list = call.view(false).await?.members().clone();
@@ -182,8 +205,8 @@ async fn change(call: &Rpc, command: MemberCommand) -> Result<Arc<ClusterMetadat
     }
 }
 
-/// Waits until the first leader has written the initial members to the log, just after the cluster was created. Before
-/// that, members cannot change. After a timeout, the change itself fails.
+/// Waits until the first leader has written the initial members to the log, just after the cluster
+/// was created. Before that, members cannot change. After a timeout, the change itself fails.
 async fn wait_for_bootstrap(call: &Rpc) {
     let written = async {
         while call.served.keyspace.local_view().members().present.is_empty() {
@@ -193,23 +216,23 @@ async fn wait_for_bootstrap(call: &Rpc) {
     let _ = tokio::time::timeout(timeout(call, SETTLE_TIMEOUT), written).await;
 }
 
-/// Waits until the group's configuration is as `wanted`, as far as this node knows. It gives up after a while, because
-/// the change itself is done.
+/// Waits until the group's configuration is as `wanted`, as far as this node knows. It gives up
+/// after a while, because the change itself is done.
 async fn settle(call: &Rpc, wanted: impl Fn(&Configuration) -> bool) {
     let mut status = call.served.keyspace.status();
     let settled = status.wait_for(|status| wanted(&status.members));
     let _ = tokio::time::timeout(timeout(call, SETTLE_TIMEOUT), settled).await;
 }
 
-/// How long the call may wait for something that its success does not need: at most this long, and so that the client
-/// still gets the response.
+/// How long the call may wait for something that its success does not need: at most this long, and
+/// so that the client still gets the response.
 fn timeout(call: &Rpc, max: Duration) -> Duration {
     let left = call.deadline().map(|deadline| deadline.saturating_duration_since(Instant::now()));
     left.map_or(max, |left| max.min(left / 2))
 }
 
-/// Waits while the replicas of a causal or eventual keyspace change. It gives up after a while, because a new
-/// member may need long to copy the data.
+/// Waits while the replicas of a causal or eventual keyspace change. It gives up after a while,
+/// because a new member may need long to copy the data.
 async fn settle_replicas(call: &Rpc, are_unsettled: impl Fn(&ClusterMetadata) -> bool) {
     let settled = async {
         while are_unsettled(call.served.keyspace.local_view().members()) {
@@ -231,11 +254,16 @@ fn checked_urls(urls: Vec<String>) -> Result<Vec<String>, Status> {
                 && port.parse::<u16>().is_ok()
         })
     };
-    if urls.is_empty() || !urls.iter().all(is_valid) { Err(error::bad_member_urls()) } else { Ok(urls) }
+    if urls.is_empty() || !urls.iter().all(is_valid) {
+        Err(error::bad_member_urls())
+    } else {
+        Ok(urls)
+    }
 }
 
-/// Whether resolvers take a host for an IPv4 address, although it is not four decimal numbers: `10.9.6`, `012.9.0.6`
-/// and `0xa090006` are all 10.9.0.6. Such a spelling would hide that a member has the address.
+/// Whether resolvers take a host for an IPv4 address, although it is not four decimal numbers:
+/// `10.9.6`, `012.9.0.6` and `0xa090006` are all 10.9.0.6. Such a spelling would hide that a member
+/// has the address.
 fn is_unusual_ipv4(host: &str) -> bool {
     let is_number = |label: &str| match label.strip_prefix("0x") {
         Some(digits) => digits.bytes().all(|digit| digit.is_ascii_hexdigit()),
@@ -254,7 +282,9 @@ fn check_client_ports(
     for member in list.present.values().filter(|member| Some(member.id) != own) {
         let mut ports = client_urls(server, member);
         ports.extend(server.handle.redis_address(member.id));
-        if let Some(url) = urls.iter().find(|url| ports.iter().any(|port| is_same_address(port, url))) {
+        if let Some(url) =
+            urls.iter().find(|url| ports.iter().any(|port| is_same_address(port, url)))
+        {
             return Err(Status::failed_precondition(format!(
                 "the member {} serves clients at {url}; nothing was changed. Give the address of --listen-peer",
                 member.name
@@ -264,7 +294,8 @@ fn check_client_ports(
     Ok(())
 }
 
-/// The members for clients. Before there is a list, these are the members that this node was started with.
+/// The members for clients. Before there is a list, these are the members that this node was
+/// started with.
 fn members(call: &Rpc, list: &ClusterMetadata) -> Vec<pb::Member> {
     if list.present.is_empty() {
         return call.server.handle.members().iter().map(|member| shown(call, member)).collect();
@@ -301,8 +332,9 @@ mod tests {
 
     #[test]
     fn peer_urls_name_a_host_and_a_port() {
-        let check =
-            |url: &str, expect| assert_eq!(checked_urls(vec![url.to_owned()]).is_ok(), expect, "{url}");
+        let check = |url: &str, expect| {
+            assert_eq!(checked_urls(vec![url.to_owned()]).is_ok(), expect, "{url}")
+        };
         check("http://10.0.0.1:2380", true);
         check("https://[::1]:2380", true);
         check("http://host:2380/", true);

@@ -1,12 +1,16 @@
-//! Converts between etcd's messages and the state machine's requests and responses. Keys and values are not copied.
+//! Converts between etcd's messages and the state machine's requests and responses. Keys and values
+//! are not copied.
 
 use crate::error;
 use crate::grpc::Status;
 use quorate_kv::{
-    Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation, OperationResponse,
-    PutRequest, RangeRequest, RangeResponse, Refusal, SortOrder, SortTarget, TxnRequest, TxnResponse,
+    Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation,
+    OperationResponse, PutRequest, RangeRequest, RangeResponse, Refusal, SortOrder, SortTarget,
+    TxnRequest, TxnResponse,
 };
-use quorate_proto::etcdserverpb::compare::{CompareResult as Result_, CompareTarget as Target, TargetUnion};
+use quorate_proto::etcdserverpb::compare::{
+    CompareResult as Result_, CompareTarget as Target, TargetUnion,
+};
 use quorate_proto::etcdserverpb::range_request::{SortOrder as Order, SortTarget as By};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
@@ -60,7 +64,10 @@ pub(crate) fn put_request(request: pb::PutRequest) -> PutRequest {
 }
 
 pub(crate) fn delete_request(request: pb::DeleteRangeRequest) -> DeleteRequest {
-    DeleteRequest { range: KeyRange { key: request.key, end: request.range_end }, prev_kv: request.prev_kv }
+    DeleteRequest {
+        range: KeyRange { key: request.key, end: request.range_end },
+        prev_kv: request.prev_kv,
+    }
 }
 
 /// Prost limits nested messages to a depth of 100, which bounds the recursion.
@@ -76,7 +83,9 @@ fn operation(operation: pb::RequestOp) -> Result<Operation, Status> {
     match operation.request {
         Some(Request::RequestRange(request)) => range_request(request).map(Operation::Range),
         Some(Request::RequestPut(request)) => Ok(Operation::Put(put_request(request))),
-        Some(Request::RequestDeleteRange(request)) => Ok(Operation::Delete(delete_request(request))),
+        Some(Request::RequestDeleteRange(request)) => {
+            Ok(Operation::Delete(delete_request(request)))
+        }
         Some(Request::RequestTxn(request)) => txn_request(request).map(Operation::Txn),
         None => Err(error::refusal(Refusal::KeyNotFound)),
     }
@@ -95,7 +104,9 @@ fn compare(compare: pb::Compare) -> Result<Compare, Status> {
     let target = match (Target::try_from(compare.target).map_err(invalid)?, given) {
         (Target::Version, Some(TargetUnion::Version(version))) => CompareTarget::Version(version),
         (Target::Version, _) => CompareTarget::Version(0),
-        (Target::Create, Some(TargetUnion::CreateRevision(revision))) => CompareTarget::Create(revision),
+        (Target::Create, Some(TargetUnion::CreateRevision(revision))) => {
+            CompareTarget::Create(revision)
+        }
         (Target::Create, _) => CompareTarget::Create(0),
         (Target::Mod, Some(TargetUnion::ModRevision(revision))) => CompareTarget::Mod(revision),
         (Target::Mod, _) => CompareTarget::Mod(0),
@@ -143,11 +154,14 @@ pub(crate) fn delete_response(
     }
 }
 
-/// The responses of the operations have headers with only a revision: the one that was current after the operation. A
-/// nested transaction has an empty header.
+/// The responses of the operations have headers with only a revision: the one that was current
+/// after the operation. A nested transaction has an empty header.
 pub(crate) fn txn_response(header: ResponseHeader, response: TxnResponse) -> pb::TxnResponse {
-    let mut reached =
-        OperationRevisions { end: Revision(header.revision), changed: false, changes: changes(&response) };
+    let mut reached = OperationRevisions {
+        end: Revision(header.revision),
+        changed: false,
+        changes: changes(&response),
+    };
     reached.txn(header, response)
 }
 
@@ -174,11 +188,15 @@ struct OperationRevisions {
 impl OperationRevisions {
     fn header(&self) -> ResponseHeader {
         let before_change = self.changes && !self.changed;
-        ResponseHeader { revision: self.end.0 - i64::from(before_change), ..ResponseHeader::default() }
+        ResponseHeader {
+            revision: self.end.0 - i64::from(before_change),
+            ..ResponseHeader::default()
+        }
     }
 
     fn txn(&mut self, header: ResponseHeader, response: TxnResponse) -> pb::TxnResponse {
-        let responses = response.responses.into_iter().map(|response| self.operation(response)).collect();
+        let responses =
+            response.responses.into_iter().map(|response| self.operation(response)).collect();
         pb::TxnResponse { header: Some(header), succeeded: response.succeeded, responses }
     }
 

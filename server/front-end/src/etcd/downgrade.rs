@@ -25,7 +25,9 @@ pub(super) async fn downgrade(call: Rpc, request: pb::DowngradeRequest) -> Resul
             ))
         }
         Ok(DowngradeAction::Cancel) => Err(error::no_inflight_downgrade()),
-        Err(_) => Err(Status::invalid_argument("the downgrade action must be VALIDATE, ENABLE or CANCEL")),
+        Err(_) => {
+            Err(Status::invalid_argument("the downgrade action must be VALIDATE, ENABLE or CANCEL"))
+        }
     }
 }
 
@@ -69,7 +71,8 @@ mod tests {
         for version in ["", "3", "3.x", "a.b.c", "3.5.1.2", "+3.5"] {
             check(version, wrong);
         }
-        for version in ["3.4", "3.6", "3.7.0", "2.5.0", "18446744073709551615.18446744073709551615"] {
+        for version in ["3.4", "3.6", "3.7.0", "2.5.0", "18446744073709551615.18446744073709551615"]
+        {
             check(version, invalid);
         }
     }

@@ -1,7 +1,9 @@
-//! The Election service: the first one in the queue with the election's name is the leader, as long as its key exists.
+//! The Election service: the first one in the queue with the election's name is the leader, as long
+//! as its key exists.
 //!
-//! The value of the key is what the leader proclaims. Calls of a leader contain the create revision of its key, so they
-//! have no effect once the key has been replaced. Other systems can reject an old leader by the same number.
+//! The value of the key is what the leader proclaims. Calls of a leader contain the create revision
+//! of its key, so they have no effect once the key has been replaced. Other systems can reject an
+//! old leader by the same number.
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
 use super::{convert::key_value, convert::lease_id, kv};
@@ -9,8 +11,8 @@ use crate::blame::declare;
 use crate::call::{Rpc, WriteOutcome};
 use crate::grpc::{Code, Reply, Status};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Need, Operation, Outcome,
-    PutRequest, TxnRequest,
+    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Need, Operation,
+    Outcome, PutRequest, TxnRequest,
 };
 use quorate_node::RefusalCause;
 use quorate_proto::v3electionpb as pb;
@@ -19,8 +21,12 @@ const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER: &str = "election: no leader";
 
 pub(super) async fn campaign(call: Rpc, request: pb::CampaignRequest) -> Result<Reply, Status> {
-    let contender =
-        Candidate { name: request.name, lease: request.lease, value: request.value, lost: NOT_LEADER };
+    let contender = Candidate {
+        name: request.name,
+        lease: request.lease,
+        value: request.value,
+        lost: NOT_LEADER,
+    };
     queue::enter(call, contender, elected).await
 }
 
@@ -64,15 +70,20 @@ pub(super) async fn leader(call: Rpc, request: pb::LeaderRequest) -> Result<Repl
     let view = call.view(false).await?;
     call.permit(&view, &[Need::Anybody, Need::Read(&queue::range(&request.name))])?;
     let (first, permit) = queue::first(&call, &view, &request.name, false).await?;
-    let first = first.ok_or_else(|| declare(RefusalCause::Client, Status::new(Code::Unknown, NO_LEADER)))?;
+    let first = first
+        .ok_or_else(|| declare(RefusalCause::Client, Status::new(Code::Unknown, NO_LEADER)))?;
     let header = Some(call.header(view.revision()));
-    let reply = call.reply(&pb::LeaderResponse { header, kv: Some(key_value(first)) }, view.applied().0)?;
+    let reply =
+        call.reply(&pb::LeaderResponse { header, kv: Some(key_value(first)) }, view.applied().0)?;
     Ok(Reply { permit: Some(permit), ..reply })
 }
 
 fn given(leader: Option<pb::LeaderKey>) -> Result<pb::LeaderKey, Status> {
     leader.ok_or_else(|| {
-        declare(RefusalCause::Client, Status::new(Code::Unknown, "\"leader\" field must be provided"))
+        declare(
+            RefusalCause::Client,
+            Status::new(Code::Unknown, "\"leader\" field must be provided"),
+        )
     })
 }
 

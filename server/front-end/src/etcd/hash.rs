@@ -1,7 +1,7 @@
 //! Hashes of this member's state, to compare members.
 //!
-//! As in etcd, the hash covers this member's data. It reads the whole store, so it runs on a separate thread and waits
-//! for its turn among the large reads.
+//! As in etcd, the hash covers this member's data. It reads the whole store, so it runs on a
+//! separate thread and waits for its turn among the large reads.
 
 use crate::call::Rpc;
 use crate::error;
@@ -24,7 +24,8 @@ pub(super) async fn whole(call: Rpc, _: pb::HashRequest) -> Result<Reply, Status
 pub(super) async fn history(call: Rpc, request: pb::HashKvRequest) -> Result<Reply, Status> {
     let view = call.served.keyspace.local_view();
     let header = Some(call.header(view.revision()));
-    let (found, _) = call.memory_waiter().on_thread(0, move || view.hash_history(request.revision)).await?;
+    let (found, _) =
+        call.memory_waiter().on_thread(0, move || view.hash_history(request.revision)).await?;
     let found = found.map_err(|refused| error::read(&refused))?;
     let compacted = Some(found.compacted).filter(|compacted| *compacted > Revision(0));
     Reply::new(&pb::HashKvResponse {

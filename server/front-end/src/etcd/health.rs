@@ -1,4 +1,5 @@
-//! gRPC's health service: whether this node serves requests at all. `/readyz` also checks the quorum.
+//! gRPC's health service: whether this node serves requests at all. `/readyz` also checks the
+//! quorum.
 
 use crate::call::Rpc;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode};

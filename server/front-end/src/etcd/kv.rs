@@ -15,17 +15,24 @@ use std::sync::Arc;
 pub(super) async fn put(call: Rpc, request: pb::PutRequest) -> Result<Reply, Status> {
     let done = call.execute(Command::Put(convert::put_request(request))).await?;
     let Outcome::Put { prev_kv } = done.outcome else { unreachable!("a put has a put's outcome") };
-    let reply = call.reply(&convert::put_response(call.header(done.revision), prev_kv), done.index)?;
+    let reply =
+        call.reply(&convert::put_response(call.header(done.revision), prev_kv), done.index)?;
     Ok(Reply { permit: done.permit, ..reply })
 }
 
-pub(super) async fn delete_range(call: Rpc, request: pb::DeleteRangeRequest) -> Result<Reply, Status> {
+pub(super) async fn delete_range(
+    call: Rpc,
+    request: pb::DeleteRangeRequest,
+) -> Result<Reply, Status> {
     let done = call.execute(Command::Delete(convert::delete_request(request))).await?;
     let Outcome::Delete { deleted, prev_kvs } = done.outcome else {
         unreachable!("a deletion has a deletion's outcome")
     };
     respond(call, done.permit, move |call| {
-        call.reply(&convert::delete_response(call.header(done.revision), deleted, prev_kvs), done.index)
+        call.reply(
+            &convert::delete_response(call.header(done.revision), deleted, prev_kvs),
+            done.index,
+        )
     })
     .await
 }
@@ -36,16 +43,20 @@ async fn respond(
     permit: Option<Permit>,
     encode: impl FnOnce(&Rpc) -> Result<Reply, Status> + Send + 'static,
 ) -> Result<Reply, Status> {
-    let is_large = permit.as_ref().is_some_and(|permit| permit.len_bytes() > SMALL.response_len_bytes);
+    let is_large =
+        permit.as_ref().is_some_and(|permit| permit.len_bytes() > SMALL.response_len_bytes);
     let encode = move || encode(&call).map(|reply| Reply { permit, ..reply });
     if !is_large {
         return encode();
     }
     let encoded = tokio::task::spawn_blocking(encode).await;
-    encoded.map_err(|_| Status::unavailable("the write was applied, but its response cannot be encoded"))?
+    encoded.map_err(|_| {
+        Status::unavailable("the write was applied, but its response cannot be encoded")
+    })?
 }
 
-/// Deviation: `physical` does not wait until the space is free. Compacted revisions cannot be read in any case.
+/// Deviation: `physical` does not wait until the space is free. Compacted revisions cannot be read
+/// in any case.
 pub(super) async fn compact(call: Rpc, request: pb::CompactionRequest) -> Result<Reply, Status> {
     let done = call.execute(Command::Compact { revision: Revision(request.revision) }).await?;
     let response = pb::CompactionResponse { header: Some(call.header(done.revision)) };
@@ -63,7 +74,8 @@ pub(super) async fn range(call: Rpc, request: pb::RangeRequest) -> Result<Reply,
     let revision = view.revision();
     let index = view.applied().0;
     let own = call.clone();
-    let convert = move |response| own.reply(&convert::range_response(own.header(revision), response), index);
+    let convert =
+        move |response| own.reply(&convert::range_response(own.header(revision), response), index);
     call.respond(RangeReading { view, request, convert }).await
 }
 
@@ -110,7 +122,8 @@ impl Reading for TxnReading {
 
     fn run(&self, max_cost: Cost) -> Result<Reply, ReadFailure> {
         let TxnReading { call, view, request } = self;
-        let response = convert::txn_response(call.header(view.revision()), view.read_txn(request, max_cost)?);
+        let response =
+            convert::txn_response(call.header(view.revision()), view.read_txn(request, max_cost)?);
         Ok(call.reply(&response, view.applied().0)?)
     }
 }

@@ -28,7 +28,10 @@ pub(super) async fn grant(call: Rpc, request: pb::LeaseGrantRequest) -> Result<R
         unreachable!("a grant has a grant's outcome")
     };
     let header = Some(call.header(done.revision));
-    call.reply(&pb::LeaseGrantResponse { header, id: id.0, ttl: ttl_s, error: String::new() }, done.index)
+    call.reply(
+        &pb::LeaseGrantResponse { header, id: id.0, ttl: ttl_s, error: String::new() },
+        done.index,
+    )
 }
 
 /// Grants a lease with this id, or with a random one.
@@ -54,8 +57,8 @@ fn is_taken(status: &Status) -> bool {
 
 /// A positive id.
 fn draw() -> Result<LeaseId, Status> {
-    let random =
-        getrandom::u64().map_err(|_| Status::internal("the operating system provides no random numbers"))?;
+    let random = getrandom::u64()
+        .map_err(|_| Status::internal("the operating system provides no random numbers"))?;
     Ok(LeaseId((random >> 1).max(1) as i64))
 }
 
@@ -65,7 +68,10 @@ pub(super) async fn revoke(call: Rpc, request: pb::LeaseRevokeRequest) -> Result
     call.reply(&pb::LeaseRevokeResponse { header }, done.index)
 }
 
-pub(super) async fn time_to_live(call: Rpc, request: pb::LeaseTimeToLiveRequest) -> Result<Reply, Status> {
+pub(super) async fn time_to_live(
+    call: Rpc,
+    request: pb::LeaseTimeToLiveRequest,
+) -> Result<Reply, Status> {
     let view = call.view(false).await?;
     let call = Arc::new(call);
     call.respond(LeaseReading { call: call.clone(), view, request }).await
@@ -95,10 +101,15 @@ impl Reading for LeaseReading {
         let needs = [Need::Anybody, Need::ReadLease(LeaseId(request.id))];
         call.permit(view, if request.keys { &needs } else { &needs[..1] })?;
         let now_ns = call.served.keyspace.log_time_ns();
-        let lease = view.lease(LeaseId(request.id), request.keys, now_ns).map_err(ReadError::from)?;
+        let lease =
+            view.lease(LeaseId(request.id), request.keys, now_ns).map_err(ReadError::from)?;
         let header = Some(call.header(view.revision()));
-        let gone =
-            pb::LeaseTimeToLiveResponse { header, id: request.id, ttl: NO_LEASE_TTL, ..Default::default() };
+        let gone = pb::LeaseTimeToLiveResponse {
+            header,
+            id: request.id,
+            ttl: NO_LEASE_TTL,
+            ..Default::default()
+        };
         let response = lease.map_or(gone, |lease| pb::LeaseTimeToLiveResponse {
             header,
             id: request.id,
@@ -110,8 +121,8 @@ impl Reading for LeaseReading {
     }
 }
 
-/// As in etcd, this node responds from its current state. In a session, the response is never older than what the
-/// session has seen.
+/// As in etcd, this node responds from its current state. In a session, the response is never older
+/// than what the session has seen.
 pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply, Status> {
     let view = call.view(true).await?;
     call.permit(&view, &[Need::Anybody])?;
@@ -128,7 +139,10 @@ pub(super) async fn leases(call: Rpc, _: pb::LeaseLeasesRequest) -> Result<Reply
     call.respond(SizedReading { len_bytes, read }).await
 }
 
-pub(super) async fn keep_alive(call: Rpc, requests: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn keep_alive(
+    call: Rpc,
+    requests: Messages<Incoming>,
+) -> Result<Streamed, Status> {
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(call.server.clone().fairly(async move {
         let task = KeepAlive { call, requests };
@@ -183,8 +197,13 @@ impl KeepAlive {
     async fn renew(&self, ids: Vec<LeaseId>) -> Result<Bytes, Status> {
         // As in etcd, the header has the revision before the renewal.
         let header = self.call.header(self.call.served.keyspace.local_view().revision());
-        let ttls_s =
-            self.call.served.renewals.renew(ids.clone()).await.map_err(|error| self.call.failed(error))?;
+        let ttls_s = self
+            .call
+            .served
+            .renewals
+            .renew(ids.clone())
+            .await
+            .map_err(|error| self.call.failed(error))?;
         assert_eq!(ttls_s.len(), ids.len(), "each renewal has a result");
         let mut frame = BytesMut::new();
         for (id, ttl_s) in ids.into_iter().zip(ttls_s) {

@@ -1,7 +1,9 @@
-//! The Lock service: the first one in the queue with the lock's name holds the lock, as long as its key exists.
+//! The Lock service: the first one in the queue with the lock's name holds the lock, as long as its
+//! key exists.
 //!
-//! A lock cannot stop its holder from working after its lease has expired. But the create revision of the key grows
-//! from holder to holder. So a resource that the lock protects can reject late requests.
+//! A lock cannot stop its holder from working after its lease has expired. But the create revision
+//! of the key grows from holder to holder. So a resource that the lock protects can reject late
+//! requests.
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
 use crate::call::Rpc;
@@ -20,7 +22,8 @@ pub(super) async fn lock(call: Rpc, request: pb::LockRequest) -> Result<Reply, S
 }
 
 fn locked(call: &Rpc, queued_key: &QueuedKey, seen: Seen) -> Result<Reply, Status> {
-    let response = pb::LockResponse { header: Some(call.header(seen.revision)), key: queued_key.key.clone() };
+    let response =
+        pb::LockResponse { header: Some(call.header(seen.revision)), key: queued_key.key.clone() };
     call.reply(&response, seen.index)
 }
 

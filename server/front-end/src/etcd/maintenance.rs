@@ -24,9 +24,10 @@ pub(super) async fn status(call: Rpc, _: pb::StatusRequest) -> Result<Reply, Sta
     errors.extend(view.alarms().into_iter().map(alarm::text));
     errors.extend(call.server.handle.failure().borrow().as_ref().map(ToString::to_string));
     let len_bytes = |len: u64| i64::try_from(len).unwrap_or(i64::MAX);
-    // Data that is only in memory does not count as disk size yet, but clients expect the part in use to be smaller
-    // than the total.
-    let db_size = len_bytes(call.served.keyspace.tables_len_bytes().max(view.live_len_bytes())).max(1);
+    // Data that is only in memory does not count as disk size yet, but clients expect the part in
+    // use to be smaller than the total.
+    let db_size =
+        len_bytes(call.served.keyspace.tables_len_bytes().max(view.live_len_bytes())).max(1);
     let response = pb::StatusResponse {
         header: Some(call.header(view.revision())),
         version: COMPATIBILITY_VERSION.to_owned(),
@@ -54,8 +55,12 @@ pub(super) async fn defragment(call: Rpc, _: pb::DefragmentRequest) -> Result<Re
     Reply::new(&pb::DefragmentResponse::default())
 }
 
-/// Transfers the leadership of the selected keyspace. Returns when this node has seen the new leader.
-pub(super) async fn move_leader(call: Rpc, request: pb::MoveLeaderRequest) -> Result<Reply, Status> {
+/// Transfers the leadership of the selected keyspace. Returns when this node has seen the new
+/// leader.
+pub(super) async fn move_leader(
+    call: Rpc,
+    request: pb::MoveLeaderRequest,
+) -> Result<Reply, Status> {
     let me = call.server.handle.node_id();
     if call.served.status().leader != Some(me) {
         return Err(error::not_leader());

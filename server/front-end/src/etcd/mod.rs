@@ -31,14 +31,20 @@ use http::Request;
 use std::sync::Arc;
 
 /// Handles a call of `method`. Each arm has a separate future, only as large as that method needs.
-pub fn dispatch(server: Arc<Server>, method: Method, request: Request<Incoming>) -> PendingResponse {
+pub fn dispatch(
+    server: Arc<Server>,
+    method: Method,
+    request: Request<Incoming>,
+) -> PendingResponse {
     match method {
         Method::Put => unary(server, method, request, kv::put),
         Method::Range => unary(server, method, request, kv::range),
         Method::Txn => unary(server, method, request, kv::txn),
         Method::DeleteRange => unary(server, method, request, kv::delete_range),
         Method::Compact => unary(server, method, request, kv::compact),
-        Method::RangeStream => Box::pin(streaming(server, method, request, range_stream::range_stream)),
+        Method::RangeStream => {
+            Box::pin(streaming(server, method, request, range_stream::range_stream))
+        }
         Method::Watch => Box::pin(streaming(server, method, request, watch::watch)),
         Method::LeaseGrant => unary(server, method, request, lease::grant),
         Method::LeaseRevoke => unary(server, method, request, lease::revoke),

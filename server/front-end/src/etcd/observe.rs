@@ -1,7 +1,8 @@
 //! The Election service's stream of leaders and their proclamations.
 //!
-//! The leader's key is watched until it is deleted, then the next one. Without a leader, the whole queue is watched for
-//! its first key. As in etcd, proclamations are left out if their leader was replaced in the meantime.
+//! The leader's key is watched until it is deleted, then the next one. Without a leader, the whole
+//! queue is watched for its first key. As in etcd, proclamations are left out if their leader was
+//! replaced in the meantime.
 
 use super::convert::key_value;
 use super::queue;
@@ -16,7 +17,10 @@ use quorate_kv::{EventKind, KeyRange, KeyValue, Need, RangeRequest};
 use quorate_proto::v3electionpb as pb;
 use quorate_types::{Bytes, Revision};
 
-pub(super) async fn observe(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn observe(
+    call: Rpc,
+    mut messages: Messages<Incoming>,
+) -> Result<Streamed, Status> {
     let request: pb::LeaderRequest = decode(messages.only().await?)?;
     let view = call.view(false).await?;
     let range = queue::range(&request.name);
@@ -25,7 +29,8 @@ pub(super) async fn observe(call: Rpc, mut messages: Messages<Incoming>) -> Resu
     // As in etcd, a refusal ends the stream, and not the call that opens it.
     let refusal = permitted.clone().err();
     let ended = async move { if let Some(refusal) = refusal { refusal } else { revoked.await } };
-    let charge = call.server.connection.holder.try_charge(REQUEST_BYTES).ok_or_else(error::overloaded)?;
+    let charge =
+        call.server.connection.holder.try_charge(REQUEST_BYTES).ok_or_else(error::overloaded)?;
     let (responses, streamed) = Streamed::channel(call.server.outbox(), ended);
     tokio::spawn(call.server.clone().fairly(async move {
         let _charge = charge;
@@ -53,10 +58,14 @@ impl Observer {
             match first {
                 Some(KeyValue { key, .. }) => {
                     // The value is read when there is memory for it.
-                    let permit = self.responses.capacity(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
-                    let request =
-                        RangeRequest { range: KeyRange::one(key.clone()), ..RangeRequest::default() };
-                    let leader = view.range(&request).map_err(|failed| error::read(&failed))?.kvs.pop();
+                    let permit =
+                        self.responses.capacity(UNKNOWN_LEN_BYTES).await.map_err(|_| canceled())?;
+                    let request = RangeRequest {
+                        range: KeyRange::one(key.clone()),
+                        ..RangeRequest::default()
+                    };
+                    let leader =
+                        view.range(&request).map_err(|failed| error::read(&failed))?.kvs.pop();
                     let leader = leader.expect("the view has this key");
                     self.send_leader(permit, view.revision(), leader).await?;
                     self.follow(key, next).await?;
@@ -71,7 +80,11 @@ impl Observer {
     /// Sends what the leader proclaims from revision `next` on, until its key is deleted.
     async fn follow(&self, key: Bytes, next: Revision) -> Result<(), Status> {
         let mut stream = self
-            .watch(WatchSpec { range: KeyRange::one(key), start_revision: next.0, ..WatchSpec::default() })
+            .watch(WatchSpec {
+                range: KeyRange::one(key),
+                start_revision: next.0,
+                ..WatchSpec::default()
+            })
             .await;
         loop {
             let message = self.next(&mut stream).await?;
@@ -80,9 +93,14 @@ impl Observer {
                 if event.kind == EventKind::Delete {
                     return Ok(());
                 }
-                let permit = self.responses.capacity(event.kv.key.len() + event.kv.value.len()).await;
-                self.send_leader(permit.map_err(|_| canceled())?, event.kv.mod_revision, event.kv.clone())
-                    .await?;
+                let permit =
+                    self.responses.capacity(event.kv.key.len() + event.kv.value.len()).await;
+                self.send_leader(
+                    permit.map_err(|_| canceled())?,
+                    event.kv.mod_revision,
+                    event.kv.clone(),
+                )
+                .await?;
             }
             stream.sender.consumed(message.len_bytes());
         }
@@ -125,7 +143,12 @@ impl Observer {
         }
     }
 
-    async fn send_leader(&self, permit: Permit, revision: Revision, leader: KeyValue) -> Result<(), Status> {
+    async fn send_leader(
+        &self,
+        permit: Permit,
+        revision: Revision,
+        leader: KeyValue,
+    ) -> Result<(), Status> {
         let header = Some(self.call.header(revision));
         let response = pb::LeaderResponse { header, kv: Some(key_value(leader)) };
         let frame = encode(&response)?;

@@ -1,14 +1,16 @@
 //! A queue of clients: the first one holds the lock or leads, the others wait for their turn.
 //!
-//! **Problem.** Only one of many clients may hold a lock or be the leader. The next one follows as soon as the first
-//! one leaves or its lease expires. No client may get its turn after its own lease has expired. **Idea.** Each client
-//! has one key under a common prefix, attached to its lease. The key with the lowest create revision is first. A
-//! waiting call watches its own key and the one before it. **Invariants.** A client that had to wait gets its turn only
-//! after a linearizable read confirms that its key is now the oldest one, and still has its original create revision
-//! and lease. A call that fails while waiting deletes its key, unless another call has written the key since. The
-//! number of waiting calls is limited for each member. **Source.** etcd's concurrency package. Deviations: a call that
-//! joins an existing key writes it again, so that an earlier call that ends later knows that the key is no longer its
-//! own. A waiting call returns immediately when its key is deleted. A lease that was granted for a call is renewed
+//! **Problem.** Only one of many clients may hold a lock or be the leader. The next one follows as
+//! soon as the first one leaves or its lease expires. No client may get its turn after its own
+//! lease has expired. **Idea.** Each client has one key under a common prefix, attached to its
+//! lease. The key with the lowest create revision is first. A waiting call watches its own key and
+//! the one before it. **Invariants.** A client that had to wait gets its turn only after a
+//! linearizable read confirms that its key is now the oldest one, and still has its original create
+//! revision and lease. A call that fails while waiting deletes its key, unless another call has
+//! written the key since. The number of waiting calls is limited for each member. **Source.**
+//! etcd's concurrency package. Deviations: a call that joins an existing key writes it again, so
+//! that an earlier call that ends later knows that the key is no longer its own. A waiting call
+//! returns immediately when its key is deleted. A lease that was granted for a call is renewed
 //! while the call waits, because no client can do it.
 
 use super::{kv, lease};
@@ -22,9 +24,9 @@ use crate::server::REQUEST_BYTES;
 use quorate_driver::{RequestOptions, WatchStream};
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, KeyRange, KeyValue, Operation,
-    OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, ReadError, SortOrder, SortTarget,
-    TxnRequest, View,
+    Command, Compare, CompareResult, CompareTarget, Cost, DeleteRequest, KeyRange, KeyValue,
+    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, ReadError,
+    SortOrder, SortTarget, TxnRequest, View,
 };
 use quorate_node::RefusalCause;
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision};
@@ -116,8 +118,8 @@ fn key(name: &[u8], lease: LeaseId) -> Bytes {
     key.into()
 }
 
-/// The keys of clients that hold or wait for locks and elections, by name. The first one of each name has its turn.
-/// `view` can have more leases than are read.
+/// The keys of clients that hold or wait for locks and elections, by name. The first one of each
+/// name has its turn. `view` can have more leases than are read.
 ///
 /// # Errors
 /// [`ReadError`] if the tables failed.
@@ -136,7 +138,8 @@ pub fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadError> {
             if found != own {
                 continue;
             }
-            let request = RangeRequest { range: KeyRange::one(own.clone()), ..RangeRequest::default() };
+            let request =
+                RangeRequest { range: KeyRange::one(own.clone()), ..RangeRequest::default() };
             for client in view.range(&request)?.kvs {
                 read_len_bytes += client.value.len();
                 kept_len_bytes += own.len();
@@ -149,7 +152,8 @@ pub fn all(view: &View) -> Result<BTreeMap<Bytes, Vec<KeyValue>>, ReadError> {
 }
 
 fn listed(client: KeyValue) -> KeyValue {
-    let value = Bytes::copy_from_slice(&client.value[..client.value.len().min(LISTED_VALUE_LEN_BYTES)]);
+    let value =
+        Bytes::copy_from_slice(&client.value[..client.value.len().min(LISTED_VALUE_LEN_BYTES)]);
     KeyValue { value, ..client }
 }
 
@@ -199,12 +203,17 @@ pub(super) fn uncoded(status: Status) -> Status {
     }
 }
 
-/// Waits in the queue until it is the client's turn. This runs in a separate task, which notices when the client
-/// disconnects.
-pub(super) async fn enter(call: Rpc, contender: Candidate, respond: Respond) -> Result<Reply, Status> {
+/// Waits in the queue until it is the client's turn. This runs in a separate task, which notices
+/// when the client disconnects.
+pub(super) async fn enter(
+    call: Rpc,
+    contender: Candidate,
+    respond: Respond,
+) -> Result<Reply, Status> {
     kv::allow_conditions(&call)?;
     call.refuse_number()?;
-    let charge = call.server.connection.holder.try_charge(REQUEST_BYTES).ok_or_else(error::overloaded)?;
+    let charge =
+        call.server.connection.holder.try_charge(REQUEST_BYTES).ok_or_else(error::overloaded)?;
     let (client, receiver) = oneshot::channel();
     tokio::spawn(async move {
         let _charge = charge;
@@ -257,7 +266,8 @@ impl QueuedKey {
     async fn take(call: &Rpc, contender: Candidate) -> Result<(QueuedKey, Option<Seen>), Status> {
         let has_own_lease = contender.lease == 0;
         let lease = if has_own_lease {
-            let Outcome::LeaseGranted { id, .. } = lease::granted(call, None, GRANTED_TTL_S).await?.outcome
+            let Outcome::LeaseGranted { id, .. } =
+                lease::granted(call, None, GRANTED_TTL_S).await?.outcome
             else {
                 unreachable!("a grant has a grant's outcome")
             };
@@ -272,14 +282,18 @@ impl QueuedKey {
             lease: Some(lease),
             ..PutRequest::default()
         };
-        let own =
-            RangeRequest { range: KeyRange::one(key.clone()), keys_only: true, ..RangeRequest::default() };
+        let own = RangeRequest {
+            range: KeyRange::one(key.clone()),
+            keys_only: true,
+            ..RangeRequest::default()
+        };
         let success = vec![
             Operation::Put(put),
             Operation::Range(own),
             Operation::Range(RangeRequest { keys_only: true, ..oldest(range(&contender.name)) }),
         ];
-        let done = call.execute(Command::Txn(TxnRequest { success, ..TxnRequest::default() })).await;
+        let done =
+            call.execute(Command::Txn(TxnRequest { success, ..TxnRequest::default() })).await;
         if done.is_err() && has_own_lease {
             // No other client knows this lease. If it cannot be revoked, it expires.
             let _ = call.execute(Command::LeaseRevoke { id: lease }).await;
@@ -300,8 +314,8 @@ impl QueuedKey {
         Ok((queued_key, is_first.then_some(Seen { revision, index })))
     }
 
-    /// Leaves the queue, if the key is still as this call wrote it. It retries as long as any request may take. Then
-    /// the key remains until its lease expires.
+    /// Leaves the queue, if the key is still as this call wrote it. It retries as long as any
+    /// request may take. Then the key remains until its lease expires.
     async fn give_back(&self, call: &mut Rpc) {
         call.is_cleaning_up = true;
         call.options = RequestOptions::default();
@@ -336,8 +350,9 @@ impl QueuedKey {
             ..RangeRequest::default()
         };
         let own = view.range(&own).map_err(|failed| error::read(&failed))?;
-        let is_same =
-            |stored: &KeyValue| stored.create_revision == self.token && stored.lease == Some(self.lease);
+        let is_same = |stored: &KeyValue| {
+            stored.create_revision == self.token && stored.lease == Some(self.lease)
+        };
         if !own.kvs.first().is_some_and(is_same) {
             return Err(End::Lost);
         }
@@ -363,13 +378,23 @@ struct Waiter<'a> {
 
 impl<'a> Waiter<'a> {
     fn new(call: &'a Rpc, queued_key: &'a QueuedKey) -> Self {
-        Waiter { call, queued_key, stream: call.served.keyspace.watch(), watched: None, next_watcher: 1 }
+        Waiter {
+            call,
+            queued_key,
+            stream: call.served.keyspace.watch(),
+            watched: None,
+            next_watcher: 1,
+        }
     }
 
-    async fn wait(mut self, client: &mut oneshot::Sender<Result<Reply, Status>>) -> Result<Seen, End> {
+    async fn wait(
+        mut self,
+        client: &mut oneshot::Sender<Result<Reply, Status>>,
+    ) -> Result<Seen, End> {
         let deadline = self.call.deadline();
         loop {
-            // Never older than what a watcher has reported, nor than the response to this call's write.
+            // Never older than what a watcher has reported, nor than the response to this call's
+            // write.
             let view = self.call.served.keyspace.local_view();
             let Some(before) = self.queued_key.before(self.call, &view).await? else { break };
             let revoked = self.call.revoked(Some(KeyRange::one(before.clone())));
@@ -391,8 +416,8 @@ impl<'a> Waiter<'a> {
         }
     }
 
-    /// Watches for the deletion of `before` instead of the previous key, and on the first call also for the deletion of
-    /// the own key.
+    /// Watches for the deletion of `before` instead of the previous key, and on the first call also
+    /// for the deletion of the own key.
     async fn watch(&mut self, before: Bytes, seen: Revision) {
         match self.watched.take() {
             Some((key, id)) if key == before => {
@@ -422,8 +447,8 @@ impl<'a> Waiter<'a> {
         id
     }
 
-    /// Returns when a watched key may have been deleted. Meanwhile, it renews the lease if that was granted for this
-    /// call.
+    /// Returns when a watched key may have been deleted. Meanwhile, it renews the lease if that was
+    /// granted for this call.
     async fn changed(&mut self) -> Result<(), Status> {
         let mut stopping = self.call.server.stopping();
         let mut leaderless = self.call.served.leadership.leaderless();

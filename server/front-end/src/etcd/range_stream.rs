@@ -7,16 +7,21 @@ use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use crate::large_requests::SMALL_ROWS;
 use prost::Message;
-use quorate_kv::{Cost, Need, RangeRequest, RangeResponse, ReadError, Refusal, SortOrder, SortTarget, View};
+use quorate_kv::{
+    Cost, Need, RangeRequest, RangeResponse, ReadError, Refusal, SortOrder, SortTarget, View,
+};
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Bytes;
 use std::sync::Arc;
 
-/// The number of rows in the first chunk. Later ones have half or twice as many as the previous one, to approach the
-/// maximum request size.
+/// The number of rows in the first chunk. Later ones have half or twice as many as the previous
+/// one, to approach the maximum request size.
 const FIRST_ROWS: u64 = 10;
 
-pub(super) async fn range_stream(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn range_stream(
+    call: Rpc,
+    mut messages: Messages<Incoming>,
+) -> Result<Streamed, Status> {
     let request: pb::RangeRequest = decode(messages.only().await?)?;
     let serializable = request.serializable;
     let request = convert::range_request(request)?;
@@ -76,7 +81,8 @@ impl Paging {
                 (self, chunk)
             });
             let chunk;
-            (self, chunk) = reading.await.map_err(|_| Status::internal("the read failed on this member"))?;
+            (self, chunk) =
+                reading.await.map_err(|_| Status::internal("the read failed on this member"))?;
             let (frame, is_last) = chunk?;
             if responses.send_in(permit, frame).await.is_err() || is_last {
                 return Ok(());

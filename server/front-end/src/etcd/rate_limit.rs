@@ -6,11 +6,15 @@ use quorate_kv::Need;
 use quorate_limits::driver::{counter_key, envoy};
 use quorate_proto::ratelimit as pb;
 
-pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) -> Result<Reply, Status> {
+pub(super) async fn should_rate_limit(
+    call: Rpc,
+    request: pb::RateLimitRequest,
+) -> Result<Reply, Status> {
     let domain = request.domain.clone();
     let demands = envoy::descriptors(request).map_err(Status::invalid_argument)?;
     // This comes first, so that a refusal does not reveal which rules exist.
-    let keys: Vec<String> = demands.iter().map(|demand| counter_key(&domain, &demand.entries)).collect();
+    let keys: Vec<String> =
+        demands.iter().map(|demand| counter_key(&domain, &demand.entries)).collect();
     let needs: Vec<Need<'_>> = keys.iter().map(|key| Need::WriteKey(key.as_bytes())).collect();
     call.permit(&call.served.keyspace.local_view(), &needs)?;
     if crate::home::own_keyspace(&call.server, &call.principal).as_deref()
@@ -24,8 +28,9 @@ pub(super) async fn should_rate_limit(call: Rpc, request: pb::RateLimitRequest) 
     };
     let session = call.server.redis.service_session(&call.principal);
     let members = call.server.member_count();
-    let checked =
-        limits.check(&call.server.options.memory, members, session, &domain, &rules, &demands).await;
+    let checked = limits
+        .check(&call.server.options.memory, members, session, &domain, &rules, &demands)
+        .await;
     let verdicts = checked.map_err(|uncounted| match uncounted.is_unavailable {
         true => Status::unavailable(uncounted.reason),
         false => Status::invalid_argument(uncounted.reason),

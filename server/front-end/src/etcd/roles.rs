@@ -21,15 +21,22 @@ pub(super) async fn add(call: Rpc, request: pb::AuthRoleAddRequest) -> Result<Re
 pub(super) async fn get(call: Rpc, request: pb::AuthRoleGetRequest) -> Result<Reply, Status> {
     let view = rules(&call).await?;
     call.permit(&view, &[Need::Role(&request.role)])?;
-    let role = view.auth().role(&request.role).ok_or_else(|| error::refusal(Refusal::RoleNotFound))?;
+    let role =
+        view.auth().role(&request.role).ok_or_else(|| error::refusal(Refusal::RoleNotFound))?;
     let header = Some(call.header(view.revision()));
     let ranges = role.permissions.iter().map(|permission| &permission.range);
     let len_bytes = list_len_bytes(ranges.map(|range| range.key.len() + range.end.len()));
     let read = move || {
-        let role =
-            role_message(&request.role, view.auth().role(&request.role).expect("it was found in this view"));
+        let role = role_message(
+            &request.role,
+            view.auth().role(&request.role).expect("it was found in this view"),
+        );
         let perm = if request.role == ROOT { vec![root_permission()] } else { role.key_permission };
-        Reply::new(&pb::AuthRoleGetResponse { header, perm, keyspace_perm: role.keyspace_permission })
+        Reply::new(&pb::AuthRoleGetResponse {
+            header,
+            perm,
+            keyspace_perm: role.keyspace_permission,
+        })
     };
     call.respond(SizedReading { len_bytes, read }).await
 }
@@ -56,8 +63,10 @@ pub(super) async fn grant_permission(
     request: pb::AuthRoleGrantPermissionRequest,
 ) -> Result<Reply, Status> {
     let given = request.perm.ok_or_else(error::permission_not_given)?;
-    let permission = permission(given).ok_or_else(|| error::refusal(Refusal::InvalidAuthManagement))?;
-    let done = change(&call, AuthCommand::RoleGrantPermission { role: request.name, permission }).await?;
+    let permission =
+        permission(given).ok_or_else(|| error::refusal(Refusal::InvalidAuthManagement))?;
+    let done =
+        change(&call, AuthCommand::RoleGrantPermission { role: request.name, permission }).await?;
     Reply::new(&pb::AuthRoleGrantPermissionResponse { header: Some(call.header(done.revision)) })
 }
 
@@ -74,15 +83,20 @@ pub(super) async fn revoke_permission(
     Reply::new(&pb::AuthRoleRevokePermissionResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn grant_keyspace(call: Rpc, request: pb::AuthRoleKeyspaceRequest) -> Result<Reply, Status> {
-    let permission = request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
+pub(super) async fn grant_keyspace(
+    call: Rpc,
+    request: pb::AuthRoleKeyspaceRequest,
+) -> Result<Reply, Status> {
+    let permission =
+        request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
     if permission.access == Access::Owner && permission.keyspace == DEFAULT_KEYSPACE {
         return Err(Status::invalid_argument(
             "keyspace \"default\" contains the users, so only root can own it",
         ));
     }
     keyspace(&call, &permission.keyspace).await?;
-    let done = change(&call, AuthCommand::RoleGrantPermission { role: request.role, permission }).await?;
+    let done =
+        change(&call, AuthCommand::RoleGrantPermission { role: request.role, permission }).await?;
     Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
 }
 
@@ -93,12 +107,17 @@ pub(super) async fn revoke_keyspace(
     let Permission { keyspace, range, .. } =
         request.perm.and_then(keyspace_permission).ok_or_else(error::permission_not_given)?;
     let done =
-        change(&call, AuthCommand::RoleRevokePermission { role: request.role, keyspace, range }).await?;
+        change(&call, AuthCommand::RoleRevokePermission { role: request.role, keyspace, range })
+            .await?;
     Reply::new(&pb::AuthChangeResponse { header: Some(call.header(done.revision)) })
 }
 
 /// The permission of the root role, as etcd shows it.
 fn root_permission() -> authpb::Permission {
     let kind = authpb::permission::Type::Readwrite;
-    authpb::Permission { perm_type: kind.into(), key: Bytes::new(), range_end: Bytes::from_static(&[0]) }
+    authpb::Permission {
+        perm_type: kind.into(),
+        key: Bytes::new(),
+        range_end: Bytes::from_static(&[0]),
+    }
 }

@@ -1,9 +1,11 @@
-//! A backup of the keyspace as a stream: etcd's database file, or a Redis dump file for Redis data, in chunks, followed
-//! by a checksum.
+//! A backup of the keyspace as a stream: etcd's database file, or a Redis dump file for Redis data,
+//! in chunks, followed by a checksum.
 //!
-//! **Problem.** A store of any size must be copied while it serves requests, and the client may be slow or disconnect.
-//! **Idea.** A separate thread writes one immutable view, as fast as the client reads it. **Invariant.** All chunks are
-//! from one view. Only a few chunks are in memory, and none is on the disk. Few backups run at once.
+//! **Problem.** A store of any size must be copied while it serves requests, and the client may be
+//! slow or disconnect.
+//! **Idea.** A separate thread writes one immutable view, as fast as the client reads it.
+//! **Invariant.** All chunks are from one view. Only a few chunks are in memory, and none is on the
+//! disk. Few backups run at once.
 
 use crate::call::Rpc;
 use crate::error;
@@ -29,14 +31,18 @@ const CHUNK_LEN_BYTES: usize = 32 << 10;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Streams this member's current state, which may lag behind the leader's.
-pub(super) async fn snapshot(call: Rpc, mut messages: Messages<Incoming>) -> Result<Streamed, Status> {
+pub(super) async fn snapshot(
+    call: Rpc,
+    mut messages: Messages<Incoming>,
+) -> Result<Streamed, Status> {
     let _: pb::SnapshotRequest = decode(messages.only().await?)?;
     // A tenant leaves the other permit to the operator.
     let download = call
         .is_tenant
         .then(|| call.server.connection.holder.begin_download().ok_or_else(error::overloaded))
         .transpose()?;
-    let permit = call.server.snapshots.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
+    let permit =
+        call.server.snapshots.clone().try_acquire_owned().map_err(|_| error::overloaded())?;
     call.audit_start();
     let (responses, streamed) = Streamed::channel(call.server.outbox(), call.revoked(None));
     tokio::spawn(async move {
@@ -67,8 +73,13 @@ async fn send(
                 let blob = chunk.split_to(chunk.len().min(CHUNK_LEN_BYTES));
                 sum.update(&blob);
                 sent_bytes += blob.len() as u64;
-                put(responses, &mut stopping, blob, len_bytes.get().map_or(0, |all| all - sent_bytes))
-                    .await?;
+                put(
+                    responses,
+                    &mut stopping,
+                    blob,
+                    len_bytes.get().map_or(0, |all| all - sent_bytes),
+                )
+                .await?;
             }
         }
         Ok(())
@@ -77,7 +88,8 @@ async fn send(
     put(responses, &mut stopping, Bytes::copy_from_slice(&sum.finalize()), 0).await
 }
 
-/// Writes the file from the newest view. Only with etcd keys is its length known before its first byte.
+/// Writes the file from the newest view. Only with etcd keys is its length known before its first
+/// byte.
 async fn write(
     call: &Rpc,
     responses: &Responses,
@@ -86,11 +98,13 @@ async fn write(
 ) -> Result<(), Status> {
     if let Some(redis_keyspace) = &call.redis_keyspace {
         let skipped = call.skipped_shards.iter().copied().map(usize::from).collect();
-        return dump(redis_keyspace, skipped, None, call.flavor, out).await.map_err(|error| match error {
-            DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
-            DumpError::Backup(error) => Status::unavailable(error.to_string()),
-            DumpError::Export(failure) => status(failure),
-            DumpError::Panicked => Status::internal(error.to_string()),
+        return dump(redis_keyspace, skipped, None, call.flavor, out).await.map_err(|error| {
+            match error {
+                DumpError::Backup(BackupFailure::Request(failure)) => call.failed(failure),
+                DumpError::Backup(error) => Status::unavailable(error.to_string()),
+                DumpError::Export(failure) => status(failure),
+                DumpError::Panicked => Status::internal(error.to_string()),
+            }
         });
     }
     let keyspace = &call.served.keyspace;
@@ -106,9 +120,15 @@ async fn write(
         out
     };
     let written = blocking(move || {
-        Export { view: &view, keyspace: name.as_deref(), now_ns, scratch: &scratch, is_wanted: &is_wanted }
-            .write(open)
-            .map(drop)
+        Export {
+            view: &view,
+            keyspace: name.as_deref(),
+            now_ns,
+            scratch: &scratch,
+            is_wanted: &is_wanted,
+        }
+        .write(open)
+        .map(drop)
     });
     written.await?.map_err(status)
 }
@@ -121,12 +141,19 @@ fn status(failure: ExportError) -> Status {
     }
 }
 
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
     let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|_| Status::internal("the snapshot failed on this member"))
 }
 
-async fn put(responses: &Responses, stopping: &mut Flag, blob: Bytes, left: u64) -> Result<(), Status> {
+async fn put(
+    responses: &Responses,
+    stopping: &mut Flag,
+    blob: Bytes,
+    left: u64,
+) -> Result<(), Status> {
     let version = COMPATIBILITY_LEVEL.to_owned();
     let response = pb::SnapshotResponse { header: None, remaining_bytes: left, blob, version };
     let frame = encode(&response)?;

@@ -35,7 +35,8 @@ pub(super) async fn get(call: Rpc, request: pb::AuthUserGetRequest) -> Result<Re
     let len_bytes = list_len_bytes(user.roles.iter().map(String::len));
     let read = move || {
         let user = view.auth().user(&request.name).expect("it was found in this view");
-        let [roles, homes] = [&user.roles, &user.homes].map(|names| names.iter().cloned().collect());
+        let [roles, homes] =
+            [&user.roles, &user.homes].map(|names| names.iter().cloned().collect());
         Reply::new(&pb::AuthUserGetResponse { header, roles, homes })
     };
     call.respond(SizedReading { len_bytes, read }).await
@@ -63,27 +64,41 @@ pub(super) async fn change_password(
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<Reply, Status> {
     let password_hash = hash(&call, request.password, &request.hashed_password).await?;
-    let done = change(&call, AuthCommand::UserChangePassword { name: request.name, password_hash }).await?;
+    let done = change(&call, AuthCommand::UserChangePassword { name: request.name, password_hash })
+        .await?;
     Reply::new(&pb::AuthUserChangePasswordResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn grant_role(call: Rpc, request: pb::AuthUserGrantRoleRequest) -> Result<Reply, Status> {
-    let done = change(&call, AuthCommand::UserGrantRole { user: request.user, role: request.role }).await?;
+pub(super) async fn grant_role(
+    call: Rpc,
+    request: pb::AuthUserGrantRoleRequest,
+) -> Result<Reply, Status> {
+    let done = change(&call, AuthCommand::UserGrantRole { user: request.user, role: request.role })
+        .await?;
     Reply::new(&pb::AuthUserGrantRoleResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn revoke_role(call: Rpc, request: pb::AuthUserRevokeRoleRequest) -> Result<Reply, Status> {
-    let done = change(&call, AuthCommand::UserRevokeRole { user: request.name, role: request.role }).await?;
+pub(super) async fn revoke_role(
+    call: Rpc,
+    request: pb::AuthUserRevokeRoleRequest,
+) -> Result<Reply, Status> {
+    let done =
+        change(&call, AuthCommand::UserRevokeRole { user: request.name, role: request.role })
+            .await?;
     Reply::new(&pb::AuthUserRevokeRoleResponse { header: Some(call.header(done.revision)) })
 }
 
-pub(super) async fn set_homes(call: Rpc, request: pb::AuthUserSetHomesRequest) -> Result<Reply, Status> {
+pub(super) async fn set_homes(
+    call: Rpc,
+    request: pb::AuthUserSetHomesRequest,
+) -> Result<Reply, Status> {
     let homes = request.homes.into_iter().collect::<BTreeSet<_>>();
     let mut kinds = Vec::new();
     for home in &homes {
         let data = keyspace(&call, home).await?.data();
         if kinds.contains(&data) {
-            let text = "a user has at most one home keyspace with etcd keys, and one with Redis data";
+            let text =
+                "a user has at most one home keyspace with etcd keys, and one with Redis data";
             return Err(Status::invalid_argument(text));
         }
         kinds.push(data);

@@ -1,9 +1,11 @@
-//! The Watch service: each client stream corresponds to a stream of the watch hub, and one task connects them.
+//! The Watch service: each client stream corresponds to a stream of the watch hub, and one task
+//! connects them.
 //!
-//! Messages that are ready at the same time are sent in one buffer. The task reports to the hub what the connection has
-//! accepted, and the hub sends no more than its window ahead of that. So a slow client delays only its own stream. If a
-//! client does not read for a long time, its stream ends, because waiting events use memory. etcd clients then continue
-//! from the last revision that they have seen.
+//! Messages that are ready at the same time are sent in one buffer. The task reports to the hub
+//! what the connection has accepted, and the hub sends no more than its window ahead of that. So a
+//! slow client delays only its own stream. If a client does not read for a long time, its stream
+//! ends, because waiting events use memory. etcd clients then continue from the last revision that
+//! they have seen.
 
 use super::convert;
 use crate::call::Rpc;
@@ -63,7 +65,8 @@ struct Task {
 /// The keys that a stream watches.
 #[derive(Default)]
 struct Ranges {
-    /// Those of the watchers that the hub has not created or refused yet, in order. `None` if it will refuse one.
+    /// Those of the watchers that the hub has not created or refused yet, in order. `None` if it
+    /// will refuse one.
     requested: VecDeque<Option<(KeyRange, Charge)>>,
     by_watcher: BTreeMap<i64, (KeyRange, Charge)>,
     /// The revision of users and roles that permits all of them.
@@ -74,7 +77,8 @@ impl Ranges {
     fn on_request(&mut self, request: &WatchRequest, charge: Option<Charge>) {
         match request {
             WatchRequest::Create(spec) => {
-                self.requested.push_back(Some((watched(spec), charge.expect("a watcher has memory"))));
+                self.requested
+                    .push_back(Some((watched(spec), charge.expect("a watcher has memory"))));
             }
             WatchRequest::Refuse(_) => self.requested.push_back(None),
             _ => {}
@@ -84,7 +88,8 @@ impl Ranges {
     fn on_message(&mut self, message: &WatchMessage) {
         match message {
             WatchMessage::Created { id, .. } => {
-                self.by_watcher.extend(self.requested.pop_front().flatten().map(|range| (*id, range)));
+                self.by_watcher
+                    .extend(self.requested.pop_front().flatten().map(|range| (*id, range)));
             }
             WatchMessage::Refused { .. } => drop(self.requested.pop_front()),
             WatchMessage::Canceled { id, .. } | WatchMessage::Compacted { id, .. } => {
@@ -131,12 +136,17 @@ impl Task {
             _ => None,
         };
         let request = match request.request_union {
-            // Rejections also go through the hub, so that responses are in the order of the requests.
-            Some(RequestUnion::CreateRequest(_)) if charge.is_none() || !self.watching.reserve() => {
+            // Rejections also go through the hub, so that responses are in the order of the
+            // requests.
+            Some(RequestUnion::CreateRequest(_))
+                if charge.is_none() || !self.watching.reserve() =>
+            {
                 WatchRequest::Refuse(WatchRefusal::ClientFull)
             }
             Some(RequestUnion::CreateRequest(create)) => self.create(spec(&create)).await?,
-            Some(RequestUnion::CancelRequest(cancel)) => WatchRequest::Cancel { id: cancel.watch_id },
+            Some(RequestUnion::CancelRequest(cancel)) => {
+                WatchRequest::Cancel { id: cancel.watch_id }
+            }
             Some(RequestUnion::ProgressRequest(_)) => WatchRequest::Progress,
             None => return Ok(()),
         };
@@ -149,13 +159,17 @@ impl Task {
     async fn create(&self, spec: WatchSpec) -> Result<WatchRequest, Status> {
         let mut view = self.call.served.keyspace.local_view();
         if view.auth().is_enabled() {
-            // Use the newest rules, because another member may have revoked the permission a moment ago.
+            // Use the newest rules, because another member may have revoked the permission a moment
+            // ago.
             view = self.call.newest_view().await?;
         }
         match self.call.permit(&view, &[Need::Anybody, Need::Read(&watched(&spec))]) {
             Ok(()) => Ok(WatchRequest::Create(spec)),
             Err(status) => {
-                let event = || AuditEvent { outcome: status.message().to_owned(), ..self.call.audit_event() };
+                let event = || AuditEvent {
+                    outcome: status.message().to_owned(),
+                    ..self.call.audit_event()
+                };
                 self.call.server.handle.audit().record(AuditKind::Refusal, event);
                 denial(&status).map(WatchRequest::Refuse).ok_or(status)
             }
@@ -165,9 +179,11 @@ impl Task {
     /// Sends a message, together with others that are ready.
     async fn forward(&mut self, first: WatchMessage, responses: &Responses) -> Result<(), Status> {
         let started = Instant::now();
-        // The events are shared with other streams. They are copied only when the client has read the previous message.
+        // The events are shared with other streams. They are copied only when the client has read
+        // the previous message.
         let permit = responses.capacity(first.len_bytes());
-        let permit = tokio::time::timeout(self.call.server.options.watch_read_timeout, permit).await;
+        let permit =
+            tokio::time::timeout(self.call.server.options.watch_read_timeout, permit).await;
         let Ok(permit) = permit.map_err(|_| error::watch_not_read())? else {
             // The client has disconnected, which `run` will notice.
             return Ok(());
@@ -197,8 +213,8 @@ impl Task {
         ended
     }
 
-    /// Fails if the user may no longer read all ranges. Clients then create their watchers again, each with its own
-    /// outcome.
+    /// Fails if the user may no longer read all ranges. Clients then create their watchers again,
+    /// each with its own outcome.
     fn check_permissions(&mut self) -> Result<(), Status> {
         let users = self.call.server.default_keyspace().keyspace.local_view();
         let auth = users.auth();
@@ -207,8 +223,11 @@ impl Task {
         }
         let ranges = self.ranges.requested.iter().flatten().chain(self.ranges.by_watcher.values());
         let needs: Vec<Need<'_>> = ranges.map(|(range, _)| Need::Read(range)).collect();
-        let scope = crate::access::scope(&self.call.server.handle, self.call.served.keyspace.name());
-        if !needs.is_empty() && self.call.principal.lasting().permit(auth, &users, scope, &needs).is_err() {
+        let scope =
+            crate::access::scope(&self.call.server.handle, self.call.served.keyspace.name());
+        if !needs.is_empty()
+            && self.call.principal.lasting().permit(auth, &users, scope, &needs).is_err()
+        {
             return Err(error::revoked());
         }
         self.ranges.permitted_at = Some(auth.revision());
@@ -251,7 +270,8 @@ fn denial(status: &Status) -> Option<WatchRefusal> {
         return Some(WatchRefusal::InvalidToken);
     }
     let all = [Refusal::PermissionDenied, Refusal::AuthRevisionOld, Refusal::UserNameEmpty];
-    let refusal = all.into_iter().find(|refusal| error::refusal(*refusal).message() == status.message());
+    let refusal =
+        all.into_iter().find(|refusal| error::refusal(*refusal).message() == status.message());
     refusal.map(WatchRefusal::Denied)
 }
 
@@ -347,15 +367,21 @@ fn response(message: WatchMessage) -> Result<(Revision, WatchResponse), Status> 
             // This one has no revision, so that no client continues from it.
             (
                 Revision(0),
-                WatchResponse { watch_id: id, canceled: true, compact_revision, ..WatchResponse::default() },
+                WatchResponse {
+                    watch_id: id,
+                    canceled: true,
+                    compact_revision,
+                    ..WatchResponse::default()
+                },
             )
         }
         WatchMessage::Canceled { id, revision } => {
             (revision, WatchResponse { watch_id: id, canceled: true, ..WatchResponse::default() })
         }
-        WatchMessage::Progress { id, revision } => {
-            (revision, WatchResponse { watch_id: id.unwrap_or(NO_WATCHER), ..WatchResponse::default() })
-        }
+        WatchMessage::Progress { id, revision } => (
+            revision,
+            WatchResponse { watch_id: id.unwrap_or(NO_WATCHER), ..WatchResponse::default() },
+        ),
         WatchMessage::Ended { reason } => return Err(ended(reason)),
     })
 }
@@ -391,12 +417,14 @@ fn refused(reason: WatchRefusal) -> WatchResponse {
 
 fn ended(reason: StreamEnd) -> Status {
     match reason {
-        StreamEnd::TooManyStreams => {
-            Status::new(Code::ResourceExhausted, "etcdserver: the member has too many watch streams")
-        }
-        StreamEnd::Overrun => {
-            Status::new(Code::ResourceExhausted, "etcdserver: the client consumed more than it was sent")
-        }
+        StreamEnd::TooManyStreams => Status::new(
+            Code::ResourceExhausted,
+            "etcdserver: the member has too many watch streams",
+        ),
+        StreamEnd::Overrun => Status::new(
+            Code::ResourceExhausted,
+            "etcdserver: the client consumed more than it was sent",
+        ),
     }
 }
 
@@ -406,7 +434,11 @@ fn event(event: EventRef<'_>) -> mvccpb::Event {
         EventKind::Delete => mvccpb::event::EventType::Delete,
     };
     let pair = |pair: &quorate_kv::KeyValue| convert::key_value(pair.clone());
-    mvccpb::Event { r#type: kind as i32, kv: Some(pair(event.kv)), prev_kv: event.prev_kv.map(pair) }
+    mvccpb::Event {
+        r#type: kind as i32,
+        kv: Some(pair(event.kv)),
+        prev_kv: event.prev_kv.map(pair),
+    }
 }
 
 #[cfg(test)]
@@ -461,8 +493,8 @@ mod tests {
                 watch_id: NO_WATCHER,
                 created: true,
                 canceled: true,
-                cancel_reason: "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
-                    .into(),
+                cancel_reason:
+                    "rpc error: code = PermissionDenied desc = etcdserver: permission denied".into(),
                 ..none()
             },
         );
@@ -472,8 +504,11 @@ mod tests {
 
     #[test]
     fn a_create_request_becomes_a_watch_spec() {
-        let create =
-            WatchCreateRequest { filters: vec![1, 7], start_revision: -1, ..WatchCreateRequest::default() };
+        let create = WatchCreateRequest {
+            filters: vec![1, 7],
+            start_revision: -1,
+            ..WatchCreateRequest::default()
+        };
         let spec = spec(&create);
         assert!(spec.no_delete && !spec.no_put && spec.id.is_none() && spec.start_revision == -1);
     }

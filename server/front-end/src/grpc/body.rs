@@ -82,9 +82,11 @@ impl Handled {
         self
     }
 
-    /// Counts the error that ends a stream, if it has a declared cause. Most streams end because of their clients.
+    /// Counts the error that ends a stream, if it has a declared cause. Most streams end because of
+    /// their clients.
     fn count_error(&self, status: &Status) {
-        if let Some((keyspace, cause)) = self.keyspace.as_ref().zip(crate::blame::declared(status)) {
+        if let Some((keyspace, cause)) = self.keyspace.as_ref().zip(crate::blame::declared(status))
+        {
             keyspace.count_errors(self.method.name(), cause, 1, status.message());
         }
     }
@@ -155,20 +157,26 @@ impl http_body::Body for Body {
                 frame.take().map(Frame::data).or_else(|| trailers.take().map(Frame::trailers))
             }
             Body::Stream { handled: None, .. } => None,
-            Body::Stream { frames, revoked, handled } => match ready!(poll_next(frames, revoked, context)) {
-                Some(Ok(bytes)) => {
-                    handled.iter().for_each(|handled| handled.sent(bytes.len()));
-                    Some(Frame::data(bytes))
-                }
-                end => {
-                    let status = end.map_or(Ok(()), |end| end.map(drop));
-                    if let Some(handled) = handled.take() {
-                        status.as_ref().err().into_iter().for_each(|status| handled.count_error(status));
-                        handled.with(status.as_ref().map_or_else(Status::code, |()| Code::Ok));
+            Body::Stream { frames, revoked, handled } => {
+                match ready!(poll_next(frames, revoked, context)) {
+                    Some(Ok(bytes)) => {
+                        handled.iter().for_each(|handled| handled.sent(bytes.len()));
+                        Some(Frame::data(bytes))
                     }
-                    Some(Frame::trailers(trailers(status)))
+                    end => {
+                        let status = end.map_or(Ok(()), |end| end.map(drop));
+                        if let Some(handled) = handled.take() {
+                            status
+                                .as_ref()
+                                .err()
+                                .into_iter()
+                                .for_each(|status| handled.count_error(status));
+                            handled.with(status.as_ref().map_or_else(Status::code, |()| Code::Ok));
+                        }
+                        Some(Frame::trailers(trailers(status)))
+                    }
                 }
-            },
+            }
         };
         Poll::Ready(frame.map(Ok))
     }
@@ -184,7 +192,9 @@ impl http_body::Body for Body {
 
     fn size_hint(&self) -> SizeHint {
         match self {
-            Body::Whole(bytes) => SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64)),
+            Body::Whole(bytes) => {
+                SizeHint::with_exact(bytes.as_ref().map_or(0, |bytes| bytes.len() as u64))
+            }
             Body::Unary { frame, trailers: None, .. } => {
                 SizeHint::with_exact(frame.as_ref().map_or(0, |frame| frame.len() as u64))
             }

@@ -21,8 +21,8 @@ pub fn encode(message: &impl Message) -> Result<Bytes, Status> {
 /// Appends a message with its prefix.
 ///
 /// # Errors
-/// `Internal` if the message is too long for any client. This leaves open whether a write was applied. Nothing was
-/// appended.
+/// `Internal` if the message is too long for any client. This leaves open whether a write was
+/// applied. Nothing was appended.
 pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<(), Status> {
     let len_bytes = message.encoded_len();
     if len_bytes > MESSAGE_MAX_LEN_BYTES {
@@ -39,6 +39,9 @@ pub(crate) fn encode_into(message: &impl Message, out: &mut BytesMut) -> Result<
 /// Reads one message.
 pub fn decode<Q: Message + Default>(bytes: Bytes) -> Result<Q, Status> {
     Q::decode(bytes).map_err(|error| {
-        declare(RefusalCause::Client, Status::internal(format!("grpc: error unmarshalling request: {error}")))
+        declare(
+            RefusalCause::Client,
+            Status::internal(format!("grpc: error unmarshalling request: {error}")),
+        )
     })
 }

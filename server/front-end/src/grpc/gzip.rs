@@ -1,7 +1,7 @@
 //! Compressed messages.
 //!
-//! A message of 2 KiB can expand to 2 MiB. So it is decompressed only if its declared length is allowed and has memory,
-//! and never beyond this length.
+//! A message of 2 KiB can expand to 2 MiB. So it is decompressed only if its declared length is
+//! allowed and has memory, and never beyond this length.
 
 use super::Status;
 use flate2::read::GzDecoder;
@@ -17,7 +17,8 @@ pub(super) fn check_encoding(encoding: Option<&HeaderValue>) -> Result<(), Statu
     match encoding {
         Some(encoding) if encoding == "gzip" => Ok(()),
         Some(encoding) if encoding != "identity" => {
-            let text = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
+            let text =
+                format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
             Err(Status::unimplemented(text))
         }
         _ => Err(Status::internal("grpc: compressed flag set with identity or empty encoding")),

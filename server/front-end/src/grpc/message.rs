@@ -1,7 +1,8 @@
 //! Splits the body of a request into messages.
 //!
-//! A client can begin thousands of calls and finish none, before it is authenticated. So a message that does not arrive
-//! at once is received only when there is memory for all of it, or if it is short.
+//! A client can begin thousands of calls and finish none, before it is authenticated. So a message
+//! that does not arrive at once is received only when there is memory for all of it, or if it is
+//! short.
 
 use super::frame::PREFIX_LEN_BYTES;
 use super::{Status, gzip};
@@ -70,8 +71,8 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
         self.received_len_bytes
     }
 
-    /// The next message; `None` after the client's last one. This is cancel-safe. The memory of the message before it
-    /// is free again.
+    /// The next message; `None` after the client's last one. This is cancel-safe. The memory of the
+    /// message before it is free again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
         if self.begun_len_bytes()? == 0 {
             self.permit = None;
@@ -115,8 +116,10 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
     /// The single message of a unary call.
     pub async fn only(&mut self) -> Result<Bytes, Status> {
         self.is_due = true;
-        let message =
-            self.next().await?.ok_or_else(|| Status::internal("the request contains no message"))?;
+        let message = self
+            .next()
+            .await?
+            .ok_or_else(|| Status::internal("the request contains no message"))?;
         self.is_due = false;
         let permit = self.permit.take();
         if !self.body.is_end_stream() && self.next().await?.is_some() {
@@ -168,10 +171,15 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
         let len_bytes = self.message_len_bytes(&self.partial)?.unwrap_or(converted);
         let is_compressed = self.partial.first().is_some_and(|compressed| *compressed != 0);
         // It keeps this memory when it is decompressed.
-        Ok(if is_compressed && len_bytes > SHORT_LEN_BYTES { self.limit_len_bytes } else { len_bytes })
+        Ok(if is_compressed && len_bytes > SHORT_LEN_BYTES {
+            self.limit_len_bytes
+        } else {
+            len_bytes
+        })
     }
 
-    /// Takes a complete message from the received data, and whether it is compressed; otherwise leaves `chunk` empty.
+    /// Takes a complete message from the received data, and whether it is compressed; otherwise
+    /// leaves `chunk` empty.
     fn take(&mut self) -> Result<Option<(bool, Bytes)>, Status> {
         if self.partial.is_empty()
             && let Some(len_bytes) = self.message_len_bytes(&self.chunk)?
@@ -205,7 +213,9 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Messages<B> {
 
     /// The length of the message at `start`, if its prefix is complete.
     fn message_len_bytes(&self, start: &[u8]) -> Result<Option<usize>, Status> {
-        let Some((prefix, _)) = start.split_first_chunk::<PREFIX_LEN_BYTES>() else { return Ok(None) };
+        let Some((prefix, _)) = start.split_first_chunk::<PREFIX_LEN_BYTES>() else {
+            return Ok(None);
+        };
         let [compressed, length @ ..] = *prefix;
         if compressed != 0 {
             gzip::check_encoding(self.encoding.as_ref())?;
@@ -306,10 +316,15 @@ mod tests {
         let mut first = begin(1);
         let mut second = begin(2);
         let mut context = Context::from_waker(Waker::noop());
-        let mut is_waiting =
-            |messages: &mut Messages<Unfinished>| pin!(messages.next()).poll(&mut context).is_pending();
+        let mut is_waiting = |messages: &mut Messages<Unfinished>| {
+            pin!(messages.next()).poll(&mut context).is_pending()
+        };
         assert!(is_waiting(&mut first) && is_waiting(&mut second));
-        assert_eq!(budget.held_len_bytes(), u64::from(LEN_BYTES), "the second one waits for memory");
+        assert_eq!(
+            budget.held_len_bytes(),
+            u64::from(LEN_BYTES),
+            "the second one waits for memory"
+        );
         drop(first);
         assert!(is_waiting(&mut second));
         assert_eq!(budget.held_len_bytes(), u64::from(LEN_BYTES));
@@ -349,8 +364,10 @@ mod tests {
         let budget = Requests::new(LEN_BYTES);
         let begin = |body: &[u8], encoding: &'static str| {
             let inbox = budget.inbox(ClientId::at(1, 1), Arc::new(Connection::none()));
-            let headers =
-                HeaderMap::from_iter([(ENCODING.parse().unwrap(), HeaderValue::from_static(encoding))]);
+            let headers = HeaderMap::from_iter([(
+                ENCODING.parse().unwrap(),
+                HeaderValue::from_static(encoding),
+            )]);
             let chunks = body.chunks(400).map(Bytes::copy_from_slice).collect();
             Messages::new(Chunks(chunks), LEN_BYTES).within(inbox).encoded(&headers)
         };
@@ -361,9 +378,14 @@ mod tests {
         let mut second = begin(&largest, "gzip");
         assert!(pin!(second.next()).poll(&mut Context::from_waker(Waker::noop())).is_pending());
         assert_eq!(first.next().await.unwrap().unwrap(), b"short"[..]);
-        assert_eq!(second.next().await.unwrap().unwrap().len(), LEN_BYTES, "although the wait was canceled");
+        assert_eq!(
+            second.next().await.unwrap().unwrap().len(),
+            LEN_BYTES,
+            "although the wait was canceled"
+        );
         drop((first, second));
-        let refused = async |body: &[u8], encoding| begin(body, encoding).only().await.unwrap_err().code();
+        let refused =
+            async |body: &[u8], encoding| begin(body, encoding).only().await.unwrap_err().code();
         assert_eq!(refused(&gzip(&vec![7; LEN_BYTES + 1]), "gzip").await, Code::ResourceExhausted);
         assert_eq!(refused(&largest, "identity").await, Code::Internal);
         assert_eq!(refused(&largest, "snappy").await, Code::Unimplemented);

@@ -1,9 +1,10 @@
 //! A minimal gRPC server over HTTP/2.
 //!
-//! **Problem.** Most of a small request's cost is in the layers around it. **Idea.** This module reads the frames and
-//! length prefixes itself: a request in a single frame is decoded from the frame's memory, a response is encoded only
-//! once into the buffer that is sent, and a call needs one boxed future. The responses of a stream come from a task
-//! through a small bounded channel. **Invariant.** Every call ends with exactly one status, which is counted.
+//! **Problem.** Most of a small request's cost is in the layers around it. **Idea.** This module
+//! reads the frames and length prefixes itself: a request in a single frame is decoded from the
+//! frame's memory, a response is encoded only once into the buffer that is sent, and a call needs
+//! one boxed future. The responses of a stream come from a task through a small bounded channel.
+//! **Invariant.** Every call ends with exactly one status, which is counted.
 //! **Source.** The gRPC protocol over HTTP/2. Requests can be compressed with gzip.
 
 mod body;

@@ -1,6 +1,7 @@
 //! Counts the operations of a transaction before it is decoded.
 //!
-//! An operation of two bytes needs hundreds when it is decoded, and compression makes it shorter still.
+//! An operation of two bytes needs hundreds when it is decoded, and compression makes it shorter
+//! still.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
@@ -8,7 +9,8 @@ use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_f
 pub(crate) const OPERATION_LEN_BYTES: u64 = 1 << 10;
 /// The decoder refuses deeper messages.
 const DEPTH_MAX: usize = 100;
-/// The numbers of the fields `success` and `failure` of a transaction, and of `request_txn` of an operation.
+/// The numbers of the fields `success` and `failure` of a transaction, and of `request_txn` of an
+/// operation.
 const BRANCHES: [u32; 2] = [2, 3];
 const NESTED: u32 = 4;
 
@@ -22,7 +24,9 @@ fn count(txn: &[u8], depth: usize) -> usize {
         let nested = messages(operation).filter(|(number, _)| *number == NESTED && depth > 0);
         nested.map(|(_, txn)| count(txn, depth - 1)).sum()
     };
-    messages(txn).map(|(number, field)| 1 + if BRANCHES.contains(&number) { nested(field) } else { 0 }).sum()
+    messages(txn)
+        .map(|(number, field)| 1 + if BRANCHES.contains(&number) { nested(field) } else { 0 })
+        .sum()
 }
 
 /// The fields that have a length, with their numbers.
@@ -56,7 +60,8 @@ mod tests {
             success: Vec::new(),
         };
         let put = PutRequest { value: inner.encode_to_vec().into(), ..PutRequest::default() };
-        let success = vec![operation(Request::RequestPut(put)), operation(Request::RequestTxn(inner))];
+        let success =
+            vec![operation(Request::RequestPut(put)), operation(Request::RequestTxn(inner))];
         let txn = TxnRequest { success, ..TxnRequest::default() }.encode_to_vec();
         assert_eq!(operation_count(&txn), 7);
         // An unknown number and an unknown group before it hide nothing.

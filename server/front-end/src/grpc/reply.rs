@@ -35,10 +35,12 @@ impl Reply {
     }
 }
 
-/// Where a stream's task sends its messages, and finally a status if it is not `Ok`. Clones share the stream.
+/// Where a stream's task sends its messages, and finally a status if it is not `Ok`. Clones share
+/// the stream.
 ///
-/// The next message is created only when the previous one was written to the client's socket. So a client that does not
-/// read keeps only one message in memory, and events that are shared with other streams are copied late.
+/// The next message is created only when the previous one was written to the client's socket. So a
+/// client that does not read keeps only one message in memory, and events that are shared with
+/// other streams are copied late.
 #[derive(Clone)]
 pub(crate) struct Responses {
     frames: mpsc::Sender<Result<Bytes, Status>>,
@@ -51,7 +53,8 @@ pub(crate) struct Responses {
 pub(crate) struct Gone;
 
 impl Responses {
-    /// Waits until the client has read all earlier messages, and there is memory for a message of about `len_bytes`.
+    /// Waits until the client has read all earlier messages, and there is memory for a message of
+    /// about `len_bytes`.
     pub async fn capacity(&self, len_bytes: usize) -> Result<Permit, Gone> {
         let permit = async {
             let turn = self.turn.clone().acquire_owned().await.expect("nobody closes it");

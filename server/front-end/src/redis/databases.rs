@@ -1,4 +1,5 @@
-//! Which keyspace has each database number, for the connections with the same homes, in one version of the catalog.
+//! Which keyspace has each database number, for the connections with the same homes, in one version
+//! of the catalog.
 
 use quorate_driver::{Handle, Keyspace};
 use quorate_kv::Scope;
@@ -36,8 +37,10 @@ impl Databases {
             shared,
             indexes,
         };
-        let home =
-            homes.iter().filter_map(|name| handle.keyspace(name)).find(|home| home.data() == Data::Redis);
+        let home = homes
+            .iter()
+            .filter_map(|name| handle.keyspace(name))
+            .find(|home| home.data() == Data::Redis);
         let own: Vec<u16> = home
             .iter()
             .flat_map(|home| declarations.databases_of(&home.declaration()).collect::<Vec<_>>())

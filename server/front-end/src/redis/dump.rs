@@ -22,8 +22,9 @@ pub(crate) enum DumpError {
     Panicked,
 }
 
-/// Writes everything that was acknowledged before this call. With leaders, it shows one moment. Of the
-/// `skipped_shards`, it has only this node's replicas. With `only_shards`, it leaves out the keys of all others.
+/// Writes everything that was acknowledged before this call. With leaders, it shows one moment. Of
+/// the `skipped_shards`, it has only this node's replicas. With `only_shards`, it leaves out the
+/// keys of all others.
 pub(crate) async fn dump(
     keyspace: &Keyspace,
     skipped_shards: BTreeSet<usize>,
@@ -64,7 +65,8 @@ pub(crate) async fn dump(
         let BackupStep::Rows { shard, rows, is_first, is_last } = step else {
             return blocking(move || file.writer.finish().map(drop)).await;
         };
-        file = blocking(move || file.add_rows(shard, &rows, is_first, is_last).map(|()| file)).await?;
+        file =
+            blocking(move || file.add_rows(shard, &rows, is_first, is_last).map(|()| file)).await?;
         (next, step) = (u8::try_from(shard).ok(), backup.next().await?);
     }
 }
@@ -77,7 +79,8 @@ struct Shards {
     /// The shards before any split.
     first_shards: ShardSet,
     rows: ShardRows,
-    /// The transactions that the shards so far have committed. Lower shards may not have finished them.
+    /// The transactions that the shards so far have committed. Lower shards may not have finished
+    /// them.
     decided: BTreeSet<TransactionId>,
 }
 
@@ -99,9 +102,14 @@ impl Shards {
         if is_last { self.writer.add(shard, 0) } else { Ok(()) }
     }
 
-    /// A replica that is behind may have missed a split. So the buckets from `next` on are left out: the file has them
-    /// from a higher shard.
-    fn add_shard(&mut self, number: usize, rows: &dyn Snapshot, next: Option<u8>) -> Result<(), ExportError> {
+    /// A replica that is behind may have missed a split. So the buckets from `next` on are left
+    /// out: the file has them from a higher shard.
+    fn add_shard(
+        &mut self,
+        number: usize,
+        rows: &dyn Snapshot,
+        next: Option<u8>,
+    ) -> Result<(), ExportError> {
         let mut shard = Dataset::load_chunk(rows, 0, 1)?;
         shard.finish_all(&mut self.decided);
         if let Some(next) = next.filter(|next| u16::from(*next) < shard.buckets().end) {
@@ -115,7 +123,11 @@ impl Shards {
             let end = declared.end.min(shard.buckets().end);
             self.writer.note_part(if is_wanted { declared.start..end } else { 0..0 })?;
         }
-        if is_wanted { self.writer.add(&shard, shown_ahead_ms(wall_clock_ahead_ms(rows)?)) } else { Ok(()) }
+        if is_wanted {
+            self.writer.add(&shard, shown_ahead_ms(wall_clock_ahead_ms(rows)?))
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -1,10 +1,11 @@
 //! Redis clients on replicated keyspaces: the store behind `quorate-redis-server`.
 //!
-//! **Problem.** A Redis client selects databases by number and knows one list of users. Here, databases are in
-//! keyspaces with declared guarantees, and users belong to the cluster. **Idea.** Each number maps to a keyspace with
-//! Redis data. A user with a home sees only that keyspace. Each connection has a session that remembers its
-//! user and what it has seen. **Invariant.** Nothing is
-//! decided here that replicas must agree on, and only [`quorate_redis_data::Rights`] decides about permissions.
+//! **Problem.** A Redis client selects databases by number and knows one list of users. Here,
+//! databases are in keyspaces with declared guarantees, and users belong to the cluster. **Idea.**
+//! Each number maps to a keyspace with Redis data. A user with a home sees only that keyspace. Each
+//! connection has a session that remembers its user and what it has seen. **Invariant.** Nothing is
+//! decided here that replicas must agree on, and only [`quorate_redis_data::Rights`] decides about
+//! permissions.
 
 mod databases;
 mod dump;
@@ -25,10 +26,12 @@ use quorate_node::declaration::{DATABASES_MAX, Data, Durability, Level};
 use quorate_node::{RedisStatus, RefusalCause, ShardStatus};
 use quorate_redis_data::pubsub::{Broker, Kind, Message, Notifications, Pause, Subscriber, Topic};
 use quorate_redis_data::rdb::Flavor;
-use quorate_redis_data::{Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched, slots_of};
+use quorate_redis_data::{
+    Command, Lookups, Request, ResourceLimit, Response, ShardUsage, Watched, slots_of,
+};
 use quorate_redis_server::{
-    Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory, Node,
-    ServeError, Session, ShardInfo, SlowLog, Store, Synced,
+    Address, Client, CommandFailure, Config, DatabaseInfo, DumpFile, Homes, Info, Login, Memory,
+    Node, ServeError, Session, ShardInfo, SlowLog, Store, Synced,
 };
 use quorate_resp::Reply;
 use quorate_tls::ClientListener;
@@ -79,7 +82,8 @@ impl Inner {
     fn databases(&self, homes: &Homes) -> Arc<Databases> {
         let mut all = self.databases.hold();
         let generation = self.handle.generation();
-        if let Some(current) = all.get(homes).filter(|databases| databases.generation == generation) {
+        if let Some(current) = all.get(homes).filter(|databases| databases.generation == generation)
+        {
             return current.clone();
         }
         all.retain(|_, databases| databases.generation == generation);
@@ -93,8 +97,9 @@ impl Inner {
         Address::parse(&self.handle.redis_address(id)?)
     }
 
-    /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are those of its shards.
-    /// A node that is cut off names no leader, so that clients ask another one.
+    /// The members that serve Redis clients, from the perspective of one keyspace. `statuses` are
+    /// those of its shards. A node that is cut off names no leader, so that clients ask another
+    /// one.
     fn nodes(&self, keyspace: &Keyspace, statuses: &[ShardStatus]) -> Vec<Node> {
         let is_cut_off = self.is_cut_off(keyspace);
         let me = self.handle.node_id();
@@ -108,7 +113,8 @@ impl Inner {
                 id: id.0,
                 address: self.address(id)?,
                 is_me: id == me,
-                is_leader: !is_cut_off && statuses.iter().any(|status| self.leader(status) == Some(id)),
+                is_leader: !is_cut_off
+                    && statuses.iter().any(|status| self.leader(status) == Some(id)),
                 is_connected: responding.contains(&id),
                 position: statuses.iter().map(|status| position(status, id)).sum(),
             })
@@ -120,7 +126,8 @@ impl Inner {
         self.handle.failure().borrow().is_some() || reach::is_cut_off(&self.handle, keyspace)
     }
 
-    /// Where to redirect clients if this node is in a minority. Some of these members may be dead, so they take turns.
+    /// Where to redirect clients if this node is in a minority. Some of these members may be dead,
+    /// so they take turns.
     fn address_beyond_minority(&self, keyspace: &Keyspace) -> Option<Address> {
         let members = reach::beyond_minority(&self.handle, keyspace)?;
         let turn = self.redirects.fetch_add(1, Ordering::Relaxed);
@@ -134,7 +141,8 @@ impl Inner {
 
     fn usage(&self) -> Vec<ShardUsage> {
         // Deleted keyspaces need memory, too.
-        let keyspaces = self.handle.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
+        let keyspaces =
+            self.handle.hosted_keyspaces().filter(|keyspace| keyspace.data() == Data::Redis);
         keyspaces.flat_map(|keyspace| keyspace.redis_usage().collect::<Vec<_>>()).collect()
     }
 }
@@ -145,7 +153,8 @@ fn evicts(keyspace: &Keyspace) -> bool {
         && keyspace.declaration().eviction().is_some_and(|eviction| eviction.policy.evicts())
 }
 
-/// The shards that clients see. A keyspace without leaders looks like one shard, because every node accepts all keys.
+/// The shards that clients see. A keyspace without leaders looks like one shard, because every node
+/// accepts all keys.
 fn visible_shards(keyspace: &Keyspace) -> Vec<ShardStatus> {
     let count = if keyspace.level().has_leader() { usize::MAX } else { 1 };
     keyspace.shards().take(count).map(|shard| shard.status().borrow().clone()).collect()
@@ -179,7 +188,8 @@ impl RedisStore {
         self.inner.databases(&self.homes)
     }
 
-    /// The keyspace whose state the clients of a database see. If it has none, that is the default one.
+    /// The keyspace whose state the clients of a database see. If it has none, that is the default
+    /// one.
     fn shown(&self, database: u16) -> Keyspace {
         self.current().get(database).unwrap_or(&self.inner.rules).clone()
     }
@@ -197,7 +207,8 @@ impl RedisStore {
         self.serve_boxed(listener.into(), config, Box::pin(shutdown))
     }
 
-    /// Has no type parameters, so that all that serves requests is compiled in this crate, with its optimization.
+    /// Has no type parameters, so that all that serves requests is compiled in this crate, with its
+    /// optimization.
     fn serve_boxed(
         self,
         listener: ClientListener,
@@ -265,8 +276,8 @@ impl RedisSession {
         }
     }
 
-    /// Executes commands that take effect together. Returns an array of their replies, an error, or null if a watched
-    /// key has changed.
+    /// Executes commands that take effect together. Returns an array of their replies, an error, or
+    /// null if a watched key has changed.
     pub async fn run_together(
         &mut self,
         memory: &Memory,
@@ -286,15 +297,17 @@ impl RedisSession {
         request: impl FnOnce(Vec<Command>) -> Request,
     ) -> Reply {
         let parse = |args| Command::parse(args, database);
-        let commands = match commands.into_iter().map(parse).collect::<Result<Vec<Command>, Reply>>() {
-            Ok(commands) => commands,
-            Err(refusal) => return refusal,
-        };
+        let commands =
+            match commands.into_iter().map(parse).collect::<Result<Vec<Command>, Reply>>() {
+                Ok(commands) => commands,
+                Err(refusal) => return refusal,
+            };
         memory.poll(std::time::Instant::now(), || self.store.usage());
         let takes_memory = commands.iter().any(|command| command.spec().may_take_memory());
         if takes_memory
             && memory.is_full()
-            && let Some(keyspace) = self.databases.get(database).filter(|keyspace| !evicts(keyspace))
+            && let Some(keyspace) =
+                self.databases.get(database).filter(|keyspace| !evicts(keyspace))
         {
             keyspace.count_errors("other", RefusalCause::Memory, 1, ResourceLimit::Memory.reason());
             return ResourceLimit::Memory.refusal();
@@ -359,7 +372,12 @@ impl Store for RedisStore {
     }
 
     fn on_out_of_memory(&self, database: u16) {
-        self.shown(database).count_errors("other", RefusalCause::Memory, 1, ResourceLimit::Memory.reason());
+        self.shown(database).count_errors(
+            "other",
+            RefusalCause::Memory,
+            1,
+            ResourceLimit::Memory.reason(),
+        );
     }
 
     fn on_too_many_clients(&self) {
@@ -404,19 +422,26 @@ impl Store for RedisStore {
     }
 
     async fn dump(&self, database: u16, only_led: bool) -> Result<DumpFile, Reply> {
-        let busy =
-            |_| Reply::error("TRYAGAIN this node is already sending other dump files: try again later");
+        let busy = |_| {
+            Reply::error("TRYAGAIN this node is already sending other dump files: try again later")
+        };
         let permit = self.inner.dumps.clone().try_acquire_owned().map_err(busy)?;
         let keyspace = self.current().get(database).cloned();
-        let keyspace = keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
-        let led =
-            if only_led { own_shards::led_shards(&self.inner.handle, &keyspace).await } else { Ok(None) };
+        let keyspace =
+            keyspace.ok_or_else(|| CommandFailure::from(RequestFailure::NoKeyspace).reply())?;
+        let led = if only_led {
+            own_shards::led_shards(&self.inner.handle, &keyspace).await
+        } else {
+            Ok(None)
+        };
         let led = led.map_err(|failure| CommandFailure::from(failure).reply())?;
         let (out, chunks) = crate::pipe::pipe();
         let writing = tokio::spawn(async move {
             let _permit = permit;
             dump(&keyspace, [].into(), led, Flavor::Redis, out).await.map_err(|error| match error {
-                DumpError::Backup(BackupFailure::Request(failure)) => CommandFailure::from(failure).reply(),
+                DumpError::Backup(BackupFailure::Request(failure)) => {
+                    CommandFailure::from(failure).reply()
+                }
                 error => Reply::error(format!("ERR {error}")),
             })
         });
@@ -466,7 +491,10 @@ impl Store for RedisStore {
         };
         let sizes: Vec<_> = all.keyspaces.iter().map(Keyspace::database_sizes).collect();
         let size = |number: u16| {
-            let size = sizes.get(all.index(number))?.get(usize::from(number)).filter(|size| size.keys > 0)?;
+            let size = sizes
+                .get(all.index(number))?
+                .get(usize::from(number))
+                .filter(|size| size.keys > 0)?;
             Some(DatabaseInfo { number, keys: size.keys as u64, expiring: size.expiring as u64 })
         };
         let databases = (0..DATABASES_MAX).filter_map(size).collect();
@@ -485,7 +513,9 @@ impl Store for RedisStore {
             client_urls: me.map(|me| me.client_urls.clone()).unwrap_or_default(),
             synced,
             // Without a leader, every node accepts writes.
-            is_leader: shards.iter().any(|status| status.role.is_none_or(|role| role == raft::Role::Leader)),
+            is_leader: shards
+                .iter()
+                .any(|status| status.role.is_none_or(|role| role == raft::Role::Leader)),
             is_in_minority: reach::beyond_minority(&self.inner.handle, keyspace).is_some(),
             position: shards.iter().map(|status| status.applied.0).sum(),
             term: shards.iter().map(|status| status.term.0).max().unwrap_or(0),

@@ -1,4 +1,5 @@
-//! What a session keeps of a request until its response is counted. The shards take the request itself.
+//! What a session keeps of a request until its response is counted. The shards take the request
+//! itself.
 
 use crate::blame;
 use quorate_node::RefusalCause;
@@ -23,7 +24,8 @@ pub(super) struct Label {
 pub(super) struct Outline {
     /// One for each reply.
     pub labels: Vec<Label>,
-    /// The command that most likely needs the most time, with its first arguments, and the number of all.
+    /// The command that most likely needs the most time, with its first arguments, and the number
+    /// of all.
     pub main: Option<&'static Spec>,
     pub arguments: Vec<Bytes>,
     pub argument_count: usize,

@@ -1,4 +1,5 @@
-//! Which leaders and members this node reaches. Clients should leave a node that is cut off from them.
+//! Which leaders and members this node reaches. Clients should leave a node that is cut off from
+//! them.
 
 use quorate_driver::{Handle, Keyspace, MemberState};
 use quorate_node::declaration::{DEFAULT_WRITE_QUORUM, Level};
@@ -22,8 +23,8 @@ enum Lost {
     All,
 }
 
-/// Whether clients that write should use another node: this one can write nothing to the keyspace, or it is in a
-/// minority and cannot write everything.
+/// Whether clients that write should use another node: this one can write nothing to the keyspace,
+/// or it is in a minority and cannot write everything.
 pub(super) fn is_cut_off(handle: &Handle, keyspace: &Keyspace) -> bool {
     let members = handle.members().len();
     let responding = responding(handle);
@@ -60,8 +61,8 @@ fn lost_leaders(keyspace: &Keyspace, responding: &BTreeSet<NodeId>) -> Lost {
     }
 }
 
-/// The members that this node does not reach, if it reaches neither a leader of the keyspace nor a majority. Then only
-/// they can have a leader.
+/// The members that this node does not reach, if it reaches neither a leader of the keyspace nor a
+/// majority. Then only they can have a leader.
 pub(super) fn beyond_minority(handle: &Handle, keyspace: &Keyspace) -> Option<Vec<NodeId>> {
     let members = handle.members();
     let responding = responding(handle);

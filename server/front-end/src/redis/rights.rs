@@ -1,6 +1,7 @@
 //! The principal of a connection, and its rights in each keyspace.
 //!
-//! Redis keys use the same ranges as etcd keys: a role that may read `player/` may read these Redis keys, too.
+//! Redis keys use the same ranges as etcd keys: a role that may read `player/` may read these Redis
+//! keys, too.
 
 use super::databases::Databases;
 use crate::access::Principal;
@@ -18,7 +19,8 @@ use tokio::sync::watch;
 pub(super) struct Access {
     /// As of the last login, which can be invalid by now.
     pub principal: Principal,
-    /// The node uses the keyspaces of the user for a service, which has checked the permissions itself.
+    /// The node uses the keyspaces of the user for a service, which has checked the permissions
+    /// itself.
     pub is_service: bool,
     users: watch::Receiver<Auth>,
     auth: Auth,
@@ -50,13 +52,19 @@ impl Access {
     pub fn refresh(&mut self, databases: &Databases) {
         self.auth = self.users.borrow_and_update().clone();
         self.has_user = self.principal.user(&self.auth).is_some();
-        self.rights =
-            vec![OnceLock::new(); if self.auth.is_enabled() { databases.keyspaces.len() } else { 0 }];
+        self.rights = vec![
+            OnceLock::new();
+            if self.auth.is_enabled() { databases.keyspaces.len() } else { 0 }
+        ];
     }
 
     /// The users that this node has now.
     pub fn auth(&self) -> Cow<'_, Auth> {
-        if self.is_outdated() { Cow::Owned(self.users.borrow().clone()) } else { Cow::Borrowed(&self.auth) }
+        if self.is_outdated() {
+            Cow::Owned(self.users.borrow().clone())
+        } else {
+            Cow::Borrowed(&self.auth)
+        }
     }
 
     #[inline]
@@ -66,7 +74,9 @@ impl Access {
 
     /// The name of the user, if access control is enabled and the login is still valid.
     pub fn name(&self) -> Option<&str> {
-        self.principal.name().filter(|_| if self.is_outdated() { self.is(|_| true) } else { self.has_user })
+        self.principal
+            .name()
+            .filter(|_| if self.is_outdated() { self.is(|_| true) } else { self.has_user })
     }
 
     /// Whether there is such a user, and `check` holds for it.
@@ -78,15 +88,23 @@ impl Access {
         self.principal.user(&self.auth()).map(|user| user.homes.clone()).unwrap_or_default().into()
     }
 
-    /// Whether `check` holds for the rights in the keyspace at this position. It always does without access control.
-    pub fn has(&self, databases: &Databases, index: usize, check: impl FnOnce(&Rights) -> bool) -> bool {
+    /// Whether `check` holds for the rights in the keyspace at this position. It always does
+    /// without access control.
+    pub fn has(
+        &self,
+        databases: &Databases,
+        index: usize,
+        check: impl FnOnce(&Rights) -> bool,
+    ) -> bool {
         !self.is_enabled() || check(&self.rights(databases, index))
     }
 
     /// The rights in a keyspace of the session's `databases`, while access control is enabled.
     pub fn rights(&self, databases: &Databases, index: usize) -> Cow<'_, Rights> {
         match self.rights.get(index).filter(|_| !self.is_outdated()) {
-            Some(cached) => Cow::Borrowed(cached.get_or_init(|| self.find_rights(databases, index))),
+            Some(cached) => {
+                Cow::Borrowed(cached.get_or_init(|| self.find_rights(databases, index)))
+            }
             None => Cow::Owned(self.find_rights(databases, index)),
         }
     }
@@ -98,11 +116,13 @@ impl Access {
             (Some(_), _) if self.is_service => Rights::all(),
             (keyspace, Some(user)) => {
                 let scope = keyspace.map(|keyspace| databases.scope(keyspace));
-                let mut rights = scope.map(|scope| Rights::new(auth.spans(user, scope))).unwrap_or_default();
+                let mut rights =
+                    scope.map(|scope| Rights::new(auth.spans(user, scope))).unwrap_or_default();
                 rights.user = self.principal.name().unwrap_or_default().to_owned().into();
                 rights.address = self.principal.address.to_string().into();
                 if !user.acl.is_empty() {
-                    Acl::of(&user.acl).apply_to(&mut rights, scope.is_some_and(|scope| user.has_home(scope)));
+                    Acl::of(&user.acl)
+                        .apply_to(&mut rights, scope.is_some_and(|scope| user.has_home(scope)));
                 }
                 rights
             }
@@ -131,11 +151,13 @@ impl Access {
             return Ok(());
         }
         databases.get(command.database()).ok_or(RequestFailure::NoKeyspace)?;
-        self.rights(databases, databases.index(command.database())).permit(command).map_err(|denial| {
-            match denial {
-                Denial::Command => CommandFailure::CommandNotPermitted { command: command.spec().name },
+        self.rights(databases, databases.index(command.database())).permit(command).map_err(
+            |denial| match denial {
+                Denial::Command => {
+                    CommandFailure::CommandNotPermitted { command: command.spec().name }
+                }
                 Denial::Key => CommandFailure::KeyNotPermitted,
-            }
-        })
+            },
+        )
     }
 }

@@ -1,9 +1,10 @@
 //! What a session has seen of each keyspace, so that it never sees anything older.
 //!
-//! **Problem.** After a session has moved to another node, that node may lack what the session has seen. **Idea.** For
-//! a keyspace with a leader, the session remembers a log index. Without a leader, the updates would have to come with
-//! each response. So they are recorded only from the moment when the client requests a token: before that, it cannot
-//! continue on another node. **Invariant.** What was seen is kept until every replica has it, or it is lost.
+//! **Problem.** After a session has moved to another node, that node may lack what the session has
+//! seen. **Idea.** For a keyspace with a leader, the session remembers a log index. Without a
+//! leader, the updates would have to come with each response. So they are recorded only from the
+//! moment when the client requests a token: before that, it cannot continue on another node.
+//! **Invariant.** What was seen is kept until every replica has it, or it is lost.
 
 use crate::session::{self, Seen};
 use quorate_driver::{
@@ -26,7 +27,8 @@ pub(super) struct SeenKeyspaces {
     has_token: bool,
     /// The keyspaces without a leader that the session has used before that.
     used: BTreeSet<usize>,
-    /// What the sessions that this one continues have seen, also of keyspaces that Redis clients cannot use.
+    /// What the sessions that this one continues have seen, also of keyspaces that Redis clients
+    /// cannot use.
     resumed: Seen,
 }
 
@@ -45,14 +47,18 @@ impl SeenKeyspaces {
 
     /// The list of keyspaces has changed. What was seen of those that are gone is forgotten.
     pub fn rearrange(&mut self, before: &[Keyspace], now: &[Keyspace]) {
-        let moved = |position: usize| now.iter().position(|keyspace| keyspace.id() == before[position].id());
+        let moved = |position: usize| {
+            now.iter().position(|keyspace| keyspace.id() == before[position].id())
+        };
         let positions = std::mem::replace(&mut self.positions, vec![LogIndex(0); now.len()]);
         for (position, seen) in positions.into_iter().enumerate() {
             moved(position).into_iter().for_each(|position| self.positions[position] = seen);
         }
         let updates = std::mem::take(&mut self.updates).into_iter();
-        self.updates = updates.filter_map(|(position, updates)| Some((moved(position)?, updates))).collect();
-        let shards = std::mem::replace(&mut self.shards, vec![ShardPositions::default(); now.len()]);
+        self.updates =
+            updates.filter_map(|(position, updates)| Some((moved(position)?, updates))).collect();
+        let shards =
+            std::mem::replace(&mut self.shards, vec![ShardPositions::default(); now.len()]);
         for (position, seen) in shards.into_iter().enumerate() {
             if let Some(position) = moved(position) {
                 self.shards[position] = seen;
@@ -62,7 +68,8 @@ impl SeenKeyspaces {
         for (position, keyspace) in now.iter().enumerate() {
             // The token of the session can be newer than the catalog of this node was.
             if before.iter().all(|known| known.id() != keyspace.id()) {
-                self.positions[position] = self.positions[position].max(self.resumed.position(keyspace.id()));
+                self.positions[position] =
+                    self.positions[position].max(self.resumed.position(keyspace.id()));
                 if let Some(updates) = self.resumed.updates(keyspace.id()) {
                     session::merge(self.updates.entry(position).or_default(), updates);
                 }
@@ -91,8 +98,8 @@ impl SeenKeyspaces {
         self.positions[keyspace] = self.positions[keyspace].max(position);
     }
 
-    /// What a request to the keyspace at `index` must see, and to which its response adds. Updates are not needed as
-    /// long as the session stays on this node.
+    /// What a request to the keyspace at `index` must see, and to which its response adds. Updates
+    /// are not needed as long as the session stays on this node.
     pub fn options(&mut self, index: usize, level: Level) -> RedisOptions<'_> {
         let mut options = RedisOptions { seen: self.positions[index], ..RedisOptions::default() };
         if level.has_leader() {
@@ -114,14 +121,18 @@ impl SeenKeyspaces {
     pub fn may_be_ahead(&self, keyspace: usize, level: Level, is_read: bool) -> bool {
         match level {
             Level::Linearizable => false,
-            Level::Sequential => self.has_token && is_read && self.positions[keyspace] > LogIndex(0),
+            Level::Sequential => {
+                self.has_token && is_read && self.positions[keyspace] > LogIndex(0)
+            }
             Level::Causal | Level::Eventual => {
-                self.has_token && self.updates.get(&keyspace).is_some_and(|updates| !updates.is_empty())
+                self.has_token
+                    && self.updates.get(&keyspace).is_some_and(|updates| !updates.is_empty())
             }
         }
     }
 
-    /// What the session has seen of one keyspace, if that has no leader and other nodes may lack any of it.
+    /// What the session has seen of one keyspace, if that has no leader and other nodes may lack
+    /// any of it.
     pub fn of_leaderless(&self, keyspace: usize, id: GroupId) -> Seen {
         let mut seen = Seen::default();
         if let Some(updates) = self.updates.get(&keyspace) {
@@ -160,7 +171,8 @@ impl SeenKeyspaces {
             if keyspace.level().has_leader() {
                 seen.note_position(keyspace.id(), self.positions[position]);
             } else if let Some(updates) = self.updates.get(&position) {
-                // Responses have dropped the updates that are everywhere or lost. Otherwise, a token would only grow.
+                // Responses have dropped the updates that are everywhere or lost. Otherwise, a
+                // token would only grow.
                 seen.clear_updates(keyspace.id());
                 seen.note_updates(keyspace.id(), updates);
             }
@@ -181,7 +193,10 @@ mod tests {
         seen.note_position(0, LogIndex(7));
         seen.note_position(0, LogIndex(3));
         assert_eq!(seen.position(0), LogIndex(7));
-        assert!(seen.options(0, Level::Sequential).updates.is_none(), "a log index is enough with a leader");
+        assert!(
+            seen.options(0, Level::Sequential).updates.is_none(),
+            "a log index is enough with a leader"
+        );
         assert!(!seen.may_be_ahead(0, Level::Sequential, true));
         seen.for_token(&[]).await.expect("no keyspace has to respond");
         assert!(seen.may_be_ahead(0, Level::Sequential, true));

@@ -1,5 +1,5 @@
-//! Notifies Redis Sentinel clients on this node when the leader changes. Some libraries wait for this message before
-//! they connect to the new leader.
+//! Notifies Redis Sentinel clients on this node when the leader changes. Some libraries wait for
+//! this message before they connect to the new leader.
 
 use super::{Inner, visible_shards};
 use quorate_redis_data::pubsub::{Kind, Message, SENTINEL_CHANNEL};
@@ -27,8 +27,10 @@ pub(super) async fn announce_leaders(store: Arc<Inner>) {
             let new = &new.address;
             if let Some(old) = last.insert(keyspace, new.clone()).filter(|old| old != new) {
                 let payload =
-                    format!("{MASTER_NAME} {} {} {} {}", old.host, old.port, new.host, new.port).into();
-                let message = Message { keyspace, kind: Kind::Channel, channel: SENTINEL_CHANNEL, payload };
+                    format!("{MASTER_NAME} {} {} {} {}", old.host, old.port, new.host, new.port)
+                        .into();
+                let message =
+                    Message { keyspace, kind: Kind::Channel, channel: SENTINEL_CHANNEL, payload };
                 store.handle.pubsub().broker(|broker| broker.publish(&message));
             }
         }

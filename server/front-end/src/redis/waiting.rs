@@ -11,7 +11,8 @@ pub(super) struct Waiting {
 }
 
 impl Waiting {
-    /// The client's command blocks now, until the guard is dropped. The receiver says when another client unblocks it.
+    /// The client's command blocks now, until the guard is dropped. The receiver says when another
+    /// client unblocks it.
     pub fn enter(&self, client: u64) -> (oneshot::Receiver<()>, Blocked<'_>) {
         let (sender, receiver) = oneshot::channel();
         self.clients.hold().insert(client, sender);

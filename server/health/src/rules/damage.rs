@@ -20,15 +20,17 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     for (name, status) in &cluster.statuses {
         out.extend(disk(cluster, name, &status.scrub));
         out.extend(
-            replicas(cluster, keyspaces, name).or_else(|| missing_writes(keyspaces, name, &status.scrub)),
+            replicas(cluster, keyspaces, name)
+                .or_else(|| missing_writes(keyspaces, name, &status.scrub)),
         );
     }
     out.extend(keyspaces.iter().filter_map(|keyspace| no_good_copy(cluster, keyspace)));
 }
 
 fn disk(cluster: &Cluster<'_>, name: &str, scrub: &ScrubStatus) -> Option<Finding> {
-    let within =
-        |days: u64| scrub.damage.iter().filter(move |found| found.unix_s + days * DAY_S > cluster.unix_s);
+    let within = |days: u64| {
+        scrub.damage.iter().filter(move |found| found.unix_s + days * DAY_S > cluster.unix_s)
+    };
     let count = within(FAILING_DAYS).count();
     let keeps_failing = count >= FAILING_FINDINGS;
     let problem = match &scrub.error {
@@ -42,13 +44,19 @@ fn disk(cluster: &Cluster<'_>, name: &str, scrub: &ScrubStatus) -> Option<Findin
             within(1).next_back()?.description
         ),
     };
-    let finding = Finding::new(Kind::DiskDamage, warning_if(keeps_failing || scrub.error.is_some()), problem)
-        .node(name)
-        .impact("The damage is repaired, unless another finding names a replica of this node.")
-        .fix(
-            "journalctl -k",
-            format!("on {name}: shows errors of the disk. With a new, empty one, the node rejoins by itself"),
-        );
+    let finding = Finding::new(
+        Kind::DiskDamage,
+        warning_if(keeps_failing || scrub.error.is_some()),
+        problem,
+    )
+    .node(name)
+    .impact("The damage is repaired, unless another finding names a replica of this node.")
+    .fix(
+        "journalctl -k",
+        format!(
+            "on {name}: shows errors of the disk. With a new, empty one, the node rejoins by itself"
+        ),
+    );
     Some(Finding { since_unix_s: scrub.damage.last().map(|found| found.unix_s), ..finding })
 }
 
@@ -67,20 +75,26 @@ fn replicas(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Op
         shard.damage.get(name) > Some(&ReplicaDamage::LastBatch) && !is_stuck(cluster, shard)
     };
     let damaged = names(keyspaces, |keyspace| keyspace.shards.iter().any(is_repairable));
-    let problem =
-        format!("{name} has a damaged replica of {}, and fetches it from other members.", list(&damaged));
+    let problem = format!(
+        "{name} has a damaged replica of {}, and fetches it from other members.",
+        list(&damaged)
+    );
     (!damaged.is_empty()).then(|| {
         Finding::new(Kind::ReplicaDamaged, Severity::Warning, problem)
             .node(name)
             .keyspaces(&damaged)
             .impact(format!("Until then, {name} forwards or refuses requests for this data."))
-            .fix("quorate status", "wait until the repair is complete, and start the nodes that are down")
+            .fix(
+                "quorate status",
+                "wait until the repair is complete, and start the nodes that are down",
+            )
     })
 }
 
 fn missing_writes(keyspaces: &[Keyspace<'_>], name: &str, scrub: &ScrubStatus) -> Option<Finding> {
-    let serves =
-        |keyspace: &Keyspace<'_>| keyspace.shards.iter().all(|shard| !shard.damage.contains_key(name));
+    let serves = |keyspace: &Keyspace<'_>| {
+        keyspace.shards.iter().all(|shard| !shard.damage.contains_key(name))
+    };
     let incomplete = names(keyspaces, |keyspace| {
         scrub.missing_writes.iter().any(|missing| missing == keyspace.name) && serves(keyspace)
     });
@@ -104,13 +118,17 @@ fn no_good_copy(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Findin
     let damage = stuck().filter_map(|shard| shard.damage.values().min()).max()?;
     let shards = keyspace.numbers(|shard| is_stuck(cluster, shard));
     let name = keyspace.name;
-    let problem =
-        format!("{} has no replica that responds and is known to be complete.", keyspace.part(&shards));
-    let mut finding = Finding::new(Kind::NoGoodCopy, critical_if(*damage != ReplicaDamage::File), problem)
-        .keyspace(name)
-        .shards(shards);
+    let problem = format!(
+        "{} has no replica that responds and is known to be complete.",
+        keyspace.part(&shards)
+    );
+    let mut finding =
+        Finding::new(Kind::NoGoodCopy, critical_if(*damage != ReplicaDamage::File), problem)
+            .keyspace(name)
+            .shards(shards);
     if let Some(absent) = stuck().flat_map(Shard::nodes).find(|node| !cluster.is_up(node)) {
-        finding = finding.fix("systemctl start quorate", format!("on {absent}: then nothing is lost"));
+        finding =
+            finding.fix("systemctl start quorate", format!("on {absent}: then nothing is lost"));
     }
     Some(match damage {
         ReplicaDamage::File => finding

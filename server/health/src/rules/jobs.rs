@@ -14,8 +14,9 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
     let statuses = cluster.statuses.iter().map(|(_, status)| status);
     let newest = statuses.clone().map(|status| status.catalog_version).max();
     let mut jobs: BTreeMap<u64, &JobStatus> = BTreeMap::new();
-    for job in
-        statuses.filter(|status| Some(status.catalog_version) == newest).flat_map(|status| &status.jobs)
+    for job in statuses
+        .filter(|status| Some(status.catalog_version) == newest)
+        .flat_map(|status| &status.jobs)
     {
         let known = jobs.entry(job.id).or_insert(job);
         if job.advanced_s > known.advanced_s {
@@ -23,7 +24,8 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
         }
     }
     out.extend(jobs.values().copied().filter(|job| job.is_load).map(loading));
-    let is_stuck = |job: &&JobStatus| job.needs_operator || cluster.unix_s >= job.advanced_s + JOB_STUCK_S;
+    let is_stuck =
+        |job: &&JobStatus| job.needs_operator || cluster.unix_s >= job.advanced_s + JOB_STUCK_S;
     let stuck: Vec<&JobStatus> = jobs.into_values().filter(is_stuck).collect();
     let Some(first) = stuck.first() else { return };
     let describe = |job: &&JobStatus| {

@@ -19,8 +19,10 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     let alone = alone(cluster, keyspaces);
     let down_count = cluster.in_state(NodeState::Down).count();
     // Together, they are the one cause of a lost quorum.
-    let lacks_quorum =
-        keyspaces.iter().flat_map(|keyspace| &keyspace.shards).any(|shard| !shard.has_quorum(cluster));
+    let lacks_quorum = keyspaces
+        .iter()
+        .flat_map(|keyspace| &keyspace.shards)
+        .any(|shard| !shard.has_quorum(cluster));
     let lists_down = down_count <= if lacks_quorum { 1 } else { DOWN_SINGLY_MAX };
     if !lists_down && (alone.is_none() || down_count <= DOWN_SINGLY_MAX) {
         out.push(many_down(cluster, keyspaces));
@@ -28,7 +30,9 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     out.extend(alone.into_iter().chain(forming(cluster, keyspaces)));
     for (name, member) in &cluster.members {
         out.extend(match member.state {
-            NodeState::Up => client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member)),
+            NodeState::Up => {
+                client_port(cluster, name, member).or_else(|| redis_port(cluster, name, member))
+            }
             _ if member.listed.is_replaced => Some(replaced(keyspaces, name, member)),
             NodeState::Down => lists_down.then(|| down(cluster, keyspaces, name, member)),
             NodeState::Restarting => Some(restarting(cluster, keyspaces, name, member)),
@@ -45,29 +49,37 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
             .values()
             .any(|member| endpoint.is_of(member.listed) || is_redis_port(endpoint, member))
     };
-    let unknown: Vec<&Unreached> = cluster.unreached.iter().filter(|endpoint| !is_known(endpoint)).collect();
+    let unknown: Vec<&Unreached> =
+        cluster.unreached.iter().filter(|endpoint| !is_known(endpoint)).collect();
     if !unknown.is_empty() {
         let endpoints = list(unknown.iter().map(|unreached| &unreached.endpoint));
-        let problem = format!("There is no response from {endpoints}, and no member has such an address.");
+        let problem =
+            format!("There is no response from {endpoints}, and no member has such an address.");
         let finding = Finding::new(Kind::ClientPortUnreachable, Severity::Warning, problem);
         let finding = finding.impact("Clients that try it first lose time.");
-        out.push(
-            finding.fix("quorate member list", "shows the addresses: correct the settings of the clients"),
-        );
+        out.push(finding.fix(
+            "quorate member list",
+            "shows the addresses: correct the settings of the clients",
+        ));
     }
 }
 
 /// The only finding if there is no status at all.
 pub fn nobody_responds(unreached: &[Unreached]) -> Finding {
-    let errors = list(unreached.iter().map(|Unreached { endpoint, error }| format!("{endpoint} ({error})")));
+    let errors =
+        list(unreached.iter().map(|Unreached { endpoint, error }| format!("{endpoint} ({error})")));
     let separator = if errors.is_empty() { "" } else { ": " };
-    Finding::new(Kind::NodeDown, Severity::Critical, format!("No node responds{separator}{errors}."))
-        .impact("No node runs, or this command needs other settings than the ones that it has.")
-        .fix(
-            "set -a; . client.env; set +a",
-            "`quorate init` writes this file: addresses, authority, password",
-        )
-        .fix("systemctl status quorate", "on the machine of a node: shows whether it runs")
+    Finding::new(
+        Kind::NodeDown,
+        Severity::Critical,
+        format!("No node responds{separator}{errors}."),
+    )
+    .impact("No node runs, or this command needs other settings than the ones that it has.")
+    .fix(
+        "set -a; . client.env; set +a",
+        "`quorate init` writes this file: addresses, authority, password",
+    )
+    .fix("systemctl status quorate", "on the machine of a node: shows whether it runs")
 }
 
 fn keeps(shard: &Shard<'_>, name: &str) -> bool {
@@ -75,26 +87,40 @@ fn keeps(shard: &Shard<'_>, name: &str) -> bool {
 }
 
 /// What the absence of members means for the keyspaces that they keep.
-fn absence(finding: Finding, cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], absent: &[&str]) -> Finding {
+fn absence(
+    finding: Finding,
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    absent: &[&str],
+) -> Finding {
     let is_affected = |shard: &Shard<'_>| absent.iter().any(|name| keeps(shard, name));
     let is_kept = |keyspace: &Keyspace<'_>| keyspace.shards.iter().any(is_affected);
-    let (its, it_returns) = if absent.len() == 1 { ("Its", "it returns") } else { ("Their", "they return") };
+    let (its, it_returns) =
+        if absent.len() == 1 { ("Its", "it returns") } else { ("Their", "they return") };
     let stopped = names(keyspaces, |keyspace| {
         keyspace.shards.iter().any(|shard| is_affected(shard) && !shard.has_quorum(cluster))
     });
-    let at_risk =
-        names(keyspaces, |keyspace| is_kept(keyspace) && tolerance(cluster, keyspace).nodes == Some(0));
+    let at_risk = names(keyspaces, |keyspace| {
+        is_kept(keyspace) && tolerance(cluster, keyspace).nodes == Some(0)
+    });
     let is_down = finding.kind == Kind::NodeDown;
     let mut impact = match (&stopped[..], &at_risk[..]) {
-        ([], []) => format!("{its} clients must use other nodes. All keyspaces can lose a further node."),
+        ([], []) => {
+            format!("{its} clients must use other nodes. All keyspaces can lose a further node.")
+        }
         ([], _) => {
-            format!("{its} clients must use other nodes. One more failure can stop {}.", list(&at_risk))
+            format!(
+                "{its} clients must use other nodes. One more failure can stop {}.",
+                list(&at_risk)
+            )
         }
         _ => format!("Too few nodes are left for {}.", list(&stopped)),
     };
-    let merging = names(keyspaces, |keyspace| is_kept(keyspace) && !keyspace.declaration.level.has_leader());
+    let merging =
+        names(keyspaces, |keyspace| is_kept(keyspace) && !keyspace.declaration.level.has_leader());
     if is_down && !merging.is_empty() {
-        impact += &format!(" Until {it_returns}, the others keep all tombstones of {}.", list(merging));
+        impact +=
+            &format!(" Until {it_returns}, the others keep all tombstones of {}.", list(merging));
     }
     match is_down && !stopped.is_empty() {
         true => Finding { severity: Severity::Critical, ..finding }.affecting(stopped),
@@ -103,7 +129,12 @@ fn absence(finding: Finding, cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], 
     .impact(impact)
 }
 
-fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
+fn down(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    name: &str,
+    member: &Member<'_>,
+) -> Finding {
     let marked = if member.listed.is_dead { ", and is marked as dead" } else { "" };
     let problem = format!("{name} has not responded for {}{marked}.", time(member.silent_ms));
     let mut finding = Finding::new(Kind::NodeDown, Severity::Warning, problem)
@@ -117,14 +148,16 @@ fn down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &
         let advice = "if you do not need it any more";
         finding = finding.fix(format!("quorate member remove {name}"), advice);
     }
-    finding = absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name]);
+    finding =
+        absence(or_replace(finding, name, "if the machine is lost"), cluster, keyspaces, &[name]);
     if let Some(left_ms) = repair_in_ms(cluster, keyspaces, name, member) {
         finding.impact += &format!(" The repair of its shards is due in {}.", time(left_ms));
     }
     finding
 }
 
-/// The rest of `--repair-after`, if a shard of this member has a quorum, and another node that could take it.
+/// The rest of `--repair-after`, if a shard of this member has a quorum, and another node that
+/// could take it.
 fn repair_in_ms(
     cluster: &Cluster<'_>,
     keyspaces: &[Keyspace<'_>],
@@ -142,28 +175,42 @@ fn repair_in_ms(
     if member.listed.is_dead || !placed.any(|keyspace| keyspace.shards.iter().any(can_move)) {
         return None;
     }
-    let after_ms = cluster.statuses.iter().filter_map(|(_, status)| status.repair_after_ms).max()?;
+    let after_ms =
+        cluster.statuses.iter().filter_map(|(_, status)| status.repair_after_ms).max()?;
     after_ms.checked_sub(member.silent_ms)
 }
 
 /// One finding that names all members that are down.
 fn many_down(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Finding {
     let down: Vec<&str> = cluster.in_state(NodeState::Down).map(|(name, _)| name).collect();
-    let silent_ms = cluster.in_state(NodeState::Down).map(|(_, member)| member.silent_ms).max().unwrap_or(0);
-    let problem =
-        format!("{} of {} nodes do not respond: {}.", down.len(), cluster.members.len(), down.join(", "));
+    let silent_ms =
+        cluster.in_state(NodeState::Down).map(|(_, member)| member.silent_ms).max().unwrap_or(0);
+    let problem = format!(
+        "{} of {} nodes do not respond: {}.",
+        down.len(),
+        cluster.members.len(),
+        down.join(", ")
+    );
     let finding = Finding::new(Kind::NodeDown, Severity::Warning, problem)
         .since(cluster.ago(silent_ms))
         .fix("systemctl restart quorate", "on each of them; if they run, repair their network");
     absence(or_replace(finding, "NAME", "for each machine that is lost"), cluster, keyspaces, &down)
 }
 
-fn restarting(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
-    let finding =
-        Finding::new(Kind::NodeRestarting, Severity::Note, format!("{name} has shut down cleanly."))
-            .node(name)
-            .since(cluster.ago(member.silent_ms))
-            .fix("systemctl start quorate", format!("on {name}, before you stop another node"));
+fn restarting(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    name: &str,
+    member: &Member<'_>,
+) -> Finding {
+    let finding = Finding::new(
+        Kind::NodeRestarting,
+        Severity::Note,
+        format!("{name} has shut down cleanly."),
+    )
+    .node(name)
+    .since(cluster.ago(member.silent_ms))
+    .fix("systemctl start quorate", format!("on {name}, before you stop another node"));
     absence(finding, cluster, keyspaces, &[name])
 }
 
@@ -175,7 +222,8 @@ fn failed(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Option
         .iter()
         .flat_map(|keyspace| &keyspace.shards)
         .filter_map(|shard| shard.replica.as_ref());
-    let failure = status.failure.as_ref().filter(|_| !replicas.any(|replica| replica.has_diverged))?;
+    let failure =
+        status.failure.as_ref().filter(|_| !replicas.any(|replica| replica.has_diverged))?;
     let problem = format!("{name} has stopped serving requests: {failure}.");
     let finding = Finding::new(Kind::NodeFailed, Severity::Critical, problem)
         .node(name)
@@ -185,18 +233,30 @@ fn failed(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Option
     Some(finding)
 }
 
-fn cut_off(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
-    let lasted_ms = member.status.and_then(|status| alone_ms(status).max(status.cut_off_ms)).unwrap_or(0);
-    without_network(keyspaces, name, format!("{name} runs, but reaches no majority of the members."))
-        .since(cluster.ago(lasted_ms))
+fn cut_off(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    name: &str,
+    member: &Member<'_>,
+) -> Finding {
+    let lasted_ms =
+        member.status.and_then(|status| alone_ms(status).max(status.cut_off_ms)).unwrap_or(0);
+    without_network(
+        keyspaces,
+        name,
+        format!("{name} runs, but reaches no majority of the members."),
+    )
+    .since(cluster.ago(lasted_ms))
 }
 
 /// The only node that has reported hears nobody. It cannot tell whether the others are down.
 fn alone(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
     let [(name, status)] = cluster.statuses[..] else { return None };
-    let has_no_proof = cluster.in_state(NodeState::Down).any(|(_, member)| member.unreached.is_none());
+    let has_no_proof =
+        cluster.in_state(NodeState::Down).any(|(_, member)| member.unreached.is_none());
     let lasted_ms = alone_ms(status).filter(|_| has_no_proof)?;
-    let problem = format!("{name} reaches no other member: it is cut off, or all of them are down.");
+    let problem =
+        format!("{name} reaches no other member: it is cut off, or all of them are down.");
     let finding = without_network(keyspaces, name, problem)
         .since(cluster.ago(lasted_ms))
         .fix("systemctl restart quorate", "on the others, if they are down");
@@ -207,8 +267,13 @@ fn without_network(keyspaces: &[Keyspace<'_>], name: &str, problem: String) -> F
     Finding::new(Kind::NodeCutOff, Severity::Critical, problem)
         .node(name)
         .affecting(names(keyspaces, |keyspace| keyspace.declaration.level.has_leader()))
-        .impact(format!("{name} refuses writes and linearizable reads. Its clients must use other nodes."))
-        .fix("quorate member list", format!("shows the peer addresses, which {name} must be able to reach"))
+        .impact(format!(
+            "{name} refuses writes and linearizable reads. Its clients must use other nodes."
+        ))
+        .fix(
+            "quorate member list",
+            format!("shows the peer addresses, which {name} must be able to reach"),
+        )
 }
 
 fn never_started(
@@ -218,7 +283,8 @@ fn never_started(
     member: &Member<'_>,
 ) -> Finding {
     let address = &member.listed.peer_address;
-    let problem = format!("The member with the peer address {address} was added, but never started.");
+    let problem =
+        format!("The member with the peer address {address} was added, but never started.");
     let stops = |keyspace: &Keyspace<'_>| {
         keyspace.shards.iter().any(|shard| keeps(shard, name) && !shard.has_quorum(cluster))
     };
@@ -227,7 +293,9 @@ fn never_started(
     Finding::new(Kind::MemberNeverStarted, critical_if(!stopped.is_empty()), problem)
         .node(name)
         .affecting(stopped)
-        .impact("It keeps no data yet, so the cluster tolerates fewer failures than its size suggests.")
+        .impact(
+            "It keeps no data yet, so the cluster tolerates fewer failures than its size suggests.",
+        )
         .fix(remove, "or start it with the options that `quorate member add` has printed")
 }
 
@@ -248,7 +316,9 @@ fn forming(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding>
             ))
             .node(name)
         }
-        _ => finding(format!("The initial members {nodes} were never started, or cannot be reached.")),
+        _ => finding(format!(
+            "The initial members {nodes} were never started, or cannot be reached."
+        )),
     };
     let finding = finding
         .since(cluster.ago(waited_ms))
@@ -270,7 +340,10 @@ fn client_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option
     let finding = Finding::new(Kind::ClientPortUnreachable, Severity::Warning, problem)
         .node(name)
         .impact(format!("Clients on this machine cannot use {name}."))
-        .fix("ss -ltnp", format!("on {name}: compare with its client URL, then check the firewall"));
+        .fix(
+            "ss -ltnp",
+            format!("on {name}: compare with its client URL, then check the firewall"),
+        );
     Some(finding)
 }
 
@@ -282,17 +355,24 @@ fn is_redis_port(unreached: &Unreached, member: &Member<'_>) -> bool {
 fn redis_port(cluster: &Cluster<'_>, name: &str, member: &Member<'_>) -> Option<Finding> {
     let Unreached { endpoint, error } =
         cluster.unreached.iter().find(|unreached| is_redis_port(unreached, member))?;
-    let problem = format!("{name} runs, but its Redis port cannot be reached at {endpoint}: {error}.");
+    let problem =
+        format!("{name} runs, but its Redis port cannot be reached at {endpoint}: {error}.");
     let finding = Finding::new(Kind::ClientPortUnreachable, Severity::Warning, problem)
         .node(name)
         .impact(format!("Redis clients on this machine cannot use {name}."));
-    Some(finding.fix("ss -ltnp", format!("on {name}: compare with this address, then check the firewall")))
+    Some(
+        finding.fix(
+            "ss -ltnp",
+            format!("on {name}: compare with this address, then check the firewall"),
+        ),
+    )
 }
 
 fn replaced(keyspaces: &[Keyspace<'_>], name: &str, member: &Member<'_>) -> Finding {
     let problem = format!("The disk of {name} is lost, and its node has rejoined as a new member.");
     let finding =
-        Finding::new(Kind::MemberReplaced, warning_if(member.listed.needs_removal), problem).node(name);
+        Finding::new(Kind::MemberReplaced, warning_if(member.listed.needs_removal), problem)
+            .node(name);
     if !member.listed.needs_removal {
         return finding
             .impact("The cluster removes the old member by itself.")

@@ -47,24 +47,31 @@ const RULES: [Rule; 12] = [
 pub fn all(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     RULES.iter().for_each(|rule| rule(cluster, keyspaces, &mut findings));
-    findings.iter_mut().for_each(|finding| recover_instead_of_replacing(cluster, keyspaces, finding));
+    findings
+        .iter_mut()
+        .for_each(|finding| recover_instead_of_replacing(cluster, keyspaces, finding));
     findings
 }
 
-/// Members cannot be changed without a majority, and a new member cannot join a shard that has none.
-fn recover_instead_of_replacing(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], finding: &mut Finding) {
+/// Members cannot be changed without a majority, and a new member cannot join a shard that has
+/// none.
+fn recover_instead_of_replacing(
+    cluster: &Cluster<'_>,
+    keyspaces: &[Keyspace<'_>],
+    finding: &mut Finding,
+) {
     let Some((other_fixes, _)) = finding.fix.split_once(REPLACE) else { return };
     let is_blocked = |keyspace: &Keyspace<'_>| {
         let is_needed = |shard: &&Shard<'_>| {
             keyspace.name == DEFAULT_KEYSPACE
-                || shard.nodes().any(|node| finding.subject.node.as_deref().is_none_or(|name| name == node))
+                || shard
+                    .nodes()
+                    .any(|node| finding.subject.node.as_deref().is_none_or(|name| name == node))
         };
         keyspace.declaration.level.has_leader()
-            && keyspace
-                .shards
-                .iter()
-                .filter(is_needed)
-                .any(|shard| !shard.has_quorum(cluster) || shard.leader.is_none() && !shard.damage.is_empty())
+            && keyspace.shards.iter().filter(is_needed).any(|shard| {
+                !shard.has_quorum(cluster) || shard.leader.is_none() && !shard.damage.is_empty()
+            })
     };
     let blocked = names(keyspaces, is_blocked);
     if !blocked.is_empty() {

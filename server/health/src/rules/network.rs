@@ -34,10 +34,13 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
         let finding = Finding::new(Kind::LinkBroken, Severity::Warning, problem)
             .node(node)
             .since(cluster.ago(silent_ms.unwrap_or(0)))
-            .impact(format!("Requests through {node} are slower, or fail if no other node can relay them."));
-        out.push(
-            finding.fix("quorate member list", format!("shows the peer addresses: test them from {node}")),
-        );
+            .impact(format!(
+                "Requests through {node} are slower, or fail if no other node can relay them."
+            ));
+        out.push(finding.fix(
+            "quorate member list",
+            format!("shows the peer addresses: test them from {node}"),
+        ));
     }
     out.extend(links.iter().map(|link| single(cluster, link)));
 }
@@ -53,9 +56,9 @@ fn broken<'a>(cluster: &Cluster<'a>, from: &'a MemberStatus, to: &'a str) -> Opt
     };
     // The links of a node that was cut off return one after the other.
     let ends = [sender, cluster.members.get(to)?];
-    let has_rejoined = ends
-        .iter()
-        .any(|end| end.status.and_then(|status| status.rejoined_ms).is_some_and(|ms| ms < BROKEN_MS));
+    let has_rejoined = ends.iter().any(|end| {
+        end.status.and_then(|status| status.rejoined_ms).is_some_and(|ms| ms < BROKEN_MS)
+    });
     (silent_ms >= BROKEN_MS && !has_rejoined).then_some(Link { from: &from.name, to, silent_ms })
 }
 
@@ -74,10 +77,12 @@ fn most_affected<'a>(links: &[Link<'a>]) -> Option<(&'a str, BTreeSet<&'a str>)>
 
 fn single(cluster: &Cluster<'_>, &Link { from, to, silent_ms }: &Link<'_>) -> Finding {
     let sender = cluster.members.get(from).and_then(|member| member.status);
-    let via = sender.and_then(|status| status.members.iter().find(|member| member.name == to)?.via.as_ref());
+    let via = sender
+        .and_then(|status| status.members.iter().find(|member| member.name == to)?.via.as_ref());
     let impact = match via {
         Some(via) => format!("{via} relays them, so some requests take longer."),
-        None => "Some requests take longer, or fail if no other node can relay their messages.".to_owned(),
+        None => "Some requests take longer, or fail if no other node can relay their messages."
+            .to_owned(),
     };
     let address = cluster.members.get(to).map_or("", |member| &member.listed.peer_address);
     let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));

@@ -20,8 +20,11 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     out.extend(found);
     // Only a tenant does not see the default keyspace.
     if keyspaces.is_empty() && cluster.statuses.iter().any(|(_, status)| status.access_control) {
-        let finding =
-            Finding::new(Kind::RequestsFail, Severity::Critical, "This user has no keyspace.".to_owned());
+        let finding = Finding::new(
+            Kind::RequestsFail,
+            Severity::Critical,
+            "This user has no keyspace.".to_owned(),
+        );
         out.push(
             finding
                 .impact("All its requests fail.")
@@ -44,7 +47,10 @@ fn of_clients(keyspace: &Keyspace<'_>) -> Option<Finding> {
         .filter(|refusals| refusals.seconds > INTERRUPTION_S)
         .max_by_key(|refusals| refusals.requests)?;
     let requests = counted(
-        all().filter(|refusals| refusals.cause == main.cause).map(|refusals| refusals.requests).sum::<u64>(),
+        all()
+            .filter(|refusals| refusals.cause == main.cause)
+            .map(|refusals| refusals.requests)
+            .sum::<u64>(),
         "request",
     );
     let finding = |target: &str| {
@@ -53,32 +59,43 @@ fn of_clients(keyspace: &Keyspace<'_>) -> Option<Finding> {
             main.cause.text(),
             main.error
         );
-        Finding::new(Kind::ClientErrors, Severity::Note, problem).impact("Only these clients get errors.")
+        Finding::new(Kind::ClientErrors, Severity::Note, problem)
+            .impact("Only these clients get errors.")
     };
     Some(match main.cause {
-        RefusalCause::NoKeyspace => finding("")
-            .fix("quorate keyspace list", "also shows deleted keyspaces: restore it, or stop its clients"),
+        RefusalCause::NoKeyspace => finding("").fix(
+            "quorate keyspace list",
+            "also shows deleted keyspaces: restore it, or stop its clients",
+        ),
         _ => finding(&format!(" to {}", keyspace.name))
             .keyspace(keyspace.name)
             .fix("curl -s http://NODE:2379/metrics | grep client_error", "shows the commands"),
     })
 }
 
-fn unexplained(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, findings: &[Finding]) -> Option<Finding> {
+fn unexplained(
+    cluster: &Cluster<'_>,
+    keyspace: &Keyspace<'_>,
+    findings: &[Finding],
+) -> Option<Finding> {
     let all = keyspace
         .reports
         .iter()
         .flat_map(|(node, report)| report.refusals.iter().map(|refusal| (*node, refusal)));
     let is_explained = |(node, refusals): &(&str, &RefusalStatus)| {
         refusals.cause.is_of_client()
-            || findings.iter().any(|finding| explains(cluster, finding, keyspace.name, node, refusals))
+            || findings
+                .iter()
+                .any(|finding| explains(cluster, finding, keyspace.name, node, refusals))
     };
     let all: Vec<(&str, &RefusalStatus)> = all.filter(|refusals| !is_explained(refusals)).collect();
     let (_, main) = all.iter().max_by_key(|(_, refusals)| refusals.requests)?;
     let requests: u64 = all.iter().map(|(_, refusals)| refusals.requests).sum();
     let nodes: BTreeSet<&str> = all.iter().map(|(node, _)| *node).collect();
-    let had_election =
-        keyspace.shards.iter().any(|shard| shard.leader.is_some() && shard.newest.leader_for_s < RECENT_S);
+    let had_election = keyspace
+        .shards
+        .iter()
+        .any(|shard| shard.leader.is_some() && shard.newest.leader_for_s < RECENT_S);
     let is_expected = had_restart(cluster) || had_election && requests == 1;
     let severity = match is_expected && all.iter().all(|(_, refusals)| is_interruption(refusals)) {
         true => Severity::Note,
@@ -124,8 +141,9 @@ fn is_interruption(refusals: &RefusalStatus) -> bool {
 }
 
 fn had_restart(cluster: &Cluster<'_>) -> bool {
-    let has_stopped =
-        cluster.in_state(NodeState::Restarting).any(|(_, member)| member.silent_ms < RECENT_S * 1000);
+    let has_stopped = cluster
+        .in_state(NodeState::Restarting)
+        .any(|(_, member)| member.silent_ms < RECENT_S * 1000);
     has_stopped || cluster.statuses.iter().any(|(_, status)| status.uptime_ms < RECENT_S * 1000)
 }
 
@@ -138,13 +156,16 @@ fn explains(
     refusals: &RefusalStatus,
 ) -> bool {
     use RefusalCause::{
-        Connections, Disk, Loading, Memory, NoLeader, NodeFailed, Quota, Timeout, TooFewReplicas, Unavailable,
+        Connections, Disk, Loading, Memory, NoLeader, NodeFailed, Quota, Timeout, TooFewReplicas,
+        Unavailable,
     };
     let is_noticed = finding.severity == Severity::Critical && finding.is_noticed_in(keyspace);
     let is_here = finding.subject.node.as_deref() == Some(node);
     let is_new = finding.since_unix_s.is_some_and(|since_s| since_s + RECENT_S >= cluster.unix_s);
     match (finding.kind, refusals.cause) {
-        (Kind::DiskFull, Disk) | (Kind::MemoryFull, Memory | Quota) | (Kind::QuotaUsed, Quota) => is_noticed,
+        (Kind::DiskFull, Disk) | (Kind::MemoryFull, Memory | Quota) | (Kind::QuotaUsed, Quota) => {
+            is_noticed
+        }
         (Kind::TooManyConnections, Connections) => is_noticed && is_here,
         (Kind::NodeFailed | Kind::NodeCutOff, _) if is_here => true,
         (Kind::ReplicaDiffers, NodeFailed | Timeout) => is_noticed,
@@ -152,7 +173,9 @@ fn explains(
             Kind::NoLeader | Kind::TooFewReplicas | Kind::MemberNeverStarted,
             NoLeader | Timeout | TooFewReplicas | Loading | Unavailable,
         ) => is_noticed,
-        (Kind::NodeDown | Kind::NodeCutOff | Kind::LinkBroken, _) => is_new && is_interruption(refusals),
+        (Kind::NodeDown | Kind::NodeCutOff | Kind::LinkBroken, _) => {
+            is_new && is_interruption(refusals)
+        }
         _ => false,
     }
 }

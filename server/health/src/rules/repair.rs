@@ -19,9 +19,13 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     for ((reason, command, advice), nodes) in by_reason {
         let is_affected = |keyspace: &Keyspace<'_>| {
             keyspace.is_placed(cluster)
-                && keyspace.shards.iter().any(|shard| shard.nodes().any(|node| nodes.contains(node)))
+                && keyspace
+                    .shards
+                    .iter()
+                    .any(|shard| shard.nodes().any(|node| nodes.contains(node)))
         };
-        let problem = format!("Shards of {} are not copied to other nodes, because {reason}.", list(&nodes));
+        let problem =
+            format!("Shards of {} are not copied to other nodes, because {reason}.", list(&nodes));
         let mut finding = Finding::new(Kind::RepairWithheld, Severity::Warning, problem)
             .affecting(names(keyspaces, is_affected))
             .impact("They tolerate fewer failures than their declaration promises.")
@@ -45,9 +49,11 @@ fn explain(reason: &RepairWithheld) -> (String, &'static str, &'static str) {
             "quorate member remove NAME",
             "if the machine is lost; otherwise, the repair begins after the rest of --repair-after",
         ),
-        RepairWithheld::TooFewNodes => {
-            ("too few nodes or regions are left".to_owned(), ADD, "in the region of the node that is down")
-        }
+        RepairWithheld::TooFewNodes => (
+            "too few nodes or regions are left".to_owned(),
+            ADD,
+            "in the region of the node that is down",
+        ),
         RepairWithheld::NoRoom { node } => {
             (format!("{node} lacks the memory or disk space"), ADD, "or make room on that node")
         }

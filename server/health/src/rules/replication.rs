@@ -18,7 +18,8 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
         return;
     }
     let has_majority = keyspaces.iter().any(|keyspace| {
-        keyspace.name == DEFAULT_KEYSPACE && keyspace.shards.iter().all(|shard| shard.has_quorum(cluster))
+        keyspace.name == DEFAULT_KEYSPACE
+            && keyspace.shards.iter().all(|shard| shard.has_quorum(cluster))
     });
     for keyspace in keyspaces {
         let found = [
@@ -34,30 +35,53 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
     let regions = regions(cluster);
     // A region with only read replicas is not meant to take over.
     let votes = |region: &&&str| {
-        cluster.members.iter().any(|(name, member)| !member.listed.is_learner && is_in(cluster, name, region))
+        cluster
+            .members
+            .iter()
+            .any(|(name, member)| !member.listed.is_learner && is_in(cluster, name, region))
     };
     let severity = warning_if(regions.iter().filter(votes).count() >= REGIONS_TO_SPREAD);
-    out.extend(regions.iter().filter_map(|region| dominant_region(cluster, keyspaces, region, severity)));
+    out.extend(
+        regions.iter().filter_map(|region| dominant_region(cluster, keyspaces, region, severity)),
+    );
 }
 
 /// Adds the command that brings back the nodes of these shards.
-fn start_nodes(finding: Finding, cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, shards: &[u32]) -> Finding {
-    let nodes = keyspace.shards.iter().filter(|shard| shards.contains(&shard.number)).flat_map(Shard::nodes);
+fn start_nodes(
+    finding: Finding,
+    cluster: &Cluster<'_>,
+    keyspace: &Keyspace<'_>,
+    shards: &[u32],
+) -> Finding {
+    let nodes = keyspace
+        .shards
+        .iter()
+        .filter(|shard| shards.contains(&shard.number))
+        .flat_map(Shard::nodes);
     let absent: BTreeSet<&str> = nodes.filter(|node| !cluster.is_up(node)).collect();
     match absent.is_empty() {
-        true => finding.fix("journalctl -u quorate", "on the nodes: shows why their elections fail"),
-        false => {
-            finding.fix("systemctl restart quorate", format!("on {}; or repair the network", list(absent)))
+        true => {
+            finding.fix("journalctl -u quorate", "on the nodes: shows why their elections fail")
         }
+        false => finding.fix(
+            "systemctl restart quorate",
+            format!("on {}; or repair the network", list(absent)),
+        ),
     }
 }
 
-fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, has_majority: bool) -> Option<Finding> {
+fn no_leader(
+    cluster: &Cluster<'_>,
+    keyspace: &Keyspace<'_>,
+    has_majority: bool,
+) -> Option<Finding> {
     let lasted_s = keyspace.shards.iter().filter_map(|shard| shard.leaderless_s).max()?;
     let shards = keyspace.numbers(|shard| shard.leaderless_s.is_some());
     let impact = match keyspace.declaration.level {
         Level::Sequential => "Writes fail, and reads are stale.",
-        _ if shards.len() < keyspace.shards.len() => "Reads and writes fail for the keys in some shards.",
+        _ if shards.len() < keyspace.shards.len() => {
+            "Reads and writes fail for the keys in some shards."
+        }
         _ => "Reads and writes fail.",
     };
     let problem = format!("{} has no leader.", keyspace.part(&shards));
@@ -71,9 +95,11 @@ fn no_leader(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>, has_majority: bool)
 
 /// Too few nodes are up, in a keyspace without a leader.
 fn no_quorum(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
-    // A member that has just announced its shutdown still serves, and one that is back is still called restarting.
-    let serves =
-        |node: &str| cluster.is_up(node) || cluster.members.get(node).is_some_and(Member::is_in_transition);
+    // A member that has just announced its shutdown still serves, and one that is back is still
+    // called restarting.
+    let serves = |node: &str| {
+        cluster.is_up(node) || cluster.members.get(node).is_some_and(Member::is_in_transition)
+    };
     let shards = keyspace.numbers(|shard| shard.spare(serves).is_none());
     if keyspace.declaration.level.has_leader() || shards.is_empty() {
         return None;
@@ -92,8 +118,10 @@ fn no_quorum(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> 
 fn too_small(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let declared = usize::from(keyspace.declaration.replicas?);
     let shards = keyspace.numbers(|shard| (1..declared).contains(&shard.nodes().count()));
-    let problem =
-        format!("{} has fewer than the {declared} replicas that it declares.", keyspace.part(&shards));
+    let problem = format!(
+        "{} has fewer than the {declared} replicas that it declares.",
+        keyspace.part(&shards)
+    );
     (!shards.is_empty()).then(|| {
         Finding::new(Kind::TooFewReplicas, Severity::Warning, problem)
             .shards(shards)
@@ -105,12 +133,14 @@ fn too_small(keyspace: &Keyspace<'_>) -> Option<Finding> {
 fn differences(keyspace: &Keyspace<'_>) -> Vec<Finding> {
     let mut found = Vec::new();
     for (node, report) in &keyspace.reports {
-        let differs =
-            |shard: &ShardStatus| shard.replica.as_ref().is_some_and(|replica| replica.has_diverged);
+        let differs = |shard: &ShardStatus| {
+            shard.replica.as_ref().is_some_and(|replica| replica.has_diverged)
+        };
         let shards: Vec<u32> =
             report.shards.iter().filter(|shard| differs(shard)).map(|shard| shard.number).collect();
         if !shards.is_empty() {
-            let problem = format!("The data of {} on {node} differs from the leader's.", keyspace.name);
+            let problem =
+                format!("The data of {} on {node} differs from the leader's.", keyspace.name);
             let finding = Finding::new(Kind::ReplicaDiffers, Severity::Critical, problem)
                 .node(node)
                 .shards(shards)
@@ -139,28 +169,40 @@ fn behind(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], name: &str) -> Opti
     if all.is_empty() {
         return None;
     }
-    let lacking =
-        names(keyspaces, |keyspace| keyspace.shards.iter().any(|shard| shard.behind.contains_key(name)));
+    let lacking = names(keyspaces, |keyspace| {
+        keyspace.shards.iter().any(|shard| shard.behind.contains_key(name))
+    });
     let transfers = || all.iter().filter_map(|behind| behind.catching_up);
     let is_outrun = transfers().any(|transfer| transfer.is_outrun);
     let receives = transfers().any(|transfer| transfer.received_bytes_per_s != Some(0));
     let is_starting = cluster.is_starting(name);
-    let is_normal = is_starting || !is_outrun && (receives || all.iter().all(|behind| behind.is_new));
+    let is_normal =
+        is_starting || !is_outrun && (receives || all.iter().all(|behind| behind.is_new));
     let lag: u64 = all.iter().map(|behind| behind.lag).sum();
     let finding = if is_normal {
         let received = bytes(transfers().map(|transfer| transfer.received_bytes).sum());
-        let source =
-            if transfers().any(|transfer| transfer.is_from_snapshot) { " from a snapshot" } else { "" };
-        let problem = format!("{name} is catching up with {}{source}: {received} received.", list(&lacking));
-        Finding::new(Kind::MemberCatchingUp, Severity::Note, problem)
-            .fix("quorate status", format!("wait until {name} has caught up, before you stop another node"))
+        let source = if transfers().any(|transfer| transfer.is_from_snapshot) {
+            " from a snapshot"
+        } else {
+            ""
+        };
+        let problem =
+            format!("{name} is catching up with {}{source}: {received} received.", list(&lacking));
+        Finding::new(Kind::MemberCatchingUp, Severity::Note, problem).fix(
+            "quorate status",
+            format!("wait until {name} has caught up, before you stop another node"),
+        )
     } else {
         let why = if is_outrun { ", and writes outrun it" } else { "" };
-        let problem = format!("{name} lags in {}: it lacks at least {lag} entries{why}.", list(&lacking));
-        Finding::new(Kind::MemberLags, Severity::Warning, problem)
-            .fix("iostat -x 1", format!("on {name}: write less, or make its link or its disk faster"))
+        let problem =
+            format!("{name} lags in {}: it lacks at least {lag} entries{why}.", list(&lacking));
+        Finding::new(Kind::MemberLags, Severity::Warning, problem).fix(
+            "iostat -x 1",
+            format!("on {name}: write less, or make its link or its disk faster"),
+        )
     };
-    let impact = format!("Reads on {name} wait or are stale, and it does not help to tolerate a failure.");
+    let impact =
+        format!("Reads on {name} wait or are stale, and it does not help to tolerate a failure.");
     Some(finding.node(name).keyspaces(&lacking).impact(impact))
 }
 
@@ -172,7 +214,8 @@ fn dominant_region(
     severity: Severity,
 ) -> Option<Finding> {
     let needs_it = |shard: &Shard<'_>| {
-        shard.newest.moving_to.is_empty() && shard.spare(|node| !is_in(cluster, node, region)).is_none()
+        shard.newest.moving_to.is_empty()
+            && shard.spare(|node| !is_in(cluster, node, region)).is_none()
     };
     let dependent = names(keyspaces, |keyspace| keyspace.shards.iter().any(needs_it));
     if dependent.is_empty() {
@@ -184,8 +227,13 @@ fn dominant_region(
     );
     let mut finding = Finding::new(Kind::RegionHoldsMajority, severity, problem)
         .keyspaces(&dependent)
-        .impact(format!("If {region} fails, writes stop. If it is lost, acknowledged writes can be lost."))
-        .fix("quorate member add http://NEW-HOST:2380", "in other regions, until each has less than half");
+        .impact(format!(
+            "If {region} fails, writes stop. If it is lost, acknowledged writes can be lost."
+        ))
+        .fix(
+            "quorate member add http://NEW-HOST:2380",
+            "in other regions, until each has less than half",
+        );
     finding.subject.region = Some(region.to_owned());
     Some(finding)
 }

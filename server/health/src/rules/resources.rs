@@ -46,10 +46,12 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
     let stored: u64 = status.keyspaces.iter().map(|keyspace| keyspace.tables_len_bytes).sum();
     let sizes = format!("{} are free, and its reserve is {}", bytes(free), bytes(reserve));
     let finding = match free.checked_sub(reserve) {
-        None => {
-            Finding::new(Kind::DiskFull, Severity::Critical, format!("The disk of {name} is full: {sizes}."))
-                .impact("All nodes refuse writes that add data. Reads and deletes succeed.")
-        }
+        None => Finding::new(
+            Kind::DiskFull,
+            Severity::Critical,
+            format!("The disk of {name} is full: {sizes}."),
+        )
+        .impact("All nodes refuse writes that add data. Reads and deletes succeed."),
         Some(usable) if usable < reserve.max(stored / GROWTH_SHARE) => {
             let problem = format!("The disk of {name} is almost full: {sizes}.");
             Finding::new(Kind::DiskAlmostFull, Severity::Warning, problem)
@@ -62,18 +64,22 @@ fn disk_space(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> Op
 }
 
 fn disk_speed(cluster: &Cluster<'_>, name: &str, disk: &DiskStatus) -> Option<Finding> {
-    let is_slow =
-        disk.sync_us >= SLOW_SYNC_US && disk.syncs.saturating_mul(disk.sync_us) >= HANGING_MS * 1000;
+    let is_slow = disk.sync_us >= SLOW_SYNC_US
+        && disk.syncs.saturating_mul(disk.sync_us) >= HANGING_MS * 1000;
     let finding = if disk.syncing_ms >= HANGING_MS {
-        let problem = format!("A sync of the log on {name} has been hanging for {}.", time(disk.syncing_ms));
+        let problem =
+            format!("A sync of the log on {name} has been hanging for {}.", time(disk.syncing_ms));
         Finding::new(Kind::DiskSlow, Severity::Warning, problem).since(cluster.ago(disk.syncing_ms))
     } else if is_slow || disk.sync_us > NOTABLE_SYNC_US && disk.syncs >= NOTABLE_SYNCS {
-        let problem = format!("The disk of {name} is slow: a sync takes {}.", time(disk.sync_us / 1000));
+        let problem =
+            format!("The disk of {name} is slow: a sync takes {}.", time(disk.sync_us / 1000));
         Finding::new(Kind::DiskSlow, warning_if(is_slow), problem)
     } else {
         return None;
     };
-    let advice = format!("on {name}: shows whether other programs use the disk; otherwise, use a faster one");
+    let advice = format!(
+        "on {name}: shows whether other programs use the disk; otherwise, use a faster one"
+    );
     let impact = format!("Writes are slow through {name}, and wherever a quorum needs it.");
     Some(finding.impact(impact).fix("iostat -x 1", advice))
 }
@@ -85,27 +91,41 @@ fn node_memory(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
     let evictable = status.evictable_bytes();
     let max = memory.max_bytes.filter(|_| !limited.is_empty());
     let raise = |finding: Finding| {
-        let command = format!("redis-cli config set maxmemory {}", resident.saturating_add(resident / 2));
-        let advice = format!("on {name}, if it has the memory; also set --memory-limit. Or delete keys");
+        let command =
+            format!("redis-cli config set maxmemory {}", resident.saturating_add(resident / 2));
+        let advice =
+            format!("on {name}, if it has the memory; also set --memory-limit. Or delete keys");
         finding.affecting(limited.iter().copied()).fix(command, advice)
     };
     let usage = |limit| format!("it uses {} of {}", bytes(resident), bytes(limit));
     if let Some(max) = max.filter(|_| memory.is_full) {
         let problem = format!("{name} has reached its memory limit: {}.", usage(max));
-        let impact =
-            format!("{name} refuses writes that add data to {}, with the error OOM.", list(&limited));
-        return Some(raise(Finding::new(Kind::MemoryFull, Severity::Critical, problem).impact(impact)));
+        let impact = format!(
+            "{name} refuses writes that add data to {}, with the error OOM.",
+            list(&limited)
+        );
+        return Some(raise(
+            Finding::new(Kind::MemoryFull, Severity::Critical, problem).impact(impact),
+        ));
     }
-    if let Some(limit) = memory.limit_bytes.filter(|limit| reaches(resident, ALMOST_PERCENT, *limit)) {
-        let problem = format!("{name} is near the memory of its machine or container: {}.", usage(limit));
+    if let Some(limit) =
+        memory.limit_bytes.filter(|limit| reaches(resident, ALMOST_PERCENT, *limit))
+    {
+        let problem =
+            format!("{name} is near the memory of its machine or container: {}.", usage(limit));
         let finding = Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem)
             .impact("At the limit, the operating system will kill the process.")
-            .fix("free -h", format!("on {name}: add memory, or lower --memory-limit and delete keys"));
+            .fix(
+                "free -h",
+                format!("on {name}: add memory, or lower --memory-limit and delete keys"),
+            );
         return Some(finding);
     }
-    let max = max.filter(|max| reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, *max))?;
+    let max =
+        max.filter(|max| reaches(resident.saturating_sub(evictable), ALMOST_PERCENT, *max))?;
     let problem = format!("{name} is near its memory limit: {}.", usage(max));
-    let impact = format!("At the limit, {name} will refuse writes that add data to {}.", list(&limited));
+    let impact =
+        format!("At the limit, {name} will refuse writes that add data to {}.", list(&limited));
     Some(raise(Finding::new(Kind::MemoryAlmostFull, Severity::Warning, problem).impact(impact)))
 }
 
@@ -113,10 +133,13 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let max = keyspace.declaration.eviction()?.max_memory_bytes;
     let from = |percent| {
         keyspace.numbers(|shard: &Shard<'_>| {
-            let share =
-                (max.saturating_mul(keyspace.buckets_of(shard)) / u64::from(quorate_types::BUCKETS)).max(1);
+            let share = (max.saturating_mul(keyspace.buckets_of(shard))
+                / u64::from(quorate_types::BUCKETS))
+            .max(1);
             let replica = shard.newest.replica.as_ref().filter(|replica| !replica.can_evict);
-            replica.is_some_and(|replica| replica.keys > 0 && reaches(replica.len_bytes, percent, share))
+            replica.is_some_and(|replica| {
+                replica.keys > 0 && reaches(replica.len_bytes, percent, share)
+            })
         })
     };
     let mut refusals = keyspace.reports.iter().flat_map(|(_, report)| &report.refusals);
@@ -145,16 +168,19 @@ fn keyspace_memory(keyspace: &Keyspace<'_>) -> Option<Finding> {
         Some(database) => format!("redis-cli -n {database} --bigkeys"),
         None => "redis-cli --bigkeys".to_owned(),
     };
-    let finding = finding.fix(command, format!("as a user of {}: shows which keys to delete", keyspace.name));
-    Some(
-        finding
-            .fix(format!("quorate keyspace alter {} --quota-bytes SIZE", keyspace.name), "raises the limit"),
-    )
+    let finding =
+        finding.fix(command, format!("as a user of {}: shows which keys to delete", keyspace.name));
+    Some(finding.fix(
+        format!("quorate keyspace alter {} --quota-bytes SIZE", keyspace.name),
+        "raises the limit",
+    ))
 }
 
 fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
-    let newest = keyspace.reports.iter().filter_map(|(_, report)| Some((report, report.history.as_ref()?)));
-    let (report, history) = newest.max_by_key(|(_, history)| (history.revision, history.has_space_alarm))?;
+    let newest =
+        keyspace.reports.iter().filter_map(|(_, report)| Some((report, report.history.as_ref()?)));
+    let (report, history) =
+        newest.max_by_key(|(_, history)| (history.revision, history.has_space_alarm))?;
     let name = keyspace.name;
     let used = report.live_len_bytes + history.len_bytes;
     let near = history.quota_bytes.filter(|quota| reaches(used, QUOTA_PERCENT, *quota));
@@ -166,23 +192,31 @@ fn quota(keyspace: &Keyspace<'_>) -> Option<Finding> {
         let finding = Finding::new(Kind::QuotaUsed, Severity::Critical, problem)
             .impact("Writes that add data are refused. Reads and deletes succeed.");
         match name == DEFAULT_KEYSPACE {
-            true => {
-                finding.fix("etcdctl alarm disarm", "if an operator has raised it, or after the next step")
-            }
+            true => finding.fix(
+                "etcdctl alarm disarm",
+                "if an operator has raised it, or after the next step",
+            ),
             false => finding,
         }
     } else {
-        let problem = format!("The keyspace {name} uses {} of its quota of {}.", bytes(used), bytes(near?));
+        let problem =
+            format!("The keyspace {name} uses {} of its quota of {}.", bytes(used), bytes(near?));
         Finding::new(Kind::QuotaAlmostUsed, Severity::Warning, problem)
             .impact("At the quota, writes that add data will be refused.")
     };
     let finding = match history.len_bytes > report.live_len_bytes {
-        true if history.compacted_revision < history.revision && history.revision > 1 => finding.fix(
-            format!("quorate kv compact {} --keyspace {name}", history.revision),
-            format!("discards its history; that and its leases have {}", bytes(history.len_bytes)),
+        true if history.compacted_revision < history.revision && history.revision > 1 => finding
+            .fix(
+                format!("quorate kv compact {} --keyspace {name}", history.revision),
+                format!(
+                    "discards its history; that and its leases have {}",
+                    bytes(history.len_bytes)
+                ),
+            ),
+        true => finding.fix(
+            "etcdctl lease list",
+            format!("as a user of {name}: leases count, too, so revoke some"),
         ),
-        true => finding
-            .fix("etcdctl lease list", format!("as a user of {name}: leases count, too, so revoke some")),
         false => finding,
     };
     Some(finding.fix(
@@ -201,13 +235,15 @@ fn connections(keyspaces: &[Keyspace<'_>], name: &str, status: &NodeStatus) -> O
             .affecting(names(keyspaces, |_| true))
             .impact(format!("New clients cannot connect to {name}."))
     } else if max > 0 && reaches(open, ALMOST_PERCENT, max) {
-        let problem = format!("{name} has {open} of at most {max} connections of etcd and HTTP clients.");
+        let problem =
+            format!("{name} has {open} of at most {max} connections of etcd and HTTP clients.");
         Finding::new(Kind::TooManyConnections, Severity::Warning, problem)
             .impact(format!("At the limit, new clients will not be able to connect to {name}."))
     } else {
         return None;
     };
-    let advice =
-        format!("on {name}: shows the clients. Spread them, or raise the limit on open files or maxclients");
+    let advice = format!(
+        "on {name}: shows the clients. Spread them, or raise the limit on open files or maxclients"
+    );
     Some(finding.fix("ss -tn state established", advice))
 }

@@ -34,7 +34,9 @@ pub fn check(cluster: &Cluster<'_>, _: &[Keyspace<'_>], out: &mut Vec<Finding>) 
         );
     }
     out.extend(cluster.members.keys().filter_map(|name| clock(cluster, name)));
-    out.extend([versions(cluster), settings(cluster), access_control(cluster)].into_iter().flatten());
+    out.extend(
+        [versions(cluster), settings(cluster), access_control(cluster)].into_iter().flatten(),
+    );
 }
 
 fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option<Finding> {
@@ -50,8 +52,10 @@ fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option
         .iter()
         .filter(|certificate| certificate.expires_unix_s == end_s)
         .map(|certificate| &certificate.port);
-    let problem =
-        format!("The certificate of {name} for {}, or one of its authorities, {when}.", list(ports));
+    let problem = format!(
+        "The certificate of {name} for {}, or one of its authorities, {when}.",
+        list(ports)
+    );
     let hosts = cluster.members.iter().filter_map(|(name, member)| {
         let (host, _) = address(member.listed.client_urls.first()?).rsplit_once(':')?;
         Some(format!(" {name}={host}"))
@@ -70,7 +74,8 @@ fn certificate(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Option
 fn open_files(name: &str, status: &NodeStatus) -> Option<Finding> {
     let limit = status.connections.open_files_max.filter(|limit| *limit < OPEN_FILES_MIN)?;
     let problem = format!("{name} may open only {limit} files and connections.");
-    let advice = format!("on {name}: add the lines [Service] and LimitNOFILE=1048576, then restart it");
+    let advice =
+        format!("on {name}: add the lines [Service] and LimitNOFILE=1048576, then restart it");
     let finding = Finding::new(Kind::OpenFiles, Severity::Note, problem).node(name);
     Some(finding.impact("Then it refuses further clients.").fix("systemctl edit quorate", advice))
 }
@@ -94,15 +99,20 @@ fn clock(cluster: &Cluster<'_>, name: &str) -> Option<Finding> {
 }
 
 /// If the nodes have different values: `a on n1; b on n2 and n3`, and when the last value appeared.
-fn difference(cluster: &Cluster<'_>, value_of: impl Fn(&NodeStatus) -> String) -> Option<(String, u64)> {
+fn difference(
+    cluster: &Cluster<'_>,
+    value_of: impl Fn(&NodeStatus) -> String,
+) -> Option<(String, u64)> {
     let mut groups: BTreeMap<String, Vec<(&str, u64)>> = BTreeMap::new();
     for (name, status) in &cluster.statuses {
         groups.entry(value_of(status)).or_default().push((name, status.started_unix_s()));
     }
-    let appeared = groups.values().filter_map(|nodes| nodes.iter().map(|(_, started)| *started).min());
+    let appeared =
+        groups.values().filter_map(|nodes| nodes.iter().map(|(_, started)| *started).min());
     let since_s = appeared.max().filter(|_| groups.len() > 1)?;
-    let texts =
-        groups.iter().map(|(value, nodes)| format!("{value} on {}", list(nodes.iter().map(|node| node.0))));
+    let texts = groups
+        .iter()
+        .map(|(value, nodes)| format!("{value} on {}", list(nodes.iter().map(|node| node.0))));
     Some((texts.collect::<Vec<_>>().join("; "), since_s))
 }
 
@@ -116,16 +126,23 @@ fn versions(cluster: &Cluster<'_>) -> Option<Finding> {
     )
     .since(since_s)
     .impact("What is new in the newest version stays off until all nodes have it.")
-    .fix("apt-get install ./quorate_*.deb && systemctl restart quorate", "on one node after the other");
+    .fix(
+        "apt-get install ./quorate_*.deb && systemctl restart quorate",
+        "on one node after the other",
+    );
     Some(finding)
 }
 
 fn access_control(cluster: &Cluster<'_>) -> Option<Finding> {
     let is_off = cluster.statuses.iter().all(|(_, status)| !status.access_control);
     let (name, _) = cluster.statuses.iter().find(|(_, status)| is_off && status.is_exposed)?;
-    let finding = Finding::new(Kind::AccessControlOff, Severity::Note, "Access control is off.".to_owned())
-        .impact(format!("Anyone who can connect to {name} can read and change all data."))
-        .fix("quorate user create root --role root && quorate user enable", "prints the password");
+    let finding =
+        Finding::new(Kind::AccessControlOff, Severity::Note, "Access control is off.".to_owned())
+            .impact(format!("Anyone who can connect to {name} can read and change all data."))
+            .fix(
+                "quorate user create root --role root && quorate user enable",
+                "prints the password",
+            );
     Some(finding)
 }
 
@@ -133,20 +150,24 @@ fn peer_transition(cluster: &Cluster<'_>, name: &str, status: &NodeStatus) -> Op
     status.settings.get("peer-transition")?;
     let since_s = status.started_unix_s();
     let severity = warning_if(cluster.unix_s.saturating_sub(since_s) >= ROLLOUT_S);
-    let finding =
-        Finding::new(Kind::PeerTransition, severity, format!("{name} runs with --peer-transition."))
-            .node(name)
-            .since(since_s)
-            .impact("It accepts peers without the new protection, and so attackers, too.")
-            .fix(
-                "systemctl restart quorate",
-                format!("on {name}, without that setting, once all members have the protection"),
-            );
+    let finding = Finding::new(
+        Kind::PeerTransition,
+        severity,
+        format!("{name} runs with --peer-transition."),
+    )
+    .node(name)
+    .since(since_s)
+    .impact("It accepts peers without the new protection, and so attackers, too.")
+    .fix(
+        "systemctl restart quorate",
+        format!("on {name}, without that setting, once all members have the protection"),
+    );
     Some(finding)
 }
 
 fn wrong_certificate(name: &str, status: &NodeStatus) -> Option<Finding> {
-    let wrong = status.certificates.iter().find(|certificate| !certificate.missing_hosts.is_empty())?;
+    let wrong =
+        status.certificates.iter().find(|certificate| !certificate.missing_hosts.is_empty())?;
     let problem = format!(
         "The certificate of {name} is not valid for {}, which it advertises.",
         list(&wrong.missing_hosts)
@@ -162,8 +183,10 @@ fn wrong_certificate(name: &str, status: &NodeStatus) -> Option<Finding> {
 }
 
 fn next_start(name: &str, status: &NodeStatus) -> Option<Finding> {
-    let problem =
-        format!("{name} could not start again: {}.", status.start_obstacles.first()?.trim_end_matches('.'));
+    let problem = format!(
+        "{name} could not start again: {}.",
+        status.start_obstacles.first()?.trim_end_matches('.')
+    );
     let finding = Finding::new(Kind::NextStartFails, Severity::Warning, problem)
         .node(name)
         .impact("It still runs with what it has open. Do not restart it before this is repaired.")
@@ -181,10 +204,9 @@ fn settings(cluster: &Cluster<'_>) -> Option<Finding> {
             difference(cluster, |status| status.settings.get(flag).cloned().unwrap_or_default())?;
         Some((format!("--{flag} ({values})"), since_s))
     };
-    let known = first
-        .settings
-        .keys()
-        .filter(|flag| cluster.statuses.iter().all(|(_, status)| status.settings.contains_key(*flag)));
+    let known = first.settings.keys().filter(|flag| {
+        cluster.statuses.iter().all(|(_, status)| status.settings.contains_key(*flag))
+    });
     let (flags, starts): (Vec<String>, Vec<u64>) = known.filter_map(of_flag).unzip();
     let since_s = starts.into_iter().min()?;
     let severity = warning_if(cluster.unix_s.saturating_sub(since_s) >= ROLLOUT_S);

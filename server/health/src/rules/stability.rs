@@ -11,7 +11,8 @@ const CRASHES_MIN: usize = 3;
 const CRASHES_S: u64 = 600;
 /// In one shard and one minute.
 const ELECTIONS_MIN: u64 = 5;
-/// A link loses packets if both are reached. Clients alone can cause the first, and a busy processor the second.
+/// A link loses packets if both are reached. Clients alone can cause the first, and a busy
+/// processor the second.
 const RETRANSMITTED_MIN_PERMILLE: u64 = 20;
 const LATE_ROUND_TRIPS_MIN: u64 = 3;
 
@@ -22,8 +23,13 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
 }
 
 fn crashes(name: &str, status: &NodeStatus) -> Option<Finding> {
-    let all = status.events.iter().filter(|event| event.kind == EventKind::Crash).map(|event| event.unix_s);
-    let recent: Vec<u64> = all.filter(|unix_s| unix_s.abs_diff(status.unix_s) <= CRASHES_S).collect();
+    let all = status
+        .events
+        .iter()
+        .filter(|event| event.kind == EventKind::Crash)
+        .map(|event| event.unix_s);
+    let recent: Vec<u64> =
+        all.filter(|unix_s| unix_s.abs_diff(status.unix_s) <= CRASHES_S).collect();
     let first_s = *recent.first().filter(|_| recent.len() >= CRASHES_MIN)?;
     let problem = format!(
         "{name} has crashed or was killed {} times in the last {}.",
@@ -34,13 +40,17 @@ fn crashes(name: &str, status: &NodeStatus) -> Option<Finding> {
         .node(name)
         .since(first_s)
         .impact("Each time, its clients lose their connections, and its shards need new leaders.")
-        .fix("journalctl -u quorate --since=-15min", format!("on {name}: shows how each run has ended"))
+        .fix(
+            "journalctl -u quorate --since=-15min",
+            format!("on {name}: shows how each run has ended"),
+        )
         .fix("journalctl -k --grep=oom", "shows whether the kernel has killed it for its memory");
     Some(finding)
 }
 
 fn lossy(cluster: &Cluster<'_>, found: &[Finding]) -> Option<Finding> {
-    // TCP repeats all that it sends over a broken link, and the counter is one for all links of a node.
+    // TCP repeats all that it sends over a broken link, and the counter is one for all links of a
+    // node.
     let broken = found.iter().filter(|finding| finding.kind == Kind::LinkBroken);
     let ends: Vec<&str> = broken
         .flat_map(|finding| finding.subject.node.iter().chain(&finding.subject.peer))
@@ -78,8 +88,10 @@ fn elections(keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
     };
     let most = keyspaces.iter().map(count).max().filter(|most| *most >= ELECTIONS_MIN)?;
     let names = super::names(keyspaces, |keyspace| count(keyspace) >= ELECTIONS_MIN);
-    let problem =
-        format!("The leaders of {} keep changing: up to {most} elections in the last minute.", list(&names));
+    let problem = format!(
+        "The leaders of {} keep changing: up to {most} elections in the last minute.",
+        list(&names)
+    );
     let finding = Finding::new(Kind::FrequentElections, Severity::Warning, problem)
         .keyspaces(&names)
         .impact("Requests wait during each election, and some writes end with an unknown outcome.")

@@ -46,23 +46,29 @@ pub fn check(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>], out: &mut Vec<Fi
 
 /// `CLIENT PAUSE` reaches all nodes, so it gets one finding.
 fn pause(cluster: &Cluster<'_>, keyspaces: &[Keyspace<'_>]) -> Option<Finding> {
-    let paused =
-        || cluster.statuses.iter().filter_map(|(name, status)| Some((*name, status.pause.as_ref()?)));
+    let paused = || {
+        cluster.statuses.iter().filter_map(|(name, status)| Some((*name, status.pause.as_ref()?)))
+    };
     let left = time(paused().map(|(_, pause)| pause.left_ms).max()?);
-    let what = if paused().any(|(_, pause)| pause.has_reads) { "reads and writes" } else { "writes" };
+    let what =
+        if paused().any(|(_, pause)| pause.has_reads) { "reads and writes" } else { "writes" };
     let nodes = list(paused().map(|(name, _)| name));
     let redis = names(keyspaces, |keyspace| keyspace.declaration.data == Data::Redis);
     let problem = format!("CLIENT PAUSE holds back Redis {what} on {nodes} for another {left}.");
-    let finding = Finding::new(Kind::ClientsPaused, Severity::Critical, problem).keyspaces(&redis).impact(
-        format!("The {what} to {} wait, until the pause ends or their clients give up.", list(&redis)),
-    );
+    let finding = Finding::new(Kind::ClientsPaused, Severity::Critical, problem)
+        .keyspaces(&redis)
+        .impact(format!(
+            "The {what} to {} wait, until the pause ends or their clients give up.",
+            list(&redis)
+        ));
     Some(finding.fix("redis-cli CLIENT UNPAUSE", "on any node: ends the pause on all of them"))
 }
 
 fn stuck_split(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
     let split = keyspace.split.filter(|split| split.lasted_s >= SPLIT_STUCK_S)?;
     let parent = keyspace.shards.iter().rfind(|shard| shard.number < split.new_shard)?;
-    let problem = format!("The split of shard {} of {} does not finish.", parent.number, keyspace.name);
+    let problem =
+        format!("The split of shard {} of {} does not finish.", parent.number, keyspace.name);
     let finding = Finding::new(Kind::SplitStuck, Severity::Warning, problem)
         .since(cluster.unix_s.saturating_sub(split.lasted_s))
         .impact("No other shard of the keyspace can split meanwhile.")
@@ -74,10 +80,12 @@ fn stuck_split(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding
 }
 
 fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
-    let max = keyspace.declaration.splits_by_itself().then(|| keyspace.declaration.split_len_bytes())?;
+    let max =
+        keyspace.declaration.splits_by_itself().then(|| keyspace.declaration.split_len_bytes())?;
     let shards = keyspace.numbers(|shard| {
         let large = shard.newest.replica.as_ref().filter(|replica| replica.len_bytes > max);
-        large.is_some_and(|replica| replica.split_needs_bytes > 0 || keyspace.buckets_of(shard) == 1)
+        large
+            .is_some_and(|replica| replica.split_needs_bytes > 0 || keyspace.buckets_of(shard) == 1)
     });
     let problem = format!(
         "{} is larger than {}, and its keys are too uneven for a split.",
@@ -88,7 +96,10 @@ fn large_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
         Finding::new(Kind::ShardTooLarge, Severity::Note, problem)
             .shards(shards)
             .impact("Its nodes can be fuller than the others, and it takes longer to move.")
-            .fix("redis-cli --bigkeys", "shows large keys: divide them, or give fewer keys the same {tag}")
+            .fix(
+                "redis-cli --bigkeys",
+                "shows large keys: divide them, or give fewer keys the same {tag}",
+            )
     })
 }
 
@@ -100,8 +111,13 @@ fn hot_bucket(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let last = first + BUCKET_SLOTS - 1;
     let problem = format!("{part} keeps its leader busy, mostly with the slots {first} to {last}.");
     let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
-        .impact("These keys are limited by the speed of one shard. Neither splits nor more nodes help.")
-        .fix("redis-cli monitor", "shows the keys: use more of them, and give fewer the same {tag}");
+        .impact(
+            "These keys are limited by the speed of one shard. Neither splits nor more nodes help.",
+        )
+        .fix(
+            "redis-cli monitor",
+            "shows the keys: use more of them, and give fewer the same {tag}",
+        );
     Some(finding.shards(vec![shard]))
 }
 
@@ -112,7 +128,8 @@ fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
         let buckets = keyspace.buckets_of(shard);
         let others = u64::from(quorate_types::BUCKETS).saturating_sub(buckets);
         // After splits, a shard can have more slots than the others, or fewer.
-        let exceeds = |own_part: u64, others: u64| own * others >= HOT_SHARD_FACTOR * (all - own) * own_part;
+        let exceeds =
+            |own_part: u64, others: u64| own * others >= HOT_SHARD_FACTOR * (all - own) * own_part;
         others > 0
             && own >= HOT_REQUESTS_PER_S
             && exceeds(1, keyspace.shards.len() as u64 - 1)
@@ -123,7 +140,8 @@ fn hot_shards(keyspace: &Keyspace<'_>) -> Option<Finding> {
     let (noun, verb) = if shards.len() == 1 { ("Shard", "gets") } else { ("Shards", "get") };
     let numbers = list(&shards);
     let name = keyspace.name;
-    let problem = format!("{noun} {numbers} of {name} {verb} {load} of its {all} requests per second.");
+    let problem =
+        format!("{noun} {numbers} of {name} {verb} {load} of its {all} requests per second.");
     let database = keyspace.declaration.select.unwrap_or(0);
     let finding = Finding::new(Kind::HotShard, Severity::Warning, problem)
         .impact("The keys of a shard are limited by the speed of its leader, however many nodes there are.")
@@ -144,7 +162,8 @@ fn hot_key(keyspace: &Keyspace<'_>) -> Option<Finding> {
     if load < HOT_REQUESTS_PER_S || load * 100 < all * HOT_KEY_PERCENT {
         return None;
     }
-    let problem = format!("One key of {} gets about {load} of its {all} requests per second.", keyspace.name);
+    let problem =
+        format!("One key of {} gets about {load} of its {all} requests per second.", keyspace.name);
     // Without shards, it does not matter how the requests are spread.
     let finding = Finding::new(Kind::HotKey, warning_if(keyspace.shards.len() > 1), problem)
         .shards(vec![shard])
@@ -157,7 +176,9 @@ fn hot_key(keyspace: &Keyspace<'_>) -> Option<Finding> {
 }
 
 fn history(keyspace: &Keyspace<'_>) -> Option<Finding> {
-    let all = || keyspace.reports.iter().filter_map(|(_, report)| Some((report, report.history.as_ref()?)));
+    let all = || {
+        keyspace.reports.iter().filter_map(|(_, report)| Some((report, report.history.as_ref()?)))
+    };
     let (report, history) =
         all().max_by_key(|(_, history)| (history.compacted_revision, history.revision))?;
     let len_bytes = report.tables_len_bytes.saturating_sub(report.live_len_bytes);
@@ -172,8 +193,9 @@ fn history(keyspace: &Keyspace<'_>) -> Option<Finding> {
     }
     let name = keyspace.name;
     let size = bytes(report.tables_len_bytes);
-    let problem =
-        format!("The history of {name} is not compacted: it has {revisions} revisions, in {size} of tables.");
+    let problem = format!(
+        "The history of {name} is not compacted: it has {revisions} revisions, in {size} of tables."
+    );
     let finding = Finding::new(Kind::HistoryNotCompacted, Severity::Warning, problem)
         .impact("Each write uses more disk space, until the disk is full.")
         .fix(
@@ -181,7 +203,8 @@ fn history(keyspace: &Keyspace<'_>) -> Option<Finding> {
             "on each node in turn, after you have set --auto-compaction-retention 1h",
         );
     Some(match name == DEFAULT_KEYSPACE {
-        true => finding.fix(format!("etcdctl compaction {}", history.revision), "deletes all history now"),
+        true => finding
+            .fix(format!("etcdctl compaction {}", history.revision), "deletes all history now"),
         false => finding,
     })
 }
@@ -194,11 +217,15 @@ fn leases(cluster: &Cluster<'_>, keyspace: &Keyspace<'_>) -> Option<Finding> {
     if overdue_ms.min(shard.newest.leader_for_s.saturating_mul(1000)) < LEASE_LATE_MS {
         return None;
     }
-    let problem = format!("A lease of {} should have expired {} ago.", keyspace.name, time(overdue_ms));
+    let problem =
+        format!("A lease of {} should have expired {} ago.", keyspace.name, time(overdue_ms));
     let finding = Finding::new(Kind::TimersLate, Severity::Warning, problem)
         .since(cluster.ago(overdue_ms))
         .impact("Its keys remain, and so do the locks of clients that have died.")
-        .fix("df -h", format!("on {leader}: an expiry needs disk space for the values that it deletes"));
+        .fix(
+            "df -h",
+            format!("on {leader}: an expiry needs disk space for the values that it deletes"),
+        );
     Some(finding)
 }
 
@@ -217,7 +244,8 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
         let option = if is_default { String::new() } else { format!(" --keyspace {keyspace}") };
         let place = if is_default { String::new() } else { format!(" in {keyspace}") };
         if late > 0 {
-            let problem = format!("The calls of {}{place} fail or have to wait.", counted(late, "saga"));
+            let problem =
+                format!("The calls of {}{place} fail or have to wait.", counted(late, "saga"));
             let finding = Finding::new(Kind::SagasLate, Severity::Warning, problem)
                 .impact("These sagas end late, and keep their locks meanwhile.")
                 .fix(
@@ -227,8 +255,10 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
             out.push(finding.keyspace(keyspace));
         }
         if late_instances > 0 {
-            let problem =
-                format!("An expected event is late for {}{place}.", counted(late_instances, "subject"));
+            let problem = format!(
+                "An expected event is late for {}{place}.",
+                counted(late_instances, "subject")
+            );
             let finding = Finding::new(Kind::EventsLate, Severity::Warning, problem)
                 .impact("A service of a choreography has not reacted, so these subjects may be half done.")
                 .fix(
@@ -247,7 +277,8 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
                 .fix(format!("quorate saga resume {filter} --yes"), "continues the others");
             out.push(finding.keyspace(keyspace));
         } else if needing_operator > 0 {
-            let problem = format!("An operator must look at {}{place}.", counted(needing_operator, "saga"));
+            let problem =
+                format!("An operator must look at {}{place}.", counted(needing_operator, "saga"));
             let finding = Finding::new(Kind::SagasNeedOperator, Severity::Warning, problem)
                 .impact("These sagas make no progress, and keep their locks.")
                 .fix(format!("quorate saga count --needs-operator{option}"), "shows the causes")
@@ -262,18 +293,21 @@ fn sagas(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
 
 fn saga_replies(cluster: &Cluster<'_>, out: &mut Vec<Finding>) {
     let nodes = |is_affected: fn(&SagaStatus) -> bool| {
-        let affected = cluster.statuses.iter().filter(|(_, status)| status.sagas.iter().any(is_affected));
+        let affected =
+            cluster.statuses.iter().filter(|(_, status)| status.sagas.iter().any(is_affected));
         Some(list(affected.map(|(name, _)| name))).filter(|nodes| !nodes.is_empty())
     };
     let log = "journalctl -u quorate --grep saga";
     out.extend(nodes(|sagas| sagas.failed_reads >= FAILED_READS).map(|nodes| {
-        let problem = format!("A topic or stream with replies for sagas cannot be read by {nodes}.");
+        let problem =
+            format!("A topic or stream with replies for sagas cannot be read by {nodes}.");
         Finding::new(Kind::SagaRepliesUnreadable, Severity::Warning, problem)
             .impact("The steps that wait for these replies make no progress.")
             .fix(log, format!("on {nodes}: shows the URL and the error"))
     }));
     out.extend(nodes(|sagas| sagas.lost_replies > 0).map(|nodes| {
-        let problem = format!("Replies for sagas were deleted before {nodes} read them, or cannot be used.");
+        let problem =
+            format!("Replies for sagas were deleted before {nodes} read them, or cannot be used.");
         Finding::new(Kind::SagaRepliesLost, Severity::Warning, problem)
             .impact("Their steps wait until the services reply again, or until their time is over.")
             .fix(log, format!("on {nodes}: shows the topic or stream, or the saga and the reason"))

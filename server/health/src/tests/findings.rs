@@ -42,18 +42,25 @@ const CASES: &[Case] = &[
     ),
     (|world| world.node(2).retransmitted_permille = 90, ""),
     (
-        |world| (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) = (90, 9),
+        |world| {
+            (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) =
+                (90, 9)
+        },
         "warning link-lossy n2",
     ),
     (
         |world| {
             world.cut(1, 2);
-            (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) = (90, 9);
+            (world.node(2).retransmitted_permille, world.node(2).members[0].late_round_trips) =
+                (90, 9);
         },
         "warning link-broken n1 n2",
     ),
     (
-        |world| (1..=3).for_each(|node| world.node(node).settings = [("a".to_owned(), name(node))].into()),
+        |world| {
+            (1..=3)
+                .for_each(|node| world.node(node).settings = [("a".to_owned(), name(node))].into())
+        },
         "warning settings-differ",
     ),
     (crash_often, "warning node-crashes n2"),
@@ -66,7 +73,10 @@ const CASES: &[Case] = &[
         |world| [2, 3].into_iter().for_each(|node| world.stop(node, 9)),
         "critical no-leader default; critical no-leader players; note node-restarting n2; note node-restarting n3",
     ),
-    (|world| world.node(3).failure = Some("the log has stopped".to_owned()), "critical node-failed n3"),
+    (
+        |world| world.node(3).failure = Some("the log has stopped".to_owned()),
+        "critical node-failed n3",
+    ),
     (|world| isolate(world, 3), "critical node-cut-off n3"),
     (|world| unreach(world, "10.0.0.2:2379"), "warning client-port-unreachable n2"),
     (|world| unreach(world, "10.0.0.9:2379"), "warning client-port-unreachable"),
@@ -77,16 +87,24 @@ const CASES: &[Case] = &[
         "warning member-never-started n3",
     ),
     (
-        |world| (unreach(world, "h:6379"), world.node(2).redis_address = Some("h:6379".to_owned())).0,
+        |world| {
+            (unreach(world, "h:6379"), world.node(2).redis_address = Some("h:6379".to_owned())).0
+        },
         "warning client-port-unreachable n2",
     ),
     (|world| world.node(2).pause = Some(PauseStatus::default()), "critical clients-paused players"),
     (initial_member_missing, "critical member-never-started n3"),
     (|world| world.cut(1, 2), "warning link-broken n1 n2"),
-    (|world| (world.cut(1, 2), world.cut(2, 1)).0, "warning link-broken n2 n1; warning link-broken n1 n2"),
+    (
+        |world| (world.cut(1, 2), world.cut(2, 1)).0,
+        "warning link-broken n2 n1; warning link-broken n1 n2",
+    ),
     (|world| (world.cut(2, 1), world.statuses.truncate(1)).0, "warning link-broken n2 n1"),
     (|world| (world.cut(1, 2), world.cut(2, 1), world.node(1).rejoined_ms = Some(2_000)).0, ""),
-    (|world| (world.cut(1, 2), world.node(1).rejoined_ms = Some(6_000)).0, "warning link-broken n1 n2"),
+    (
+        |world| (world.cut(1, 2), world.node(1).rejoined_ms = Some(6_000)).0,
+        "warning link-broken n1 n2",
+    ),
     (|world| world.node(2).disk.free_bytes = Some(GB + GB / 2), "warning disk-almost-full n2"),
     (|world| world.node(2).keyspaces[0].tables_len_bytes = 600 * GB, "warning disk-almost-full n2"),
     (|world| world.node(2).disk.free_bytes = Some(GB / 2), "critical disk-full n2"),
@@ -104,8 +122,14 @@ const CASES: &[Case] = &[
         "critical memory-full players",
     ),
     (full_cache, ""),
-    (|world| world.node(3).keyspaces[0].live_len_bytes = GB - 1, "warning quota-almost-used default"),
-    (|world| world.history(|history| history.has_space_alarm = true), "critical quota-used default"),
+    (
+        |world| world.node(3).keyspaces[0].live_len_bytes = GB - 1,
+        "warning quota-almost-used default",
+    ),
+    (
+        |world| world.history(|history| history.has_space_alarm = true),
+        "critical quota-used default",
+    ),
     (
         |world| world.history(|history| history.has_corruption_alarm = true),
         "critical replica-differs default",
@@ -117,7 +141,10 @@ const CASES: &[Case] = &[
     (|world| catch_up(world, true), "warning member-lags n2 default"),
     (|world| lose_leader(world, 1), ""),
     (|world| lose_leader(world, 4), "critical no-leader players"),
-    (|world| world.replica(2, 0).damage = Some(ReplicaDamage::Tables), "warning replica-damaged n2 default"),
+    (
+        |world| world.replica(2, 0).damage = Some(ReplicaDamage::Tables),
+        "warning replica-damaged n2 default",
+    ),
     (|world| world.replica(2, 0).damage = Some(ReplicaDamage::LastBatch), ""),
     (|world| find_damage(world, &[0]), "note disk-damage n2"),
     (|world| find_damage(world, &[40, 9, 2]), ""),
@@ -129,7 +156,9 @@ const CASES: &[Case] = &[
     (|world| replace(world, false), "note member-replaced n3"),
     (|world| replace(world, true), "warning member-replaced n3"),
     (
-        |world| (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::Entries)),
+        |world| {
+            (1..=3).for_each(|node| world.replica(node, 0).damage = Some(ReplicaDamage::Entries))
+        },
         "critical no-good-copy default",
     ),
     (
@@ -140,19 +169,32 @@ const CASES: &[Case] = &[
     (|world| world.set_regions(&["eu", "us", "ap"]), ""),
     (|world| world.set_regions(&["eu", "eu", "us"]), "note region-holds-majority eu"),
     (|world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 900), ""),
-    (|world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 1500), "warning hot-shard players"),
-    (|world| world.shards(1, 4).for_each(|shard| shard.hot_bucket = Some(171)), "warning hot-shard players"),
+    (
+        |world| world.shards(1, 4).for_each(|shard| shard.requests_per_s = 1500),
+        "warning hot-shard players",
+    ),
+    (
+        |world| world.shards(1, 4).for_each(|shard| shard.hot_bucket = Some(171)),
+        "warning hot-shard players",
+    ),
     (|world| begin_job(world, 10), ""),
     (|world| begin_job(world, 60), "warning job-stuck"),
     (begin_load, "warning load-running"),
     (
         |world| {
-            world.node(1).backup =
-                Some(crate::status::BackupStatus { fork: Some("a copy".to_owned()), ..Default::default() });
+            world.node(1).backup = Some(crate::status::BackupStatus {
+                fork: Some("a copy".to_owned()),
+                ..Default::default()
+            });
         },
         "critical backup-forked",
     ),
-    (|world| (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0, ""),
+    (
+        |world| {
+            (begin_job(world, 60), world.node(2).jobs.clear(), world.node(2).catalog_version += 1).0
+        },
+        "",
+    ),
     (|world| begin_split(world, 10), ""),
     (|world| begin_split(world, 60), "warning split-stuck players"),
     (|world| (begin_split(world, 60), world.node(2).keyspaces[1].split = None).0, ""),
@@ -188,7 +230,10 @@ const CASES: &[Case] = &[
         },
         "",
     ),
-    (|world| world.history(|history| history.lease_overdue_ms = 6_000), "warning timers-late default"),
+    (
+        |world| world.history(|history| history.lease_overdue_ms = 6_000),
+        "warning timers-late default",
+    ),
     (|world| sagas(world).failed_reads = 2, ""),
     (|world| sagas(world).failed_reads = 3, "warning saga-replies-unreadable"),
     (|world| sagas(world).lost_replies = 1, "warning saga-replies-lost"),
@@ -199,27 +244,40 @@ const CASES: &[Case] = &[
     (|world| certify(world, NOW_S + 40 * DAY_S), ""),
     (|world| certify(world, NOW_S + DAY_S), "warning certificate-expires n2"),
     (|world| certify(world, NOW_S - 1), "critical certificate-expires n2"),
-    (|world| world.views(2).for_each(|view| view.clock_ahead_ms = Some(-2_500)), "warning clock-wrong n2"),
+    (
+        |world| world.views(2).for_each(|view| view.clock_ahead_ms = Some(-2_500)),
+        "warning clock-wrong n2",
+    ),
     (|world| world.node(1).members[1].clock_ahead_ms = Some(2_500), ""),
     (|world| world.node(2).version = "1.1.0".to_owned(), "note versions-differ"),
-    (|world| (age(world, DAY_S), world.node(2).version = "1.1.0".to_owned()).0, "warning versions-differ"),
+    (
+        |world| (age(world, DAY_S), world.node(2).version = "1.1.0".to_owned()).0,
+        "warning versions-differ",
+    ),
     (|world| world.node(2).is_exposed = true, "note access-control-off"),
     (|world| world.node(2).connections.open_files_max = Some(1024), "note open-files n2"),
     (|world| world.node(2).connections.open = 950, "warning too-many-connections n2"),
-    (|world| world.refuse(2, 1, RefusalCause::Connections, 1, 1), "critical too-many-connections n2"),
+    (
+        |world| world.refuse(2, 1, RefusalCause::Connections, 1, 1),
+        "critical too-many-connections n2",
+    ),
     (|world| (age(world, 3 * DAY_S), back_up(world, 8, None)).0, ""),
     (|world| back_up(world, 20, None), "warning backup-behind n1"),
     (|world| back_up(world, 8, Some(NOW_S - 60)), "note backup-gap"),
     (|world| age(world, 3 * DAY_S), "warning backup-missing"),
     (|world| (age(world, 3 * DAY_S), world.node(2).last_backup_unix_s = Some(NOW_S - DAY_S)).0, ""),
-    (|world| world.refuse(2, 1, RefusalCause::Overloaded, 90, 5), "critical requests-fail n2 players"),
+    (
+        |world| world.refuse(2, 1, RefusalCause::Overloaded, 90, 5),
+        "critical requests-fail n2 players",
+    ),
 ];
 
 fn back_up(world: &mut World, behind_s: u64, gap_end_unix_s: Option<u64>) {
     use crate::status::{BackupStatus, KeyspaceBackup, Restorable};
     let due_unix_s = NOW_S - behind_s;
     let restorable = Some(Restorable { from_unix_s: 0, until_unix_s: due_unix_s, gap_end_unix_s });
-    let keyspaces = vec![KeyspaceBackup { name: "default".to_owned(), shards: 1, restorable, due_unix_s }];
+    let keyspaces =
+        vec![KeyspaceBackup { name: "default".to_owned(), shards: 1, restorable, due_unix_s }];
     world.node(1).backup = Some(BackupStatus { error: None, fork: None, keyspaces });
 }
 
@@ -264,7 +322,9 @@ fn limit_players(world: &mut World, max_bytes: u64) {
 fn full_cache(world: &mut World) {
     *world = World::new(
         3,
-        &["cache level = 'linearizable', data = 'redis', eviction = 'allkeys-lru', maxmemory = 900"],
+        &[
+            "cache level = 'linearizable', data = 'redis', eviction = 'allkeys-lru', maxmemory = 900",
+        ],
     );
     for node in 1..=3 {
         world.replica(node, 1).can_evict = true;
@@ -274,7 +334,8 @@ fn full_cache(world: &mut World) {
 
 fn catch_up(world: &mut World, is_outrun: bool) {
     world.replica(2, 0).applied_index = 5;
-    world.replica(1, 0).followers[0].catching_up = Some(CatchUp { is_outrun, ..CatchUp::default() });
+    world.replica(1, 0).followers[0].catching_up =
+        Some(CatchUp { is_outrun, ..CatchUp::default() });
 }
 
 fn lose_leader(world: &mut World, ago_s: u64) {
@@ -314,7 +375,10 @@ fn begin_split(world: &mut World, lasted_s: u64) {
 
 fn use_key(world: &mut World, keyspace: usize, requests_per_s: u64) {
     let load = KeyLoad { key: Some("secret".to_owned()), shard: 0, requests_per_s };
-    world.statuses.iter_mut().for_each(|status| status.keyspaces[keyspace].busiest_key = Some(load.clone()));
+    world
+        .statuses
+        .iter_mut()
+        .for_each(|status| status.keyspaces[keyspace].busiest_key = Some(load.clone()));
 }
 
 fn sagas(world: &mut World) -> &mut crate::status::SagaStatus {
@@ -324,8 +388,11 @@ fn sagas(world: &mut World) -> &mut crate::status::SagaStatus {
 }
 
 fn certify(world: &mut World, expires_unix_s: u64) {
-    world.node(2).certificates =
-        vec![CertificateStatus { missing_hosts: Vec::new(), port: "peers".to_owned(), expires_unix_s }];
+    world.node(2).certificates = vec![CertificateStatus {
+        missing_hosts: Vec::new(),
+        port: "peers".to_owned(),
+        expires_unix_s,
+    }];
 }
 
 fn age(world: &mut World, seconds: u64) {
@@ -367,9 +434,13 @@ fn each_fault_gives_its_findings() {
 #[test]
 fn each_kind_has_a_case_whole_sentences_and_a_section_in_the_guide() {
     let guide = include_str!("../../../../docs/reference/findings.md");
-    let findings: Vec<_> =
-        worlds().flat_map(|(world, _)| world.health().with_effects().cloned().collect::<Vec<_>>()).collect();
-    assert_eq!(findings.iter().map(|finding| finding.kind).collect::<BTreeSet<_>>(), Kind::ALL.into());
+    let findings: Vec<_> = worlds()
+        .flat_map(|(world, _)| world.health().with_effects().cloned().collect::<Vec<_>>())
+        .collect();
+    assert_eq!(
+        findings.iter().map(|finding| finding.kind).collect::<BTreeSet<_>>(),
+        Kind::ALL.into()
+    );
     for finding in findings {
         let anchor = finding.guide.strip_prefix("reference/findings.md#").unwrap();
         assert!(guide.contains(&format!("\n### {anchor}\n")), "{anchor}");
@@ -384,8 +455,10 @@ fn each_kind_has_a_case_whole_sentences_and_a_section_in_the_guide() {
 #[test]
 fn one_cause_gives_one_finding_among_thirty_nodes() {
     let check = |fault: fn(&mut World), expect: &str| {
-        let mut world =
-            World::new(30, &["players level = 'linearizable', data = 'redis', replicas = 3, shards = 200"]);
+        let mut world = World::new(
+            30,
+            &["players level = 'linearizable', data = 'redis', replicas = 3, shards = 200"],
+        );
         fault(&mut world);
         assert_eq!(world.findings(), expect);
     };
@@ -412,17 +485,23 @@ fn a_member_is_down_since_the_last_node_heard_it() {
 fn a_member_without_a_status_is_not_said_to_run() {
     let mut world = World::new(3, &[]);
     unreach(&mut world, "10.0.0.3:2379");
-    assert_eq!(world.health().summary, "n3 runs, but cannot be reached at 10.0.0.3:2379: no route.");
+    assert_eq!(
+        world.health().summary,
+        "n3 runs, but cannot be reached at 10.0.0.3:2379: no route."
+    );
     world.statuses.truncate(2);
     assert_eq!(world.health().summary, "n3 does not respond at 10.0.0.3:2379: no route.");
 }
 
 #[test]
 fn members_are_replaced_only_with_a_majority() {
-    for (nodes, killed, is_replaced) in [(3, &[3][..], true), (3, &[2, 3], false), (5, &[2, 3], false)] {
+    for (nodes, killed, is_replaced) in
+        [(3, &[3][..], true), (3, &[2, 3], false), (5, &[2, 3], false)]
+    {
         let mut world = World::new(nodes, &[PLAYERS]);
         killed.iter().for_each(|node| world.kill(*node, 9));
-        let fixes: String = world.health().findings.into_iter().map(|finding| finding.fix).collect();
+        let fixes: String =
+            world.health().findings.into_iter().map(|finding| finding.fix).collect();
         assert_eq!(fixes.contains("member replace"), is_replaced, "{fixes}");
         assert_eq!(
             fixes.contains("members.md#recover-from-a-lost-majority"),
@@ -440,7 +519,8 @@ fn only_one_field_names_a_key() {
     let mut health = world.health();
     assert_eq!(health.findings[0].key.as_deref(), Some("secret"));
     health.findings[0].key = None;
-    world.statuses = world.statuses.iter().map(|status| crate::Reader::Operator.view(status)).collect();
+    world.statuses =
+        world.statuses.iter().map(|status| crate::Reader::Operator.view(status)).collect();
     assert!(!format!("{health:?} {:?}", world.statuses).contains("secret"));
     assert_eq!(assess(&world.statuses, &[]), health);
 }
@@ -449,8 +529,7 @@ fn only_one_field_names_a_key() {
 fn summaries_say_what_all_clients_get() {
     let mut world = World::new(3, &[PLAYERS]);
     (1..=3).for_each(|node| world.node(node).memory.is_full = true);
-    let expect =
-        "n3 refuses writes that add data to players, with the error OOM. The same holds for n1 and n2.";
+    let expect = "n3 refuses writes that add data to players, with the error OOM. The same holds for n1 and n2.";
     assert_eq!(world.health().keyspaces[1].summary, expect);
     let mut world = World::new(5, &[]);
     (3..=5).for_each(|node| world.kill(node, 9));
@@ -481,8 +560,12 @@ fn a_node_that_is_down_says_when_its_repair_is_due() {
     let due = |mut world: World, after_ms, silent_s| {
         world.kill(3, silent_s);
         world.statuses.iter_mut().for_each(|status| status.repair_after_ms = after_ms);
-        let down =
-            world.health().findings.into_iter().find(|finding| finding.kind == Kind::NodeDown).unwrap();
+        let down = world
+            .health()
+            .findings
+            .into_iter()
+            .find(|finding| finding.kind == Kind::NodeDown)
+            .unwrap();
         down.impact.split_once("is due in ").map(|(_, left)| left.to_owned())
     };
     assert_eq!(due(World::new(5, &[PLAYERS]), Some(600_000), 120).as_deref(), Some("8 minutes."));
@@ -522,8 +605,11 @@ fn crash_often(world: &mut World) {
 
 fn swap_certificate(world: &mut World) {
     let missing_hosts = vec!["10.0.0.2".to_owned()];
-    world.node(2).certificates =
-        vec![CertificateStatus { port: "clients".to_owned(), expires_unix_s: 2 * NOW_S, missing_hosts }];
+    world.node(2).certificates = vec![CertificateStatus {
+        port: "clients".to_owned(),
+        expires_unix_s: 2 * NOW_S,
+        missing_hosts,
+    }];
 }
 
 #[test]

@@ -8,8 +8,8 @@ mod tolerance;
 mod tracker;
 
 use crate::status::{
-    ConnectionStatus, DiskStatus, FollowerStatus, HistoryStatus, KeyspaceStatus, MemberStatus, MemoryStatus,
-    NodeStatus, RefusalCause, RefusalStatus, ReplicaStatus, ShardStatus,
+    ConnectionStatus, DiskStatus, FollowerStatus, HistoryStatus, KeyspaceStatus, MemberStatus,
+    MemoryStatus, NodeStatus, RefusalCause, RefusalStatus, ReplicaStatus, ShardStatus,
 };
 use crate::{Finding, Health, Unreached, assess};
 use quorate_node::declaration::{Data, Keyspace};
@@ -19,7 +19,8 @@ const GB: u64 = 1_000_000_000;
 const DEFAULT: &str = "default level = 'linearizable'";
 const PLAYERS: &str = "players level = 'linearizable', data = 'redis', replicas = 3, shards = 6";
 
-/// Nodes are numbered from 1. Shard `s` is led by node `s + 1`, and kept by that one and the next ones.
+/// Nodes are numbered from 1. Shard `s` is led by node `s + 1`, and kept by that one and the next
+/// ones.
 #[derive(Clone)]
 struct World {
     statuses: Vec<NodeStatus>,
@@ -33,7 +34,8 @@ fn name(node: usize) -> String {
 fn shard(me: &str, voters: Vec<String>, has_leader: bool) -> ShardStatus {
     let leader = has_leader.then(|| voters[0].clone());
     let leads = leader.as_deref() == Some(me);
-    let follower = |name: &String| FollowerStatus { name: name.clone(), index: 100, ..Default::default() };
+    let follower =
+        |name: &String| FollowerStatus { name: name.clone(), index: 100, ..Default::default() };
     let replica = ReplicaStatus {
         role: if leads { "leader" } else { "follower" }.to_owned(),
         term: 2,
@@ -46,7 +48,14 @@ fn shard(me: &str, voters: Vec<String>, has_leader: bool) -> ShardStatus {
         ..Default::default()
     };
     let replica = voters.iter().any(|voter| voter == me).then_some(replica);
-    ShardStatus { leader, leader_for_s: 600, voters, requests_per_s: 300, replica, ..Default::default() }
+    ShardStatus {
+        leader,
+        leader_for_s: 600,
+        voters,
+        requests_per_s: 300,
+        replica,
+        ..Default::default()
+    }
 }
 
 fn keyspace(me: &str, nodes: usize, line: &str) -> KeyspaceStatus {
@@ -92,7 +101,11 @@ impl World {
             unix_s: NOW_S,
             uptime_ms: 3_600_000,
             members: (1..=nodes).map(member).collect(),
-            keyspaces: [DEFAULT].iter().chain(lines).map(|line| keyspace(&name(node), nodes, line)).collect(),
+            keyspaces: [DEFAULT]
+                .iter()
+                .chain(lines)
+                .map(|line| keyspace(&name(node), nodes, line))
+                .collect(),
             disk: DiskStatus {
                 free_bytes: Some(50 * GB),
                 reserve_bytes: GB,
@@ -132,19 +145,24 @@ impl World {
     }
 
     fn history(&mut self, change: impl Fn(&mut HistoryStatus)) {
-        self.statuses.iter_mut().for_each(|status| change(status.keyspaces[0].history.as_mut().unwrap()));
+        self.statuses
+            .iter_mut()
+            .for_each(|status| change(status.keyspaces[0].history.as_mut().unwrap()));
     }
 
     /// Kills a node some time ago. Shards that still have a majority have elected other leaders.
     fn kill(&mut self, node: usize, ago_s: u64) {
         self.statuses.retain(|status| status.name != name(node));
-        self.views(node).for_each(|view| (view.is_suspected, view.silent_ms) = (true, ago_s * 1000));
+        self.views(node)
+            .for_each(|view| (view.is_suspected, view.silent_ms) = (true, ago_s * 1000));
         let alive: Vec<String> = self.statuses.iter().map(|status| status.name.clone()).collect();
         let keyspaces = self.statuses.iter_mut().flat_map(|status| &mut status.keyspaces);
-        for shard in
-            keyspaces.flat_map(|keyspace| &mut keyspace.shards).filter(|shard| shard.leader.is_some())
+        for shard in keyspaces
+            .flat_map(|keyspace| &mut keyspace.shards)
+            .filter(|shard| shard.leader.is_some())
         {
-            let voters: Vec<&String> = shard.voters.iter().filter(|voter| alive.contains(voter)).collect();
+            let voters: Vec<&String> =
+                shard.voters.iter().filter(|voter| alive.contains(voter)).collect();
             let leader = (2 * voters.len() > shard.voters.len()).then(|| voters[0].clone());
             if leader != shard.leader {
                 shard.leader = leader;
@@ -162,7 +180,14 @@ impl World {
         self.node(to).members[from - 1].silent_ms = 30_000;
     }
 
-    fn refuse(&mut self, node: usize, keyspace: usize, cause: RefusalCause, requests: u64, seconds: u64) {
+    fn refuse(
+        &mut self,
+        node: usize,
+        keyspace: usize,
+        cause: RefusalCause,
+        requests: u64,
+        seconds: u64,
+    ) {
         self.node(node).keyspaces[keyspace].refusals.push(RefusalStatus {
             cause,
             requests,
@@ -172,7 +197,8 @@ impl World {
     }
 
     fn set_regions(&mut self, regions: &[&str]) {
-        let members = self.statuses.iter_mut().flat_map(|status| status.members.iter_mut().zip(regions));
+        let members =
+            self.statuses.iter_mut().flat_map(|status| status.members.iter_mut().zip(regions));
         members.for_each(|(member, region)| member.region = Some((*region).to_owned()));
     }
 
@@ -188,6 +214,11 @@ impl World {
 
 fn brief(finding: &Finding) -> String {
     let of = &finding.subject;
-    let subject = [&of.node, &of.peer, &of.keyspace, &of.region].into_iter().flatten().map(String::as_str);
-    [finding.severity.name(), finding.kind.name()].into_iter().chain(subject).collect::<Vec<_>>().join(" ")
+    let subject =
+        [&of.node, &of.peer, &of.keyspace, &of.region].into_iter().flatten().map(String::as_str);
+    [finding.severity.name(), finding.kind.name()]
+        .into_iter()
+        .chain(subject)
+        .collect::<Vec<_>>()
+        .join(" ")
 }

@@ -11,7 +11,8 @@ fn tenant(keyspace: &str) -> Reader {
 #[test]
 fn no_fault_shows_a_tenant_another_keyspace() {
     for (world, case) in worlds() {
-        let views: Vec<_> = world.statuses.iter().map(|status| tenant("default").view(status)).collect();
+        let views: Vec<_> =
+            world.statuses.iter().map(|status| tenant("default").view(status)).collect();
         let health = assess(&views, &world.unreached);
         assert!(!format!("{views:?} {health:?}").contains("players"), "{case}");
         assert!(health.severity <= world.health().severity, "{case}: {health:?}");
@@ -30,9 +31,15 @@ fn only_root_and_its_user_see_the_key_of_a_slow_request() {
         reader.slow_request(&request).map(|request| request.key.is_some())
     };
     let readers = [Reader::Root, Reader::Operator, tenant("default")];
-    assert_eq!(readers.each_ref().map(|reader| seen(reader, "own")), [Some(true), Some(false), Some(true)]);
+    assert_eq!(
+        readers.each_ref().map(|reader| seen(reader, "own")),
+        [Some(true), Some(false), Some(true)]
+    );
     assert_eq!(seen(&tenant("other"), "own"), None);
-    assert_eq!(readers.each_ref().map(|reader| seen(reader, "other")), [Some(true), Some(false), None]);
+    assert_eq!(
+        readers.each_ref().map(|reader| seen(reader, "other")),
+        [Some(true), Some(false), None]
+    );
 }
 
 #[test]

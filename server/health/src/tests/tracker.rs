@@ -62,7 +62,10 @@ fn unexplained_refusals_count_for_ten_seconds() {
     let mut node = Node::new();
     let changes = node.run(2, refusing(RefusalCause::Overloaded));
     assert_eq!(changes, "+warning requests-fail n1 default; +critical requests-fail n1 default");
-    assert_eq!((node.run(10, |_| {}), node.run(1, |_| {})), (String::new(), "-requests-fail".to_owned()));
+    assert_eq!(
+        (node.run(10, |_| {}), node.run(1, |_| {})),
+        (String::new(), "-requests-fail".to_owned())
+    );
 }
 
 #[test]
@@ -72,7 +75,8 @@ fn rates_and_the_busiest_key_follow_from_counters() {
         counters.syncs += 10;
         counters.sync_us += 30_000;
         counters.keyspaces[0].requests[0] += 1000;
-        counters.keyspaces[0].sampled_keys = ["a", "b", "a", "c"].map(|key| (0, key.to_owned())).into();
+        counters.keyspaces[0].sampled_keys =
+            ["a", "b", "a", "c"].map(|key| (0, key.to_owned())).into();
     });
     assert_eq!(changes, "+note hot-key default");
     let keyspace = &node.status.keyspaces[0];
@@ -143,7 +147,11 @@ fn keyspaces_come_and_go() {
         .keyspaces
         .insert(0, KeyspaceCounters { requests: vec![900], ..KeyspaceCounters::default() });
     let rates = |node: &Node| {
-        node.status.keyspaces.iter().map(|keyspace| keyspace.shards[0].requests_per_s).collect::<Vec<_>>()
+        node.status
+            .keyspaces
+            .iter()
+            .map(|keyspace| keyspace.shards[0].requests_per_s)
+            .collect::<Vec<_>>()
     };
     node.tracker.complete(&mut node.status);
     assert_eq!(rates(&node), [0, 5]);

@@ -20,9 +20,11 @@ pub enum Action {
 }
 
 const NAME: Parameter = Parameter::path("keyspace", "prices", "The name of the keyspace");
-const ID: Parameter = Parameter::query("id", Values::u32_from(0), "Change only the keyspace with this id");
+const ID: Parameter =
+    Parameter::query("id", Values::u32_from(0), "Change only the keyspace with this id");
 
-const CHANGED: &[(u16, Content)] = &[(200, json_of::<KeyspaceInfo>()), (202, json_of::<KeyspaceInfo>())];
+const CHANGED: &[(u16, Content)] =
+    &[(200, json_of::<KeyspaceInfo>()), (202, json_of::<KeyspaceInfo>())];
 
 /// A change responds with its keyspace. With status 202, it is not complete.
 const fn change(path: &'static str, summary: &'static str) -> Operation {
@@ -43,7 +45,11 @@ pub const ROUTES: Routes<Action> = Routes {
         (
             Action::ListKeyspaces,
             Operation::new("GET", "/v1/keyspaces", "List the keyspaces")
-                .parameters(&[Parameter::query("fresh", Values::Flag, "Ask a majority, not only this node")])
+                .parameters(&[Parameter::query(
+                    "fresh",
+                    Values::Flag,
+                    "Ask a majority, not only this node",
+                )])
                 .responses(&[(200, json_of::<KeyspaceList>())]),
         ),
         (
@@ -64,13 +70,19 @@ pub const ROUTES: Routes<Action> = Routes {
         ),
         (
             Action::AlterKeyspace,
-            change("/v1/keyspaces/{keyspace}/alter", "Change fields of a declaration; null resets one")
-                .body(json_of::<Settings>(), r#"{"level": "linearizable"}"#),
+            change(
+                "/v1/keyspaces/{keyspace}/alter",
+                "Change fields of a declaration; null resets one",
+            )
+            .body(json_of::<Settings>(), r#"{"level": "linearizable"}"#),
         ),
         (
             Action::SplitKeyspace,
-            change("/v1/keyspaces/{keyspace}/split", "Begin to split a shard; by default the largest one")
-                .optional_body(json_of::<SplitOptions>(), r#"{"shard": 0}"#),
+            change(
+                "/v1/keyspaces/{keyspace}/split",
+                "Begin to split a shard; by default the largest one",
+            )
+            .optional_body(json_of::<SplitOptions>(), r#"{"shard": 0}"#),
         ),
         (
             Action::ConvertKeyspace,
@@ -78,20 +90,29 @@ pub const ROUTES: Routes<Action> = Routes {
                 "/v1/keyspaces/{keyspace}/convert",
                 "Plan or start a change of settings that moves all keys",
             )
-            .body(json_of::<ConvertRequest>(), r#"{"settings": {"level": "linearizable"}, "dry_run": true}"#)
+            .body(
+                json_of::<ConvertRequest>(),
+                r#"{"settings": {"level": "linearizable"}, "dry_run": true}"#,
+            )
             .responses(&[(200, json_of::<Conversion>()), (202, json_of::<Conversion>())]),
         ),
         (
             Action::CopyKeyspace,
-            change("/v1/keyspaces/{keyspace}/copy", "Start a job that copies a keyspace into a new one")
-                .body(json_of::<CopyRequest>(), r#"{"to": "prices-test"}"#)
-                .responses(&[(202, json_of::<JobInfo>())]),
+            change(
+                "/v1/keyspaces/{keyspace}/copy",
+                "Start a job that copies a keyspace into a new one",
+            )
+            .body(json_of::<CopyRequest>(), r#"{"to": "prices-test"}"#)
+            .responses(&[(202, json_of::<JobInfo>())]),
         ),
         (
             Action::DeleteKeyspace,
             change("/v1/keyspaces/{keyspace}/delete", "Delete a keyspace")
                 .optional_body(json_of::<DeleteOptions>(), r#"{"keep_s": 3600}"#),
         ),
-        (Action::UndeleteKeyspace, change("/v1/keyspaces/{keyspace}/undelete", "Restore a deleted keyspace")),
+        (
+            Action::UndeleteKeyspace,
+            change("/v1/keyspaces/{keyspace}/undelete", "Restore a deleted keyspace"),
+        ),
     ],
 };

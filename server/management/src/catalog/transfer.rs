@@ -39,7 +39,8 @@ const LIMIT_OF_LEADER: &str = "all writes on a node that reaches no majority. Of
 pub struct ConvertRequest {
     /// As for `alter`.
     pub settings: Settings,
-    /// Leaves the keys behind that the new declaration cannot hold. Otherwise, they make the job fail.
+    /// Leaves the keys behind that the new declaration cannot hold. Otherwise, they make the job
+    /// fail.
     pub leave_keys: bool,
     /// Only returns the plan.
     pub dry_run: bool,
@@ -69,7 +70,8 @@ pub struct Conversion {
     pub declaration: Keyspace,
     /// The commands that work now, and that the new declaration refuses.
     pub limits: Vec<String>,
-    /// How many keys the new declaration cannot hold, and the first ones. Only a dry run searches them.
+    /// How many keys the new declaration cannot hold, and the first ones. Only a dry run searches
+    /// them.
     pub misfits: Option<u64>,
     pub examples: Vec<MisfitInfo>,
     pub job: Option<JobInfo>,
@@ -85,7 +87,8 @@ pub struct MisfitInfo {
 }
 
 fn with_settings(was: &Keyspace, settings: &Settings) -> Result<Keyspace, Response> {
-    let now = settings.applied_to(was).map_err(|error| invalid(&format!("invalid settings: {error}")))?;
+    let now =
+        settings.applied_to(was).map_err(|error| invalid(&format!("invalid settings: {error}")))?;
     if now.name == was.name { Ok(now) } else { Err(invalid("`name` is no setting")) }
 }
 
@@ -120,36 +123,59 @@ pub(super) async fn convert(
     let was = target.find(&declarations).map_err(|error| refused(&error))?;
     let now = with_settings(was, &request.settings)?;
     // Splits add shards without changing the declaration.
-    let merges =
-        request.settings.0.get("shards").is_some_and(|shards| shards.as_u64() == now.shards.map(u64::from))
-            && now.shards.is_some_and(|shards| shards != was.shard_count());
-    let moves_keys = merges || matches!(now.replacing(was), Err(DeclarationError::NeedsConversion { .. }));
+    let merges = request
+        .settings
+        .0
+        .get("shards")
+        .is_some_and(|shards| shards.as_u64() == now.shards.map(u64::from))
+        && now.shards.is_some_and(|shards| shards != was.shard_count());
+    let moves_keys =
+        merges || matches!(now.replacing(was), Err(DeclarationError::NeedsConversion { .. }));
     let declaration = now.converting(was).map_err(|error| refused(&error.into()))?;
     let limits = if moves_keys { limits(was, &declaration) } else { Vec::new() };
-    let mut conversion =
-        Conversion { moves_keys, declaration, limits, misfits: None, examples: Vec::new(), job: None };
+    let mut conversion = Conversion {
+        moves_keys,
+        declaration,
+        limits,
+        misfits: None,
+        examples: Vec::new(),
+        job: None,
+    };
     if moves_keys && request.dry_run {
         find_misfits(server, was, &mut conversion).await?;
     } else if moves_keys {
         let wanted = &conversion.declaration;
-        let task =
-            Task::Convert { from: was.id, declaration: wanted.encoded(), leaves_keys: request.leave_keys };
+        let task = Task::Convert {
+            from: was.id,
+            declaration: wanted.encoded(),
+            leaves_keys: request.leave_keys,
+        };
         conversion.job =
             Some(jobs::start(server, task, event(caller, "convert keyspace", was, wanted)).await?);
     }
     Ok(conversion)
 }
 
-async fn find_misfits(server: &Server, was: &Keyspace, conversion: &mut Conversion) -> Result<(), Response> {
+async fn find_misfits(
+    server: &Server,
+    was: &Keyspace,
+    conversion: &mut Conversion,
+) -> Result<(), Response> {
     let target = conversion.declaration.target();
     if was.data == Data::Keys || was.target() == target {
         conversion.misfits = Some(0);
         return Ok(());
     }
-    let keyspace = server.handle.hosted_keyspace(was.id).ok_or_else(|| refused(&ChangeRefusal::Overtaken))?;
-    let search = tokio::time::timeout(SEARCH_TIMEOUT, without_client(keyspace.misfits(target))).await;
-    let too_long =
-        |_| json_error(ErrorCode::Overloaded, "the keys could not be searched in time; nothing was changed");
+    let keyspace =
+        server.handle.hosted_keyspace(was.id).ok_or_else(|| refused(&ChangeRefusal::Overtaken))?;
+    let search =
+        tokio::time::timeout(SEARCH_TIMEOUT, without_client(keyspace.misfits(target))).await;
+    let too_long = |_| {
+        json_error(
+            ErrorCode::Overloaded,
+            "the keys could not be searched in time; nothing was changed",
+        )
+    };
     let found = search.map_err(too_long)?.map_err(unavailable)?;
     conversion.misfits = Some(found.count);
     for misfit in found.examples {
@@ -172,12 +198,17 @@ pub(super) async fn copy(
     let declarations = server.handle.declarations();
     let source = target.find(&declarations).map_err(|error| refused(&error))?;
     let name = request.to.clone();
-    let like = Keyspace { name, select: None, other_databases: false, read_only: false, ..source.clone() };
+    let like =
+        Keyspace { name, select: None, other_databases: false, read_only: false, ..source.clone() };
     let wanted = with_settings(&like, &request.settings)?;
     wanted.check().map_err(|error| refused(&error.into()))?;
     if !request.keep_rights && declarations.get(&wanted.name).is_none() {
         check_no_heirs(server, &wanted.name)?;
     }
-    let task = Task::Copy { from: source.id, declaration: wanted.encoded(), leaves_keys: request.leave_keys };
+    let task = Task::Copy {
+        from: source.id,
+        declaration: wanted.encoded(),
+        leaves_keys: request.leave_keys,
+    };
     jobs::start(server, task, event(caller, "copy keyspace", source, &wanted)).await
 }

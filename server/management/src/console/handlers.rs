@@ -1,7 +1,8 @@
-//! The console's files, and the overview that it shows: `/console/`, `/v1/overview` and `/v1/overview/stream`.
+//! The console's files, and the overview that it shows: `/console/`, `/v1/overview` and
+//! `/v1/overview/stream`.
 //!
-//! The pages contain no data, so everybody gets them. They send the token of the user in a header, so no other page can
-//! use the session.
+//! The pages contain no data, so everybody gets them. They send the token of the user in a header,
+//! so no other page can use the session.
 
 use super::overview::Overview;
 use crate::monitor;
@@ -33,7 +34,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
      img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A browser that opens the address of the node gets the console. Other clients expect etcd's response.
+/// A browser that opens the address of the node gets the console. Other clients expect etcd's
+/// response.
 pub(crate) async fn root(Caller { server, .. }: Caller, Parts { headers, .. }: Parts) -> Page {
     let accepts = headers.get(header::ACCEPT).and_then(|accepts| accepts.to_str().ok());
     if !server.options.console || !accepts.is_some_and(|accepts| accepts.contains("text/html")) {
@@ -66,18 +68,21 @@ fn file(path: &str) -> Response<Bytes> {
     response
 }
 
-/// The overview as JSON in one line. It is built once for each collection of statuses and each reader.
+/// The overview as JSON in one line. It is built once for each collection of statuses and each
+/// reader.
 async fn newest(caller: &Caller) -> Bytes {
     let server = &caller.server;
     let reader = caller.reader();
     let mut kept = server.overviews.0.lock().await;
     let collected = monitor::collect(server).await;
     kept.take_if(|encoded| encoded.at != collected.at);
-    let encoded = kept.get_or_insert(EncodedOverview { at: collected.at, by_reader: Default::default() });
+    let encoded =
+        kept.get_or_insert(EncodedOverview { at: collected.at, by_reader: Default::default() });
     if !encoded.by_reader.contains_key(&reader) {
         let own = reader.clone();
-        let encode =
-            move |server: &Server| monitor::json(&Overview::of(&server.handle, &collected.view(&own)));
+        let encode = move |server: &Server| {
+            monitor::json(&Overview::of(&server.handle, &collected.view(&own)))
+        };
         encoded.by_reader.insert(reader.clone(), monitor::blocking(server, encode).await);
     }
     encoded.by_reader[&reader].clone()
@@ -87,24 +92,25 @@ pub(crate) async fn overview(caller: Caller, _: Parts) -> Page {
     Page(response(StatusCode::OK, JSON, newest(&caller).await))
 }
 
-/// An endless response with the overview once per second, as server-sent events. It ends when the user may no longer
-/// see it.
+/// An endless response with the overview once per second, as server-sent events. It ends when the
+/// user may no longer see it.
 pub fn stream(caller: Caller, charge: Charge) -> Response<Body> {
-    let events = stream::unfold((caller, charge, false), async |(caller, mut charge, has_begun)| {
-        if has_begun {
-            let mut stopping = caller.server.stopping();
-            tokio::select! {
-                () = tokio::time::sleep(INTERVAL) => {}
-                () = stopping.raised() => return None,
+    let events =
+        stream::unfold((caller, charge, false), async |(caller, mut charge, has_begun)| {
+            if has_begun {
+                let mut stopping = caller.server.stopping();
+                tokio::select! {
+                    () = tokio::time::sleep(INTERVAL) => {}
+                    () = stopping.raised() => return None,
+                }
+                caller.check(Right::Observer).ok()?;
             }
-            caller.check(Right::Observer).ok()?;
-        }
-        let overview = newest(&caller).await;
-        let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
-        // HTTP/2 keeps an event until the client reads it.
-        charge.set(charge.len_bytes().max(2 * event.len()));
-        Some((Ok::<_, Infallible>(Frame::data(event)), (caller, charge, true)))
-    });
+            let overview = newest(&caller).await;
+            let event = Bytes::from([b"data: ", &overview[..], b"\n\n"].concat());
+            // HTTP/2 keeps an event until the client reads it.
+            charge.set(charge.len_bytes().max(2 * event.len()));
+            Some((Ok::<_, Infallible>(Frame::data(event)), (caller, charge, true)))
+        });
     let mut response = Response::new(Body::Generated(Box::pin(StreamBody::new(events))));
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
@@ -123,10 +129,13 @@ mod tests {
         assert_eq!(page.status(), StatusCode::OK);
         assert_eq!(page.headers()["content-type"], "text/html; charset=utf-8");
         let text = str::from_utf8(page.body()).expect("it is text");
-        let links = text.split(['"', '\'']).filter(|text| text.ends_with(".js") || text.ends_with(".css"));
+        let links =
+            text.split(['"', '\'']).filter(|text| text.ends_with(".js") || text.ends_with(".css"));
         let links: Vec<&str> = links.collect();
         assert_eq!(links, ["style.css", "console.css", "overview.js"]);
-        assert!(links.iter().all(|link| file(&format!("{PREFIX}{link}")).status() == StatusCode::OK));
+        assert!(
+            links.iter().all(|link| file(&format!("{PREFIX}{link}")).status() == StatusCode::OK)
+        );
         assert!(file("/console/guide.md").body().starts_with(b"# Findings"));
         assert_eq!(file("/console/../secret").status(), StatusCode::NOT_FOUND);
     }

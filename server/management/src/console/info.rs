@@ -12,8 +12,8 @@ pub(crate) struct Info {
     pub members: Vec<MemberInfo>,
     /// Their names, sorted.
     pub keyspaces: Vec<String>,
-    /// One sample per second of each member, oldest first. Members that do not respond, or were first queried a moment
-    /// ago, are missing.
+    /// One sample per second of each member, oldest first. Members that do not respond, or were
+    /// first queried a moment ago, are missing.
     pub history: BTreeMap<NodeId, Vec<Sample>>,
 }
 
@@ -27,10 +27,9 @@ impl Info {
     pub fn of(node: &Handle, health: &Health, window_s: u64) -> Info {
         let ids: BTreeMap<_, _> =
             node.members().iter().map(|member| (member.id.to_string(), member.id)).collect();
-        let members = health
-            .nodes
-            .iter()
-            .filter_map(|member| Some(MemberInfo { id: *ids.get(&member.id)?, name: member.name.clone() }));
+        let members = health.nodes.iter().filter_map(|member| {
+            Some(MemberInfo { id: *ids.get(&member.id)?, name: member.name.clone() })
+        });
         let keyspaces = health.keyspaces.iter().map(|keyspace| keyspace.name.clone()).collect();
         let history = node.history(node.unix_s().saturating_sub(window_s));
         let newest = history.get(&node.node_id()).and_then(|samples| samples.last());
@@ -47,7 +46,11 @@ pub(crate) mod tests {
 
     pub(crate) fn keyspace(name: &str) -> KeyspaceSample {
         let availability = Availability::ReadsAndWrites;
-        KeyspaceSample { name: name.as_bytes().to_vec().into(), availability, ..KeyspaceSample::default() }
+        KeyspaceSample {
+            name: name.as_bytes().to_vec().into(),
+            availability,
+            ..KeyspaceSample::default()
+        }
     }
 
     pub(crate) fn sample(unix_s: u64, keyspaces: impl Into<Vec<KeyspaceSample>>) -> Sample {

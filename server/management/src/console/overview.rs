@@ -1,10 +1,13 @@
-//! The overview of a cluster: its health, what clients got in the last minutes, and the resources of its nodes.
+//! The overview of a cluster: its health, what clients got in the last minutes, and the resources
+//! of its nodes.
 
 use super::info::Info;
 use super::timeline::{self, Lane, Role, Served};
 use quorate_driver::Handle;
 use quorate_front_end::monitor_state::Collected;
-use quorate_health::status::{BackupStatus, ClientLoad, DiskStatus, KeyLoad, MemoryStatus, SlowRequest};
+use quorate_health::status::{
+    BackupStatus, ClientLoad, DiskStatus, KeyLoad, MemoryStatus, SlowRequest,
+};
 use quorate_health::{Health, NodeHealth};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -71,7 +74,8 @@ struct NodeRow {
 }
 
 impl Overview {
-    /// The overview of the last ten minutes. The samples of other nodes arrive a few seconds after the first call.
+    /// The overview of the last ten minutes. The samples of other nodes arrive a few seconds after
+    /// the first call.
     pub(crate) fn of(node: &Handle, collected: &Collected) -> Overview {
         let health = collected.health.clone();
         let info = Info::of(node, &health, WINDOW_S);
@@ -91,7 +95,8 @@ impl Timeline {
         let oldest = info.history.values().filter_map(|samples| samples.first());
         let first_s = oldest.map(|sample| sample.unix_s).min().unwrap_or(info.now_s);
         Timeline {
-            from: first_s.clamp(info.now_s.saturating_sub(WINDOW_S), info.now_s.saturating_sub(SHORTEST_S)),
+            from: first_s
+                .clamp(info.now_s.saturating_sub(WINDOW_S), info.now_s.saturating_sub(SHORTEST_S)),
             to: info.now_s,
             nodes: timeline::nodes(info),
             keyspaces: timeline::keyspaces(info),
@@ -107,7 +112,8 @@ fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
     let mut p99 = Duration::ZERO;
     let mut staleness = None;
     for (second, sample) in timeline::samples(info, name) {
-        if let Some(point) = second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
+        if let Some(point) =
+            second.checked_sub(start_s).and_then(|at| rates.get_mut((at / step_s) as usize))
         {
             *point += sample.succeeded + sample.refused;
         }
@@ -131,8 +137,10 @@ fn keyspace_row(info: &Info, name: &str) -> KeyspaceRow {
 }
 
 fn node_row(collected: &Collected, node: &NodeHealth) -> NodeRow {
-    let status = collected.others.iter().chain([&collected.own]).find(|status| status.node_id == node.id);
-    let seen = collected.own.members.iter().find(|member| member.id == node.id && !member.is_suspected);
+    let status =
+        collected.others.iter().chain([&collected.own]).find(|status| status.node_id == node.id);
+    let seen =
+        collected.own.members.iter().find(|member| member.id == node.id && !member.is_suspected);
     let keyspaces = status.iter().flat_map(|status| &status.keyspaces);
     NodeRow {
         name: node.name.clone(),
@@ -163,8 +171,9 @@ mod tests {
             let p99 = Duration::from_millis(p99);
             KeyspaceSample { succeeded, p99, staleness: Some(2 * p99), ..keyspace("orders") }
         };
-        let of_node =
-            |rate| (1001..=1100).map(|second| sample(second, [busy(rate, 1 + second % 10)])).collect();
+        let of_node = |rate| {
+            (1001..=1100).map(|second| sample(second, [busy(rate, 1 + second % 10)])).collect()
+        };
         let row = keyspace_row(&info(&[(1, of_node(10)), (2, of_node(20))]), "orders");
         assert_eq!(
             (row.p99_us, row.staleness_us, row.rates[59], row.rates[0]),

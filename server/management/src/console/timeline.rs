@@ -61,7 +61,9 @@ fn spans<K: PartialEq>(seconds: impl IntoIterator<Item = (u64, K)>) -> Vec<Span<
     let mut spans: Vec<Span<K>> = Vec::new();
     for (second, kind) in seconds {
         match spans.last_mut() {
-            Some(last) if last.kind == kind && second <= last.to + GAP_MAX_S => last.to = second + 1,
+            Some(last) if last.kind == kind && second <= last.to + GAP_MAX_S => {
+                last.to = second + 1
+            }
             Some(last) if second <= last.to + GAP_MAX_S => {
                 last.to = second;
                 spans.push(Span { from: second, to: second + 1, kind });
@@ -112,7 +114,10 @@ pub(crate) fn keyspaces(info: &Info) -> Vec<Lane<Served>> {
 }
 
 /// All samples of a keyspace, of one node after the other.
-pub(crate) fn samples<'a>(info: &'a Info, name: &'a str) -> impl Iterator<Item = (u64, &'a KeyspaceSample)> {
+pub(crate) fn samples<'a>(
+    info: &'a Info,
+    name: &'a str,
+) -> impl Iterator<Item = (u64, &'a KeyspaceSample)> {
     info.history.values().flatten().filter_map(move |sample| {
         let found = sample.keyspaces.iter().find(|keyspace| keyspace.name == name.as_bytes())?;
         Some((sample.unix_s, found))
@@ -128,7 +133,11 @@ fn served(samples: &[&KeyspaceSample]) -> Served {
         _ => Served::Succeeded,
     };
     let nobody_serves = samples.iter().all(|sample| sample.availability == Availability::Nothing);
-    if nobody_serves { Served::Refused } else { samples.iter().map(of_node).max().unwrap_or(Served::Idle) }
+    if nobody_serves {
+        Served::Refused
+    } else {
+        samples.iter().map(of_node).max().unwrap_or(Served::Idle)
+    }
 }
 
 #[cfg(test)]
@@ -148,8 +157,10 @@ mod tests {
     #[test]
     fn a_node_without_samples_is_down_if_others_say_so() {
         let leads = KeyspaceSample { leads: 1, ..keyspace("orders") };
-        let mut info =
-            info(&[(1, vec![sample(1, [leads.clone()]), sample(2, [leads])]), (2, vec![sample(1, [])])]);
+        let mut info = info(&[
+            (1, vec![sample(1, [leads.clone()]), sample(2, [leads])]),
+            (2, vec![sample(1, [])]),
+        ]);
         info.history.get_mut(&NodeId(1)).expect("it has samples")[1].silent = vec![NodeId(2)];
         let lanes = nodes(&info);
         assert_eq!(lanes[0].spans.len(), 1);

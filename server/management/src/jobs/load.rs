@@ -29,13 +29,18 @@ fn decode<T: Codec>(body: Bytes) -> Result<T, Response> {
         .map_err(|_| invalid("the body is invalid: use the `quorate` command of the same release"))
 }
 
-pub(super) async fn start(server: &Server, caller: &Caller, body: Bytes) -> Result<JobInfo, Response> {
+pub(super) async fn start(
+    server: &Server,
+    caller: &Caller,
+    body: Bytes,
+) -> Result<JobInfo, Response> {
     let LoadRequest { load, keeps_rights, cluster } = decode(body)?;
     if cluster.is_some_and(|id| id != server.handle.metadata().bootstrap_id) {
         let text = "this endpoint belongs to another cluster than --to: name the right one with --endpoints";
         return Err(json_error(ErrorCode::Conflict, text));
     }
-    let wanted = Keyspace::decode(&load.declaration).map_err(|_| invalid("the declaration is invalid"))?;
+    let wanted =
+        Keyspace::decode(&load.declaration).map_err(|_| invalid("the declaration is invalid"))?;
     wanted.check().map_err(|error| refused(&error.into()))?;
     if load.into.is_none() && !keeps_rights {
         check_no_heirs(server, &wanted.name)?;
@@ -52,5 +57,9 @@ pub(super) async fn start(server: &Server, caller: &Caller, body: Bytes) -> Resu
 /// The response is an optional [`Stop`](quorate_control::jobs::Stop).
 pub(super) async fn feed(server: &Server, id: JobId, body: Bytes) -> Result<Response, Response> {
     let fed = without_client(server.handle.feed_job(id, decode(body)?)).await;
-    Ok(response(StatusCode::OK, "application/octet-stream", fed.map_err(|error| failed(&error))?.encoded()))
+    Ok(response(
+        StatusCode::OK,
+        "application/octet-stream",
+        fed.map_err(|error| failed(&error))?.encoded(),
+    ))
 }

@@ -48,8 +48,8 @@ pub(super) async fn start(
         }
         None => {
             let urls = checked_peer_urls(server, &metadata, vec![request.peer_url.clone()]);
-            let random =
-                getrandom::u64().map_err(|error| json_error(ErrorCode::Internal, &error.to_string()))?;
+            let random = getrandom::u64()
+                .map_err(|error| json_error(ErrorCode::Internal, &error.to_string()))?;
             (NodeId((random >> 1).max(1)), urls.map_err(|status| conflict(status.message()))?)
         }
     };
@@ -71,20 +71,31 @@ fn linking(metadata: &ClusterMetadata, old: NodeId, new: NodeId) -> Option<JobId
     metadata.jobs.iter().rev().find(|(_, job)| links(&job.task)).map(|(id, _)| *id)
 }
 
-/// `earlier` is the member that has the new address already. It may have taken the name of the old one.
-fn old_member(metadata: &ClusterMetadata, named: &str, earlier: Option<&Member>) -> Result<NodeId, String> {
-    let is_named =
-        |member: &&Member| member.name == named || u64::from_str_radix(named, 16) == Ok(member.id.0);
+/// `earlier` is the member that has the new address already. It may have taken the name of the old
+/// one.
+fn old_member(
+    metadata: &ClusterMetadata,
+    named: &str,
+    earlier: Option<&Member>,
+) -> Result<NodeId, String> {
+    let is_named = |member: &&Member| {
+        member.name == named || u64::from_str_radix(named, 16) == Ok(member.id.0)
+    };
     let others = metadata.present.values().filter(|member| Some(*member) != earlier);
     let present: Vec<NodeId> = others.filter(is_named).map(|member| member.id).collect();
     let mut removed = metadata.removed.values().filter(is_named).map(|member| member.id);
     let found = match (&present[..], earlier.filter(is_named)) {
         ([only], _) => Some(*only),
         ([], None) => removed.next(),
-        ([], Some(new)) => removed.find(|old| linking(metadata, *old, new.id).is_some()).or(Some(new.id)),
+        ([], Some(new)) => {
+            removed.find(|old| linking(metadata, *old, new.id).is_some()).or(Some(new.id))
+        }
         (several, _) => {
             let ids: Vec<String> = several.iter().map(|id| format!("{:x}", id.0)).collect();
-            return Err(format!("several members match {named:?}: use one of the IDs {}", ids.join(", ")));
+            return Err(format!(
+                "several members match {named:?}: use one of the IDs {}",
+                ids.join(", ")
+            ));
         }
     };
     found.ok_or_else(|| {

@@ -1,4 +1,5 @@
-//! The health of the whole cluster. Every node shows the same, so alerts work while any node can be scraped.
+//! The health of the whole cluster. Every node shows the same, so alerts work while any node can be
+//! scraped.
 
 use quorate_health::{Finding, Health, KeyspaceHealth};
 use quorate_http::MetricsText;
@@ -16,13 +17,18 @@ pub(super) fn add(text: &mut MetricsText, health: &Health) {
         text.sample(name, &labels, 1);
     }
     let name = "quorate_keyspace_tolerated_nodes";
-    text.family(name, "gauge", "How many more nodes a keyspace can lose; -1 if it has lost too many.");
+    text.family(
+        name,
+        "gauge",
+        "How many more nodes a keyspace can lose; -1 if it has lost too many.",
+    );
     for KeyspaceHealth { name: keyspace, tolerance, .. } in &health.keyspaces {
         text.sample(name, &[("keyspace", keyspace)], tolerance.nodes.map_or(-1, i64::from));
     }
     let name = "quorate_keyspace_tolerates_region";
     text.family(name, "gauge", "Whether a keyspace can lose a region, if there are several.");
-    let regions: BTreeSet<&String> = health.nodes.iter().filter_map(|node| node.region.as_ref()).collect();
+    let regions: BTreeSet<&String> =
+        health.nodes.iter().filter_map(|node| node.region.as_ref()).collect();
     for KeyspaceHealth { name: keyspace, tolerance, .. } in &health.keyspaces {
         for region in regions.iter().filter(|_| regions.len() > 1) {
             let labels = [("keyspace", keyspace.as_str()), ("region", region)];
@@ -33,8 +39,12 @@ pub(super) fn add(text: &mut MetricsText, health: &Health) {
 
 fn labels(finding: &Finding) -> Vec<(&'static str, &str)> {
     let of = &finding.subject;
-    let subject =
-        [("node", &of.node), ("peer", &of.peer), ("keyspace", &of.keyspace), ("region", &of.region)];
+    let subject = [
+        ("node", &of.node),
+        ("peer", &of.peer),
+        ("keyspace", &of.keyspace),
+        ("region", &of.region),
+    ];
     let subject = subject.into_iter().filter_map(|(label, value)| Some((label, value.as_deref()?)));
     [("kind", finding.kind.name()), ("severity", finding.severity.name())]
         .into_iter()

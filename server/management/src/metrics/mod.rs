@@ -1,7 +1,7 @@
 //! `/metrics` in Prometheus' text format, with etcd's names where etcd has the same metric.
 //!
-//! Where etcd has a single value and Quorate has one for each keyspace, etcd's name shows the default keyspace. Another
-//! name shows all keyspaces, with a label.
+//! Where etcd has a single value and Quorate has one for each keyspace, etcd's name shows the
+//! default keyspace. Another name shows all keyspaces, with a label.
 
 mod findings;
 mod process;
@@ -28,11 +28,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The names, help texts and types of all metrics, as `/metrics` has them.
 pub const METRICS: &str = include_str!("list.txt");
 
-/// `GET /metrics`. The metrics describe all keyspaces, so tenants must not get them by leaving out their token.
+/// `GET /metrics`. The metrics describe all keyspaces, so tenants must not get them by leaving out
+/// their token.
 pub(super) async fn page(Caller { server, .. }: Caller, parts: Parts) -> Page {
     let users = server.default_keyspace().keyspace.local_view();
-    let has_tenants =
-        server.options.port != Port::Metrics && users.auth().users().any(|(_, user)| user.is_tenant());
+    let has_tenants = server.options.port != Port::Metrics
+        && users.auth().users().any(|(_, user)| user.is_tenant());
     if has_tenants
         && let Err(refusal) = Arrival::of(&parts)
             .pass(&parts, Right::Observer)
@@ -68,7 +69,8 @@ async fn metrics(server: &Arc<Server>) -> Response {
 
 fn versions(text: &mut MetricsText, server: &Server) {
     let own = env!("CARGO_PKG_VERSION");
-    let level = COMPATIBILITY_LEVEL.rsplit_once('.').map_or(COMPATIBILITY_LEVEL, |(level, _)| level);
+    let level =
+        COMPATIBILITY_LEVEL.rsplit_once('.').map_or(COMPATIBILITY_LEVEL, |(level, _)| level);
     let id = server.handle.node_id().to_string();
     for (name, label, help, value) in [
         (
@@ -85,7 +87,11 @@ fn versions(text: &mut MetricsText, server: &Server) {
         text.sample(name, &[(label, value)], 1);
     }
     let version = server.cluster_version();
-    text.gauge("quorate_cluster_version", "The version that all members of the cluster support.", version);
+    text.gauge(
+        "quorate_cluster_version",
+        "The version that all members of the cluster support.",
+        version,
+    );
 }
 
 fn raft(text: &mut MetricsText, server: &Server, served: &Served) {
@@ -97,7 +103,11 @@ fn raft(text: &mut MetricsText, server: &Server, served: &Served) {
         "Whether this member knows a leader.",
         flag(status.leader.is_some()),
     );
-    text.gauge("etcd_server_is_leader", "Whether this member is the leader.", flag(status.is_leader()));
+    text.gauge(
+        "etcd_server_is_leader",
+        "Whether this member is the leader.",
+        flag(status.is_leader()),
+    );
     text.gauge(
         "etcd_server_is_learner",
         "Whether this member is a learner.",
@@ -114,7 +124,11 @@ fn raft(text: &mut MetricsText, server: &Server, served: &Served) {
         "The index of the last committed log entry.",
         status.commit.max(applied),
     );
-    text.gauge("etcd_server_proposals_applied_total", "The index of the last applied log entry.", applied);
+    text.gauge(
+        "etcd_server_proposals_applied_total",
+        "The index of the last applied log entry.",
+        applied,
+    );
     text.gauge(
         "etcd_server_proposals_pending",
         "Requests that are waiting for their outcome.",
@@ -177,21 +191,28 @@ fn sagas(text: &mut MetricsText, server: &Server) {
         text.sample(ended, &[("keyspace", keyspace), ("status", "completed")], read(completed));
         text.sample(ended, &[("keyspace", keyspace), ("status", "compensated")], read(compensated));
     }
-    let mut family = |name: &str, kind: &str, help: &str, counter: fn(&SagaCounters) -> &AtomicU64| {
-        text.family(name, kind, help);
-        for (keyspace, driver) in &drivers {
-            text.sample(name, &[("keyspace", keyspace)], read(counter(driver.counters())));
-        }
-    };
+    let mut family =
+        |name: &str, kind: &str, help: &str, counter: fn(&SagaCounters) -> &AtomicU64| {
+            text.family(name, kind, help);
+            for (keyspace, driver) in &drivers {
+                text.sample(name, &[("keyspace", keyspace)], read(counter(driver.counters())));
+            }
+        };
     let help = "Requests to the services of sagas, with repetitions.";
     family("quorate_sagas_calls_total", "counter", help, |counters| &counters.calls);
-    family("quorate_sagas_driven", "gauge", "Sagas that this member drives.", |counters| &counters.driven);
+    family("quorate_sagas_driven", "gauge", "Sagas that this member drives.", |counters| {
+        &counters.driven
+    });
     let help = "This member's share of the sagas that make no progress by themselves.";
     family("quorate_sagas_needing_operator", "gauge", help, |counters| &counters.stuck);
     let help = "Replies that were deleted unread, or that their saga cannot use.";
-    family("quorate_sagas_lost_replies_total", "counter", help, |counters| &counters.lost_replies.total);
+    family("quorate_sagas_lost_replies_total", "counter", help, |counters| {
+        &counters.lost_replies.total
+    });
     let help = "Failed attempts to read replies from a topic or stream.";
-    family("quorate_sagas_failed_reads_total", "counter", help, |counters| &counters.failed_reads.total);
+    family("quorate_sagas_failed_reads_total", "counter", help, |counters| {
+        &counters.failed_reads.total
+    });
 }
 
 fn keyspaces(text: &mut MetricsText, server: &Server) {
@@ -206,18 +227,28 @@ fn keyspaces(text: &mut MetricsText, server: &Server) {
         u64::from(served.status().is_leader())
     });
     family("quorate_keyspace_term", "The Raft term.", &|served| served.term().0);
-    family("quorate_keyspace_applied_index", "The index of the last applied log entry.", &|served| {
-        served.status().applied.0
-    });
+    family(
+        "quorate_keyspace_applied_index",
+        "The index of the last applied log entry.",
+        &|served| served.status().applied.0,
+    );
     family("quorate_keyspace_keys", "Keys.", &|served| view(served).key_count());
-    family("quorate_keyspace_alarms", "Active alarms.", &|served| view(served).alarms().len() as u64);
-    family("quorate_keyspace_slow_watchers", "Watchers that have not received all events yet.", &|served| {
-        served.keyspace.slow_watchers()
+    family("quorate_keyspace_alarms", "Active alarms.", &|served| {
+        view(served).alarms().len() as u64
     });
-    family("quorate_keyspace_live_bytes", "Size of the keys and their current values in bytes.", &|served| {
-        view(served).live_len_bytes()
+    family(
+        "quorate_keyspace_slow_watchers",
+        "Watchers that have not received all events yet.",
+        &|served| served.keyspace.slow_watchers(),
+    );
+    family(
+        "quorate_keyspace_live_bytes",
+        "Size of the keys and their current values in bytes.",
+        &|served| view(served).live_len_bytes(),
+    );
+    family("quorate_keyspace_size_bytes", "Size of the tables in bytes.", &|served| {
+        view(served).len_bytes()
     });
-    family("quorate_keyspace_size_bytes", "Size of the tables in bytes.", &|served| view(served).len_bytes());
 }
 
 fn calls(text: &mut MetricsText, server: &Server) {
@@ -229,7 +260,11 @@ fn calls(text: &mut MetricsText, server: &Server) {
     let name = "grpc_server_handled_total";
     text.family(name, "counter", "Calls that have ended, by status code.");
     for (method, code, count) in server.counters.all_handled() {
-        text.sample(name, &[&[("grpc_code", &*code_name(code))], &labels(method)[..]].concat(), count);
+        text.sample(
+            name,
+            &[&[("grpc_code", &*code_name(code))], &labels(method)[..]].concat(),
+            count,
+        );
     }
     let name = "grpc_server_handling_seconds";
     text.family(
@@ -244,14 +279,22 @@ fn calls(text: &mut MetricsText, server: &Server) {
         }
     }
     let (received, sent) = server.counters.traffic_len_bytes();
-    text.counter("etcd_network_client_grpc_received_bytes_total", "Bytes received from clients.", received);
+    text.counter(
+        "etcd_network_client_grpc_received_bytes_total",
+        "Bytes received from clients.",
+        received,
+    );
     text.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to clients.", sent);
     let (streams, _) = server.counters.watching();
     text.gauge("quorate_watch_streams", "Open watch streams.", streams);
 }
 
 fn labels(method: Method) -> [(&'static str, &'static str); 3] {
-    [("grpc_method", method.name()), ("grpc_service", method.service()), ("grpc_type", method.kind())]
+    [
+        ("grpc_method", method.name()),
+        ("grpc_service", method.service()),
+        ("grpc_type", method.kind()),
+    ]
 }
 
 fn connections(text: &mut MetricsText, server: &Server) {
@@ -264,8 +307,7 @@ fn connections(text: &mut MetricsText, server: &Server) {
     );
     let help = "Client connections that were refused because too many were open.";
     text.counter("quorate_client_connections_refused_total", help, connections.refused());
-    let help =
-        "Client connections that were closed because the clients did not read and others needed the memory.";
+    let help = "Client connections that were closed because the clients did not read and others needed the memory.";
     text.counter("quorate_client_connections_stalled_total", help, connections.stalled());
     let name = "quorate_client_memory_bytes";
     text.family(
@@ -304,7 +346,11 @@ fn scrub(text: &mut MetricsText, server: &Server) {
             "How often damage was found on this disk, up to 16.",
             report.damage.len() as u64,
         ),
-        ("quorate_disk_damage_last_timestamp_seconds", "When damage was last found; 0 if never.", found_s),
+        (
+            "quorate_disk_damage_last_timestamp_seconds",
+            "When damage was last found; 0 if never.",
+            found_s,
+        ),
     ] {
         text.family(name, "gauge", help);
         text.sample(name, &[], value);
@@ -315,7 +361,11 @@ fn scrub(text: &mut MetricsText, server: &Server) {
 fn durations(text: &mut MetricsText, server: &Server) {
     let meters = server.handle.meters();
     let name = "etcd_disk_wal_fsync_duration_seconds";
-    text.family(name, "histogram", "Duration of writing and syncing a batch of the write-ahead log.");
+    text.family(
+        name,
+        "histogram",
+        "Duration of writing and syncing a batch of the write-ahead log.",
+    );
     text.histogram(name, &[], &meters.log_sync.counted());
     let name = "etcd_disk_backend_commit_duration_seconds";
     text.family(
@@ -332,7 +382,11 @@ fn durations(text: &mut MetricsText, server: &Server) {
     peers(text, &meters.traffic.by_peer());
     health(text, server);
     let slow = meters.slow_applies.load(Ordering::Relaxed);
-    text.counter("etcd_server_slow_apply_total", "Batches that took more than 100 ms to apply.", slow);
+    text.counter(
+        "etcd_server_slow_apply_total",
+        "Batches that took more than 100 ms to apply.",
+        slow,
+    );
     let slow = meters.slow_reads.load(Ordering::Relaxed);
     let help = "Linearizable reads that took more than 500 ms to confirm.";
     text.counter("etcd_server_slow_read_indexes_total", help, slow);
@@ -343,7 +397,8 @@ fn health(text: &mut MetricsText, server: &Server) {
     let health = server.handle.member_health();
     let members = server.handle.members();
     let sample = |text: &mut MetricsText, name: &str, id: NodeId, value: f64| {
-        let member = members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
+        let member =
+            members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
         text.sample(name, &[("member", &id.to_string()), ("name", member)], value);
     };
     let name = "quorate_member_state";
@@ -352,30 +407,46 @@ fn health(text: &mut MetricsText, server: &Server) {
         sample(text, name, *member, f64::from(health.state as u8));
     }
     let name = "quorate_member_phi";
-    text.family(name, "gauge", "How unusual the silence of another member is; 2 means a probability of 1 %.");
+    text.family(
+        name,
+        "gauge",
+        "How unusual the silence of another member is; 2 means a probability of 1 %.",
+    );
     for (member, health) in &health {
         sample(text, name, *member, health.phi_thousandths as f64 / 1e3);
     }
     let name = "quorate_member_clock_ahead_seconds";
-    text.family(name, "gauge", "How far a member's wall clock is ahead of the median of all members.");
+    text.family(
+        name,
+        "gauge",
+        "How far a member's wall clock is ahead of the median of all members.",
+    );
     for (member, ahead_ms) in server.handle.clocks_ahead_ms() {
         sample(text, name, member, ahead_ms as f64 / 1e3);
     }
 }
 
 fn peers(text: &mut MetricsText, traffic: &BTreeMap<NodeId, Arc<PeerTraffic>>) {
-    let mut family = |name: &str, label: &str, help: &str, value: &dyn Fn(&PeerTraffic) -> &AtomicU64| {
-        text.family(name, "counter", help);
-        for (peer, traffic) in traffic {
-            text.sample(name, &[(label, &peer.to_string())], value(traffic).load(Ordering::Relaxed));
-        }
-    };
+    let mut family =
+        |name: &str, label: &str, help: &str, value: &dyn Fn(&PeerTraffic) -> &AtomicU64| {
+            text.family(name, "counter", help);
+            for (peer, traffic) in traffic {
+                text.sample(
+                    name,
+                    &[(label, &peer.to_string())],
+                    value(traffic).load(Ordering::Relaxed),
+                );
+            }
+        };
     family("etcd_network_peer_sent_bytes_total", "To", "Bytes sent to a peer.", &|traffic| {
         &traffic.sent_len_bytes
     });
-    family("etcd_network_peer_received_bytes_total", "From", "Bytes received from a peer.", &|traffic| {
-        &traffic.received_len_bytes
-    });
+    family(
+        "etcd_network_peer_received_bytes_total",
+        "From",
+        "Bytes received from a peer.",
+        &|traffic| &traffic.received_len_bytes,
+    );
     family(
         "etcd_network_peer_sent_failures_total",
         "To",

@@ -1,4 +1,5 @@
-//! Metrics of the process from the operating system. They are left out where the system does not provide them.
+//! Metrics of the process from the operating system. They are left out where the system does not
+//! provide them.
 
 use quorate_http::MetricsText;
 use quorate_os::Process;
@@ -6,8 +7,16 @@ use quorate_os::Process;
 pub(super) fn add(text: &mut MetricsText) {
     let process = Process::current();
     if let Ok(memory) = process.memory() {
-        text.gauge("process_resident_memory_bytes", "Resident memory size in bytes.", memory.resident_bytes);
-        text.gauge("process_virtual_memory_bytes", "Virtual memory size in bytes.", memory.virtual_bytes);
+        text.gauge(
+            "process_resident_memory_bytes",
+            "Resident memory size in bytes.",
+            memory.resident_bytes,
+        );
+        text.gauge(
+            "process_virtual_memory_bytes",
+            "Virtual memory size in bytes.",
+            memory.virtual_bytes,
+        );
     }
     if let Ok(count) = process.open_file_count() {
         text.gauge("process_open_fds", "Number of open file descriptors.", count);

@@ -9,9 +9,12 @@ use quorate_node::{RedisStatus, ShardStatus};
 type Family = (&'static str, &'static str, &'static str, fn(&RedisStatus) -> u64);
 
 const FAMILIES: [Family; 13] = [
-    ("quorate_redis_queued_requests", "gauge", "Requests that are waiting for their execution.", |status| {
-        status.queued as u64
-    }),
+    (
+        "quorate_redis_queued_requests",
+        "gauge",
+        "Requests that are waiting for their execution.",
+        |status| status.queued as u64,
+    ),
     (
         "quorate_redis_held_responses",
         "gauge",
@@ -55,12 +58,18 @@ const FAMILIES: [Family; 13] = [
         "Keys that were missing for reads on this member.",
         |status| status.lookups.misses,
     ),
-    ("quorate_redis_evicted_keys_total", "counter", "Keys that this member has evicted.", |status| {
-        status.evicted
-    }),
-    ("quorate_redis_data_memory_bytes", "gauge", "About how much memory the data needs.", |status| {
-        status.memory_bytes
-    }),
+    (
+        "quorate_redis_evicted_keys_total",
+        "counter",
+        "Keys that this member has evicted.",
+        |status| status.evicted,
+    ),
+    (
+        "quorate_redis_data_memory_bytes",
+        "gauge",
+        "About how much memory the data needs.",
+        |status| status.memory_bytes,
+    ),
     (
         "quorate_redis_follower_reads_total",
         "counter",
@@ -122,7 +131,11 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle) {
         }
     }
     let name = "quorate_redis_staleness_seconds";
-    text.family(name, "gauge", "How stale the reads of this member can be; no value if that is unknown.");
+    text.family(
+        name,
+        "gauge",
+        "How stale the reads of this member can be; no value if that is unknown.",
+    );
     for keyspace in &keyspaces {
         if let Some(staleness) = keyspace.redis_staleness() {
             text.sample(name, &[("keyspace", keyspace.name())], staleness.as_secs_f64());

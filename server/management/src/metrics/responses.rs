@@ -22,7 +22,11 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle, status: &NodeStatus) 
         }
     }
     let name = "quorate_request_duration_seconds";
-    text.family(name, "histogram", "Duration of successful requests, without those that wait on purpose.");
+    text.family(
+        name,
+        "histogram",
+        "Duration of successful requests, without those that wait on purpose.",
+    );
     for keyspace in handle.keyspaces() {
         let counted = keyspace.responses().durations.counted();
         if counted.count > 0 {
@@ -47,7 +51,8 @@ pub(super) fn add(text: &mut MetricsText, handle: &Handle, status: &NodeStatus) 
         "The most elections in one shard in the last minute, without restarts.",
         |keyspace| Some(keyspace.elections as f64),
     );
-    let or_infinite = |bytes: Option<u64>| bytes.map_or("+Inf".to_owned(), |bytes| bytes.to_string());
+    let or_infinite =
+        |bytes: Option<u64>| bytes.map_or("+Inf".to_owned(), |bytes| bytes.to_string());
     text.gauge(
         "quorate_memory_max_bytes",
         "The maxmemory of this member.",

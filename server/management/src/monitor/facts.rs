@@ -12,8 +12,8 @@ use quorate_front_end::sagas::{SagaCounters, Sagas};
 use quorate_front_end::server::Server;
 use quorate_health::status::{
     BackupStatus, CertificateStatus, ClientName, ConnectionStatus, DiskStatus, Event, EventKind,
-    KeyspaceBackup, KeyspaceStatus, MemberStatus, MemoryStatus, PauseStatus, RepairWithheld, Restorable,
-    SagaStatus, SlowRequest, UserUsage,
+    KeyspaceBackup, KeyspaceStatus, MemberStatus, MemoryStatus, PauseStatus, RepairWithheld,
+    Restorable, SagaStatus, SlowRequest, UserUsage,
 };
 use quorate_health::{Counters, KeyspaceCounters, NodeStatus};
 use quorate_membership::{ClusterMetadata, Task, Withheld};
@@ -25,7 +25,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A member is suspected if it has no route for this long. The failure detector is slow on a node that is cut off.
+/// A member is suspected if it has no route for this long. The failure detector is slow on a node
+/// that is cut off.
 const UNREACHABLE: Duration = Duration::from_secs(4);
 
 /// A status has this many slow requests of each kind, and the events of this many jobs.
@@ -38,7 +39,8 @@ fn ms(duration: Duration) -> u64 {
 
 fn jobs(metadata: &ClusterMetadata) -> Vec<quorate_health::status::JobStatus> {
     let status = |(id, job)| {
-        let JobInfo { phase, summary, note, needs_operator, advanced_s, .. } = JobInfo::of(metadata, id, job);
+        let JobInfo { phase, summary, note, needs_operator, advanced_s, .. } =
+            JobInfo::of(metadata, id, job);
         let is_load = matches!(&job.task, Task::Load(load) if load.into.is_some());
         let is_partial = is_load && phase == JobPhase::Finishing;
         quorate_health::status::JobStatus {
@@ -62,9 +64,11 @@ pub(super) fn status(server: &Server) -> NodeStatus {
     let default = server.default_keyspace().keyspace.local_view();
     let certificates = certificates(server, &members);
     let mut start_obstacles = options.monitor.start_obstacles.hold().clone();
-    start_obstacles.extend(options.certificates.iter().filter_map(|(_, acceptor)| acceptor.file_error()));
+    start_obstacles
+        .extend(options.certificates.iter().filter_map(|(_, acceptor)| acceptor.file_error()));
     let failure = handle.failure().borrow().as_ref().map(ToString::to_string);
-    let of_keyspace = |keyspace: Keyspace| keyspaces::status(handle, &keyspace, default.members(), &names);
+    let of_keyspace =
+        |keyspace: Keyspace| keyspaces::status(handle, &keyspace, default.members(), &names);
     NodeStatus {
         name: handle.name().to_owned(),
         node_id: handle.node_id().to_string(),
@@ -111,7 +115,8 @@ pub(super) fn status(server: &Server) -> NodeStatus {
 
 fn certificates(server: &Server, members: &[Member]) -> Vec<CertificateStatus> {
     let own = members.iter().filter(|member| member.id == server.handle.node_id());
-    let urls = own.flat_map(|member| &member.client_urls).filter_map(|url| url.parse::<http::Uri>().ok());
+    let urls =
+        own.flat_map(|member| &member.client_urls).filter_map(|url| url.parse::<http::Uri>().ok());
     let secure = urls.filter(|url| url.scheme_str() == Some("https"));
     let hosts: Vec<String> =
         secure.filter_map(|url| Some(url.host()?.trim_matches(['[', ']']).to_owned())).collect();
@@ -119,8 +124,11 @@ fn certificates(server: &Server, members: &[Member]) -> Vec<CertificateStatus> {
     for (port, acceptor) in &server.options.certificates {
         let Some(expires_at) = acceptor.expires_at() else { continue };
         // A wrong certificate for peers shows as broken links.
-        let missing_hosts =
-            if *port == "clients" && !acceptor.is_valid_for_any(&hosts) { hosts.clone() } else { Vec::new() };
+        let missing_hosts = if *port == "clients" && !acceptor.is_valid_for_any(&hosts) {
+            hosts.clone()
+        } else {
+            Vec::new()
+        };
         certificates.push(CertificateStatus {
             port: (*port).to_owned(),
             expires_unix_s: expires_at.as_secs(),
@@ -136,7 +144,10 @@ fn settings(server: &Server) -> BTreeMap<String, String> {
     let off = || "off".to_owned();
     let all = [
         ("election-timeout", format!("{}ms", ms(timing.election_min))),
-        ("lease-read-drift-ppm", timing.lease_read_drift_ppm.map_or_else(off, |ppm| ppm.to_string())),
+        (
+            "lease-read-drift-ppm",
+            timing.lease_read_drift_ppm.map_or_else(off, |ppm| ppm.to_string()),
+        ),
         ("repair-after", handle.repair_after().map_or_else(off, |after| format!("{after:?}"))),
         ("auto-compaction-retention", format!("{:?}", handle.auto_compaction()).to_lowercase()),
         ("quota-backend-bytes", handle.quota().len_bytes.to_string()),
@@ -163,8 +174,12 @@ fn job_events(metadata: &ClusterMetadata, now_s: u64) -> Vec<Event> {
         text: format!("Job {} ({}): {}.", job.id, job.summary, job.phase.name()),
         keyspaces: job.keyspaces,
     };
-    let newest = metadata.jobs.iter().rev().take(JOBS_MAX).map(|(id, job)| JobInfo::of(metadata, *id, job));
-    newest.map(event).filter(|event| event.unix_s + quorate_health::EVENTS_KEPT_S >= now_s).collect()
+    let newest =
+        metadata.jobs.iter().rev().take(JOBS_MAX).map(|(id, job)| JobInfo::of(metadata, *id, job));
+    newest
+        .map(event)
+        .filter(|event| event.unix_s + quorate_health::EVENTS_KEPT_S >= now_s)
+        .collect()
 }
 
 fn client_name(Requester { address, user, keyspace }: Requester) -> ClientName {
@@ -195,7 +210,12 @@ fn backup(progress: BackupProgress) -> BackupStatus {
                 until_unix_s: seconds(last.until_ms),
                 gap_end_unix_s: (first != last).then_some(seconds(last.from_ms + 999)),
             });
-        KeyspaceBackup { name, shards: progress.shards, restorable, due_unix_s: seconds(progress.due_ms) }
+        KeyspaceBackup {
+            name,
+            shards: progress.shards,
+            restorable,
+            due_unix_s: seconds(progress.due_ms),
+        }
     };
     BackupStatus {
         error: progress.error,
@@ -230,7 +250,9 @@ fn of_members(
             weight: member.weight.max(1),
             is_learner: member.is_learner,
             supported_cluster_version: member.version.0,
-            is_suspected: health.get(&member.id).is_some_and(|health| health.state != MemberState::Alive)
+            is_suspected: health
+                .get(&member.id)
+                .is_some_and(|health| health.state != MemberState::Alive)
                 || link.is_some_and(|link| link.via.is_none() && link.silent_for >= UNREACHABLE),
             is_dead: list.dead.contains(&member.id),
             is_replaced,
@@ -295,7 +317,11 @@ fn memory(server: &Server) -> MemoryStatus {
 }
 
 fn sagas(sagas: &Sagas) -> Vec<SagaStatus> {
-    sagas.all().into_iter().map(|(keyspace, driver)| saga_status(keyspace, driver.counters())).collect()
+    sagas
+        .all()
+        .into_iter()
+        .map(|(keyspace, driver)| saga_status(keyspace, driver.counters()))
+        .collect()
 }
 
 fn saga_status(keyspace: String, counters: &SagaCounters) -> SagaStatus {
@@ -329,11 +355,15 @@ pub(super) fn take_counters(server: &Server, status: &NodeStatus) -> Counters {
             writes: keyspace.responses().writes.swap(0, Ordering::Relaxed),
             sampled_keys: keyspace.take_sampled_keys(),
         },
-        _ => KeyspaceCounters { requests: vec![0; reported.shards.len()], ..KeyspaceCounters::default() },
+        _ => KeyspaceCounters {
+            requests: vec![0; reported.shards.len()],
+            ..KeyspaceCounters::default()
+        },
     };
     let syncs = server.handle.meters().log_sync.counted();
     let mut handled = server.counters.all_handled();
-    let backups = handled.find(|(method, code, _)| (*method, *code) == (Method::Snapshot, Code::Ok));
+    let backups =
+        handled.find(|(method, code, _)| (*method, *code) == (Method::Snapshot, Code::Ok));
     let (segments, retransmitted) = quorate_os::tcp_segments().unwrap_or_default();
     let clients = server.handle.meters().clients.take_requests().into_iter();
     Counters {

@@ -3,8 +3,8 @@
 use super::names::Names;
 use quorate_driver::{AutoCompaction, Handle, Keyspace, RedisShard};
 use quorate_health::status::{
-    CatchUp, DeletedReplica, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus, RecentCommand,
-    ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
+    CatchUp, DeletedReplica, FollowerStatus, HistoryStatus, KeyspaceStatus, LookupStatus,
+    RecentCommand, ReplicaDamage, ReplicaStatus, ShardStatus, SplitStatus,
 };
 use quorate_kv::AlarmKind;
 use quorate_membership::{ClusterMetadata, KeyspaceState};
@@ -40,7 +40,9 @@ pub(super) fn status(
         history: (keyspace.data() == Data::Keys).then(|| history(handle, keyspace)),
         lookups: (keyspace.data() == Data::Redis).then(lookups),
         shards,
-        split: declaration.splitting.map(|shard| SplitStatus { new_shard: shard.into(), lasted_s: 0 }),
+        split: declaration
+            .splitting
+            .map(|shard| SplitStatus { new_shard: shard.into(), lasted_s: 0 }),
         ..KeyspaceStatus::new(declaration.clone())
     }
 }
@@ -52,8 +54,10 @@ pub(super) fn deleted_replicas(
     names: &Names,
 ) -> Vec<DeletedReplica> {
     let declarations = handle.declarations();
-    let deleted =
-        declarations.hidden().iter().filter(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
+    let deleted = declarations
+        .hidden()
+        .iter()
+        .filter(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
     let mut replicas = Vec::new();
     for keyspace in deleted.filter_map(|hidden| handle.hosted_keyspace(hidden.keyspace.id)) {
         for shard in status(handle, &keyspace, list, names).shards {
@@ -115,19 +119,22 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
     let is_kept = status.members.contains(me);
     // Only a replica follows the changes of the configuration.
     let members = target.as_ref().filter(|_| !is_kept).unwrap_or(&status.members);
-    let moving_to =
-        target.as_ref().filter(|target| *target != members).into_iter().flat_map(|target| target.members());
+    let moving_to = target
+        .as_ref()
+        .filter(|target| *target != members)
+        .into_iter()
+        .flat_map(|target| target.members());
     let follower = |(id, index): &(NodeId, LogIndex)| FollowerStatus {
         name: names.of(*id),
         index: index.0,
-        catching_up: status.catching_up.iter().find(|transfer| transfer.member == *id).map(|transfer| {
-            CatchUp {
+        catching_up: status.catching_up.iter().find(|transfer| transfer.member == *id).map(
+            |transfer| CatchUp {
                 is_from_snapshot: transfer.snapshot.is_some(),
                 received_bytes: transfer.received_bytes,
                 received_bytes_per_s: transfer.received_bytes_per_s,
                 is_outrun: transfer.is_outrun(),
-            }
-        }),
+            },
+        ),
     };
     let replica = || ReplicaStatus {
         role: status.role.map(|role| format!("{role:?}").to_lowercase()).unwrap_or_default(),
@@ -152,7 +159,12 @@ fn with_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Nam
     }
 }
 
-fn without_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &Names) -> ShardStatus {
+fn without_leader(
+    shard: &Keyspace,
+    me: NodeId,
+    list: &ClusterMetadata,
+    names: &Names,
+) -> ShardStatus {
     let status = shard.status().borrow().clone();
     let (voters, learners, moving_to) = match list.replicas.get(&status.group) {
         Some(placement) => {
@@ -160,12 +172,18 @@ fn without_leader(shard: &Keyspace, me: NodeId, list: &ClusterMetadata, names: &
             let is_moving = placement.replicas.is_moving();
             let new = placement.replicas.next.keys().filter(|id| !current.contains_key(id));
             let target = placement.target.iter().filter(|_| is_moving);
-            (names.all(current.keys().copied()), names.all(new.copied()), names.all(target.copied()))
+            (
+                names.all(current.keys().copied()),
+                names.all(new.copied()),
+                names.all(target.copied()),
+            )
         }
         None => (names.all(status.members.members()), Vec::new(), Vec::new()),
     };
-    let kept =
-        shard.redis_shard().replica.filter(|replica| replica.shards > 0 && status.members.contains(me));
+    let kept = shard
+        .redis_shard()
+        .replica
+        .filter(|replica| replica.shards > 0 && status.members.contains(me));
     let replica = kept.map(|replica| {
         let updates = replica.version.iter().map(|(_, count)| count).sum();
         let received_bytes = replica.copied_len_bytes;

@@ -1,7 +1,7 @@
 //! Observes this node once per second, and collects the statuses of all members for readers.
 //!
-//! **Invariant:** it decides nothing; [`quorate_health`] does. Members are asked at most once per [`KEPT_FOR`], however
-//! many readers there are, and not at all without readers.
+//! **Invariant:** it decides nothing; [`quorate_health`] does. Members are asked at most once per
+//! [`KEPT_FOR`], however many readers there are, and not at all without readers.
 
 mod facts;
 mod keyspaces;
@@ -59,10 +59,13 @@ fn observe_once(server: &Server) {
     server.handle.publish_status(Arc::new(move || encoded.get_or_init(|| json(&status)).clone()));
 }
 
-/// Writes at most one line each second for each keyspace. Errors with a known cause are logged as findings.
+/// Writes at most one line each second for each keyspace. Errors with a known cause are logged as
+/// findings.
 fn log_unexpected_errors(status: &NodeStatus, counters: &quorate_health::Counters) {
     for (keyspace, counters) in status.keyspaces.iter().zip(&counters.keyspaces) {
-        if let Some((requests, error)) = counters.refusals.get(&quorate_node::RefusalCause::Internal) {
+        if let Some((requests, error)) =
+            counters.refusals.get(&quorate_node::RefusalCause::Internal)
+        {
             tracing::error!(
                 keyspace = keyspace.name,
                 requests,
@@ -84,7 +87,8 @@ pub(crate) async fn status(server: &Arc<Server>) -> NodeStatus {
     blocking(server, current).await
 }
 
-/// The statuses of the other members, and the health that follows. They need neither a leader nor a majority.
+/// The statuses of the other members, and the health that follows. They need neither a leader nor a
+/// majority.
 pub(crate) async fn collect(server: &Arc<Server>) -> Arc<Collected> {
     collect_within(server, KEPT_FOR).await
 }

@@ -6,7 +6,9 @@ use crate::locks::LockList;
 use crate::status::SlowRequests;
 use quorate_driver::AuditRecord;
 use quorate_health::{Health, NodeStatus};
-use quorate_http::{Content, ErrorCode, OPENAPI, Operation, Parameter, Routes, Topic, Values, json_of};
+use quorate_http::{
+    Content, ErrorCode, OPENAPI, Operation, Parameter, Routes, Topic, Values, json_of,
+};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
@@ -26,7 +28,8 @@ pub(super) const ROUTES: Routes<Action> = Routes {
     table: &[
         (
             Action::GetHealth,
-            Operation::new("GET", "/v1/health", "Get what is wrong").responses(&[(200, json_of::<Health>())]),
+            Operation::new("GET", "/v1/health", "Get what is wrong")
+                .responses(&[(200, json_of::<Health>())]),
         ),
         (
             Action::GetStatus,
@@ -55,20 +58,32 @@ pub(super) const ROUTES: Routes<Action> = Routes {
         ),
         (
             Action::ListLocks,
-            Operation::new("GET", "/v1/locks", "List locks and elections; the first client holds each")
-                .responses(&[(200, json_of::<LockList>())])
-                .errors(&[ErrorCode::Internal]),
+            Operation::new(
+                "GET",
+                "/v1/locks",
+                "List locks and elections; the first client holds each",
+            )
+            .responses(&[(200, json_of::<LockList>())])
+            .errors(&[ErrorCode::Internal]),
         ),
         (
             Action::ListSlowRequests,
-            Operation::new("GET", "/v1/slow-requests", "List the newest slow requests of this node")
-                .responses(&[(200, json_of::<SlowRequests>())]),
+            Operation::new(
+                "GET",
+                "/v1/slow-requests",
+                "List the newest slow requests of this node",
+            )
+            .responses(&[(200, json_of::<SlowRequests>())]),
         ),
         (
             Action::ListAuditEvents,
-            Operation::new("GET", "/v1/audit", "List the newest events in the audit log of this node")
-                .responses(&[(200, json_of::<Vec<AuditRecord>>())])
-                .errors(&[ErrorCode::Internal]),
+            Operation::new(
+                "GET",
+                "/v1/audit",
+                "List the newest events in the audit log of this node",
+            )
+            .responses(&[(200, json_of::<Vec<AuditRecord>>())])
+            .errors(&[ErrorCode::Internal]),
         ),
         (Action::GetDescription, OPENAPI),
     ],

@@ -1,4 +1,5 @@
-//! `CLIENT`: lists connections, and closes or unblocks them. Only an administrator sees those of other users.
+//! `CLIENT`: lists connections, and closes or unblocks them. Only an administrator sees those of
+//! other users.
 
 use super::{is, syntax_error};
 use crate::connected::Connected;
@@ -30,10 +31,14 @@ pub(crate) fn setname(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply
 /// Sets the connection's name, if it is valid in a space-separated list.
 pub(crate) fn name(state: &ConnectionState, name: &Bytes) -> Result<(), Reply> {
     if !name.iter().all(u8::is_ascii_graphic) {
-        return Err(Reply::error("ERR Client names cannot contain spaces, newlines or special characters."));
+        return Err(Reply::error(
+            "ERR Client names cannot contain spaces, newlines or special characters.",
+        ));
     }
     if name.len() > NAME_LEN_MAX_BYTES {
-        return Err(Reply::error(format!("ERR Client names can have up to {NAME_LEN_MAX_BYTES} bytes")));
+        return Err(Reply::error(format!(
+            "ERR Client names can have up to {NAME_LEN_MAX_BYTES} bytes"
+        )));
     }
     state.connected().seen().name = Bytes::copy_from_slice(name);
     Ok(())
@@ -47,7 +52,9 @@ pub(crate) fn setinfo(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply
     };
     let option = String::from_utf8_lossy(option);
     if !value.iter().all(u8::is_ascii_graphic) {
-        return Reply::error(format!("ERR {option} cannot contain spaces, newlines or special characters."));
+        return Reply::error(format!(
+            "ERR {option} cannot contain spaces, newlines or special characters."
+        ));
     }
     if value.len() > NAME_LEN_MAX_BYTES {
         return Reply::error(format!("ERR {option} can have up to {NAME_LEN_MAX_BYTES} bytes"));
@@ -173,14 +180,24 @@ impl KillFilter {
             let [option, value] = pair else { return Err(syntax_error()) };
             match &option.to_ascii_lowercase()[..] {
                 b"id" => {
-                    let id = parse_integer(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
+                    let id = parse_integer(value)
+                        .and_then(|id| u64::try_from(id).ok())
+                        .filter(|id| *id > 0);
                     wanted.id =
-                        Some(id.ok_or_else(|| Reply::error("ERR client-id should be greater than 0"))?);
+                        Some(id.ok_or_else(|| {
+                            Reply::error("ERR client-id should be greater than 0")
+                        })?);
                 }
                 b"maxage" => {
                     wanted.age_s = match parse_integer(value) {
-                        None => return Err(Reply::error("ERR maxage is not an integer or out of range")),
-                        Some(..=0) => return Err(Reply::error("ERR maxage should be greater than 0")),
+                        None => {
+                            return Err(Reply::error(
+                                "ERR maxage is not an integer or out of range",
+                            ));
+                        }
+                        Some(..=0) => {
+                            return Err(Reply::error("ERR maxage should be greater than 0"));
+                        }
                         Some(age_s) => age_s.unsigned_abs(),
                     };
                 }
@@ -197,7 +214,9 @@ impl KillFilter {
     }
 
     fn is_met_by(&self, connected: &Connected) -> bool {
-        let is = |wanted: &Option<Bytes>, text: &str| wanted.as_ref().is_none_or(|wanted| wanted == text);
+        let is = |wanted: &Option<Bytes>, text: &str| {
+            wanted.as_ref().is_none_or(|wanted| wanted == text)
+        };
         self.kind.is_none_or(|kind| kind.includes(connected))
             && connected.since.elapsed().as_secs() >= self.age_s
             && self.id.is_none_or(|id| id == connected.id)
@@ -266,7 +285,10 @@ pub(crate) fn trackinginfo(state: &mut ConnectionState, arguments: &[Bytes]) -> 
         });
         flags.extend(tracking.has_noloop.then_some("noloop"));
         flags.extend(
-            tracking.redirect.filter(|id| state.port.clients.get(*id).is_none()).map(|_| "broken_redirect"),
+            tracking
+                .redirect
+                .filter(|id| state.port.clients.get(*id).is_none())
+                .map(|_| "broken_redirect"),
         );
         prefixes.extend(tracking.prefixes.iter().cloned().map(Reply::Bulk));
     }

@@ -1,11 +1,12 @@
 //! `CLUSTER` and related commands, for clients that connect to the leader directly.
 //!
-//! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with the shards of the
-//! keyspace. A shard's slots belong to its leader, and the other nodes with a copy are its replicas. So clients can
-//! find the leader through any node, and save a hop for each command.
+//! If followers redirect ([`Config::redirects`](crate::Config)), clients see a Redis Cluster with
+//! the shards of the keyspace. A shard's slots belong to its leader, and the other nodes with a
+//! copy are its replicas. So clients can find the leader through any node, and save a hop for each
+//! command.
 //!
-//! **Invariant.** As in Redis Cluster, no node is both a primary and a replica. Clients keep one role for each node,
-//! and would skip such a primary when they ask all of them.
+//! **Invariant.** As in Redis Cluster, no node is both a primary and a replica. Clients keep one
+//! role for each node, and would skip such a primary when they ask all of them.
 
 use super::server::position;
 use crate::info::{Info, Node, ShardInfo};
@@ -30,7 +31,8 @@ pub(crate) fn readwrite(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::OK
 }
 
-/// In Redis Cluster, this concerns the next command. Here, it holds for the connection, so that tools can use any node.
+/// In Redis Cluster, this concerns the next command. Here, it holds for the connection, so that
+/// tools can use any node.
 pub(crate) fn asking(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
     state.is_forwarded = true;
     Reply::OK
@@ -46,7 +48,10 @@ fn name(node: &Node) -> String {
 }
 
 pub(crate) fn myid(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
-    info.nodes.iter().find(|node| node.is_me).map_or(Reply::Null, |node| Reply::Bulk(name(node).into()))
+    info.nodes
+        .iter()
+        .find(|node| node.is_me)
+        .map_or(Reply::Null, |node| Reply::Bulk(name(node).into()))
 }
 
 /// The number of the first shard that clients see on this node.
@@ -56,12 +61,13 @@ pub(crate) fn myshardid(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply 
     Reply::Bulk(format!("{:040x}", shard.unwrap_or(0)).into())
 }
 
-/// The nodes that serve a shard, its leader first. If that is unknown, this node is first, because it can report the
-/// next leader.
+/// The nodes that serve a shard, its leader first. If that is unknown, this node is first, because
+/// it can report the next leader.
 fn serving<'a>(info: &'a Info, shard: &ShardInfo) -> Vec<&'a Node> {
     let mut nodes: Vec<&Node> = info.nodes.iter().filter(|node| node.is_connected).collect();
     let has_leader = nodes.iter().any(|node| shard.leader == Some(node.id));
-    let is_first = |node: &Node| if has_leader { shard.leader == Some(node.id) } else { node.is_me };
+    let is_first =
+        |node: &Node| if has_leader { shard.leader == Some(node.id) } else { node.is_me };
     nodes.retain(|node| is_first(node) || shard.is_on(node));
     nodes.sort_by_key(|node| (!is_first(node), node.id));
     nodes
@@ -71,7 +77,8 @@ fn first_and_last(slots: &RangeInclusive<u16>) -> [Reply; 2] {
     [slots.start(), slots.end()].map(|slot| Reply::Integer((*slot).into()))
 }
 
-/// The error of a node that must not describe the cluster. Its clients would stay with it, instead of asking others.
+/// The error of a node that must not describe the cluster. Its clients would stay with it, instead
+/// of asking others.
 fn cut_off(info: &Info) -> Option<Reply> {
     let text = "CLUSTERDOWN this node reaches no majority, so it does not know the leaders: ask another node";
     info.is_in_minority.then(|| Reply::error(text))
@@ -91,7 +98,10 @@ pub(crate) fn slots(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
         let has_nodes = !nodes.is_empty();
         has_nodes.then(|| {
             Reply::Array(
-                first_and_last(&shard.slots).into_iter().chain(nodes.into_iter().map(node)).collect(),
+                first_and_last(&shard.slots)
+                    .into_iter()
+                    .chain(nodes.into_iter().map(node))
+                    .collect(),
             )
         })
     };
@@ -117,7 +127,10 @@ pub(crate) fn shards(state: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply
         let nodes = info.nodes.iter().filter(|node| shard.is_on(node));
         Reply::Map(vec![
             (text("slots"), Reply::Array(first_and_last(&shard.slots).into())),
-            (text("nodes"), Reply::Array(nodes.map(|replica| node(replica, shard.leader)).collect())),
+            (
+                text("nodes"),
+                Reply::Array(nodes.map(|replica| node(replica, shard.leader)).collect()),
+            ),
         ])
     };
     cut_off(info).unwrap_or_else(|| Reply::Array(info.shards.iter().map(shard).collect()))
@@ -128,7 +141,8 @@ fn line(info: &Info, node: &Node) -> String {
     let leader = info.nodes.iter().find(|node| node.is_leader).map_or("-".to_owned(), name);
     let (role, above) = if node.is_leader { ("master", "-".to_owned()) } else { ("slave", leader) };
     let own = info.shards.iter().filter(|shard| shard.leader == Some(node.id));
-    let slots: String = own.map(|shard| format!(" {}-{}", shard.slots.start(), shard.slots.end())).collect();
+    let slots: String =
+        own.map(|shard| format!(" {}-{}", shard.slots.start(), shard.slots.end())).collect();
     let me = if node.is_me { "myself," } else { "" };
     let link = if node.is_connected { "connected" } else { "disconnected" };
     let name = name(node);
@@ -191,7 +205,10 @@ mod tests {
         let info = Info { nodes: (1..=6).map(node).collect(), ..Info::default() };
         let check = |leader, replicas: &[u64], expect: &[u64]| {
             let shard = ShardInfo { slots: 0..=9, leader, replicas: replicas.to_vec() };
-            assert_eq!(serving(&info, &shard).iter().map(|node| node.id).collect::<Vec<_>>(), expect);
+            assert_eq!(
+                serving(&info, &shard).iter().map(|node| node.id).collect::<Vec<_>>(),
+                expect
+            );
         };
         check(Some(4), &[2, 3, 4], &[4, 2, 3]);
         check(Some(4), &[], &[4, 1, 2, 3]);

@@ -53,13 +53,19 @@ impl Row {
     }
 
     fn data(spec: &'static quorate_redis_data::Spec) -> Row {
-        Row { name: spec.name, arity: spec.arity, flags: spec.flag_names().collect(), keys: spec.key_range() }
+        Row {
+            name: spec.name,
+            arity: spec.arity,
+            flags: spec.flag_names().collect(),
+            keys: spec.key_range(),
+        }
     }
 
     /// The categories that follow from its flags, and those in the manual.
     fn categories(&self) -> impl Iterator<Item = &'static str> {
         let has = |flag| self.flags.contains(&flag);
-        let own: Vec<_> = manual::entry(self.name).map(Entry::categories).into_iter().flatten().collect();
+        let own: Vec<_> =
+            manual::entry(self.name).map(Entry::categories).into_iter().flatten().collect();
         CATEGORIES.into_iter().filter(move |category| {
             own.contains(category)
                 || match *category {
@@ -73,7 +79,8 @@ impl Row {
     }
 }
 
-/// Both tables. The caller passes the server commands, because their table refers to functions in this module.
+/// Both tables. The caller passes the server commands, because their table refers to functions in
+/// this module.
 struct CommandTables(&'static [ServerCommand]);
 
 impl CommandTables {
@@ -89,8 +96,9 @@ impl CommandTables {
 
     /// The subcommands of a command.
     fn below(&self, name: &'static str) -> impl Iterator<Item = Row> {
-        let is_below =
-            move |row: &Row| row.name.split_once('|').is_some_and(|(container, _)| container == name);
+        let is_below = move |row: &Row| {
+            row.name.split_once('|').is_some_and(|(container, _)| container == name)
+        };
         self.all().filter(is_below)
     }
 
@@ -140,13 +148,18 @@ impl CommandTables {
                 Reply::Map(self.all().filter(is_whole).map(|row| self.docs(&row)).collect())
             }
             b"docs" => Reply::Map(
-                names.iter().filter_map(|name| self.find(name)).map(|row| self.docs(&row)).collect(),
+                names
+                    .iter()
+                    .filter_map(|name| self.find(name))
+                    .map(|row| self.docs(&row))
+                    .collect(),
             ),
             _ if names.is_empty() => {
                 Reply::Array(self.all().filter(is_whole).map(|row| self.info(&row)).collect())
             }
             _ => {
-                let info = |name: &Bytes| self.find(name).map_or(Reply::Null, |row| self.info(&row));
+                let info =
+                    |name: &Bytes| self.find(name).map_or(Reply::Null, |row| self.info(&row));
                 Reply::Array(names.iter().map(info).collect())
             }
         }
@@ -192,10 +205,13 @@ impl CommandTables {
     /// The help text of a container command.
     fn help(&self, container: &str) -> Reply {
         let container = container.to_ascii_lowercase();
-        let mut lines =
-            vec![format!("{} <subcommand> [argument ...]. Subcommands are:", container.to_uppercase())];
+        let mut lines = vec![format!(
+            "{} <subcommand> [argument ...]. Subcommands are:",
+            container.to_uppercase()
+        )];
         for row in self.all() {
-            let Some((_, name)) = row.name.split_once('|').filter(|(above, _)| *above == container) else {
+            let Some((_, name)) = row.name.split_once('|').filter(|(above, _)| *above == container)
+            else {
                 continue;
             };
             lines.push(name.to_uppercase());
@@ -227,14 +243,14 @@ const DATA_SUBCOMMANDS: [(&str, &str, &str); 8] = [
 
 /// All commands and subcommands, with their categories.
 pub(crate) fn categorized(own: &'static [ServerCommand]) -> Vec<(String, Vec<&'static str>)> {
-    let mut all: Vec<_> =
-        CommandTables(own).all().map(|row| (row.name.to_owned(), row.categories().collect())).collect();
+    let mut all: Vec<_> = CommandTables(own)
+        .all()
+        .map(|row| (row.name.to_owned(), row.categories().collect()))
+        .collect();
     for (container, names, categories) in DATA_SUBCOMMANDS {
-        all.extend(
-            names
-                .split(' ')
-                .map(|name| (format!("{container}|{name}"), categories.split(' ').chain(["slow"]).collect())),
-        );
+        all.extend(names.split(' ').map(|name| {
+            (format!("{container}|{name}"), categories.split(' ').chain(["slow"]).collect())
+        }));
     }
     all
 }

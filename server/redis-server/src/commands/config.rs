@@ -1,7 +1,8 @@
 //! `CONFIG`: settings with Redis' names and their actual values.
 //!
-//! Clients and tools check whether a server evicts keys, saves to disk or closes idle connections. A change that is not
-//! supported is rejected with the reason, unless the setting already has the requested value.
+//! Clients and tools check whether a server evicts keys, saves to disk or closes idle connections.
+//! A change that is not supported is rejected with the reason, unless the setting already has the
+//! requested value.
 
 use super::syntax_error;
 use crate::info::{Info, Synced};
@@ -42,7 +43,8 @@ struct Setting {
     change: Change,
 }
 
-const DECLARED: &str = "a keyspace declares its policy: see `eviction` in the configuration of the cluster";
+const DECLARED: &str =
+    "a keyspace declares its policy: see `eviction` in the configuration of the cluster";
 const LOG_IS_TRUTH: &str = "acknowledged writes are in the cluster's log; there are no other files";
 
 const fn setting(
@@ -126,7 +128,8 @@ pub(crate) fn get(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> 
         arguments[2..].iter().map(|pattern| (pattern, pattern.to_ascii_lowercase())).collect();
     let mut matcher = GlobMatcher::default();
     for setting in &SETTINGS {
-        let found = patterns.iter().find(|(_, pattern)| matcher.matches(pattern, setting.name.as_bytes()));
+        let found =
+            patterns.iter().find(|(_, pattern)| matcher.matches(pattern, setting.name.as_bytes()));
         let Some(&(pattern, _)) = found else { continue };
         // A complete name is returned as the client wrote it.
         let is_whole = pattern.eq_ignore_ascii_case(setting.name.as_bytes());
@@ -151,7 +154,11 @@ pub(crate) struct Changes {
 impl Changes {
     /// # Errors
     /// The error reply.
-    pub(crate) fn parse(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Result<Changes, Reply> {
+    pub(crate) fn parse(
+        state: &ConnectionState,
+        info: &Info,
+        arguments: &[Bytes],
+    ) -> Result<Changes, Reply> {
         let mut numbers = Vec::new();
         let mut notifications = None;
         let mut seen = Vec::new();
@@ -160,7 +167,11 @@ impl Changes {
             let Some(setting) =
                 SETTINGS.iter().find(|setting| name.eq_ignore_ascii_case(setting.name.as_bytes()))
             else {
-                let text = [&b"ERR Unknown option or number of arguments for CONFIG SET - '"[..], name, b"'"];
+                let text = [
+                    &b"ERR Unknown option or number of arguments for CONFIG SET - '"[..],
+                    name,
+                    b"'",
+                ];
                 return Err(Reply::error(text.concat()));
             };
             if seen.contains(&setting.name) {
@@ -174,8 +185,9 @@ impl Changes {
                 })?;
                 notifications = Some(parsed);
             } else if matches!(setting.change, Change::Layout) {
-                parse_integer(value)
-                    .ok_or_else(|| refused(setting, "argument couldn't be parsed into an integer"))?;
+                parse_integer(value).ok_or_else(|| {
+                    refused(setting, "argument couldn't be parsed into an integer")
+                })?;
             } else if !value.eq_ignore_ascii_case((setting.value)(state, info).as_bytes()) {
                 numbers.push(number(&state.port, setting, value)?);
             }
@@ -208,7 +220,8 @@ fn number(port: &Port, setting: &Setting, value: &Bytes) -> Result<(Apply, u64),
         },
         Change::Clients(apply) => match parse_integer(value).map(u32::try_from) {
             Some(Ok(number)) if number as usize > port.config.open_files_max => {
-                let text = "The operating system is not able to handle the specified number of clients";
+                let text =
+                    "The operating system is not able to handle the specified number of clients";
                 Err(refused(setting, &format!("{text}, try with {}", port.config.open_files_max)))
             }
             Some(Ok(number @ 1..)) => Ok((apply, number.into())),
@@ -224,7 +237,10 @@ fn number(port: &Port, setting: &Setting, value: &Bytes) -> Result<(Apply, u64),
 }
 
 fn refused(setting: &Setting, why: &str) -> Reply {
-    Reply::error(format!("ERR CONFIG SET failed (possibly related to argument '{}') - {why}", setting.name))
+    Reply::error(format!(
+        "ERR CONFIG SET failed (possibly related to argument '{}') - {why}",
+        setting.name
+    ))
 }
 
 pub(crate) fn rewrite(_: &mut ConnectionState, _: &[Bytes]) -> Reply {

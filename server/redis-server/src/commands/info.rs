@@ -1,7 +1,8 @@
 //! `INFO`: sections with Redis' field names.
 //!
-//! Exporters and `redis-cli --stat` read them. All values are real; fields that do not apply are left out. A tenant
-//! gets the figures of its own keyspace and of its open connections, and none about the load of the node.
+//! Exporters and `redis-cli --stat` read them. All values are real; fields that do not apply are
+//! left out. A tenant gets the figures of its own keyspace and of its open connections, and none
+//! about the load of the node.
 
 use super::server::{COMPATIBILITY_VERSION, last_save};
 use crate::clients::Counts;
@@ -61,15 +62,18 @@ const SECTIONS: [(&str, Section); 12] = [
 pub(crate) fn info(state: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
     let wanted = &arguments[1..];
     let is = |name: &Bytes, text: &str| name.eq_ignore_ascii_case(text.as_bytes());
-    let is_any = |names: &[&str]| wanted.iter().any(|name| names.iter().any(|known| is(name, known)));
+    let is_any =
+        |names: &[&str]| wanted.iter().any(|name| names.iter().any(|known| is(name, known)));
     let has_default = wanted.is_empty() || is_any(&["default"]);
     let has_all = is_any(&["all", "everything"]);
     let mut text = String::new();
     for (name, write_section) in SECTIONS {
-        if state.is_tenant && ["CPU", "Commandstats", "Errorstats", "Latencystats"].contains(&name) {
+        if state.is_tenant && ["CPU", "Commandstats", "Errorstats", "Latencystats"].contains(&name)
+        {
             continue;
         }
-        let is_included = has_all || (has_default && !["Commandstats", "Latencystats"].contains(&name));
+        let is_included =
+            has_all || (has_default && !["Commandstats", "Latencystats"].contains(&name));
         if is_included || wanted.iter().any(|wanted| is(wanted, name)) {
             if !text.is_empty() {
                 text += "\r\n";
@@ -122,15 +126,18 @@ fn clients(state: &ConnectionState, _: &Info, lines: &mut Lines) {
     lines.put("watching_clients", counts.watching);
 }
 
-/// The memory of the data, as `MEMORY USAGE` and eviction count it, and that of the process. The limit of the process
-/// is Redis' `maxmemory`.
+/// The memory of the data, as `MEMORY USAGE` and eviction count it, and that of the process. The
+/// limit of the process is Redis' `maxmemory`.
 fn memory(state: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put_size("used_memory", info.data_memory_bytes);
     if !state.is_tenant
         && let Ok(memory) = Process::current().memory()
     {
         lines.put_size("used_memory_rss", memory.resident_bytes);
-        lines.put_size("used_memory_peak", memory.resident_peak_bytes.unwrap_or(memory.resident_bytes));
+        lines.put_size(
+            "used_memory_peak",
+            memory.resident_peak_bytes.unwrap_or(memory.resident_bytes),
+        );
         let overhead_bytes = memory.resident_bytes.saturating_sub(info.data_memory_bytes);
         lines.put("used_memory_overhead", overhead_bytes);
         lines.put("mem_fragmentation_bytes", overhead_bytes);
@@ -178,7 +185,8 @@ fn stats(state: &ConnectionState, info: &Info, lines: &mut Lines) {
 
 fn replication(_: &ConnectionState, info: &Info, lines: &mut Lines) {
     lines.put("quorate_nodes", info.nodes.len());
-    lines.put("quorate_reachable_nodes", info.nodes.iter().filter(|node| node.is_connected).count());
+    lines
+        .put("quorate_reachable_nodes", info.nodes.iter().filter(|node| node.is_connected).count());
     lines.put("quorate_shards", info.shards.len());
     if info.is_leader {
         let followers: Vec<&Node> = info.others().filter(|node| node.position.is_some()).collect();

@@ -1,4 +1,5 @@
-//! The documentation of commands for `COMMAND`, from `manual.txt`. The beginning of that file explains its format.
+//! The documentation of commands for `COMMAND`, from `manual.txt`. The beginning of that file
+//! explains its format.
 
 use quorate_resp::Reply;
 use std::collections::BTreeMap;
@@ -18,7 +19,8 @@ pub(crate) struct Entry {
     pub(crate) arguments: &'static str,
 }
 
-static ENTRIES: LazyLock<BTreeMap<&'static str, Entry>> = LazyLock::new(|| read(include_str!("manual.txt")));
+static ENTRIES: LazyLock<BTreeMap<&'static str, Entry>> =
+    LazyLock::new(|| read(include_str!("manual.txt")));
 
 /// The entry of a command.
 pub(crate) fn entry(name: &str) -> Option<&'static Entry> {
@@ -35,7 +37,8 @@ fn read(text: &'static str) -> BTreeMap<&'static str, Entry> {
             let name = field();
             let group = field();
             let since = field();
-            current = Some(entries.entry(name).or_insert(Entry { group, since, ..Entry::default() }));
+            current =
+                Some(entries.entry(name).or_insert(Entry { group, since, ..Entry::default() }));
             continue;
         };
         let entry = current.as_mut().expect("details stand below a name");
@@ -95,9 +98,11 @@ impl Entry {
     }
 }
 
-/// `FLAG … behind WORD from 1`: the first half of what follows the word, which comes after that many arguments.
+/// `FLAG … behind WORD from 1`: the first half of what follows the word, which comes after that
+/// many arguments.
 fn keyword_specification(flags: &'static str, place: &'static str) -> Reply {
-    let (keyword, start) = place.split_once(" from ").expect("a line about keys says where the word is");
+    let (keyword, start) =
+        place.split_once(" from ").expect("a line about keys says where the word is");
     let start = Reply::Integer(start.parse().expect("a place is a number"));
     let begin = map([("keyword", Reply::text(keyword)), ("startfrom", start)]);
     let found = [("lastkey", -1), ("keystep", 1), ("limit", 2)];
@@ -109,8 +114,8 @@ fn keyword_specification(flags: &'static str, place: &'static str) -> Reply {
     ])
 }
 
-/// `FLAG … at 1 to -1 step 1`; `at 2 counted`, where that argument is the number of keys (or `pairs`) that follow; `at
-/// STORE from 6` for the key behind a word; or `at unknown`.
+/// `FLAG … at 1 to -1 step 1`; `at 2 counted`, where that argument is the number of keys (or
+/// `pairs`) that follow; `at STORE from 6` for the key behind a word; or `at unknown`.
 fn key_specification(text: &'static str) -> Reply {
     if let Some((flags, place)) = text.split_once(" behind ") {
         return keyword_specification(flags, place);
@@ -118,8 +123,9 @@ fn key_specification(text: &'static str) -> Reply {
     let (flags, place) = text.split_once(" at ").expect("a line about keys says where they are");
     let tokens: Vec<_> = place.split(' ').collect();
     let number = |text: &str| Reply::Integer(text.parse().expect("a place is a number"));
-    let range =
-        |last, step| ("range", map([("lastkey", last), ("keystep", step), ("limit", Reply::Integer(0))]));
+    let range = |last, step| {
+        ("range", map([("lastkey", last), ("keystep", step), ("limit", Reply::Integer(0))]))
+    };
     let index = |at| ("index", map([("index", number(at))]));
     let ((begin, begins), (kind, found)) = match tokens[..] {
         [first, "to", last, "step", step] => (index(first), range(number(last), number(step))),
@@ -181,8 +187,9 @@ fn argument(rest: &mut &'static str) -> Reply {
         let value = &marks[1..];
         // The word after `=` can itself be one of these marker characters.
         let least = usize::from(mark == '=');
-        let end =
-            value[least..].find(['#', '=', '@', '~', '?', '*', '+']).map_or(value.len(), |end| end + least);
+        let end = value[least..]
+            .find(['#', '=', '@', '~', '?', '*', '+'])
+            .map_or(value.len(), |end| end + least);
         let (value, after) = value.split_at(end);
         marks = after;
         match mark {

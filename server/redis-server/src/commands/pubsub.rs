@@ -1,4 +1,5 @@
-//! `PUBSUB`: the topics with subscribers on all nodes. A user sees only those that it may subscribe to.
+//! `PUBSUB`: the topics with subscribers on all nodes. A user sees only those that it may subscribe
+//! to.
 
 use crate::visible_topics::VisibleTopics;
 use bytes::Bytes;

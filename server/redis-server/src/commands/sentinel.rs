@@ -1,6 +1,7 @@
 //! `SENTINEL`, for clients that find the leader through Redis Sentinel.
 //!
-//! Every node acts as a sentinel. The leader is the only master, and all other nodes are its replicas.
+//! Every node acts as a sentinel. The leader is the only master, and all other nodes are its
+//! replicas.
 
 use super::server::position;
 use crate::info::{Info, Node};
@@ -11,7 +12,8 @@ use quorate_resp::Reply;
 /// The name of the only master, which is the usual one.
 pub const MASTER_NAME: &str = "mymaster";
 
-/// The master for clients of Redis Sentinel: the first node that leads a shard, among those that this one reaches.
+/// The master for clients of Redis Sentinel: the first node that leads a shard, among those that
+/// this one reaches.
 #[must_use]
 pub fn sentinel_master(nodes: &[Node]) -> Option<&Node> {
     nodes.iter().find(|node| node.is_leader && (node.is_me || node.is_connected))
@@ -22,13 +24,15 @@ fn named<'a>(info: &'a Info, arguments: &[Bytes]) -> Result<&'a Node, Reply> {
     if arguments[2] != MASTER_NAME {
         return Err(Reply::error(format!("ERR No such master with that name: use {MASTER_NAME}")));
     }
-    sentinel_master(&info.nodes).ok_or_else(|| Reply::error("NOGOODSLAVE no leader is known: try again"))
+    sentinel_master(&info.nodes)
+        .ok_or_else(|| Reply::error("NOGOODSLAVE no leader is known: try again"))
 }
 
 /// A node's fields, with the names that clients read.
 fn fields(node: &Node, kind: &str, more: Vec<(&'static str, String)>) -> Reply {
     let address = &node.address;
-    let flags = if node.is_me || node.is_connected { kind.to_owned() } else { format!("{kind},s_down") };
+    let flags =
+        if node.is_me || node.is_connected { kind.to_owned() } else { format!("{kind},s_down") };
     let name = if kind == "master" { MASTER_NAME.to_owned() } else { address.to_string() };
     let all = vec![
         ("name", name),
@@ -47,13 +51,21 @@ fn fields(node: &Node, kind: &str, more: Vec<(&'static str, String)>) -> Reply {
 
 fn master_fields(info: &Info, leader: &Node) -> Reply {
     let others = info.nodes.len() - 1;
-    let numbers =
-        [("num-slaves", others), ("num-other-sentinels", others), ("quorum", info.nodes.len() / 2 + 1)];
+    let numbers = [
+        ("num-slaves", others),
+        ("num-other-sentinels", others),
+        ("quorum", info.nodes.len() / 2 + 1),
+    ];
     fields(leader, "master", numbers.map(|(name, number)| (name, number.to_string())).into())
 }
 
 pub(crate) fn masters(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
-    Reply::Array(sentinel_master(&info.nodes).into_iter().map(|leader| master_fields(info, leader)).collect())
+    Reply::Array(
+        sentinel_master(&info.nodes)
+            .into_iter()
+            .map(|leader| master_fields(info, leader))
+            .collect(),
+    )
 }
 
 pub(crate) fn master(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
@@ -64,7 +76,11 @@ pub(crate) fn master(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> R
 pub(crate) fn address(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
     let Ok(leader) = named(info, arguments) else { return Reply::NullArray };
     let address = &leader.address;
-    Reply::Array([address.host.clone(), address.port.to_string()].map(|text| Reply::Bulk(text.into())).into())
+    Reply::Array(
+        [address.host.clone(), address.port.to_string()]
+            .map(|text| Reply::Bulk(text.into()))
+            .into(),
+    )
 }
 
 pub(crate) fn replicas(_: &ConnectionState, info: &Info, arguments: &[Bytes]) -> Reply {
@@ -96,8 +112,10 @@ pub(crate) fn ckquorum(_: &ConnectionState, info: &Info, arguments: &[Bytes]) ->
         Ok(_) => {
             let usable = info.nodes.iter().filter(|node| node.is_me || node.is_connected).count();
             Reply::Status(
-                format!("OK {usable} usable Sentinels. Quorum and failover authorization can be reached")
-                    .into(),
+                format!(
+                    "OK {usable} usable Sentinels. Quorum and failover authorization can be reached"
+                )
+                .into(),
             )
         }
         Err(refusal) => refusal,

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use quorate_resp::Reply;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// The Redis release whose behavior the front end provides. Clients enable features depending on it.
+/// The Redis release whose behavior the front end provides. Clients enable features depending on
+/// it.
 pub(crate) const COMPATIBILITY_VERSION: &str = "7.4.0";
 
 /// Seconds since 1970, and the microseconds.
@@ -16,7 +17,8 @@ pub(crate) fn time(_: &mut ConnectionState, _: &[Bytes]) -> Reply {
     Reply::Array(vec![text(since.as_secs()), text(since.subsec_micros().into())])
 }
 
-/// When all acknowledged writes were last known to be on disk: now, or the start of the node. In seconds since 1970.
+/// When all acknowledged writes were last known to be on disk: now, or the start of the node. In
+/// seconds since 1970.
 pub(crate) fn last_save(state: &ConnectionState, info: &Info) -> i64 {
     let at = if info.synced == Synced::First { SystemTime::now() } else { state.port.since_date };
     i64::try_from(at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()).unwrap_or(i64::MAX)
@@ -37,7 +39,11 @@ pub(crate) fn role(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
     if info.is_leader {
         let follower = |node: &Node| {
             let Address { host, port } = node.address.clone();
-            Some(Reply::Array(vec![text(host), text(port.to_string()), text(node.position?.to_string())]))
+            Some(Reply::Array(vec![
+                text(host),
+                text(port.to_string()),
+                text(node.position?.to_string()),
+            ]))
         };
         let followers = info.others().filter_map(follower).collect();
         return Reply::Array(vec![Reply::text("master"), own, Reply::Array(followers)]);
@@ -46,7 +52,13 @@ pub(crate) fn role(_: &ConnectionState, info: &Info, _: &[Bytes]) -> Reply {
         Some(Node { address: Address { host, port }, .. }) => ("connected", host.clone(), *port),
         None => ("connect", String::new(), 0),
     };
-    Reply::Array(vec![Reply::text("slave"), text(host), Reply::Integer(port.into()), Reply::text(link), own])
+    Reply::Array(vec![
+        Reply::text("slave"),
+        text(host),
+        Reply::Integer(port.into()),
+        Reply::text(link),
+        own,
+    ])
 }
 
 /// An empty list, for data that is not recorded: latency events, modules.
@@ -71,8 +83,9 @@ pub(crate) fn latencies(state: &mut ConnectionState, arguments: &[Bytes]) -> Rep
 pub(crate) fn replconf(state: &mut ConnectionState, arguments: &[Bytes]) -> Reply {
     let (pairs, []) = arguments[1..].as_chunks::<2>() else { return super::syntax_error() };
     state.is_replica |= pairs.iter().any(|[name, _]| super::is(name, "listening-port"));
-    state.dumps_only_functions |=
-        pairs.iter().any(|[name, value]| super::is(name, "rdb-filter-only") && super::is(value, "functions"));
+    state.dumps_only_functions |= pairs
+        .iter()
+        .any(|[name, value]| super::is(name, "rdb-filter-only") && super::is(value, "functions"));
     state.reads_marked_dumps |=
         pairs.iter().any(|[name, value]| super::is(name, "capa") && super::is(value, "eof"));
     Reply::OK
@@ -101,7 +114,9 @@ pub(crate) fn slowlog_get(state: &mut ConnectionState, arguments: &[Bytes]) -> R
 }
 
 pub(crate) fn slowlog_len(state: &mut ConnectionState, _: &[Bytes]) -> Reply {
-    Reply::Integer(state.port.config.slow_log.newest(visible_user(state).as_ref(), usize::MAX).len() as i64)
+    Reply::Integer(
+        state.port.config.slow_log.newest(visible_user(state).as_ref(), usize::MAX).len() as i64,
+    )
 }
 
 pub(crate) fn slowlog_reset(state: &mut ConnectionState, _: &[Bytes]) -> Reply {

@@ -1,7 +1,7 @@
 //! Redis commands that Quorate does not support, with the reasons.
 //!
-//! The reply starts like the one for any unknown command: some clients check for this text, and then do without the
-//! command.
+//! The reply starts like the one for any unknown command: some clients check for this text, and
+//! then do without the command.
 
 use bytes::Bytes;
 use quorate_resp::Reply;

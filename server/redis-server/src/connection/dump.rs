@@ -1,7 +1,8 @@
 //! `SYNC`: sends a dump file, for `redis-cli --rdb`.
 //!
-//! A replica of Redis uses the same command, and then expects every later change. There is no such stream, and the
-//! replica would load the file again and again. So it is refused; it can be recognized by the port that it names.
+//! A replica of Redis uses the same command, and then expects every later change. There is no such
+//! stream, and the replica would load the file again and again. So it is refused; it can be
+//! recognized by the port that it names.
 
 use super::Connection;
 use crate::store::{DumpFile, Store};
@@ -15,8 +16,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A client that needs the length first gets at most this much, because the file waits in memory.
 const MEASURED_LEN_MAX_BYTES: usize = 64 << 20;
-const TOO_LARGE: &str =
-    "ERR the dump file is too large for this client: use redis-cli 6 or newer, or `quorate snapshot save`";
+const TOO_LARGE: &str = "ERR the dump file is too large for this client: use redis-cli 6 or newer, or `quorate snapshot save`";
 /// How long the client may take to read a chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const NO_REPLICAS: &str = "ERR only dump files are sent, not later changes, so a Redis cannot be a replica of this cluster: use `redis-cli --rdb` or `quorate snapshot save`";
@@ -45,10 +45,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 "TRYAGAIN this user is already reading another dump file: try again later",
             ));
         }
-        let mut dump = match self.store.dump(self.state.database, self.state.port.config.redirects).await {
-            Ok(dump) => dump,
-            Err(refusal) => return Some(refusal),
-        };
+        let mut dump =
+            match self.store.dump(self.state.database, self.state.port.config.redirects).await {
+                Ok(dump) => dump,
+                Err(refusal) => return Some(refusal),
+            };
         // Most errors come before the first chunk, and can still be a reply.
         let mut content = Vec::new();
         while let Some(chunk) = dump.chunks.recv().await {
@@ -80,7 +81,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         None
     }
 
-    /// Sends a file between two equal marks of 40 random characters. An incomplete one lacks the second mark.
+    /// Sends a file between two equal marks of 40 random characters. An incomplete one lacks the
+    /// second mark.
     async fn send_marked(&mut self, first: Vec<u8>, mut dump: DumpFile) -> io::Result<()> {
         let random = RandomState::new();
         let mark = format!("{:020}{:020}", random.hash_one(0), random.hash_one(1));
@@ -101,11 +103,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 }
 
 async fn outcome(dump: DumpFile) -> Result<(), Reply> {
-    dump.writing.await.unwrap_or_else(|_| Err(Reply::error("ERR the snapshot failed on this member")))
+    dump.writing
+        .await
+        .unwrap_or_else(|_| Err(Reply::error("ERR the snapshot failed on this member")))
 }
 
 fn functions_file<'a>(mut codes: impl Iterator<Item = &'a Bytes>) -> io::Result<Vec<u8>> {
-    let mut writer = rdb::Writer::new(Vec::new(), rdb::Flavor::Redis, "quorate", env!("CARGO_PKG_VERSION"))?;
+    let mut writer =
+        rdb::Writer::new(Vec::new(), rdb::Flavor::Redis, "quorate", env!("CARGO_PKG_VERSION"))?;
     codes.try_for_each(|code| writer.function(code))?;
     Ok(writer.finish()?.0)
 }

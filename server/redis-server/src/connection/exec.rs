@@ -27,14 +27,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Queues a command for `EXEC`.
     pub(super) fn queue(&mut self, queued: Queued) {
-        let transaction = self.transaction.as_mut().expect("commands are queued inside a transaction");
+        let transaction =
+            self.transaction.as_mut().expect("commands are queued inside a transaction");
         if let Queued::ServerCommand(command, arguments) = &queued
             && command.name == "select"
             && let Ok(database) = connection::database(&self.state, arguments)
         {
             transaction.database = database;
         }
-        let is_taken = transaction.push(queued, self.state.port.config.limits.request_len_max_bytes);
+        let is_taken =
+            transaction.push(queued, self.state.port.config.limits.request_len_max_bytes);
         self.wire.keep_beside(transaction.memory_bytes());
         self.note_queued();
         self.reply_in_order(if is_taken {
@@ -75,8 +77,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Reply::OK
     }
 
-    /// Executes the queued commands. Returns `None` if it has written the replies itself, because `HELLO` can change
-    /// their format in between. With `is_strict`, nothing is done if a command fails.
+    /// Executes the queued commands. Returns `None` if it has written the replies itself, because
+    /// `HELLO` can change their format in between. With `is_strict`, nothing is done if a command
+    /// fails.
     pub(super) async fn exec(&mut self, is_strict: bool) -> Option<Reply> {
         let Some(transaction) = self.transaction.take() else {
             return Some(Reply::error("ERR EXEC without MULTI"));
@@ -84,12 +87,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.note_queued();
         let watched = self.take_watched();
         if transaction.is_aborted {
-            return Some(Reply::error("EXECABORT Transaction discarded because of previous errors."));
+            return Some(Reply::error(
+                "EXECABORT Transaction discarded because of previous errors.",
+            ));
         }
         let (commands, server_commands) = transaction.into_commands();
         if is_strict && commands.len() < server_commands.len() {
             // They run after the transaction, so their errors could not abort it.
-            return Some(Reply::error("ERR EXEC.STRICT takes only commands with keys, and no scripts"));
+            return Some(Reply::error(
+                "ERR EXEC.STRICT takes only commands with keys, and no scripts",
+            ));
         }
         self.execute_transaction(watched, commands, &server_commands, is_strict).await
     }
@@ -107,7 +114,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         // The memory may have become full since they were queued.
         let growing = commands.iter().filter(|command| command.spec().may_take_memory());
-        if let Some(database) = growing.map(|command| command.database()).find(|number| self.is_full(*number))
+        if let Some(database) =
+            growing.map(|command| command.database()).find(|number| self.is_full(*number))
         {
             self.store.on_out_of_memory(database);
             return Some(ResourceLimit::Memory.transaction_refusal());
@@ -147,7 +155,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         None
     }
 
-    /// Writes the replies of the data commands, and executes the connection's own commands, in the order of the queue.
+    /// Writes the replies of the data commands, and executes the connection's own commands, in the
+    /// order of the queue.
     async fn respond_to_all(&mut self, queued: &[Place], replies: Vec<Reply>) -> io::Result<()> {
         let is_wanted = self.state.wanted == ReplyMode::All;
         if is_wanted {

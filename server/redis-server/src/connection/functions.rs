@@ -1,8 +1,9 @@
 //! Changes of function libraries that clients of Redis Cluster send to every primary.
 //!
-//! **Problem.** In Redis Cluster, each primary has its own libraries. Here, they belong to the keyspace, so all
-//! primaries but the first find the change done. **Idea.** For these clients, a change succeeds if the libraries are
-//! already as it would leave them. Another library with the same name is still an error.
+//! **Problem.** In Redis Cluster, each primary has its own libraries. Here, they belong to the
+//! keyspace, so all primaries but the first find the change done. **Idea.** For these clients, a
+//! change succeeds if the libraries are already as it would leave them. Another library with the
+//! same name is still an error.
 
 use super::Connection;
 use crate::commands::is;
@@ -19,12 +20,21 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.state.is_cluster_client() && command.spec().name == "function"
     }
 
-    /// The reply to a `FUNCTION` command that has failed with `error`, if it only repeats an earlier one.
-    pub(super) async fn repeated_change(&mut self, command: &Command, error: &[u8]) -> Option<Reply> {
-        // Other codes say that the command was refused. With this one, the stored libraries show what has happened.
+    /// The reply to a `FUNCTION` command that has failed with `error`, if it only repeats an
+    /// earlier one.
+    pub(super) async fn repeated_change(
+        &mut self,
+        command: &Command,
+        error: &[u8],
+    ) -> Option<Reply> {
+        // Other codes say that the command was refused. With this one, the stored libraries show
+        // what has happened.
         let was_executed = error.starts_with(b"ERR ");
         match &command.arguments()[1..] {
-            [name, _] if is(name, "delete") && error == quorate_redis_data::errors::NO_LIBRARY.as_bytes() => {
+            [name, _]
+                if is(name, "delete")
+                    && error == quorate_redis_data::errors::NO_LIBRARY.as_bytes() =>
+            {
                 Some(Reply::OK)
             }
             [name, code] if is(name, "load") && was_executed => {
@@ -46,12 +56,17 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// The names of the libraries, by their code.
     pub(super) async fn libraries(&mut self, database: u16) -> Option<BTreeMap<Bytes, Bytes>> {
-        let list = Command::parse(["FUNCTION", "LIST", "WITHCODE"].map(Bytes::from).into(), database).ok()?;
-        let Ok(Response::Replies(replies)) = self.session.execute(Request::Commands(vec![list])).await else {
+        let list =
+            Command::parse(["FUNCTION", "LIST", "WITHCODE"].map(Bytes::from).into(), database)
+                .ok()?;
+        let Ok(Response::Replies(replies)) =
+            self.session.execute(Request::Commands(vec![list])).await
+        else {
             return None;
         };
         let [Reply::Array(libraries)] = &replies[..] else { return None };
-        let entry = |library| Some((field(library, "library_code")?, field(library, "library_name")?));
+        let entry =
+            |library| Some((field(library, "library_code")?, field(library, "library_name")?));
         libraries.iter().map(entry).collect()
     }
 }

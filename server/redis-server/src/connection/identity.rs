@@ -14,7 +14,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The user if `AUTH` has only a password.
 const DEFAULT_USER: Bytes = Bytes::from_static(b"default");
-/// How long a login may wait if its client has closed its side. Tools such as `nc` do that, and still read the replies.
+/// How long a login may wait if its client has closed its side. Tools such as `nc` do that, and
+/// still read the replies.
 const HALF_CLOSED_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
@@ -36,8 +37,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Checks a password. A check that has to wait ends when the client disconnects, so that abandoned guesses do not
-    /// delay the logins behind them.
+    /// Checks a password. A check that has to wait ends when the client disconnects, so that
+    /// abandoned guesses do not delay the logins behind them.
     async fn authenticate(&mut self, user: &Bytes, password: &Bytes) -> Result<(), AuthFailure> {
         let abandoned = async {
             tokio::time::sleep(HALF_CLOSED_TIMEOUT).await;
@@ -53,13 +54,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Handles the result of an authentication. While access control is disabled, anybody can be the default user.
+    /// Handles the result of an authentication. While access control is disabled, anybody can be
+    /// the default user.
     fn identified(&mut self, user: &Bytes, outcome: &Result<(), AuthFailure>) -> Result<(), Reply> {
         match outcome {
             Ok(()) => {}
             Err(AuthFailure::NotRequired) if *user == DEFAULT_USER => {}
             Err(AuthFailure::Wrong | AuthFailure::NotRequired) => {
-                return Err(Reply::error("WRONGPASS invalid username-password pair or user is disabled."));
+                return Err(Reply::error(
+                    "WRONGPASS invalid username-password pair or user is disabled.",
+                ));
             }
             Err(AuthFailure::NotEnabled) => {
                 return Err(Reply::error(
@@ -70,7 +74,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
         self.begin_session();
         if self.state.is_closing {
-            Err(Reply::error("ERR max number of clients reached: this user has its share of maxclients"))
+            Err(Reply::error(
+                "ERR max number of clients reached: this user has its share of maxclients",
+            ))
         } else {
             Ok(())
         }
@@ -103,7 +109,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             // Some clients select a database before they log in.
             let is_first = self.state.database == self.state.first_database;
             self.state.first_database = self.session.first_database();
-            self.state.select(if is_first { self.state.first_database } else { self.state.database });
+            self.state.select(if is_first {
+                self.state.first_database
+            } else {
+                self.state.database
+            });
         }
     }
 
@@ -131,7 +141,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) async fn hello(&mut self, arguments: &[Bytes]) -> Reply {
         let protocol = match arguments.get(1).map(|text| parse_integer(text)) {
             None => self.state.protocol,
-            Some(None) => return Reply::error("ERR Protocol version is not an integer or out of range"),
+            Some(None) => {
+                return Reply::error("ERR Protocol version is not an integer or out of range");
+            }
             Some(Some(2)) => Protocol::Resp2,
             Some(Some(3)) => Protocol::Resp3,
             Some(Some(_)) => return Reply::error("NOPROTO unsupported protocol version"),

@@ -1,8 +1,9 @@
-//! A connection: reads requests in order, groups data commands into batches, and writes the replies.
+//! A connection: reads requests in order, groups data commands into batches, and writes the
+//! replies.
 //!
-//! Connection and server commands must run after all previous commands, so most of them end a batch: see `pipeline`.
-//! A blocking command is a batch of its own, and previous replies are sent first, because its client may need them to
-//! unblock it.
+//! Connection and server commands must run after all previous commands, so most of them end a
+//! batch: see `pipeline`. A blocking command is a batch of its own, and previous replies are sent
+//! first, because its client may need them to unblock it.
 
 mod dump;
 mod exec;
@@ -41,7 +42,8 @@ pub(crate) use tracking::forget_tracked_keys;
 
 /// The maximum number of commands in a batch.
 const BATCH_MAX: usize = 1024;
-/// A connection that is busy with its own commands lets the others of its thread run after this time.
+/// A connection that is busy with its own commands lets the others of its thread run after this
+/// time.
 const TURN: Duration = Duration::from_micros(500);
 /// A request with fewer arguments needs no accounting of its memory.
 const FREE_ARGUMENTS: usize = 8192;
@@ -146,7 +148,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                     self.execute_batch().await?;
                     if self.state.is_caching() {
                         if self.state.redirect().is_some() {
-                            // The replies leave first, because the messages take another connection.
+                            // The replies leave first, because the messages take another
+                            // connection.
                             self.wire.flush().await?;
                         }
                         self.collect_some(usize::MAX);
@@ -209,8 +212,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let Some(spec) = quorate_redis_data::find(&request[0]) else {
             return Some(Next::Other(request));
         };
-        let database =
-            self.transaction.as_ref().map_or(self.state.database, |transaction| transaction.database);
+        let database = self
+            .transaction
+            .as_ref()
+            .map_or(self.state.database, |transaction| transaction.database);
         let mut command = match Command::new(spec, request, database) {
             Ok(command) => command,
             Err(refusal) => return Some(Next::Refuse(refusal)),
@@ -244,7 +249,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.queue(Queued::Data(command));
             return None;
         }
-        if command.may_wait() || !self.pipeline.accepts(&command) || self.may_be_repeated(&command) {
+        if command.may_wait() || !self.pipeline.accepts(&command) || self.may_be_repeated(&command)
+        {
             return Some(Next::Separate(command));
         }
         self.batch.push(command);
@@ -306,7 +312,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.session.audit(command.name, self.state.database, &[], Some(&unauthenticated()));
             return self.refuse_own(&request[0], &unauthenticated()).await;
         }
-        if !command.is_allowed_before_auth() && !self.session.may_run(self.state.database, command.name) {
+        if !command.is_allowed_before_auth()
+            && !self.session.may_run(self.state.database, command.name)
+        {
             let refusal = CommandFailure::CommandNotPermitted { command: command.name }.reply();
             self.session.audit(command.name, self.state.database, &[], Some(&refusal));
             return self.refuse_own(&request[0], &refusal).await;
@@ -333,8 +341,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Ok(())
     }
 
-    /// The client speaks HTTP: a web page can make a browser send requests to this port. As in Redis, the connection is
-    /// closed without a reply, and no command is executed.
+    /// The client speaks HTTP: a web page can make a browser send requests to this port. As in
+    /// Redis, the connection is closed without a reply, and no command is executed.
     async fn end_attack(&mut self) -> io::Result<()> {
         self.execute_batch().await?;
         self.state.is_closing = true;
@@ -361,7 +369,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Ok(())
     }
 
-    /// Executes a connection or server command. Returns `None` if there is no reply, or it was already written.
+    /// Executes a connection or server command. Returns `None` if there is no reply, or it was
+    /// already written.
     ///
     /// The future is boxed because `EXEC` calls this for queued commands.
     fn run<'a>(
@@ -379,7 +388,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.session.audit(command.name, self.state.database, arguments, reply.as_ref());
             self.now = Instant::now();
             let has_failed = reply.as_ref().is_some_and(Reply::is_error);
-            self.state.port.statistics.served(table::position(command), self.now - started_at, has_failed);
+            self.state.port.statistics.served(
+                table::position(command),
+                self.now - started_at,
+                has_failed,
+            );
             self.busy_time += self.now - started_at;
             if self.busy_time >= TURN {
                 self.busy_time = Duration::ZERO;
@@ -389,13 +402,18 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         })
     }
 
-    async fn run_now(&mut self, command: &'static ServerCommand, arguments: &[Bytes]) -> Option<Reply> {
+    async fn run_now(
+        &mut self,
+        command: &'static ServerCommand,
+        arguments: &[Bytes],
+    ) -> Option<Reply> {
         self.state.is_administrator = self.session.may_administer();
         self.state.is_tenant = self.session.is_tenant();
         let is_refused = match command.run {
             Run::Step(Step::Sync) => !self.session.may_dump(self.state.database),
             Run::Step(Step::ConfigSet) if config::is_only_notifications(arguments) => {
-                !self.state.is_administrator && !self.session.has_own_notifications(self.state.database)
+                !self.state.is_administrator
+                    && !self.session.has_own_notifications(self.state.database)
             }
             _ => command.is_administration() && !self.state.is_administrator,
         };
@@ -411,18 +429,22 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 let info = self.store.info(self.state.database).await;
                 respond(&self.state, &info, arguments)
             }
-            Run::Subscribed(respond) => match self.session.use_channels(self.state.database).await {
-                Ok(keyspace) => self.store.broker(|broker| {
-                    let may_see = &|topic: &_| self.session.may_subscribe(topic);
-                    let is_local = self.state.is_cluster_client();
-                    respond(&VisibleTopics { broker, keyspace, may_see, is_local }, arguments)
-                }),
-                Err(failure) => failure.reply(),
-            },
+            Run::Subscribed(respond) => {
+                match self.session.use_channels(self.state.database).await {
+                    Ok(keyspace) => self.store.broker(|broker| {
+                        let may_see = &|topic: &_| self.session.may_subscribe(topic);
+                        let is_local = self.state.is_cluster_client();
+                        respond(&VisibleTopics { broker, keyspace, may_see, is_local }, arguments)
+                    }),
+                    Err(failure) => failure.reply(),
+                }
+            }
             Run::Listed(respond) => respond(table::commands(), arguments),
             Run::Container => unreachable!("a container alone has too few arguments"),
             Run::Step(step) => return self.step(step, arguments).await,
-            Run::Subscribe(kind) => return self.subscribe(command.name, kind, &arguments[1..]).await,
+            Run::Subscribe(kind) => {
+                return self.subscribe(command.name, kind, &arguments[1..]).await;
+            }
             Run::Unsubscribe(kind) => {
                 self.unsubscribe(command.name, kind, &arguments[1..]);
                 return None;
@@ -472,7 +494,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let changes = config::Changes::parse(&self.state, &info, arguments)?;
         // Only this step can fail, so it comes first.
         if let Some(wanted) = changes.notifications {
-            let is_own = !self.state.is_administrator || self.session.has_own_notifications(database);
+            let is_own =
+                !self.state.is_administrator || self.session.has_own_notifications(database);
             if is_own {
                 self.session.set_own_notifications(database, wanted).await?;
             }
@@ -509,7 +532,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let function = self.may_be_repeated(last).then(|| last.clone());
         let is_paused = self.store.pause_left(false).is_some();
         self.is_now_fresh &= !is_paused;
-        if is_paused && !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await {
+        if is_paused
+            && !self.until_resumed(self.batch.iter().all(|command| command.spec().is_read())).await
+        {
             self.batch.clear();
             return Ok(());
         }
@@ -567,7 +592,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Ok(None);
         }
         let len_bytes = count * self.session.argument_bytes(commands[0].database());
-        self.state.connected().holder.try_charge(len_bytes).map(Some).ok_or(CommandFailure::TooManyArguments)
+        self.state
+            .connected()
+            .holder
+            .try_charge(len_bytes)
+            .map(Some)
+            .ok_or(CommandFailure::TooManyArguments)
     }
 
     /// Keeps the memory of a short batch for the next one.
@@ -583,8 +613,10 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Writes replies that fit into the output, and that nothing must precede. Returns how many.
     fn write_short(&mut self, response: &Result<Response, CommandFailure>) -> Option<usize> {
         let Ok(Response::Replies(replies)) = response else { return None };
-        let len_bytes = self.wire.output.len() + replies.iter().map(Reply::memory_bytes).sum::<usize>();
-        if len_bytes >= SHORT_LEN_BYTES || self.subscriptions.is_some() || !self.pipeline.is_empty() {
+        let len_bytes =
+            self.wire.output.len() + replies.iter().map(Reply::memory_bytes).sum::<usize>();
+        if len_bytes >= SHORT_LEN_BYTES || self.subscriptions.is_some() || !self.pipeline.is_empty()
+        {
             return None;
         }
         replies.iter().for_each(|reply| self.append_reply(reply));
@@ -627,7 +659,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             }
             self.note_reply(reply);
             match self.state.wanted {
-                ReplyMode::All if are_short => reply.write(self.state.protocol, &mut self.wire.output),
+                ReplyMode::All if are_short => {
+                    reply.write(self.state.protocol, &mut self.wire.output)
+                }
                 ReplyMode::All => self.write(reply).await?,
                 ReplyMode::AllButNext => self.state.wanted = ReplyMode::All,
                 ReplyMode::None => {}
@@ -663,8 +697,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Counts an error. If the reason is that this node is cut off, the connection may end after the requests that it
-    /// has received.
+    /// Counts an error. If the reason is that this node is cut off, the connection may end after
+    /// the requests that it has received.
     fn note_reply(&mut self, reply: &Reply) {
         if !reply.is_error() {
             self.errors_in_a_row = 0;
@@ -673,7 +707,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.errors_in_a_row = self.errors_in_a_row.saturating_add(1);
         self.state.port.statistics.replied(reply);
         let connected = self.state.connected();
-        if outages::may_explain(reply) && !connected.is_ending() && self.store.is_cut_off(self.state.database)
+        if outages::may_explain(reply)
+            && !connected.is_ending()
+            && self.store.is_cut_off(self.state.database)
         {
             let can_read = !outages::waits_in_vain(&connected.seen(), &self.store);
             if !can_read || self.errors_in_a_row >= outages::ERRORS_IN_A_ROW_MAX {
@@ -704,12 +740,20 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
 /// The limits for requests. Before authentication, only short ones are accepted.
 fn limits(state: &ConnectionState, session: &impl Session) -> RequestLimits {
-    if session.user().is_some() { state.port.config.limits } else { RequestLimits::unauthenticated() }
+    if session.user().is_some() {
+        state.port.config.limits
+    } else {
+        RequestLimits::unauthenticated()
+    }
 }
 
 /// The limits for the memory of the client.
 fn buffer_limits(session: &impl Session) -> BufferLimits {
-    if session.user().is_some() { BufferLimits::AUTHENTICATED } else { BufferLimits::UNAUTHENTICATED }
+    if session.user().is_some() {
+        BufferLimits::AUTHENTICATED
+    } else {
+        BufferLimits::UNAUTHENTICATED
+    }
 }
 
 fn unauthenticated() -> Reply {

@@ -52,7 +52,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let mut shown = arguments.to_vec();
         let first = match command.name {
             "auth" => 1,
-            "hello" => shown.iter().position(|arg| is(arg, "AUTH")).map_or(shown.len(), |at| at + 1),
+            "hello" => {
+                shown.iter().position(|arg| is(arg, "AUTH")).map_or(shown.len(), |at| at + 1)
+            }
             _ => shown.len(),
         };
         shown.iter_mut().skip(first).for_each(|arg| *arg = REDACTED);

@@ -1,13 +1,14 @@
 //! Lets a pipeline share one commit, even if it has transactions, `PUBLISH` or `PING`.
 //!
-//! **Problem:** replies must leave in order, and a message must not overtake an earlier write. If each such command
-//! ended the batch, it would cost a commit.
+//! **Problem:** replies must leave in order, and a message must not overtake an earlier write. If
+//! each such command ended the batch, it would cost a commit.
 //!
-//! **Idea:** it waits at its position in the batch. A batch with transactions is sent as one transaction, which keeps
-//! each of them atomic. So a connection still has one request at a time, and a retry cannot change their order.
+//! **Idea:** it waits at its position in the batch. A batch with transactions is sent as one
+//! transaction, which keeps each of them atomic. So a connection still has one request at a time,
+//! and a retry cannot change their order.
 //!
-//! **Invariant:** the replies are those of executing the commands one by one. If the store refuses the whole batch,
-//! nothing was done, and its parts are sent separately.
+//! **Invariant:** the replies are those of executing the commands one by one. If the store refuses
+//! the whole batch, nothing was done, and its parts are sent separately.
 //!
 //! Source: ADR 53.
 
@@ -52,7 +53,11 @@ impl Pipeline {
     /// Whether a command outside of a transaction can join the batch.
     pub(super) fn accepts(&self, command: &Command) -> bool {
         // The messages of a script would overtake a deferred one.
-        if self.has_transactions { is_mergeable(command) } else { self.is_empty() || !command.runs_script() }
+        if self.has_transactions {
+            is_mergeable(command)
+        } else {
+            self.is_empty() || !command.runs_script()
+        }
     }
 }
 
@@ -77,7 +82,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Sends a reply after those of the batch.
     pub(super) fn reply_in_order(&mut self, reply: Reply) {
-        if self.batch.is_empty() { self.push_reply(&reply) } else { self.defer(Deferred::Reply(reply)) }
+        if self.batch.is_empty() {
+            self.push_reply(&reply)
+        } else {
+            self.defer(Deferred::Reply(reply))
+        }
     }
 
     fn defer(&mut self, deferred: Deferred) {
@@ -124,7 +133,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     fn may_join_transaction(&mut self) -> bool {
         let is_alone = self.batch.is_empty() && self.wire.input.buffer().is_empty();
-        let Some(transaction) = self.transaction.as_ref().filter(|_| !is_alone && self.watched.is_empty())
+        let Some(transaction) =
+            self.transaction.as_ref().filter(|_| !is_alone && self.watched.is_empty())
         else {
             return false;
         };
@@ -177,7 +187,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// Does what precedes the next reply of the batch.
     pub(super) async fn run_deferred(&mut self) -> io::Result<()> {
-        while self.pipeline.deferred.front().is_some_and(|(position, _)| *position <= self.pipeline.replied) {
+        while self
+            .pipeline
+            .deferred
+            .front()
+            .is_some_and(|(position, _)| *position <= self.pipeline.replied)
+        {
             let (_, deferred) = self.pipeline.deferred.pop_front().expect("there is one");
             self.complete(deferred).await?;
         }
@@ -188,7 +203,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         match deferred {
             Deferred::Reply(reply) => self.append_reply(&reply),
             Deferred::Command(command, arguments) => {
-                let reply = self.run(command, &arguments).await.expect("a deferred command has a reply");
+                let reply =
+                    self.run(command, &arguments).await.expect("a deferred command has a reply");
                 self.append_reply(&reply);
             }
             Deferred::Exec(places) => {
@@ -223,7 +239,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             Err(CommandFailure::OverQuota(_)) => None,
             Err(failure) => return self.fail_merged(batch.len(), &failure.reply()).await,
         };
-        let Some(Reply::Array(replies)) = reply else { return self.execute_separately(batch).await };
+        let Some(Reply::Array(replies)) = reply else {
+            return self.execute_separately(batch).await;
+        };
         assert_eq!(replies.len(), batch.len(), "each command of a transaction has a reply");
         self.note("exec", batch.len());
         self.specs.clear();
@@ -265,7 +283,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 continue;
             };
             let commands = rest.by_ref().take(data_commands(&places)).collect();
-            if let Some(refusal) = self.execute_transaction(Vec::new(), commands, &places, false).await {
+            if let Some(refusal) =
+                self.execute_transaction(Vec::new(), commands, &places, false).await
+            {
                 self.append_reply(&refusal);
             }
         }

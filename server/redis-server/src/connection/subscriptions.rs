@@ -1,7 +1,7 @@
 //! `SUBSCRIBE`, `PUBLISH` and related commands, and the messages for this connection.
 //!
-//! A message can arrive at any time. It is sent while the connection waits for a request or for a blocked command, and
-//! otherwise before the next reply, as in Redis.
+//! A message can arrive at any time. It is sent while the connection waits for a request or for a
+//! blocked command, and otherwise before the next reply, as in Redis.
 
 use super::Connection;
 use crate::failure::CommandFailure;
@@ -10,7 +10,9 @@ use crate::state::ReplyMode;
 use crate::store::{Session, Store};
 use crate::wire::Wire;
 use bytes::Bytes;
-use quorate_redis_data::pubsub::{CHANNEL_RESERVED, Kind, Message, SENTINEL_CHANNEL, Subscriber, Topic};
+use quorate_redis_data::pubsub::{
+    CHANNEL_RESERVED, Kind, Message, SENTINEL_CHANNEL, Subscriber, Topic,
+};
 use quorate_resp::{Protocol, Reply};
 use quorate_types::GroupId;
 use std::collections::BTreeSet;
@@ -20,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// The maximum number of subscriptions of a connection.
 const TOPICS_MAX: usize = 1 << 20;
-/// The maximum number of different patterns in a keyspace. Each of its messages is compared with all of them.
+/// The maximum number of different patterns in a keyspace. Each of its messages is compared with
+/// all of them.
 const PATTERNS_MAX: usize = 1 << 14;
 /// Messages that are sent together, while the others wait in the mailbox.
 const TOGETHER_LEN_BYTES: usize = 256 << 10;
@@ -53,7 +56,9 @@ pub(super) async fn ended<S: Store, T: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<T>,
     subscriptions: Option<&Subscriptions<S>>,
 ) {
-    let Some(Subscriptions { store, mailbox, rules, .. }) = subscriptions else { return wire.ended().await };
+    let Some(Subscriptions { store, mailbox, rules, .. }) = subscriptions else {
+        return wire.ended().await;
+    };
     loop {
         tokio::select! {
             () = wire.ended() => return,
@@ -87,8 +92,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Moves published messages to the output. If the user has lost the permission for a topic, the connection ends, as
-    /// in Redis. A client that [caches](super::tracking) gets them later.
+    /// Moves published messages to the output. If the user has lost the permission for a topic, the
+    /// connection ends, as in Redis. A client that [caches](super::tracking) gets them later.
     pub(super) fn collect_messages(&mut self) {
         if !self.state.is_caching() {
             self.collect_some(usize::MAX);
@@ -99,13 +104,17 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     pub(super) fn collect_some(&mut self, max: usize) {
         let Some(subscriptions) = self.subscriptions.as_mut() else { return };
         let rules = self.store.rules_revision();
-        if subscriptions.mailbox.is_empty() && subscriptions.rules == rules || self.state.is_closing {
+        if subscriptions.mailbox.is_empty() && subscriptions.rules == rules || self.state.is_closing
+        {
             return;
         }
         if subscriptions.rules != rules {
             let may_monitor = !self.state.is_monitor || self.session.may_administer();
             let may_track = self.state.tracking.iter().all(|tracking| {
-                tracking.prefixes.iter().all(|prefix| self.session.may_track(tracking.keyspace, prefix))
+                tracking
+                    .prefixes
+                    .iter()
+                    .all(|prefix| self.session.may_track(tracking.keyspace, prefix))
             });
             if !may_monitor
                 || !may_track
@@ -129,13 +138,19 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         confirmation.write(self.state.protocol, &mut self.wire.output);
     }
 
-    /// The subscriptions, without any at first. `rules` is the revision of the permissions that were checked.
+    /// The subscriptions, without any at first. `rules` is the revision of the permissions that
+    /// were checked.
     pub(super) fn open_subscriptions(&mut self, rules: u64) -> &mut Subscriptions<S> {
         self.subscriptions.get_or_insert_with(|| {
             let port = self.state.port.clone();
             let connected = self.state.connected().clone();
             let mailbox = Mailbox::open(port, connected, self.state.protocol);
-            Box::new(Subscriptions { store: self.store.clone(), mailbox, topics: BTreeSet::new(), rules })
+            Box::new(Subscriptions {
+                store: self.store.clone(),
+                mailbox,
+                topics: BTreeSet::new(),
+                rules,
+            })
         })
     }
 
@@ -222,7 +237,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.collect_messages();
         for topic in &topics {
             let subscriptions = self.subscriptions.as_mut();
-            let is_known = subscriptions.is_some_and(|subscriptions| subscriptions.topics.remove(topic));
+            let is_known =
+                subscriptions.is_some_and(|subscriptions| subscriptions.topics.remove(topic));
             self.state.subscribed[kind as usize] -= usize::from(is_known);
             self.wire.topics_len_bytes -= usize::from(is_known) * memory_bytes(topic);
             self.confirm(name, kind, Some(&topic.name));
@@ -246,9 +262,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     pub(super) async fn publish(&mut self, kind: Kind, arguments: &[Bytes]) -> Reply {
         let message = match self.session.use_channels(self.state.database).await {
-            Ok(keyspace) => {
-                Message { keyspace, kind, channel: arguments[1].clone(), payload: arguments[2].clone() }
-            }
+            Ok(keyspace) => Message {
+                keyspace,
+                kind,
+                channel: arguments[1].clone(),
+                payload: arguments[2].clone(),
+            },
             Err(failure) => return failure.reply(),
         };
         if !self.session.may_publish(&message) {
@@ -260,8 +279,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Reply::count(self.store.publish(&message))
     }
 
-    /// The error for a command that a subscriber cannot use. In version 2 of the protocol, clients could not tell
-    /// replies from messages.
+    /// The error for a command that a subscriber cannot use. In version 2 of the protocol, clients
+    /// could not tell replies from messages.
     pub(super) fn only_for_others(&self, name: &str) -> Option<Reply> {
         const ALLOWED: [&str; 9] = [
             "subscribe",

@@ -1,11 +1,12 @@
 //! Client-side caching: `CLIENT TRACKING`.
 //!
-//! Messages about changed keys go through the mailbox of the connection. A key can change while a reply with its old
-//! value is on the way. So a client that caches gets all messages after the replies, not before them. With
-//! `REDIRECT`, its connection passes them on at the same moment.
+//! Messages about changed keys go through the mailbox of the connection. A key can change while a
+//! reply with its old value is on the way. So a client that caches gets all messages after the
+//! replies, not before them. With `REDIRECT`, its connection passes them on at the same moment.
 //!
-//! **Invariant.** A client learns nothing about a key that its user may not read. Refused commands track no keys. When
-//! permissions change, the node forgets all tracked keys, and invalidates the caches of all clients.
+//! **Invariant.** A client learns nothing about a key that its user may not read. Refused commands
+//! track no keys. When permissions change, the node forgets all tracked keys, and invalidates the
+//! caches of all clients.
 
 use super::Connection;
 use crate::commands::{is, syntax_error};
@@ -19,8 +20,8 @@ use quorate_resp::{Protocol, Reply, parse_integer};
 use std::sync::{Arc, Weak};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// The maximum number of prefixes of a client, and the maximum length of each. A changed key is looked up once for each
-/// length.
+/// The maximum number of prefixes of a client, and the maximum length of each. A changed key is
+/// looked up once for each length.
 const PREFIXES_MAX: usize = 256;
 const PREFIX_LEN_MAX_BYTES: usize = 256;
 
@@ -38,13 +39,18 @@ fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
             b"bcast" => has_bcast = true,
             b"noloop" => options.has_noloop = true,
             b"prefix" => {
-                options.prefixes.push(Bytes::copy_from_slice(arguments.next().ok_or_else(syntax_error)?));
+                options
+                    .prefixes
+                    .push(Bytes::copy_from_slice(arguments.next().ok_or_else(syntax_error)?));
             }
             b"redirect" => {
                 let id = parse_integer(arguments.next().ok_or_else(syntax_error)?);
-                let id = id.ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
+                let id =
+                    id.ok_or_else(|| Reply::error("ERR value is not an integer or out of range"))?;
                 if options.redirect.replace(id as u64).is_some() {
-                    return Err(Reply::error("ERR A client can only redirect to a single other client"));
+                    return Err(Reply::error(
+                        "ERR A client can only redirect to a single other client",
+                    ));
                 }
             }
             _ => return Err(syntax_error()),
@@ -55,7 +61,9 @@ fn parse(arguments: &[Bytes]) -> Result<TrackingOptions, Reply> {
             return Err(Reply::error("ERR PREFIX option requires BCAST mode to be enabled"));
         }
         (true, false, false) => TrackingMode::Broadcast,
-        (true, ..) => return Err(Reply::error("ERR OPTIN and OPTOUT are not compatible with BCAST")),
+        (true, ..) => {
+            return Err(Reply::error("ERR OPTIN and OPTOUT are not compatible with BCAST"));
+        }
         (false, true, true) => return Err(Reply::error("ERR You can't use both OPTIN and OPTOUT")),
         (false, true, false) => TrackingMode::OptIn,
         (false, false, true) => TrackingMode::OptOut,
@@ -76,7 +84,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.state.tracking = None;
             self.state.connected().seen().is_caching = false;
             if let Some(subscriptions) = &self.subscriptions {
-                self.store.broker(|broker| broker.tracked_keys().remove(subscriptions.mailbox.id()));
+                self.store
+                    .broker(|broker| broker.tracked_keys().remove(subscriptions.mailbox.id()));
                 self.note_subscriptions();
             }
             return Ok(Reply::OK);
@@ -88,7 +97,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let channels = selected.map_err(|failure| failure.reply())?;
         options.keyspace = self.store.keyspace_id(self.state.database).unwrap_or(channels);
         if let Some(before) = &self.state.tracking {
-            if (before.mode == TrackingMode::Broadcast) != (options.mode == TrackingMode::Broadcast) {
+            if (before.mode == TrackingMode::Broadcast) != (options.mode == TrackingMode::Broadcast)
+            {
                 return Err(Reply::error(
                     "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then \
                      re-enabling it with a different mode.",
@@ -117,9 +127,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         &self,
         TrackingOptions { keyspace, prefixes, .. }: &TrackingOptions,
     ) -> Result<(), Reply> {
-        if prefixes.len() > PREFIXES_MAX || prefixes.iter().any(|prefix| prefix.len() > PREFIX_LEN_MAX_BYTES)
+        if prefixes.len() > PREFIXES_MAX
+            || prefixes.iter().any(|prefix| prefix.len() > PREFIX_LEN_MAX_BYTES)
         {
-            return Err(Reply::error("ERR a client can track 256 prefixes, each of up to 256 bytes"));
+            return Err(Reply::error(
+                "ERR a client can track 256 prefixes, each of up to 256 bytes",
+            ));
         }
         if !prefixes.is_empty() && !self.store.reports_changes(self.state.database) {
             return Err(Reply::error("ERR BCAST needs a linearizable or sequential keyspace"));
@@ -131,10 +144,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
     /// Checks whether the client with this id can get the messages of this one.
     fn check_redirect(&self, id: u64) -> Result<(), Reply> {
         let other = self.state.port.clients.get(id).map(|other| other.seen().clone());
-        let other =
-            other.ok_or_else(|| Reply::error("ERR The client ID you want redirect to does not exist"))?;
+        let other = other
+            .ok_or_else(|| Reply::error("ERR The client ID you want redirect to does not exist"))?;
         if other.user != self.state.connected().seen().user {
-            return Err(Reply::error("ERR the client that gets the messages must have the same user"));
+            return Err(Reply::error(
+                "ERR the client that gets the messages must have the same user",
+            ));
         }
         let has_mailbox =
             id == self.client.id || other.mailbox.is_some_and(|mailbox| mailbox.strong_count() > 0);
@@ -146,9 +161,11 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         Ok(())
     }
 
-    /// Remembers the keys that the client is about to read. The commands of a transaction are refused together.
+    /// Remembers the keys that the client is about to read. The commands of a transaction are
+    /// refused together.
     pub(super) fn note_reads(&self, commands: &[Command], is_transaction: bool) {
-        let Some((tracking, subscriptions)) = self.state.tracking.as_ref().zip(self.subscriptions.as_ref())
+        let Some((tracking, subscriptions)) =
+            self.state.tracking.as_ref().zip(self.subscriptions.as_ref())
         else {
             return;
         };
@@ -158,7 +175,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         if is_transaction && !commands.iter().all(is_permitted) {
             return;
         }
-        let reads = |command: &&Command| command.spec().only_reads() || command.spec().group == Group::Script;
+        let reads = |command: &&Command| {
+            command.spec().only_reads() || command.spec().group == Group::Script
+        };
         for command in commands.iter().filter(reads).filter(|command| is_permitted(command)) {
             let database = command.database();
             let is_broadcast = tracking.mode == TrackingMode::Broadcast;
@@ -174,8 +193,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Some(_) if is_broadcast => {}
                 Some(keyspace) => {
                     self.state.cache_from(database, keyspace);
-                    self.store
-                        .broker(|broker| broker.tracked_keys().read(mailbox.id(), keyspace, command.keys()));
+                    self.store.broker(|broker| {
+                        broker.tracked_keys().read(mailbox.id(), keyspace, command.keys())
+                    });
                 }
             }
         }
@@ -184,8 +204,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Tells a tracking client not to keep the reply to a blocking read. Noting its keys would not help: the write that
-    /// ends the wait would use up that note.
+    /// Tells a tracking client not to keep the reply to a blocking read. Noting its keys would not
+    /// help: the write that ends the wait would use up that note.
     pub(super) fn forget_reply(&self, command: &Command) {
         if let Some(subscriptions) = self.state.tracking.as_ref().and(self.subscriptions.as_ref())
             && command.only_reads()

@@ -33,9 +33,9 @@ fn wait_timeout(text: &[u8]) -> Result<Option<Duration>, Reply> {
 }
 
 impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
-    /// Executes a blocking command until it has a reply, the client disconnects or the connection must end. If the
-    /// client disconnected before it was served, no element is lost: the store puts the element
-    /// back if the future was dropped, or if this function requests it.
+    /// Executes a blocking command until it has a reply, the client disconnects or the connection
+    /// must end. If the client disconnected before it was served, no element is lost: the store
+    /// puts the element back if the future was dropped, or if this function requests it.
     pub(super) async fn wait(&mut self, command: Command) -> io::Result<()> {
         self.execute_batch().await?;
         self.wire.flush().await?;
@@ -43,7 +43,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.show(std::slice::from_ref(&command));
         self.state.connected().begin_waiting();
         // The shard has an entry for each of its keys.
-        self.wire.keep_beside(2 * command.len_bytes() + WAITING_KEY_BYTES * command.arguments().len());
+        self.wire
+            .keep_beside(2 * command.len_bytes() + WAITING_KEY_BYTES * command.arguments().len());
         let started_at = Instant::now();
         let connected = self.state.connected().clone();
         let response = {
@@ -56,7 +57,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                     return Ok(());
                 }
                 () = connected.ending() => {
-                    // Nobody would put an element back once the node has stopped, so this waits for the response.
+                    // Nobody would put an element back once the node has stopped, so this waits for
+                    // the response.
                     self.state.is_closing = true;
                     self.store.unblock(self.client.id).await;
                     response.await
@@ -67,7 +69,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             return Ok(());
         }
         let found = response.as_ref().ok().filter(|response| !is_empty(response));
-        if let Some(requeue) = found.and_then(|found| Request::requeue(command.clone(), found.clone()))
+        if let Some(requeue) =
+            found.and_then(|found| Request::requeue(command.clone(), found.clone()))
             && self.wire.has_ended().await
         {
             self.session.execute(requeue).await.map_err(io::Error::other)?;
@@ -78,9 +81,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.specs.push(command.spec());
         self.count(&response, started_at.elapsed());
         let was_unblocked_with_error = self.state.connected().end_waiting();
-        // If the client was served at the same moment, it gets the element, because no other client has it.
+        // If the client was served at the same moment, it gets the element, because no other client
+        // has it.
         let response = if was_unblocked_with_error && response.as_ref().is_ok_and(is_empty) {
-            Ok(Response::Replies(vec![Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")]))
+            Ok(Response::Replies(vec![Reply::error(
+                "UNBLOCKED client unblocked via CLIENT UNBLOCK",
+            )]))
         } else {
             response
         };
@@ -110,13 +116,16 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 "ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.",
             ));
         }
-        let copies =
-            if is_on_disk { self.wait_for_replicas(&arguments[2..]).await? } else { Reply::Integer(0) };
+        let copies = if is_on_disk {
+            self.wait_for_replicas(&arguments[2..]).await?
+        } else {
+            Reply::Integer(0)
+        };
         Some(Reply::Array(vec![Reply::flag(is_on_disk), copies]))
     }
 
-    /// `WAIT`, with a number of copies and a timeout. In a transaction it does not wait. Returns `None` if the client
-    /// has disconnected.
+    /// `WAIT`, with a number of copies and a timeout. In a transaction it does not wait. Returns
+    /// `None` if the client has disconnected.
     pub(super) async fn wait_for_replicas(&mut self, arguments: &[Bytes]) -> Option<Reply> {
         let Some(copies) = parse_integer(&arguments[0]) else {
             return Some(Reply::error("ERR value is not an integer or out of range"));
@@ -144,8 +153,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    /// Waits while clients are paused. Returns false if the client has disconnected. Then its commands must not be
-    /// executed: it may have sent them again.
+    /// Waits while clients are paused. Returns false if the client has disconnected. Then its
+    /// commands must not be executed: it may have sent them again.
     pub(super) async fn until_resumed(&mut self, is_read: bool) -> bool {
         while let Some(left) = self.store.pause_left(is_read) {
             let connected = self.state.connected().clone();
@@ -177,7 +186,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// `QUORUM [READS n] [WRITES n]`. 0 stands for what the keyspace declares.
     pub(super) fn quorum(&mut self, arguments: &[Bytes]) -> Reply {
-        let syntax_error = || Reply::error("ERR syntax error: use QUORUM [READS number] [WRITES number]");
+        let syntax_error =
+            || Reply::error("ERR syntax error: use QUORUM [READS number] [WRITES number]");
         let mut quorum = *self.session.quorum();
         let (pairs, rest) = arguments[1..].as_chunks::<2>();
         for [name, number] in pairs {
@@ -210,7 +220,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         let max_staleness = self.session.max_staleness();
         match &arguments[1..] {
             [] => {
-                let ms = max_staleness.map_or(0, |max| i64::try_from(max.as_millis()).unwrap_or(i64::MAX));
+                let ms = max_staleness
+                    .map_or(0, |max| i64::try_from(max.as_millis()).unwrap_or(i64::MAX));
                 Reply::Integer(ms)
             }
             [ms] => match parse_integer(ms).map(u64::try_from) {
@@ -241,7 +252,8 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         };
         let connected = u64::try_from(id).ok().and_then(|id| self.state.port.clients.get(id));
         let connected = connected.filter(|other| self.state.may_see(other));
-        let Some(connected) = connected.filter(|connected| connected.unblock(fails_on_unblock)) else {
+        let Some(connected) = connected.filter(|connected| connected.unblock(fails_on_unblock))
+        else {
             return Reply::Integer(0);
         };
         Reply::flag(self.store.unblock(connected.id).await)

@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 use quorate_redis_data::pubsub::{
-    Broker, Message, Notifications, Pause, ScriptMonitors, Subscriber, SubscriberInterest, Topic, TrackedKeys,
+    Broker, Message, Notifications, Pause, ScriptMonitors, Subscriber, SubscriberInterest, Topic,
+    TrackedKeys,
 };
 use quorate_redis_data::{
-    Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, Request, Response, SLOTS, ShardUsage,
-    Transaction, UnixMs, Waiting, Watched,
+    Command, DATABASES_DEFAULT, Dataset, Effect, Evaluated, Outcome, Request, Response, SLOTS,
+    ShardUsage, Transaction, UnixMs, Waiting, Watched,
 };
 use quorate_redis_server::{
-    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, Node, Quorum, Session,
-    ShardInfo, Store,
+    Address, AuthFailure, Client, CommandFailure, DatabaseInfo, DumpFile, Info, Login, Node,
+    Quorum, Session, ShardInfo, Store,
 };
 use quorate_resp::Reply;
 use quorate_types::{Lock, RequestFailure};
@@ -36,7 +37,8 @@ impl fmt::Debug for Subscribers {
 impl SubscriberInterest for Subscribers {
     fn count(&self, message: &Message) -> usize {
         let mut fanout = quorate_redis_data::pubsub::Fanout::counting();
-        while !self.0.read().unwrap_or_else(PoisonError::into_inner).advance(message, &mut fanout) {}
+        while !self.0.read().unwrap_or_else(PoisonError::into_inner).advance(message, &mut fanout) {
+        }
         fanout.count
     }
 
@@ -147,10 +149,13 @@ impl Inner {
         if self.waiting.must_divide(&commands) {
             return Reply::NullArray;
         }
-        let watched =
-            watched.iter().map(|watched| (watched.database, watched.key.clone(), watched.version)).collect();
+        let watched = watched
+            .iter()
+            .map(|watched| (watched.database, watched.key.clone(), watched.version))
+            .collect();
         let seed = self.seed();
-        let evaluated = self.dataset.evaluate_transaction(now(), seed, &Transaction { watched, commands });
+        let evaluated =
+            self.dataset.evaluate_transaction(now(), seed, &Transaction { watched, commands });
         self.serve(&evaluated.effects);
         match evaluated.outcome {
             Outcome::Reply(reply) => reply,
@@ -167,7 +172,8 @@ impl Inner {
     fn end_waiting(&mut self, client: u64) -> bool {
         let Some((command, response)) = self.waiters.remove(&client) else { return false };
         assert!(self.waiting.leave(client), "a blocked client is registered as waiting");
-        // Commands do not block in a transaction: the reply is that of a command that found nothing.
+        // Commands do not block in a transaction: the reply is that of a command that found
+        // nothing.
         let Reply::Array(mut replies) = self.transaction(&[], vec![command]) else {
             unreachable!("nothing is watched")
         };
@@ -186,7 +192,8 @@ pub struct InMemorySession {
     max_staleness: Option<Duration>,
 }
 
-/// Removes a client from the blocked ones if it is still there, and puts back an element that it has not received.
+/// Removes a client from the blocked ones if it is still there, and puts back an element that it
+/// has not received.
 struct Waiter<'a> {
     session: &'a InMemorySession,
     waits: Waits,
@@ -204,7 +211,10 @@ impl Drop for Waiter<'_> {
 
 impl InMemorySession {
     /// Executes the commands. If the last one blocks, also returns how it waits.
-    fn commands(&self, commands: &[Command]) -> Result<(Vec<Reply>, Option<Waits>), CommandFailure> {
+    fn commands(
+        &self,
+        commands: &[Command],
+    ) -> Result<(Vec<Reply>, Option<Waits>), CommandFailure> {
         let mut inner = self.store.inner.hold();
         let mut replies = Vec::with_capacity(commands.len());
         for command in commands {
@@ -224,7 +234,10 @@ impl InMemorySession {
                     }
                     let (sender, response) = oneshot::channel();
                     inner.waiters.insert(self.client, (command.clone(), sender));
-                    return Ok((replies, Some(Waits { command: command.clone(), timeout_ms, response })));
+                    return Ok((
+                        replies,
+                        Some(Waits { command: command.clone(), timeout_ms, response }),
+                    ));
                 }
             }
         }
@@ -234,7 +247,8 @@ impl InMemorySession {
     async fn wait(&self, waits: Waits) -> Reply {
         let mut waiter = Waiter { session: self, waits };
         if let Some(ms) = waiter.waits.timeout_ms {
-            let in_time = tokio::time::timeout(Duration::from_millis(ms), &mut waiter.waits.response).await;
+            let in_time =
+                tokio::time::timeout(Duration::from_millis(ms), &mut waiter.waits.response).await;
             if let Ok(reply) = in_time {
                 return reply.expect("a blocked client gets a reply");
             }
@@ -322,7 +336,9 @@ impl Session for InMemorySession {
 
     async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
         match request {
-            Request::Commands(commands) if self.store.is_cut_off(0) && commands[0].spec().name == "incr" => {
+            Request::Commands(commands)
+                if self.store.is_cut_off(0) && commands[0].spec().name == "incr" =>
+            {
                 Err(RequestFailure::NoLeader.into())
             }
             Request::Commands(commands) => {
@@ -400,7 +416,11 @@ impl Store for InMemory {
     }
 
     async fn set_notifications(&self, notifications: Notifications) {
-        self.broker.0.write().unwrap_or_else(PoisonError::into_inner).set_notifications(notifications);
+        self.broker
+            .0
+            .write()
+            .unwrap_or_else(PoisonError::into_inner)
+            .set_notifications(notifications);
     }
 
     async fn set_pause(&self, _: Pause) {}

@@ -18,7 +18,10 @@ fn a_monitor_sees_what_all_clients_do_but_no_passwords() {
         "CONFIG GET nothing\r\nMULTI\r\nGET a\r\nEXEC\r\n",
         "*0\r\n+OK\r\n+QUEUED\r\n*1\r\n$3\r\nx\ny\r\n",
     );
-    other.check("EVAL \"redis.pcall('nosuch') return redis.call('GET', KEYS[1])\" 1 a\r\n", "$3\r\nx\ny\r\n");
+    other.check(
+        "EVAL \"redis.pcall('nosuch') return redis.call('GET', KEYS[1])\" 1 a\r\n",
+        "$3\r\nx\ny\r\n",
+    );
     other.check("AUTH name secret\r\n", "-WRONGPASS");
     monitor.send("ECHO own\r\nQUIT\r\n");
     let address = other.0.local_addr().unwrap();
@@ -37,8 +40,11 @@ fn a_monitor_sees_what_all_clients_do_but_no_passwords() {
         format!("[0 {own}] \"ECHO\" \"own\""),
     ];
     let shown = monitor.rest();
-    let lines: Vec<&str> =
-        shown.lines().filter(|line| line.starts_with('+') && line.contains('[')).map(timeless).collect();
+    let lines: Vec<&str> = shown
+        .lines()
+        .filter(|line| line.starts_with('+') && line.contains('['))
+        .map(timeless)
+        .collect();
     assert_eq!(lines[..expect.len()], expect);
 }
 
@@ -49,7 +55,8 @@ fn a_dump_file_is_sent_but_not_to_replicas() {
     client.send("REPLCONF rdb-only 1\r\nSYNC\r\n");
     assert_eq!(client.rest(), "+OK\r\n$5\r\nREDIS");
     let mut replica = server.connect();
-    replica.check("REPLCONF listening-port 6379\r\nSYNC\r\n", "+OK\r\n-ERR only dump files are sent");
+    replica
+        .check("REPLCONF listening-port 6379\r\nSYNC\r\n", "+OK\r\n-ERR only dump files are sent");
     let mut client = server.connect();
     client.check("MULTI\r\nSYNC\r\nEXEC\r\n", "+OK\r\n+QUEUED\r\n*1\r\n-ERR Command not allowed");
 }

@@ -57,8 +57,9 @@ fn clients_learn_who_leads() {
     let port = leader.address.port();
     let id = format!("{:040x}", 10);
     let mut client = follower.connect();
-    let slots =
-        format!("*1\r\n*3\r\n:0\r\n:16383\r\n*4\r\n$9\r\n127.0.0.1\r\n:{port}\r\n$40\r\n{id}\r\n*0\r\n");
+    let slots = format!(
+        "*1\r\n*3\r\n:0\r\n:16383\r\n*4\r\n$9\r\n127.0.0.1\r\n:{port}\r\n$40\r\n{id}\r\n*0\r\n"
+    );
     client.check("CLUSTER SLOTS\r\n", &slots);
     let line = format!("{id} 127.0.0.1:{port}@0 master - 0 0 0 connected 0-16383\n");
     client.check("CLUSTER NODES\r\n", &format!("${}\r\n{line}\r\n", line.len()));
@@ -79,7 +80,9 @@ fn every_primary_accepts_the_same_change_of_a_library() {
         client.send_request(&["FUNCTION".into(), name.into(), argument.clone()])
     };
     let code = |result| {
-        Bytes::from(format!("#!lua name=l\nredis.register_function('f', function() return {result} end)"))
+        Bytes::from(format!(
+            "#!lua name=l\nredis.register_function('f', function() return {result} end)"
+        ))
     };
     let name = Bytes::from("l");
     let exists = Reply::error("ERR Library 'l' already exists");
@@ -88,7 +91,9 @@ fn every_primary_accepts_the_same_change_of_a_library() {
     assert_eq!(function(&mut second, "LOAD", &code(1)), Reply::text("l"));
     assert_eq!(function(&mut second, "LOAD", &code(2)), exists);
     assert_eq!(function(&mut plain, "LOAD", &code(1)), exists);
-    let Reply::Bulk(dump) = first.send_request(&["FUNCTION".into(), "DUMP".into()]) else { panic!("a dump") };
+    let Reply::Bulk(dump) = first.send_request(&["FUNCTION".into(), "DUMP".into()]) else {
+        panic!("a dump")
+    };
     assert_eq!(function(&mut first, "DELETE", &name), Reply::OK);
     assert_eq!(function(&mut second, "DELETE", &name), Reply::OK);
     assert_eq!(function(&mut plain, "DELETE", &name), Reply::error("ERR Library not found"));
@@ -97,7 +102,10 @@ fn every_primary_accepts_the_same_change_of_a_library() {
     assert!(function(&mut plain, "RESTORE", &dump).is_error());
     assert_eq!(function(&mut first, "DELETE", &name), Reply::OK);
     assert_eq!(function(&mut first, "LOAD", &code(2)), Reply::text("l"));
-    assert_eq!(function(&mut second, "RESTORE", &dump), Reply::error("ERR Library l already exists"));
+    assert_eq!(
+        function(&mut second, "RESTORE", &dump),
+        Reply::error("ERR Library l already exists")
+    );
     let pipeline = "PING\r\nGET a\r\nFUNCTION DELETE x\r\nFUNCTION DELETE y\r\nGET a\r\n";
     server.connect().check(pipeline, "+PONG\r\n$-1\r\n+OK\r\n+OK\r\n$-1\r\n");
 }

@@ -6,16 +6,16 @@ use quorate_resp::{Protocol, Reply};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-/// Left out: descriptions, which are our own; complexity, which depends on the implementation; and subcommands, of
-/// which Redis has more. Our subcommands are compared separately.
+/// Left out: descriptions, which are our own; complexity, which depends on the implementation; and
+/// subcommands, of which Redis has more. Our subcommands are compared separately.
 const LEFT_OUT: [&str; 7] =
     ["summary", "display_text", "complexity", "history", "replaced_by", "notes", "subcommands"];
 
 /// The number of items in `COMMAND INFO` before the subcommands.
 const INFO_ITEMS: usize = 9;
 
-/// These are single commands here, and Redis keeps their keys with their subcommands. Only for the last one, Redis says
-/// that it is a system command.
+/// These are single commands here, and Redis keeps their keys with their subcommands. Only for the
+/// last one, Redis says that it is a system command.
 const DIFFERS: [&[u8]; 5] = [b"memory", b"object", b"xgroup", b"xinfo", b"replconf"];
 
 /// The prefixes of commands that Redis does not have.
@@ -37,7 +37,8 @@ fn plain(reply: Reply) -> Reply {
     match reply {
         Reply::Array(items) => {
             let since = (Reply::text("since"), Reply::text("8.8.0"));
-            let is_new_option = |item: &Reply| matches!(item, Reply::Map(pairs) if pairs.contains(&since));
+            let is_new_option =
+                |item: &Reply| matches!(item, Reply::Map(pairs) if pairs.contains(&since));
             Reply::Array(items.into_iter().filter(|item| !is_new_option(item)).map(plain).collect())
         }
         Reply::Set(items) => {
@@ -76,7 +77,9 @@ fn send_request(connection: &mut Connection, args: &[&[u8]]) -> Reply {
 pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
     let mut theirs = Connection::open(redis, Protocol::Resp3);
     let mut ours = Connection::open(endpoint, Protocol::Resp3);
-    let Reply::Array(names) = send_request(&mut ours, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
+    let Reply::Array(names) = send_request(&mut ours, &[b"COMMAND", b"LIST"]) else {
+        panic!("no list")
+    };
     let mut compared = 0;
     for name in names {
         let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
@@ -96,7 +99,9 @@ pub fn check(redis: SocketAddr, endpoint: SocketAddr) {
 
 /// Whether a command came with Redis 8.
 fn is_newer(redis: &mut Connection, name: &[u8]) -> bool {
-    let Reply::Map(all) = send_request(redis, &[b"COMMAND", b"DOCS", name]) else { panic!("no map") };
+    let Reply::Map(all) = send_request(redis, &[b"COMMAND", b"DOCS", name]) else {
+        panic!("no map")
+    };
     let [(_, Reply::Map(docs))] = &all[..] else { panic!("{all:?} is no description") };
     docs.iter().any(|pair| matches!(pair, (name, Reply::Bulk(since)) if *name == Reply::text("since") && since.starts_with(b"8.")))
 }
@@ -104,12 +109,15 @@ fn is_newer(redis: &mut Connection, name: &[u8]) -> bool {
 /// The page about compatibility lists every command of Redis 7.4 that does not exist here.
 pub fn check_missing(redis: SocketAddr, endpoint: SocketAddr) {
     let page = include_str!("../../../../docs/reference/redis.md");
-    let table = page.split("| missing commands | reason |").nth(1).unwrap().split("\n\n").next().unwrap();
+    let table =
+        page.split("| missing commands | reason |").nth(1).unwrap().split("\n\n").next().unwrap();
     let listed = table.lines().filter_map(|line| line.split(" | ").next()?.strip_prefix("| "));
     let listed: BTreeSet<&str> = listed.flat_map(|names| names.split(", ")).collect();
     let mut missing = BTreeSet::new();
     let mut theirs = Connection::open(redis, Protocol::Resp3);
-    let Reply::Array(names) = send_request(&mut theirs, &[b"COMMAND", b"LIST"]) else { panic!("no list") };
+    let Reply::Array(names) = send_request(&mut theirs, &[b"COMMAND", b"LIST"]) else {
+        panic!("no list")
+    };
     for name in names {
         let Reply::Bulk(name) = name else { panic!("{name:?} is no name") };
         if is_newer(&mut theirs, &name) {

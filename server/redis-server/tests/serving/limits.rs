@@ -8,12 +8,14 @@ use std::time::Duration;
 
 #[test]
 fn clients() {
-    let server = Server::start(Config { clients_max: 1, open_files_max: 2, ..Config::default() }, None);
+    let server =
+        Server::start(Config { clients_max: 1, open_files_max: 2, ..Config::default() }, None);
     let mut first = server.connect();
     first.check("PING\r\n", "+PONG\r\n");
     assert_eq!(server.connect().rest(), "-ERR max number of clients reached\r\n");
     let refused = "-ERR CONFIG SET failed (possibly related to argument 'maxclients') - ";
-    let too_many = "The operating system is not able to handle the specified number of clients, try with 2";
+    let too_many =
+        "The operating system is not able to handle the specified number of clients, try with 2";
     first.check("CONFIG SET maxclients 3\r\n", &format!("{refused}{too_many}\r\n"));
     let none = "argument must be between 1 and 4294967295 inclusive";
     first.check("CONFIG SET maxclients 0\r\n", &format!("{refused}{none}\r\n"));
@@ -43,12 +45,14 @@ fn requests() {
 fn a_login_stops_waiting_for_its_turn_when_its_client_disconnects() {
     let server = Server::start(Config::default(), Some("secret"));
     let closed =
-        ["AUTH queued x\r\nPING\r\n", "HELLO 2 AUTH queued x\r\n", "AUTH secret\r\nPING\r\n"].map(|input| {
-            let mut client = server.connect();
-            client.send(input);
-            client.0.shutdown(std::net::Shutdown::Write).unwrap();
-            client
-        });
+        ["AUTH queued x\r\nPING\r\n", "HELLO 2 AUTH queued x\r\n", "AUTH secret\r\nPING\r\n"].map(
+            |input| {
+                let mut client = server.connect();
+                client.send(input);
+                client.0.shutdown(std::net::Shutdown::Write).unwrap();
+                client
+            },
+        );
     let [auth, hello, quick] = closed.map(|mut client| client.rest());
     assert!(auth.starts_with("-TRYAGAIN") && hello.starts_with("-TRYAGAIN"), "{auth} {hello}");
     assert_eq!(quick, "+OK\r\n+PONG\r\n", "a client that only closes its side is still served");
@@ -62,13 +66,20 @@ fn clients_must_authenticate_first() {
         "GET a\r\nPING\r\n",
         "-NOAUTH Authentication required.\r\n-NOAUTH Authentication required.\r\n",
     );
-    client.check("AUTH wrong\r\n", "-WRONGPASS invalid username-password pair or user is disabled.\r\n");
+    client.check(
+        "AUTH wrong\r\n",
+        "-WRONGPASS invalid username-password pair or user is disabled.\r\n",
+    );
     client.check("HELLO 3 AUTH default secret\r\nGET a\r\n", "%7\r\n$6\r\nserver\r\n");
     let mut client = server.connect();
     client.check("AUTH secret\r\nGET a\r\n", "+OK\r\n$-1\r\n");
-    // After `RESET`, a client is unauthenticated again, and can send little more than a name and a password.
+    // After `RESET`, a client is unauthenticated again, and can send little more than a name and a
+    // password.
     client.send("RESET\r\n*11\r\n");
-    assert_eq!(client.rest(), "+RESET\r\n-ERR Protocol error: unauthenticated multibulk length\r\n");
+    assert_eq!(
+        client.rest(),
+        "+RESET\r\n-ERR Protocol error: unauthenticated multibulk length\r\n"
+    );
 }
 
 #[test]
@@ -89,14 +100,18 @@ fn memory() {
     client.check("EXEC\r\n", "-EXECABORT Transaction discarded because of: OOM");
 }
 
-/// A client that reads nothing can send no more than buffers of the system hold, however short its requests are.
+/// A client that reads nothing can send no more than buffers of the system hold, however short its
+/// requests are.
 #[test]
 fn a_client_that_reads_no_replies_is_not_read_either() {
     let server = Server::start(Config::default(), Some("secret"));
     let mut client = server.connect();
     client.0.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
     let requests = b"a\n".repeat(1 << 15);
-    assert!((0..1000).any(|_| client.0.write_all(&requests).is_err()), "64 MB of requests were taken");
+    assert!(
+        (0..1000).any(|_| client.0.write_all(&requests).is_err()),
+        "64 MB of requests were taken"
+    );
 }
 
 #[test]
@@ -118,7 +133,9 @@ fn the_client_with_the_most_memory_is_closed() {
 #[test]
 fn an_http_client_is_closed() {
     let server = Server::open();
-    for request in ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: 127.0.0.1:6379\r\n", "host: a\r\n"] {
+    for request in
+        ["POST / HTTP/1.1\r\n", "GET / HTTP/1.1\r\nHost: 127.0.0.1:6379\r\n", "host: a\r\n"]
+    {
         let mut client = server.connect();
         client.send(&format!("{request}\r\nSET a 1\r\n"));
         let response = client.rest();

@@ -110,9 +110,12 @@ fn a_blocked_client_is_served_between_two_transactions_of_a_pipeline() {
     blocked.check("", "*2\r\n$1\r\nl\r\n$1\r\nx\r\n");
 }
 
-/// Two transactions between other commands. The test's store knows the keys `refused` and `unknown`.
+/// Two transactions between other commands. The test's store knows the keys `refused` and
+/// `unknown`.
 fn pipeline_with(key: &str) -> String {
-    format!("INCR n\r\nMULTI\r\nINCR n\r\nGET {key}\r\nEXEC\r\nPING\r\nMULTI\r\nINCR n\r\nEXEC\r\nINCR n\r\n")
+    format!(
+        "INCR n\r\nMULTI\r\nINCR n\r\nGET {key}\r\nEXEC\r\nPING\r\nMULTI\r\nINCR n\r\nEXEC\r\nINCR n\r\n"
+    )
 }
 
 #[test]
@@ -136,7 +139,9 @@ fn a_pipeline_with_transactions_is_one_request_and_is_not_repeated_after_an_unkn
     let error = format!("-{}\r\n", str::from_utf8(&text).unwrap());
     client.check(
         &pipeline_with("unknown"),
-        &format!("{error}+OK\r\n+QUEUED\r\n+QUEUED\r\n{error}+PONG\r\n+OK\r\n+QUEUED\r\n{error}{error}"),
+        &format!(
+            "{error}+OK\r\n+QUEUED\r\n+QUEUED\r\n{error}+PONG\r\n+OK\r\n+QUEUED\r\n{error}{error}"
+        ),
     );
     client.check("GET n\r\n", "$1\r\n4\r\n");
 }
@@ -160,8 +165,9 @@ fn a_transaction_with_publish_or_ping_shares_the_request_of_its_pipeline() {
         )
     };
     let queued = format!("+OK\r\n{}", "+QUEUED\r\n".repeat(5));
-    let first =
-        |n| format!("{queued}*5\r\n+PONG\r\n:{n}\r\n:0\r\n$1\r\n{n}\r\n$1\r\ne\r\n+OK\r\n+QUEUED\r\n");
+    let first = |n| {
+        format!("{queued}*5\r\n+PONG\r\n:{n}\r\n:0\r\n$1\r\n{n}\r\n$1\r\ne\r\n+OK\r\n+QUEUED\r\n")
+    };
     client.check(&pipeline("missing"), &format!("{}*1\r\n$-1\r\n", first(1)));
     client.check(&pipeline("refused"), &format!("{}-NOPERM\r\n", first(2)));
     client.check(&pipeline("unknown"), &format!("{queued}-UNKNOWN"));

@@ -10,7 +10,8 @@ use std::time::Duration;
 fn start(outage_timeout: Duration) -> (Server, impl Fn()) {
     let store = InMemory::new(None);
     let is_cut_off = store.is_cut_off.clone();
-    let server = Server::with(Config { outage_timeout, redirects: true, ..Config::default() }, store);
+    let server =
+        Server::with(Config { outage_timeout, redirects: true, ..Config::default() }, store);
     (server, move || is_cut_off.store(true, Ordering::Relaxed))
 }
 
@@ -24,7 +25,10 @@ fn a_connection_ends_after_the_replies_to_commands_that_failed_in_an_outage() {
     cut_off();
     other.check("SELECT 99\r\n", "-ERR DB index is out of range\r\n");
     writer.send("INCR a\r\nPING\r\n");
-    assert_eq!(writer.rest(), format!("-{}\r\n+PONG\r\n", CommandFailure::from(RequestFailure::NoLeader)));
+    assert_eq!(
+        writer.rest(),
+        format!("-{}\r\n+PONG\r\n", CommandFailure::from(RequestFailure::NoLeader))
+    );
     other.check("PING\r\n", "+PONG\r\n");
 }
 

@@ -16,8 +16,10 @@ fn a_subscriber_that_does_not_read_is_disconnected_and_others_get_everything() {
     }
     let mut publisher = server.connect();
     let text = "x".repeat(MESSAGE_LEN_BYTES);
-    let publish = format!("*3\r\n$7\r\nPUBLISH\r\n$4\r\nnews\r\n${MESSAGE_LEN_BYTES}\r\n{text}\r\n");
-    let message = format!("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n${MESSAGE_LEN_BYTES}\r\n{text}\r\n");
+    let publish =
+        format!("*3\r\n$7\r\nPUBLISH\r\n$4\r\nnews\r\n${MESSAGE_LEN_BYTES}\r\n{text}\r\n");
+    let message =
+        format!("*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n${MESSAGE_LEN_BYTES}\r\n{text}\r\n");
     for _ in 0..MESSAGES {
         publisher.send(&publish);
         assert!([":1\r\n", ":2\r\n"].contains(&&*publisher.read(4)));
@@ -37,7 +39,10 @@ fn a_client_that_caches_learns_of_changes_after_its_replies() {
     while !introduction.ends_with("*0\r\n") {
         introduction += &caching.read(1);
     }
-    caching.check("CLIENT TRACKING on OPTIN\r\nCLIENT CACHING yes\r\nGET a\r\n", "+OK\r\n+OK\r\n_\r\n");
+    caching.check(
+        "CLIENT TRACKING on OPTIN\r\nCLIENT CACHING yes\r\nGET a\r\n",
+        "+OK\r\n+OK\r\n_\r\n",
+    );
     let changed = ">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\na\r\n";
     // The second change concerns nobody.
     other.check("SET a 1\r\nSET a 2\r\n", "+OK\r\n+OK\r\n");
@@ -66,8 +71,10 @@ fn changes_of_a_prefix_reach_another_connection() {
     }
     let subscribed = "*3\r\n$9\r\nsubscribe\r\n$20\r\n__redis__:invalidate\r\n:1\r\n";
     receiver.check("SUBSCRIBE __redis__:invalidate\r\n", subscribed);
-    caching
-        .check("CLIENT TRACKING on PREFIX a\r\n", "-ERR PREFIX option requires BCAST mode to be enabled\r\n");
+    caching.check(
+        "CLIENT TRACKING on PREFIX a\r\n",
+        "-ERR PREFIX option requires BCAST mode to be enabled\r\n",
+    );
     caching.check(
         "CLIENT TRACKING on REDIRECT 999\r\n",
         "-ERR The client ID you want redirect to does not exist\r\n",
@@ -76,7 +83,8 @@ fn changes_of_a_prefix_reach_another_connection() {
     caching.check("SELECT 15\r\nCLIENT TRACKING on BCAST\r\nSELECT 0\r\n", refused);
     caching.check(&format!("CLIENT TRACKING on BCAST PREFIX a REDIRECT {}", &id[1..]), "+OK\r\n");
     caching.check("CLIENT GETREDIR\r\n", &id);
-    let message = |keys: &str| format!("*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n{keys}\r\n");
+    let message =
+        |keys: &str| format!("*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n{keys}\r\n");
     for _ in 0..2 {
         caching.check("SET b 1\r\nSET a1 1\r\n", "+OK\r\n+OK\r\n");
         receiver.check("", &message("*1\r\n$2\r\na1"));

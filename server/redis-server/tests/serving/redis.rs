@@ -1,4 +1,5 @@
-//! Comparisons with Redis 8.8, and tests with its tools. Each runs where Redis is installed, and says so otherwise.
+//! Comparisons with Redis 8.8, and tests with its tools. Each runs where Redis is installed, and
+//! says so otherwise.
 
 use crate::commands;
 use crate::server::Server;
@@ -31,7 +32,8 @@ fn subscribers_are_served_as_by_redis() {
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         // A server may notice late that the subscribers of the first round have gone.
         let server = Server::open();
-        let differences = compare_clients(redis.address(), server.address, protocol, Duration::ZERO);
+        let differences =
+            compare_clients(redis.address(), server.address, protocol, Duration::ZERO);
         assert!(differences.is_empty(), "{protocol:?}:\n{}", differences.join("\n"));
     }
 }
@@ -39,7 +41,12 @@ fn subscribers_are_served_as_by_redis() {
 #[test]
 fn unauthenticated_clients_are_served_as_by_redis() {
     let Some(redis) = redis(&["--requirepass", "secret"]) else { return };
-    check(&redis, &Server::start(Config::default(), Some("secret")), Script::Stranger, Protocol::Resp2);
+    check(
+        &redis,
+        &Server::start(Config::default(), Some("secret")),
+        Script::Stranger,
+        Protocol::Resp2,
+    );
 }
 
 #[test]
@@ -59,7 +66,11 @@ fn tool(server: &Server, name: &str, arguments: &[&str]) -> Option<String> {
         return None;
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    assert!(output.status.success() && output.stderr.is_empty(), "{command:?}: {}", text(&output.stderr));
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{command:?}: {}",
+        text(&output.stderr)
+    );
     Some(text(&output.stdout))
 }
 
@@ -80,9 +91,11 @@ fn the_command_line_client_works() {
 #[test]
 fn the_load_generator_works() {
     let server = Server::open();
-    let tests = "ping_inline,ping_mbulk,set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,lrange,mset";
+    let tests =
+        "ping_inline,ping_mbulk,set,get,incr,lpush,rpush,lpop,rpop,sadd,hset,spop,lrange,mset";
     for pipeline in ["1", "16"] {
-        let arguments = ["-n", "500", "-c", "10", "-P", pipeline, "-r", "100", "--csv", "-t", tests];
+        let arguments =
+            ["-n", "500", "-c", "10", "-P", pipeline, "-r", "100", "--csv", "-t", tests];
         let Some(text) = tool(&server, "redis-benchmark", &arguments) else { return };
         // A heading, and LRANGE four times with LPUSH before.
         assert_eq!(text.lines().count(), 1 + 13 + 1 + 4, "{text}");

@@ -11,9 +11,11 @@ async fn a_port_speaks_tls_and_nothing_else() {
     let identity = self_signed(dir.path(), &["localhost".to_owned()]).unwrap();
     let trusted_ca = Some(identity.cert.clone());
     let acceptor =
-        Acceptor::new(&TlsOptions { identity: Some(identity), ..TlsOptions::default() }, &[]).unwrap();
+        Acceptor::new(&TlsOptions { identity: Some(identity), ..TlsOptions::default() }, &[])
+            .unwrap();
     let server = Server::start(Config { tls: Some(acceptor), ..Config::default() }, None);
-    let connector = Connector::new(&TlsOptions { trusted_ca, ..TlsOptions::default() }, &[]).unwrap();
+    let connector =
+        Connector::new(&TlsOptions { trusted_ca, ..TlsOptions::default() }, &[]).unwrap();
     let stream = tokio::net::TcpStream::connect(server.address).await.unwrap();
     let mut stream = connector.connect("localhost", stream).await.unwrap();
     stream.write_all(b"SET a 1\r\nGET a\r\nQUIT\r\n").await.unwrap();

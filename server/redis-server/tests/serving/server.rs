@@ -33,7 +33,8 @@ impl Server {
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel();
         let body = move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime =
+                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
             runtime.block_on(async {
                 let listener = tokio::net::TcpListener::from_std(listener).unwrap();
                 let stopped = async { drop(stopped.await) };
@@ -61,7 +62,8 @@ impl Server {
         let line = format!("blocked_clients:{count}\r\n");
         let mut connection = Connection::open(self.address, Protocol::Resp2);
         let is_so = (0..POLLS_MAX).any(|_| {
-            let Reply::Bulk(text) = connection.send_request(&["INFO", "clients"].map(Bytes::from)) else {
+            let Reply::Bulk(text) = connection.send_request(&["INFO", "clients"].map(Bytes::from))
+            else {
                 panic!("INFO returns a string")
             };
             text.windows(line.len()).any(|part| part == line.as_bytes())
@@ -69,11 +71,12 @@ impl Server {
         assert!(is_so, "never do {count} clients wait");
     }
 
-    /// Returns when the system knows at the server's end that this client has closed its connection. On a busy machine,
-    /// a later request of another client can arrive before that.
+    /// Returns when the system knows at the server's end that this client has closed its
+    /// connection. On a busy machine, a later request of another client can arrive before that.
     pub fn until_closed_by(&self, client: SocketAddr) {
         let open = format!(":{:04X} 0100007F:{:04X} 01 ", self.address.port(), client.port());
-        let is_open = || std::fs::read_to_string("/proc/net/tcp").is_ok_and(|all| all.contains(&open));
+        let is_open =
+            || std::fs::read_to_string("/proc/net/tcp").is_ok_and(|all| all.contains(&open));
         assert!((0..POLLS_MAX).any(|_| !is_open()), "{client} never closes its connection");
     }
 
@@ -107,7 +110,10 @@ impl Client {
     pub fn rest(&mut self) -> String {
         let mut got = Vec::new();
         let read = self.0.read_to_end(&mut got);
-        assert!(read.is_ok() || read.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset));
+        assert!(
+            read.is_ok()
+                || read.is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset)
+        );
         String::from_utf8(got).unwrap()
     }
 

@@ -1,12 +1,14 @@
 //! etcd's configuration file: flags without dashes, in YAML or JSON.
 //!
-//! Supports the parts of YAML that such files use: scalars, lists of scalars, and the two sections for certificates,
-//! whose entries are flags with a prefix. Anything else is an error with its line.
+//! Supports the parts of YAML that such files use: scalars, lists of scalars, and the two sections
+//! for certificates, whose entries are flags with a prefix. Anything else is an error with its
+//! line.
 
 use std::collections::BTreeMap;
 
 /// The sections, and the prefix that their flags have.
-const SECTIONS: [(&str, &str); 2] = [("client-transport-security", ""), ("peer-transport-security", "peer-")];
+const SECTIONS: [(&str, &str); 2] =
+    [("client-transport-security", ""), ("peer-transport-security", "peer-")];
 
 /// The flags in a file, by name. Empty values are left out.
 ///
@@ -24,7 +26,8 @@ type Entry = (Option<String>, String, String);
 fn flag(section: Option<&str>, name: &str) -> Result<String, String> {
     let Some(section) = section else { return Ok(name.to_owned()) };
     let known = SECTIONS.iter().find(|(known, _)| *known == section);
-    let (_, prefix) = known.ok_or_else(|| format!("{section} is not a section of etcd's configuration"))?;
+    let (_, prefix) =
+        known.ok_or_else(|| format!("{section} is not a section of etcd's configuration"))?;
     let side = if prefix.is_empty() { "client-" } else { prefix };
     Ok(match name {
         "allowed-cn" | "allowed-hostname" => format!("{side}cert-{name}"),
@@ -49,7 +52,9 @@ fn json(text: &str) -> Result<Vec<Entry>, String> {
     for (name, value) in &all {
         match value {
             Value::Object(section) => entries.extend(
-                section.iter().map(|(inner, value)| (Some(name.clone()), inner.clone(), scalar(value))),
+                section
+                    .iter()
+                    .map(|(inner, value)| (Some(name.clone()), inner.clone(), scalar(value))),
             ),
             value => entries.push((None, name.clone(), scalar(value))),
         }
@@ -125,7 +130,8 @@ fn without_comment(line: &str) -> &str {
 
 fn unquoted(text: &str) -> String {
     let text = text.trim();
-    let inner = ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
+    let inner =
+        ['"', '\''].iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
     inner.unwrap_or(text).to_owned()
 }
 
@@ -135,7 +141,8 @@ mod tests {
 
     fn check(text: &str, expect: &str) {
         let flags = parse(text).expect(text);
-        let flags: Vec<String> = flags.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let flags: Vec<String> =
+            flags.into_iter().map(|(name, value)| format!("{name}={value}")).collect();
         assert_eq!(flags.join(" "), expect, "{text}");
     }
 

@@ -28,8 +28,8 @@ pub(super) struct Flag {
     pub(super) effect: Effect,
 }
 
-/// All flags of etcd 3.4 to 3.6 by their effect, except experimental ones that changed later. The value of those with
-/// `?` can be left out.
+/// All flags of etcd 3.4 to 3.6 by their effect, except experimental ones that changed later. The
+/// value of those with `?` can be left out.
 const GROUPS: &[(Effect, &str)] = &[
     (
         Own,
@@ -93,7 +93,10 @@ const GROUPS: &[(Effect, &str)] = &[
          discovery-endpoints",
     ),
     (Only("false", "Quorate has no v2 API"), "enable-v2?"),
-    (Only("false", "restore a backup instead, with quorate snapshot restore"), "force-new-cluster?"),
+    (
+        Only("false", "restore a backup instead, with quorate snapshot restore"),
+        "force-new-cluster?",
+    ),
     (Only("false", "acknowledged writes are always on disk"), "unsafe-no-fsync?"),
     (
         Nothing("not needed: a node does not connect to itself as a client"),
@@ -129,7 +132,10 @@ pub(super) static FLAGS: LazyLock<Vec<Flag>> = LazyLock::new(|| {
         let switch = name.strip_suffix('?');
         Flag { name: switch.unwrap_or(name), is_switch: switch.is_some(), effect }
     };
-    GROUPS.iter().flat_map(|(effect, names)| names.split(' ').map(|name| flag(*effect, name))).collect()
+    GROUPS
+        .iter()
+        .flat_map(|(effect, names)| names.split(' ').map(|name| flag(*effect, name)))
+        .collect()
 });
 
 pub(super) fn find(name: &str) -> Option<&'static Flag> {

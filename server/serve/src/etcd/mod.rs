@@ -1,8 +1,8 @@
 //! `quorate etcd`: starts a node with etcd's command line.
 //!
-//! Scripts, unit files and container images use etcd's flags and variables. Each flag is translated to one of `quorate
-//! serve`, accepted without effect, or rejected with an alternative (see the module `flags`).
-//! An unknown flag is an error, as in etcd.
+//! Scripts, unit files and container images use etcd's flags and variables. Each flag is translated
+//! to one of `quorate serve`, accepted without effect, or rejected with an alternative (see the
+//! module `flags`). An unknown flag is an error, as in etcd.
 
 mod file;
 mod flags;
@@ -32,7 +32,8 @@ impl Args {
         let environment: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
-        let translated = translate::translate(&self.flags, &environment, read).map_err(Failure::Usage)?;
+        let translated =
+            translate::translate(&self.flags, &environment, read).map_err(Failure::Usage)?;
         if translated.wants_version {
             println!("{}", version());
             return Ok(());
@@ -40,8 +41,8 @@ impl Args {
         for note in &translated.notes {
             eprintln!("quorate etcd: {note}");
         }
-        // etcd starts without protection of its peer port, and so do the scripts that start it. The node logs a
-        // warning. Web pages may use etcd, too.
+        // etcd starts without protection of its peer port, and so do the scripts that start it. The
+        // node logs a warning. Web pages may use etcd, too.
         let mut arguments = translated.serve;
         arguments.push("--trust-peer-network".to_owned());
         for list in ["--cors", "--host-whitelist"] {
@@ -53,8 +54,8 @@ impl Args {
         let matches = command
             .try_get_matches_from(arguments)
             .map_err(|error| Failure::Usage(error.to_string().trim_end().to_owned()))?;
-        let args =
-            node::Args::from_arg_matches(&matches).map_err(|error| Failure::Usage(error.to_string()))?;
+        let args = node::Args::from_arg_matches(&matches)
+            .map_err(|error| Failure::Usage(error.to_string()))?;
         args.serve(Vec::new())
     }
 }
@@ -93,9 +94,15 @@ Supported:
         Effect::Nothing(_) | Effect::Refused(_) => None,
     });
     text.push_str("\nAccepted, but without effect:\n");
-    list(&mut text, |effect| if let Effect::Nothing(why) = effect { Some(why.to_owned()) } else { None });
+    list(
+        &mut text,
+        |effect| if let Effect::Nothing(why) = effect { Some(why.to_owned()) } else { None },
+    );
     text.push_str("\nNot supported:\n");
-    list(&mut text, |effect| if let Effect::Refused(why) = effect { Some(why.to_owned()) } else { None });
+    list(
+        &mut text,
+        |effect| if let Effect::Refused(why) = effect { Some(why.to_owned()) } else { None },
+    );
     text
 }
 
@@ -133,7 +140,8 @@ mod tests {
     #[test]
     fn what_is_translated_exists() {
         let serve = node::Args::augment_args(clap::Command::new("serve"));
-        let known = |name: &str| serve.get_arguments().any(|argument| argument.get_long() == Some(name));
+        let known =
+            |name: &str| serve.get_arguments().any(|argument| argument.get_long() == Some(name));
         for flag in FLAGS.iter() {
             if let Effect::Serve(own) = flag.effect {
                 let own = own.unwrap_or(flag.name);

@@ -1,7 +1,7 @@
 //! Translates etcd's command line to that of `quorate serve`.
 //!
-//! As in etcd, flags override variables, and the last value of a flag counts. Flags can have one or two dashes, and
-//! their values follow `=` or a space.
+//! As in etcd, flags override variables, and the last value of a flag counts. Flags can have one or
+//! two dashes, and their values follow `=` or a space.
 
 use super::file;
 use super::flags::{Effect, FLAGS, Flag, find, variable};
@@ -21,8 +21,8 @@ pub(super) struct Translated {
     pub(super) wants_version: bool,
 }
 
-/// Translates a command line. `environment` has the process's variables, and `read` returns the text of a file. As in
-/// etcd, a configuration file replaces all flags and variables.
+/// Translates a command line. `environment` has the process's variables, and `read` returns the
+/// text of a file. As in etcd, a configuration file replaces all flags and variables.
 ///
 /// # Errors
 /// The unsupported setting, and what to do instead.
@@ -41,15 +41,19 @@ pub(super) fn translate(
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let Some(text) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
-            return Err(format!("'{argument}' is not a valid flag; all of etcd's flags begin with dashes"));
+            return Err(format!(
+                "'{argument}' is not a valid flag; all of etcd's flags begin with dashes"
+            ));
         };
-        let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
+        let (name, value) =
+            text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         if name == "version" {
             translated.wants_version = true;
             return Ok(translated);
         }
-        let flag = find(name)
-            .ok_or_else(|| format!("--{name} is not an etcd flag; `quorate etcd --help` lists all flags"))?;
+        let flag = find(name).ok_or_else(|| {
+            format!("--{name} is not an etcd flag; `quorate etcd --help` lists all flags")
+        })?;
         let value = match value {
             Some(value) => value.to_owned(),
             None if flag.is_switch => "true".to_owned(),
@@ -58,7 +62,8 @@ pub(super) fn translate(
         given.insert(flag.name, checked(flag, &value)?);
     }
     if let Some(path) = given.get(CONFIG_FILE).filter(|path| !path.is_empty()) {
-        given = read(path).and_then(|text| of_file(&text)).map_err(|why| format!("{path}: {why}"))?;
+        given =
+            read(path).and_then(|text| of_file(&text)).map_err(|why| format!("{path}: {why}"))?;
     }
     translated.notes = notes(&given);
     translated.serve = serve(&given)?;
@@ -110,8 +115,10 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
     check_tls(&get)?;
     let name = get("name").unwrap_or("default");
     let data = get("data-dir").map_or_else(|| format!("{name}.etcd"), str::to_owned);
-    let listen_client =
-        addresses("listen-client-urls", get("listen-client-urls").unwrap_or("http://localhost:2379"))?;
+    let listen_client = addresses(
+        "listen-client-urls",
+        get("listen-client-urls").unwrap_or("http://localhost:2379"),
+    )?;
     let listen_peer =
         addresses("listen-peer-urls", get("listen-peer-urls").unwrap_or("http://localhost:2380"))?;
     let advertised = get("initial-advertise-peer-urls").unwrap_or("http://localhost:2380");
@@ -134,13 +141,17 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
     if let Some(urls) = get("advertise-client-urls") {
         put("advertise-client", urls);
     } else if given.contains_key("listen-client-urls") {
-        return Err("--advertise-client-urls is required when --listen-client-urls is set".to_owned());
+        return Err(
+            "--advertise-client-urls is required when --listen-client-urls is set".to_owned()
+        );
     }
     match get("initial-cluster-state") {
         None | Some("new") => {}
         Some("existing") => put("cluster-state", "existing"),
         Some(other) => {
-            return Err(format!("--initial-cluster-state: {other:?} must be \"new\" or \"existing\""));
+            return Err(format!(
+                "--initial-cluster-state: {other:?} must be \"new\" or \"existing\""
+            ));
         }
     }
     observing(&get, &mut put)?;
@@ -163,7 +174,8 @@ fn serve(given: &BTreeMap<&'static str, String>) -> Result<Vec<String>, String> 
     Ok(serve)
 }
 
-/// Refuses URLs that ask for TLS without a certificate, as etcd does. Their schemes are not passed on to `serve`.
+/// Refuses URLs that ask for TLS without a certificate, as etcd does. Their schemes are not passed
+/// on to `serve`.
 fn check_tls<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
     // With the file, a node always requires certificates.
     if get("peer-client-cert-auth") == Some("true") && get("peer-trusted-ca-file").is_none() {
@@ -171,11 +183,12 @@ fn check_tls<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
     }
     let of_clients = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"];
     let of_peers = ["listen-peer-urls", "initial-advertise-peer-urls", "initial-cluster"];
-    let asks =
-        |flag: &&str| get(flag).is_some_and(|urls| urls.contains("https://") || urls.contains("unixs://"));
+    let asks = |flag: &&str| {
+        get(flag).is_some_and(|urls| urls.contains("https://") || urls.contains("unixs://"))
+    };
     for (prefix, flags) in [("", of_clients), ("peer-", of_peers)] {
-        let has_tls =
-            get(&format!("{prefix}cert-file")).is_some() || get(&format!("{prefix}auto-tls")) == Some("true");
+        let has_tls = get(&format!("{prefix}cert-file")).is_some()
+            || get(&format!("{prefix}auto-tls")) == Some("true");
         if let Some(flag) = flags.into_iter().find(asks).filter(|_| !has_tls) {
             return Err(format!(
                 "--{flag} asks for TLS, but there is no certificate: set --{prefix}cert-file and --{prefix}key-file, \
@@ -186,8 +199,8 @@ fn check_tls<'a>(get: &impl Fn(&str) -> Option<&'a str>) -> Result<(), String> {
     Ok(())
 }
 
-/// Flags for logs and traces. By default, etcd sends traces to this host and records only requests that clients want to
-/// be traced.
+/// Flags for logs and traces. By default, etcd sends traces to this host and records only requests
+/// that clients want to be traced.
 fn observing<'a>(
     get: &impl Fn(&str) -> Option<&'a str>,
     put: &mut impl FnMut(&str, &str),
@@ -196,13 +209,17 @@ fn observing<'a>(
         None => {}
         Some(level @ ("debug" | "info" | "warn" | "error")) => put("log-level", level),
         Some("dpanic" | "panic" | "fatal") => put("log-level", "error"),
-        Some(other) => return Err(format!("--log-level: {other:?} must be debug, info, warn or error")),
+        Some(other) => {
+            return Err(format!("--log-level: {other:?} must be debug, info, warn or error"));
+        }
     }
     match get("log-format") {
         None => {}
         Some("json") => put("log-format", "json"),
         Some("console") => put("log-format", "text"),
-        Some(other) => return Err(format!("--log-format: {other:?} must be \"json\" or \"console\"")),
+        Some(other) => {
+            return Err(format!("--log-format: {other:?} must be \"json\" or \"console\""));
+        }
     }
     match get("log-outputs") {
         None | Some("default") => {}
@@ -215,7 +232,10 @@ fn observing<'a>(
     if either("enable-distributed-tracing") == Some("true") {
         put("otlp-endpoint", either("distributed-tracing-address").unwrap_or("localhost:4317"));
         put("otlp-service-name", either("distributed-tracing-service-name").unwrap_or("etcd"));
-        put("trace-samples-per-million", either("distributed-tracing-sampling-rate").unwrap_or("0"));
+        put(
+            "trace-samples-per-million",
+            either("distributed-tracing-sampling-rate").unwrap_or("0"),
+        );
     }
     Ok(())
 }
@@ -230,13 +250,17 @@ fn milliseconds(flag: &str, text: &str) -> Result<String, String> {
 fn cluster(given: Option<&str>, name: &str, advertised: &str) -> Result<String, String> {
     let Some(given) = given else {
         let own = addresses("initial-advertise-peer-urls", advertised)?;
-        return Ok(own.iter().map(|address| format!("{name}={address}")).collect::<Vec<_>>().join(","));
+        return Ok(own
+            .iter()
+            .map(|address| format!("{name}={address}"))
+            .collect::<Vec<_>>()
+            .join(","));
     };
     let mut members: Vec<String> = Vec::new();
     for member in given.split(',') {
-        let (name, url) = member
-            .split_once('=')
-            .ok_or_else(|| format!("--initial-cluster: {member:?} does not have the form NAME=URL"))?;
+        let (name, url) = member.split_once('=').ok_or_else(|| {
+            format!("--initial-cluster: {member:?} does not have the form NAME=URL")
+        })?;
         members.push(format!("{name}={}", address("initial-cluster", url)?));
     }
     if !members.iter().any(|member| member.starts_with(&format!("{name}="))) {
@@ -251,7 +275,8 @@ fn addresses(flag: &str, urls: &str) -> Result<Vec<String>, String> {
     urls.split(',').map(|url| address(flag, url)).collect()
 }
 
-/// The `host:port` of a URL. The URL of a Unix socket stays as it is; members cannot connect to each other over one.
+/// The `host:port` of a URL. The URL of a Unix socket stays as it is; members cannot connect to
+/// each other over one.
 fn address(flag: &str, url: &str) -> Result<String, String> {
     let url = url.trim();
     let is_for_clients = flag.starts_with("listen-") && flag != "listen-peer-urls";
@@ -263,8 +288,9 @@ fn address(flag: &str, url: &str) -> Result<String, String> {
         .or_else(|| url.strip_prefix("https://"))
         .ok_or_else(|| format!("--{flag}: {url:?} must start with http:// or https://"))?;
     let rest = rest.trim_end_matches('/');
-    let has_port =
-        rest.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
+    let has_port = rest
+        .rsplit_once(':')
+        .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok());
     if rest.contains('/') || !has_port {
         return Err(format!("--{flag}: {url:?} must have a host and a port, and no path"));
     }
@@ -278,8 +304,10 @@ mod tests {
 
     fn translated(line: &str, environment: &[(&str, &str)]) -> Result<Translated, String> {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let environment: BTreeMap<String, String> =
-            environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+        let environment: BTreeMap<String, String> = environment
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
         translate(&arguments, &environment, |path| match path {
             "etcd.yml" => Ok("name: a\ndata-dir: /f\nmax-txn-ops: 1000\n".to_owned()),
             "bad.yml" => Ok("nmae: a\n".to_owned()),
@@ -309,7 +337,12 @@ mod tests {
         );
         check(
             "--name b",
-            &[("ETCD_NAME", "a"), ("ETCD_DATA_DIR", "/e"), ("ETCD_UNKNOWN", "x"), ("ETCD_DISCOVERY", "")],
+            &[
+                ("ETCD_NAME", "a"),
+                ("ETCD_DATA_DIR", "/e"),
+                ("ETCD_UNKNOWN", "x"),
+                ("ETCD_DISCOVERY", ""),
+            ],
             "--name b --data-dir /e --listen-client localhost:2379 --listen-peer localhost:2380 --cluster b=localhost:2380 \
              --cluster-token etcd-cluster",
         );
@@ -317,15 +350,17 @@ mod tests {
 
     #[test]
     fn a_configuration_file_stands_for_all_flags() {
-        let serve =
-            translated("--name b --config-file etcd.yml", &[("ETCD_NAME", "c")]).expect("valid").serve;
+        let serve = translated("--name b --config-file etcd.yml", &[("ETCD_NAME", "c")])
+            .expect("valid")
+            .serve;
         assert!(serve.join(" ").contains(" --name a --data-dir /f "), "{serve:?}");
         assert!(serve.join(" ").ends_with(" --max-txn-ops 1000"), "{serve:?}");
     }
 
     #[test]
     fn a_retention_replaces_the_default_of_etcd() {
-        let serve = translated("--auto-compaction-retention 5m", &[]).expect("valid").serve.join(" ");
+        let serve =
+            translated("--auto-compaction-retention 5m", &[]).expect("valid").serve.join(" ");
         assert!(serve.starts_with("--auto-compaction-retention 5m "), "{serve}");
         assert_eq!(serve.matches("retention").count(), 1, "{serve}");
     }
@@ -340,16 +375,24 @@ mod tests {
     #[test]
     fn a_url_with_tls_needs_a_certificate() {
         for (line, own, other) in [
-            ("--advertise-client-urls http://h:1 --listen-client-urls https://h:1", "--", "--peer-"),
-            ("--advertise-client-urls http://h:1 --listen-client-urls http://h:1,unixs://a", "--", "--peer-"),
+            (
+                "--advertise-client-urls http://h:1 --listen-client-urls https://h:1",
+                "--",
+                "--peer-",
+            ),
+            (
+                "--advertise-client-urls http://h:1 --listen-client-urls http://h:1,unixs://a",
+                "--",
+                "--peer-",
+            ),
             ("--listen-client-http-urls https://h:1", "--", "--peer-"),
             ("--listen-metrics-urls https://h:1", "--", "--peer-"),
             ("--listen-peer-urls https://h:1", "--peer-", "--"),
             ("--initial-advertise-peer-urls https://h:1", "--peer-", "--"),
             ("--initial-cluster default=http://h:1,b=https://i:1/", "--peer-", "--"),
         ] {
-            let error =
-                translated(&format!("{line} {own}auto-tls=false {other}auto-tls"), &[]).expect_err(line);
+            let error = translated(&format!("{line} {own}auto-tls=false {other}auto-tls"), &[])
+                .expect_err(line);
             assert!(error.contains(&format!("set {own}cert-file")), "{error}");
             for tls in ["auto-tls", "cert-file c"] {
                 assert!(translated(&format!("{line} {own}{tls}"), &[]).is_ok(), "{line}");
@@ -359,8 +402,7 @@ mod tests {
 
     #[test]
     fn ports_for_pages_are_kept() {
-        let line =
-            "--auto-tls --listen-client-http-urls http://h:1 --listen-metrics-urls https://i:2,http://i:3";
+        let line = "--auto-tls --listen-client-http-urls http://h:1 --listen-metrics-urls https://i:2,http://i:3";
         let serve = translated(line, &[]).expect("valid").serve.join(" ");
         assert!(
             serve.contains("--listen-client-http h:1 --listen-metrics https://i:2,http://i:3 "),
@@ -395,7 +437,8 @@ mod tests {
 
     #[test]
     fn flags_without_effect_are_reported() {
-        let found = translated("--snapshot-count 5000 --pre-vote --logger=zap", &[]).expect("valid");
+        let found =
+            translated("--snapshot-count 5000 --pre-vote --logger=zap", &[]).expect("valid");
         assert_eq!(found.notes.len(), 3, "{:?}", found.notes);
         assert!(translated("--name x --version", &[]).expect("valid").wants_version);
     }

@@ -13,10 +13,16 @@ use quorate_types::Bytes;
 use std::collections::BTreeMap;
 
 /// One request with all `spans`, grouped by member.
-pub(crate) fn request(service_name: &str, spans: impl Iterator<Item = Span>) -> ExportTraceServiceRequest {
+pub(crate) fn request(
+    service_name: &str,
+    spans: impl Iterator<Item = Span>,
+) -> ExportTraceServiceRequest {
     let mut by_member: BTreeMap<_, Vec<Bytes>> = BTreeMap::new();
     for span in spans {
-        by_member.entry(span.member.clone()).or_default().push(message(span).encode_to_vec().into());
+        by_member
+            .entry(span.member.clone())
+            .or_default()
+            .push(message(span).encode_to_vec().into());
     }
     let resource_spans = by_member.into_iter().map(|(member, spans)| {
         let attributes = vec![
@@ -85,9 +91,11 @@ mod tests {
             span
         });
         let sent = request("store", spans.into_iter());
-        let counts: Vec<usize> = sent.resource_spans.iter().map(|r| r.scope_spans[0].spans.len()).collect();
+        let counts: Vec<usize> =
+            sent.resource_spans.iter().map(|r| r.scope_spans[0].spans.len()).collect();
         assert_eq!(counts, [1, 2], "a's and b's");
-        let span = otlp::Span::decode(&sent.resource_spans[0].scope_spans[0].spans[0][..]).expect("a span");
+        let span = otlp::Span::decode(&sent.resource_spans[0].scope_spans[0].spans[0][..])
+            .expect("a span");
         assert_eq!((span.trace_id.len(), span.span_id.len(), span.name.as_str()), (16, 8, "step"));
         assert_eq!(span.parent_span_id, span.span_id);
         let value = span.attributes[0].value.as_ref().and_then(|value| value.value.clone());

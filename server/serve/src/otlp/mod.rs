@@ -1,9 +1,10 @@
 //! Sends finished spans to an OpenTelemetry collector: OTLP over gRPC.
 //!
-//! **Problem.** The collector can be slow, unreachable or misconfigured, and this must not delay requests. **Idea.**
-//! One task takes spans from the members' bounded queue, collects them for a moment, and sends them in one call with a
-//! deadline. **Invariant.** A batch that cannot be sent is dropped, and the number of dropped spans is logged. So the
-//! queue bounds the number of waiting spans.
+//! **Problem.** The collector can be slow, unreachable or misconfigured, and this must not delay
+//! requests. **Idea.** One task takes spans from the members' bounded queue, collects them for a
+//! moment, and sends them in one call with a deadline. **Invariant.** A batch that cannot be sent
+//! is dropped, and the number of dropped spans is logged. So the queue bounds the number of waiting
+//! spans.
 //!
 //! **Source.** The OpenTelemetry protocol's `TraceService`. Each member is a resource with its own
 //! `service.instance.id`.
@@ -43,7 +44,9 @@ pub struct ExportOptions {
 /// Why the exporter cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ExportError {
-    #[error("{endpoint:?} is not the address of a collector: use http://HOST:PORT or https://HOST:PORT")]
+    #[error(
+        "{endpoint:?} is not the address of a collector: use http://HOST:PORT or https://HOST:PORT"
+    )]
     Endpoint { endpoint: String },
     #[error("TLS for the collector: {0}")]
     Tls(#[from] TlsError),
@@ -135,7 +138,8 @@ struct Losses {
 impl Losses {
     /// The number of dropped spans to log now.
     fn due(&mut self, now: Instant) -> Option<u64> {
-        let is_due = self.logged_at.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL);
+        let is_due =
+            self.logged_at.is_none_or(|at| now.saturating_duration_since(at) >= LOG_INTERVAL);
         if self.lost == 0 || !is_due {
             return None;
         }

@@ -10,8 +10,11 @@ pub enum Action {
 }
 
 /// The header, for operations that recognize repeated requests.
-pub const OPTIONAL_KEY: Parameter =
-    Parameter::header("Idempotency-Key", Values::Text, "Requests with the same key take effect once");
+pub const OPTIONAL_KEY: Parameter = Parameter::header(
+    "Idempotency-Key",
+    Values::Text,
+    "Requests with the same key take effect once",
+);
 /// The errors of [`failed`](super::failed).
 pub const STORE_ERRORS: &[ErrorCode] = &[
     ErrorCode::KeyspaceNotFound,
@@ -23,7 +26,11 @@ pub const STORE_ERRORS: &[ErrorCode] = &[
 
 const PATH: &str = "/v1/idempotency/{scope}";
 const PARAMETERS: &[Parameter] = &[
-    Parameter::path("scope", "payments", "Separates callers that must not see each other's responses"),
+    Parameter::path(
+        "scope",
+        "payments",
+        "Separates callers that must not see each other's responses",
+    ),
     OPTIONAL_KEY.required("8e03978e"),
 ];
 

@@ -56,13 +56,21 @@ impl Service<Request<Body>> for Payments {
 type Tested = Idempotent<Payments>;
 
 fn service(payments: &Payments) -> Tested {
-    let caller =
-        |request: &http::request::Parts| request.headers["caller"].to_str().expect("text").to_owned();
-    IdempotencyLayer::new(Keys::new(Arc::new(MemoryRecordStore::default())), caller).layer(payments.clone())
+    let caller = |request: &http::request::Parts| {
+        request.headers["caller"].to_str().expect("text").to_owned()
+    };
+    IdempotencyLayer::new(Keys::new(Arc::new(MemoryRecordStore::default())), caller)
+        .layer(payments.clone())
 }
 
 /// Sends a request. Returns the status, the body, and whether it was sent before.
-async fn send(service: &Tested, path: &str, caller: &str, key: &str, body: &str) -> (u16, String, bool) {
+async fn send(
+    service: &Tested,
+    path: &str,
+    caller: &str,
+    key: &str,
+    body: &str,
+) -> (u16, String, bool) {
     let mut request = Request::new(Full::new(Bytes::from(body.to_owned())));
     *request.method_mut() = Method::POST;
     *request.uri_mut() = path.parse().expect("a path");
@@ -89,7 +97,11 @@ async fn a_card_is_charged_once() {
     while payments.charged.load(Ordering::Relaxed) == 0 {
         tokio::task::yield_now().await;
     }
-    assert_eq!(send(&service, "/", "ann", "k", "30").await.0, 409, "the first one is still running");
+    assert_eq!(
+        send(&service, "/", "ann", "k", "30").await.0,
+        409,
+        "the first one is still running"
+    );
     // The client closes its connection. The request is completed all the same.
     first.abort();
     payments.may_respond.notify_one();
@@ -126,7 +138,8 @@ async fn a_response_that_is_not_final_is_not_kept() {
 fn keys_come_with_and_without_quotes() {
     let check = |value: &str, expect: Option<&str>| {
         let value = HeaderValue::from_str(value).expect("a value");
-        let headers = HeaderMap::from_iter([(http::HeaderName::from_static("idempotency-key"), value)]);
+        let headers =
+            HeaderMap::from_iter([(http::HeaderName::from_static("idempotency-key"), value)]);
         assert_eq!(key_of(&headers).as_deref(), expect);
     };
     check("\"a b\"", Some("a b"));
@@ -153,7 +166,11 @@ async fn a_repetition_with_a_new_token_neither_runs_nor_gets_the_response() {
     let check = async |path, token, body, expect: (u16, u32)| {
         payments.may_respond.notify_one();
         let (status, ..) = send(&service, path, token, "k", body).await;
-        assert_eq!((status, payments.charged.load(Ordering::Relaxed)), expect, "{path} {token} {body}");
+        assert_eq!(
+            (status, payments.charged.load(Ordering::Relaxed)),
+            expect,
+            "{path} {token} {body}"
+        );
     };
     // Nothing was done, so the next token may try again.
     check("/busy", "first", "30", (503, 1)).await;

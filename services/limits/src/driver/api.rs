@@ -76,11 +76,14 @@ pub fn parse(Route { action, arguments }: &Route<Action>) -> Result<Target, Resp
         let (key, value) = ["=", "%3D", "%3d"].iter().find_map(|sign| segment.split_once(sign))?;
         Some(Entry { key: decoded(key), value: decoded(value) })
     };
-    let Some(entries) = arguments.raw("entries").split('/').map(entry).collect::<Option<Vec<Entry>>>() else {
+    let Some(entries) =
+        arguments.raw("entries").split('/').map(entry).collect::<Option<Vec<Entry>>>()
+    else {
         let text = "describe the request as in /v1/limits/api/user=ann";
         return Err(json_error(ErrorCode::InvalidRequest, text));
     };
-    let Some(hits) = arguments.query.value("hits").unwrap_or("1").parse().ok().filter(|hits| *hits > 0)
+    let Some(hits) =
+        arguments.query.value("hits").unwrap_or("1").parse().ok().filter(|hits| *hits > 0)
     else {
         return Err(json_error(ErrorCode::InvalidRequest, "`hits` must be a number from 1 on"));
     };
@@ -98,7 +101,9 @@ pub fn rules<'a>(
         let write = match *request.method() {
             Method::GET | Method::HEAD => {
                 return match record_store.get(&key).await {
-                    Ok(Some(rules)) => response(StatusCode::OK, JSON, [&*rules.value, b"\n"].concat()),
+                    Ok(Some(rules)) => {
+                        response(StatusCode::OK, JSON, [&*rules.value, b"\n"].concat())
+                    }
                     Ok(None) => no_rules(),
                     Err(error) => failed(&error),
                 };
@@ -110,7 +115,9 @@ pub fn rules<'a>(
                         "the rules name another domain than the path",
                     );
                 }
-                Ok(rules) => Write::Put { key, value: Bytes::from(json!(rules).to_string()), lease: None },
+                Ok(rules) => {
+                    Write::Put { key, value: Bytes::from(json!(rules).to_string()), lease: None }
+                }
                 Err(error) => return json_error(ErrorCode::InvalidRequest, &error.to_string()),
             },
             Method::DELETE => Write::Delete { key },
@@ -153,11 +160,13 @@ fn verdict_response(verdict: &Verdict) -> Response {
     let reset_s = reset.map(seconds);
     // For a refused request, `t` must not promise more than `Retry-After`.
     let until_s = retry.map(seconds).or(reset_s);
-    let state =
-        until_s.map_or_else(|| format!("\"{name}\";r={left}"), |t| format!("\"{name}\";r={left};t={t}"));
+    let state = until_s
+        .map_or_else(|| format!("\"{name}\";r={left}"), |t| format!("\"{name}\";r={left};t={t}"));
     let mut headers = vec![(POLICY, policy), (STATE, state)];
-    let counted =
-        Counted { admitted: *is_admitted, allowance: Some(Allowance { left: (*left).into(), reset_s }) };
+    let counted = Counted {
+        admitted: *is_admitted,
+        allowance: Some(Allowance { left: (*left).into(), reset_s }),
+    };
     let mut response = if *is_admitted {
         json_response(StatusCode::OK, &counted)
     } else {
@@ -166,7 +175,8 @@ fn verdict_response(verdict: &Verdict) -> Response {
         let body = json!(Limited { counted, retry_s, violated_policies: vec![name] });
         json_error_with(ErrorCode::RateLimited, "too many requests", body)
     };
-    let header = |(name, value): (HeaderName, String)| Some((name, HeaderValue::from_str(&value).ok()?));
+    let header =
+        |(name, value): (HeaderName, String)| Some((name, HeaderValue::from_str(&value).ok()?));
     response.headers_mut().extend(headers.into_iter().filter_map(header));
     response
 }
@@ -181,9 +191,15 @@ mod tests {
     /// A smaller request may still be admitted.
     #[test]
     fn a_refused_request_leaves_the_rest() {
-        let limit = serde_json::from_str(r#"{"unit": "minute", "requests_per_unit": 100}"#).expect("valid");
-        let verdict =
-            Verdict { limit, is_admitted: false, left: 100, reset: Some(Duration::ZERO), retry: None };
+        let limit =
+            serde_json::from_str(r#"{"unit": "minute", "requests_per_unit": 100}"#).expect("valid");
+        let verdict = Verdict {
+            limit,
+            is_admitted: false,
+            left: 100,
+            reset: Some(Duration::ZERO),
+            retry: None,
+        };
         let response = verdict_response(&verdict);
         assert_eq!(response.headers()["ratelimit"], "\"minute\";r=100;t=0");
     }
@@ -195,16 +211,21 @@ mod tests {
     #[tokio::test]
     async fn the_path_is_decoded() {
         for path in ["/v1/limits/my-api/user=a%3Db", "/v1/limits/my%2Dapi/user%3Da%3Db"] {
-            let Some(Target::Count { domain, entries, .. }) = counting(path).await else { panic!("{path}") };
+            let Some(Target::Count { domain, entries, .. }) = counting(path).await else {
+                panic!("{path}")
+            };
             assert_eq!((&*domain, &*entries[0].key, &*entries[0].value), ("my-api", "user", "a=b"));
         }
     }
 
     #[tokio::test]
     async fn a_misspelled_parameter_is_an_error() {
-        for (query, expect) in [("", Some(1)), ("?hits=5", Some(5)), ("?hits=0", None), ("?hit=5", None)] {
+        for (query, expect) in
+            [("", Some(1)), ("?hits=5", Some(5)), ("?hits=0", None), ("?hit=5", None)]
+        {
             let target = counting(&format!("/v1/limits/api/user=ann{query}")).await;
-            let hits = if let Some(Target::Count { hits, .. }) = target { Some(hits) } else { None };
+            let hits =
+                if let Some(Target::Count { hits, .. }) = target { Some(hits) } else { None };
             assert_eq!(hits, expect, "{query}");
         }
     }

@@ -1,8 +1,8 @@
 //! Counters in a record store: the value of a key is the time at which the next request is due.
 //!
-//! Each change costs a transaction. So all requests for a key that arrive during one transaction are decided by the
-//! next one. The time is that of the machines that count, whose clocks must agree: if one is ahead by a second, it
-//! admits up to a second's worth of requests more.
+//! Each change costs a transaction. So all requests for a key that arrive during one transaction
+//! are decided by the next one. The time is that of the machines that count, whose clocks must
+//! agree: if one is ahead by a second, it admits up to a second's worth of requests more.
 
 use crate::driver::limits::{Counter, Uncounted};
 use crate::{Count, Limit};
@@ -19,7 +19,8 @@ use tokio::sync::{Mutex as TurnMutex, oneshot};
 const KEYS_MAX: usize = 50_000;
 /// How often to count again if others change the same key.
 const ROUNDS_MAX: u32 = 32;
-/// A counter is deleted when it no longer matters, at the latest after the first of these times that is long enough.
+/// A counter is deleted when it no longer matters, at the latest after the first of these times
+/// that is long enough.
 const LIFETIMES: [Duration; 5] = [
     Duration::from_secs(60),
     Duration::from_secs(60 * 60),
@@ -48,7 +49,8 @@ struct Key {
 struct CachedCounter {
     due: Time,
     revision: i64,
-    /// A lease for the key, and until when it lasts. A busy counter would otherwise use up many leases.
+    /// A lease for the key, and until when it lasts. A busy counter would otherwise use up many
+    /// leases.
     lease: Option<(i64, Time)>,
 }
 
@@ -64,7 +66,10 @@ fn now() -> Time {
 
 pub(crate) fn uncounted(error: &RecordStoreError) -> Uncounted {
     // A client that sends what the record store refuses must not make this process decide alone.
-    Uncounted { reason: error.to_string(), is_unavailable: !matches!(error, RecordStoreError::Refused(_)) }
+    Uncounted {
+        reason: error.to_string(),
+        is_unavailable: !matches!(error, RecordStoreError::Refused(_)),
+    }
 }
 
 impl Counts {
@@ -138,7 +143,8 @@ impl Counts {
         now: Time,
         due: Time,
     ) -> Result<Committed, RecordStoreError> {
-        let leases = LIFETIMES.iter().zip(&self.leases).find(|(lifetime, _)| **lifetime >= due.since(now));
+        let leases =
+            LIFETIMES.iter().zip(&self.leases).find(|(lifetime, _)| **lifetime >= due.since(now));
         known.lease = match (known.lease.filter(|(_, until)| *until >= due), leases) {
             (None, Some((lifetime, leases))) => {
                 Some((leases.take(&*self.record_store).await?, now + *lifetime))
@@ -163,7 +169,8 @@ impl Counts {
             return Ok(());
         };
         let due = str::from_utf8(&entry.value).ok().and_then(|due| due.parse().ok());
-        let due = due.ok_or_else(|| RecordStoreError::Refused(format!("{key} contains no counter")))?;
+        let due =
+            due.ok_or_else(|| RecordStoreError::Refused(format!("{key} contains no counter")))?;
         *known = CachedCounter { due: Time(due), revision: entry.revision, ..*known };
         Ok(())
     }
@@ -210,10 +217,13 @@ mod tests {
         let limit = r#"{"unit": "day", "requests_per_unit": 100}"#;
         let limit: Limit = serde_json::from_str(limit).expect("valid");
         let record_store = Arc::new(MemoryRecordStore::default());
-        let processes = [Counts::new(record_store.clone()), Counts::new(record_store.clone())].map(Arc::new);
+        let processes =
+            [Counts::new(record_store.clone()), Counts::new(record_store.clone())].map(Arc::new);
         let request = |number: usize| {
             let counts = processes[number % 2].clone();
-            tokio::spawn(async move { (&*counts).count("k", &limit, 1).await.expect("it works").is_admitted })
+            tokio::spawn(async move {
+                (&*counts).count("k", &limit, 1).await.expect("it works").is_admitted
+            })
         };
         let requests: Vec<_> = (0..300).map(request).collect();
         let mut admitted = 0;

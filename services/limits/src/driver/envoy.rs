@@ -28,15 +28,19 @@ const UNITS: [(Unit, UnitCode); 7] = [
 /// If the request is invalid. The text says why.
 pub fn descriptors(request: pb::RateLimitRequest) -> Result<Vec<Demand>, String> {
     if request.domain.is_empty() || request.descriptors.len() > DESCRIPTORS_MAX {
-        return Err(format!("a request needs a domain, and has at most {DESCRIPTORS_MAX} descriptors"));
+        return Err(format!(
+            "a request needs a domain, and has at most {DESCRIPTORS_MAX} descriptors"
+        ));
     }
     if request.descriptors.iter().any(|descriptor| descriptor.entries.len() > ENTRIES_MAX) {
         return Err(format!("a descriptor has at most {ENTRIES_MAX} entries"));
     }
     let common = request.hits_addend.max(1);
     let descriptor = |descriptor: pb::RateLimitDescriptor| {
-        let own = descriptor.hits_addend.map(|count| u32::try_from(count.value).unwrap_or(u32::MAX));
-        let entry = |entry: pb::rate_limit_descriptor::Entry| Entry { key: entry.key, value: entry.value };
+        let own =
+            descriptor.hits_addend.map(|count| u32::try_from(count.value).unwrap_or(u32::MAX));
+        let entry =
+            |entry: pb::rate_limit_descriptor::Entry| Entry { key: entry.key, value: entry.value };
         Ok(Demand {
             entries: descriptor.entries.into_iter().map(entry).collect(),
             hits: own.unwrap_or(common),
@@ -57,7 +61,8 @@ fn rate(limit: RateLimit) -> Result<(u32, Unit), String> {
 #[must_use]
 pub fn response(verdicts: &[Option<Verdict>]) -> pb::RateLimitResponse {
     let unlimited = || DescriptorStatus { code: Code::Ok.into(), ..DescriptorStatus::default() };
-    let statuses = verdicts.iter().map(|verdict| verdict.as_ref().map_or_else(unlimited, status)).collect();
+    let statuses =
+        verdicts.iter().map(|verdict| verdict.as_ref().map_or_else(unlimited, status)).collect();
     let is_over = verdicts.iter().flatten().any(|verdict| !verdict.is_admitted);
     let overall = if is_over { Code::OverLimit } else { Code::Ok };
     pb::RateLimitResponse { overall_code: overall.into(), statuses }

@@ -7,7 +7,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
-/// The rules of a domain are in the key with this prefix and the name of the domain. Counters have the same prefix.
+/// The rules of a domain are in the key with this prefix and the name of the domain. Counters have
+/// the same prefix.
 pub const KEYS: &str = "limits/";
 /// The longest counter key.
 const COUNTER_LEN_MAX_BYTES: usize = 1 << 10;
@@ -64,8 +65,9 @@ impl Limits {
         act(&mut self.loans.hold(), now)
     }
 
-    /// Counts a request under several limits, or under none if one refuses it. Otherwise, a user above its own limit
-    /// could use up the limit for all. Requests at the same moment can still count under the first limits only.
+    /// Counts a request under several limits, or under none if one refuses it. Otherwise, a user
+    /// above its own limit could use up the limit for all. Requests at the same moment can still
+    /// count under the first limits only.
     ///
     /// # Errors
     /// [`Uncounted`].
@@ -85,14 +87,15 @@ impl Limits {
             let (at, limit) = order[place];
             let demand = &demands[at];
             let key = key_of(domain, demand, &limit);
-            let is_admitted = match self.with_loans(|loans, now| loans.preview(now, &key, demand.hits)) {
-                Some(is_admitted) => is_admitted,
-                None => {
-                    let query = Demand { hits: 0, ..demand.clone() };
-                    verdicts[at] = self.check(counter, domain, rules, &query, nodes).await?;
-                    verdicts[at].is_none_or(|verdict| verdict.left >= demand.hits)
-                }
-            };
+            let is_admitted =
+                match self.with_loans(|loans, now| loans.preview(now, &key, demand.hits)) {
+                    Some(is_admitted) => is_admitted,
+                    None => {
+                        let query = Demand { hits: 0, ..demand.clone() };
+                        verdicts[at] = self.check(counter, domain, rules, &query, nodes).await?;
+                        verdicts[at].is_none_or(|verdict| verdict.left >= demand.hits)
+                    }
+                };
             if !is_admitted && !limit.shadow_mode {
                 order.swap(0, place);
                 break;
@@ -140,7 +143,8 @@ impl Limits {
                 Ok(Err(_)) | Err(_) => self.with_loans(|loans, now| loans.on_silence(now)),
             }
         }
-        let is_admitted = self.with_loans(|loans, now| loans.decide_alone(now, &key, limit, hits, nodes));
+        let is_admitted =
+            self.with_loans(|loans, now| loans.decide_alone(now, &key, limit, hits, nodes));
         Ok(Some(alone(limit, is_admitted, 0)))
     }
 
@@ -175,7 +179,8 @@ impl Limits {
         let count = counter.count(key, limit, tokens).await;
         let mut is_admitted = count.as_ref().ok().map(|count| count.is_admitted);
         bug!(SILENCE_LENDS, is_admitted = is_admitted.or(Some(true)));
-        let request_again = self.with_loans(|loans, now| loans.on_reply(now, key, tokens, hits, is_admitted));
+        let request_again =
+            self.with_loans(|loans, now| loans.on_reply(now, key, tokens, hits, is_admitted));
         let Count { is_admitted, left, reset, retry } = count?;
         let verdict = Verdict {
             limit: *limit,
@@ -228,7 +233,10 @@ mod tests {
     fn values_cannot_name_other_counters() {
         let nested = counter_key("api", &[entry("user", "ann"), entry("path", "x")]);
         assert_eq!(nested, "limits/api/user=ann/path=x");
-        assert_eq!(counter_key("api", &[entry("user", "ann/path=x")]), "limits/api/user=ann%2Fpath=x");
+        assert_eq!(
+            counter_key("api", &[entry("user", "ann/path=x")]),
+            "limits/api/user=ann%2Fpath=x"
+        );
     }
 
     /// An unavailable counter. It counts the requests that it gets.
@@ -254,7 +262,9 @@ mod tests {
             let mut failed = 0;
             for _ in 0..10 {
                 match limits.check(&mut away, "api", &rules, &demand, 3).await {
-                    Ok(verdict) => admitted += usize::from(verdict.expect("there is a rule").is_admitted),
+                    Ok(verdict) => {
+                        admitted += usize::from(verdict.expect("there is a rule").is_admitted)
+                    }
                     Err(_) => failed += 1,
                 }
             }

@@ -1,10 +1,12 @@
 //! Counts requests under rate limits.
 //!
-//! **Problem.** A limit holds for all instances of a service together, so they need a common counter. **Idea.**
-//! Anything that counts exactly can be behind a [`Counter`]: the leader of a Redis keyspace, or any store with
-//! transactions ([`RecordStoreLimits`]). What a node decides without it is in the rest of this crate.
+//! **Problem.** A limit holds for all instances of a service together, so they need a common
+//! counter. **Idea.** Anything that counts exactly can be behind a [`Counter`]: the leader of a
+//! Redis keyspace, or any store with transactions ([`RecordStoreLimits`]). What a node decides
+//! without it is in the rest of this crate.
 //!
-//! **Invariant.** A request is admitted only after the counter has saved its tokens, unless the rule has a fallback.
+//! **Invariant.** A request is admitted only after the counter has saved its tokens, unless the
+//! rule has a fallback.
 
 pub mod api;
 mod counts;

@@ -47,12 +47,15 @@ impl RecordStoreLimits {
             Err(response) => return response,
         };
         let checked = match self.rules(&domain).await {
-            Ok(Some(rules)) => self.check(&domain, &rules, &Demand { entries, hits, rate: None }).await,
+            Ok(Some(rules)) => {
+                self.check(&domain, &rules, &Demand { entries, hits, rate: None }).await
+            }
             Ok(None) => return api::no_rules(),
             Err(error) => return failed(&error),
         };
         api::counted(checked).unwrap_or_else(|Uncounted { reason, is_unavailable }| {
-            let code = if is_unavailable { ErrorCode::Unavailable } else { ErrorCode::InvalidRequest };
+            let code =
+                if is_unavailable { ErrorCode::Unavailable } else { ErrorCode::InvalidRequest };
             json_error(code, &reason)
         })
     }
@@ -70,7 +73,9 @@ impl RecordStoreLimits {
         let descriptors = envoy::descriptors(request).map_err(refused)?;
         let rules = self.rules(&domain).await.map_err(|error| uncounted(&error))?;
         let verdicts = match &rules {
-            Some(rules) => self.limits.check_all(&mut &self.counts, &domain, rules, &descriptors, 1).await?,
+            Some(rules) => {
+                self.limits.check_all(&mut &self.counts, &domain, rules, &descriptors, 1).await?
+            }
             None => vec![None; descriptors.len()],
         };
         Ok(envoy::response(&verdicts))
@@ -103,7 +108,9 @@ impl RecordStoreLimits {
             (Err(error), None) => return Err(error),
         };
         match &rules {
-            Some(rules) => self.rules.hold().insert(domain.to_owned(), (Instant::now(), rules.clone())),
+            Some(rules) => {
+                self.rules.hold().insert(domain.to_owned(), (Instant::now(), rules.clone()))
+            }
             None => self.rules.hold().remove(domain),
         };
         Ok(rules)
@@ -130,7 +137,10 @@ mod tests {
     use quorate_types::Bytes;
     use std::sync::Arc;
 
-    async fn respond(limits: &RecordStoreLimits, request: &Request<Bytes>) -> http::Response<Bytes> {
+    async fn respond(
+        limits: &RecordStoreLimits,
+        request: &Request<Bytes>,
+    ) -> http::Response<Bytes> {
         let route = crate::driver::api::ROUTES.resolve(request.method(), request.uri()).await;
         limits.respond(&route.expect("the API has it"), request).await
     }
@@ -139,7 +149,8 @@ mod tests {
     async fn envoy_can_set_the_limit_and_the_hits_of_a_descriptor() {
         let store = Arc::new(MemoryRecordStore::default());
         let processes = [store.clone(), store].map(|store| RecordStoreLimits::new(store));
-        let rules = "[[descriptors]]\nkey = 'user'\nrate_limit = { unit = 'day', requests_per_unit = 3 }";
+        let rules =
+            "[[descriptors]]\nkey = 'user'\nrate_limit = { unit = 'day', requests_per_unit = 3 }";
         let define = Request::put("/v1/limits/api").body(Bytes::from(rules)).expect("valid");
         assert_eq!(respond(&processes[0], &define).await.status(), 200);
         // One character for each request: admitted, over the limit, or invalid.
@@ -147,18 +158,33 @@ mod tests {
                            limit: Option<(u32, Unit)>,
                            hits: Option<u64>,
                            expect: &str| {
-            let limit =
-                limit.map(|(requests_per_unit, unit)| RateLimit { requests_per_unit, unit: unit.into() });
+            let limit = limit.map(|(requests_per_unit, unit)| RateLimit {
+                requests_per_unit,
+                unit: unit.into(),
+            });
             let entries = vec![Entry { key: key.to_owned(), value: value.to_owned() }];
-            let descriptor =
-                RateLimitDescriptor { entries, limit, hits_addend: hits.map(|value| Count { value }) };
-            let request =
-                RateLimitRequest { domain: "api".to_owned(), descriptors: vec![descriptor], hits_addend: 0 };
+            let descriptor = RateLimitDescriptor {
+                entries,
+                limit,
+                hits_addend: hits.map(|value| Count { value }),
+            };
+            let request = RateLimitRequest {
+                domain: "api".to_owned(),
+                descriptors: vec![descriptor],
+                hits_addend: 0,
+            };
             let mut found = String::new();
             for process in processes.iter().cycle().take(expect.len()) {
                 let response = process.respond_to_envoy(request.clone()).await;
-                assert!(response.iter().all(|it| limit.is_none() || it.statuses[0].current_limit == limit));
-                found.push(response.map_or('!', |it| if it.overall_code() == Code::Ok { '+' } else { '-' }));
+                assert!(
+                    response
+                        .iter()
+                        .all(|it| limit.is_none() || it.statuses[0].current_limit == limit)
+                );
+                found.push(
+                    response
+                        .map_or('!', |it| if it.overall_code() == Code::Ok { '+' } else { '-' }),
+                );
             }
             assert_eq!(found, expect, "{key}={value}, {limit:?}, {hits:?}");
         };
@@ -179,14 +205,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_refused_request_counts_under_no_limit() {
-        for (fast, keys) in [(false, ["all", "user"]), (false, ["user", "all"]), (true, ["all", "user"])] {
+        for (fast, keys) in
+            [(false, ["all", "user"]), (false, ["user", "all"]), (true, ["all", "user"])]
+        {
             let limits = RecordStoreLimits::new(Arc::new(MemoryRecordStore::default()));
             let rule = |key, count| {
                 format!(
                     "[[descriptors]]\nkey = '{key}'\nrate_limit = {{ unit = 'day', requests_per_unit = {count}, fast = {fast} }}\n"
                 )
             };
-            let define = Request::put("/v1/limits/api").body(Bytes::from(rule("all", 7) + &rule("user", 3)));
+            let define =
+                Request::put("/v1/limits/api").body(Bytes::from(rule("all", 7) + &rule("user", 3)));
             assert_eq!(respond(&limits, &define.expect("valid")).await.status(), 200);
             for (user, expect) in [("ann", 3), ("bob", 3), ("cem", 1)] {
                 let descriptor = |key: &str| {
@@ -197,10 +226,12 @@ mod tests {
                     }
                 };
                 let descriptors = keys.map(descriptor).into();
-                let request = RateLimitRequest { domain: "api".to_owned(), descriptors, hits_addend: 0 };
+                let request =
+                    RateLimitRequest { domain: "api".to_owned(), descriptors, hits_addend: 0 };
                 let mut admitted = 0;
                 for _ in 0..10 {
-                    let response = limits.respond_to_envoy(request.clone()).await.expect("it works");
+                    let response =
+                        limits.respond_to_envoy(request.clone()).await.expect("it works");
                     admitted += usize::from(response.overall_code() == Code::Ok);
                 }
                 assert_eq!(admitted, expect, "{user}, {keys:?}, {fast}");

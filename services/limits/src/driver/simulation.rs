@@ -22,7 +22,8 @@ async fn respond(limits: &RecordStoreLimits, request: &Request<Bytes>) -> http::
 async fn run(seed: u64) {
     let mut rng = Rng::new(seed);
     let record_store = Arc::new(FaultyRecordStore::new(seed));
-    let processes = [(); PROCESSES].map(|()| Arc::new(RecordStoreLimits::new(record_store.clone())));
+    let processes =
+        [(); PROCESSES].map(|()| Arc::new(RecordStoreLimits::new(record_store.clone())));
     let fast = rng.chance(1, 2);
     let limit = format!(r#"{{"unit": "day", "requests_per_unit": {LIMIT}, "fast": {fast}}}"#);
     let rules = format!(r#"{{"descriptors": [{{"key": "user", "rate_limit": {limit}}}]}}"#);
@@ -31,7 +32,8 @@ async fn run(seed: u64) {
     let mut request = || {
         let process = processes[rng.below(PROCESSES as u64) as usize].clone();
         tokio::spawn(async move {
-            let request = Request::post("/v1/limits/api/user=ann").body(Bytes::new()).expect("valid");
+            let request =
+                Request::post("/v1/limits/api/user=ann").body(Bytes::new()).expect("valid");
             respond(&process, &request).await.status() == 200
         })
     };
@@ -45,11 +47,15 @@ async fn run(seed: u64) {
             record_store.heal();
         }
     }
-    assert!((1..=LIMIT).contains(&admitted), "seed {seed}, fast: {fast}: {admitted} requests were admitted");
+    assert!(
+        (1..=LIMIT).contains(&admitted),
+        "seed {seed}, fast: {fast}: {admitted} requests were admitted"
+    );
 }
 
 fn simulate(seed: u64) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
     runtime.block_on(run(seed));
 }
 

@@ -13,7 +13,8 @@ use tokio::net::TcpListener;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let database = arguments.next().ok_or("the first argument must be the URL of a PostgreSQL database")?;
+    let database =
+        arguments.next().ok_or("the first argument must be the URL of a PostgreSQL database")?;
     let address = arguments.next().unwrap_or_else(|| "127.0.0.1:8083".to_owned());
     let service = service::Service::open(database.parse()?).await?;
     service.serve(TcpListener::bind(address).await?).await?;

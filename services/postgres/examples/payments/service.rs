@@ -18,7 +18,8 @@ use tokio_postgres::{Config, Transaction};
 const ACCOUNTS: &str =
     "CREATE TABLE IF NOT EXISTS account (customer text PRIMARY KEY, balance integer NOT NULL);
     INSERT INTO account VALUES ('ann', 100), ('bob', 10) ON CONFLICT DO NOTHING";
-const CHARGE: &str = "UPDATE account SET balance = balance - $2 WHERE customer = $1 AND balance >= $2";
+const CHARGE: &str =
+    "UPDATE account SET balance = balance - $2 WHERE customer = $1 AND balance >= $2";
 const BODY_LEN_MAX_BYTES: usize = 64 << 10;
 const CONNECTIONS_MAX: usize = 16;
 
@@ -52,7 +53,10 @@ impl Service {
         let Ok(body) = Limited::new(body, BODY_LEN_MAX_BYTES).collect().await else {
             return Ok(Problem::TooLong.response());
         };
-        Ok(self.pay(&key, &body.to_bytes()).await.unwrap_or_else(|_| Problem::Unavailable.response()))
+        Ok(self
+            .pay(&key, &body.to_bytes())
+            .await
+            .unwrap_or_else(|_| Problem::Unavailable.response()))
     }
 
     async fn pay(&self, key: &str, body: &[u8]) -> Result<Response<Full<Bytes>>, DatabaseError> {
@@ -72,7 +76,8 @@ impl Service {
 
 async fn charge(transaction: &Transaction<'_>, body: &[u8]) -> Result<Saved, DatabaseError> {
     let payment: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    let (Some(customer), Some(amount)) = (payment["customer"].as_str(), payment["amount"].as_u64()) else {
+    let (Some(customer), Some(amount)) = (payment["customer"].as_str(), payment["amount"].as_u64())
+    else {
         return Ok(Saved::text(400, r#"{"title": "customer or amount is missing"}"#));
     };
     let amount = i32::try_from(amount).unwrap_or(i32::MAX);

@@ -20,7 +20,8 @@ const COMMANDS_MAX: usize = 500;
 const REQUESTS_MAX: usize = 64;
 /// Approximate limit for the total size of the values in a batch.
 const BATCH_LEN_MAX_BYTES: usize = 1 << 20;
-const BACKOFF: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
+const BACKOFF: Backoff =
+    Backoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
 /// The type of an event without a header for it.
 const USUAL_TYPE: &str = "message";
 
@@ -32,7 +33,8 @@ enum Kind {
     Post { topic: String, url: Template, target: Arc<HttpTarget> },
 }
 
-/// The Redis command for a message, or why it cannot be applied. A message that was sent needs no command.
+/// The Redis command for a message, or why it cannot be applied. A message that was sent needs no
+/// command.
 pub(super) type Command = Result<Vec<Bytes>, String>;
 
 /// Why an action cannot be used.
@@ -47,7 +49,8 @@ pub enum ActionError {
 }
 
 impl Action {
-    /// Executes a Redis command atomically with saving the position. The arguments can contain placeholders.
+    /// Executes a Redis command atomically with saving the position. The arguments can contain
+    /// placeholders.
     ///
     /// # Errors
     /// A text that looks like a placeholder and is none.
@@ -56,8 +59,8 @@ impl Action {
         Ok(Action(Kind::Command(args.collect::<Result<_, _>>()?)))
     }
 
-    /// Sends the messages of a topic to a service. If the position is not saved then, they are sent again. The path of
-    /// its URL can contain placeholders.
+    /// Sends the messages of a topic to a service. If the position is not saved then, they are sent
+    /// again. The path of its URL can contain placeholders.
     ///
     /// # Errors
     /// [`ActionError`].
@@ -72,7 +75,8 @@ impl Action {
         matches!(self.0, Kind::Post { .. })
     }
 
-    /// Whether a message has chosen what a rejection of its command is about. Otherwise, all messages would fail.
+    /// Whether a message has chosen what a rejection of its command is about. Otherwise, all
+    /// messages would fail.
     pub(super) fn blames_message(&self, subject: Subject) -> bool {
         let Kind::Command(args) = &self.0 else { return false };
         match subject {
@@ -93,8 +97,9 @@ impl Action {
         messages.iter().take(max).take_while(fits).count().max(1)
     }
 
-    /// The command for each message. After a message that a service rejects, those with the same key are sent only if
-    /// there are dead letters. With `types`, other messages get an empty command.
+    /// The command for each message. After a message that a service rejects, those with the same
+    /// key are sent only if there are dead letters. With `types`, other messages get an empty
+    /// command.
     pub(super) async fn commands(
         &self,
         messages: &[Message],
@@ -102,8 +107,9 @@ impl Action {
         policy: Policy,
         metrics: &Arc<ConsumerMetrics>,
     ) -> Result<Vec<Command>, Failure> {
-        let command =
-            |args, message| if has_type(message, types) { fill(args, message) } else { Ok(Vec::new()) };
+        let command = |args, message| {
+            if has_type(message, types) { fill(args, message) } else { Ok(Vec::new()) }
+        };
         let (topic, url, target) = match &self.0 {
             Kind::Command(args) => {
                 return Ok(messages.iter().map(|message| command(args, message)).collect());
@@ -112,16 +118,19 @@ impl Action {
         };
         let mut commands = vec![Ok(Vec::new()); messages.len()];
         let mut lanes: BTreeMap<String, Lane> = BTreeMap::new();
-        for (position, message) in messages.iter().enumerate().filter(|(_, message)| has_type(message, types))
+        for (position, message) in
+            messages.iter().enumerate().filter(|(_, message)| has_type(message, types))
         {
-            commands[position] = Err("the service rejected an earlier message with the same key".to_owned());
+            commands[position] =
+                Err("the service rejected an earlier message with the same key".to_owned());
             let event = event(topic, message);
             let lane = if message.key.is_some() { &event.aggregate.id } else { &message.id };
             lanes.entry(lane.clone()).or_default().push((position, fill_url(url, message), event));
         }
         let fails_for_all = AtomicBool::new(lanes.len() > 1);
         let batch = Arc::new(Batch { target, policy, metrics: metrics.clone(), fails_for_all });
-        let mut tasks: JoinSet<_> = lanes.into_values().map(|lane| batch.clone().send(lane)).collect();
+        let mut tasks: JoinSet<_> =
+            lanes.into_values().map(|lane| batch.clone().send(lane)).collect();
         while let Some(sent) = tasks.join_next().await {
             for (position, command) in sent.map_err(|error| Failure::Final(error.to_string()))?? {
                 commands[position] = command;
@@ -133,7 +142,8 @@ impl Action {
 
 /// Whether a message has one of these types. Without any, all messages do.
 pub(super) fn has_type(message: &Message, types: &[String]) -> bool {
-    types.is_empty() || message.header("type").is_some_and(|found| types.iter().any(|kind| found == kind))
+    types.is_empty()
+        || message.header("type").is_some_and(|found| types.iter().any(|kind| found == kind))
 }
 
 /// Messages with the same key: the position of each one in its batch, its URL, and its content.
@@ -189,14 +199,23 @@ impl Batch {
                 Verdict::Repeat(pause_max) => pause_max,
                 Verdict::Dead => return Ok(Err(reason)),
                 Verdict::FailsForAll => {
-                    return Err(Failure::Transient(format!("the service fails for all messages: {reason}")));
+                    return Err(Failure::Transient(format!(
+                        "the service fails for all messages: {reason}"
+                    )));
                 }
             };
             failures += 1;
             self.metrics.failures.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(id = event.id, reason, failures, "the service does not accept a message yet");
-            tokio::time::sleep(pause.unwrap_or_else(|| BACKOFF.pause(failures, &mut rng)).min(pause_max))
-                .await;
+            tracing::warn!(
+                id = event.id,
+                reason,
+                failures,
+                "the service does not accept a message yet"
+            );
+            tokio::time::sleep(
+                pause.unwrap_or_else(|| BACKOFF.pause(failures, &mut rng)).min(pause_max),
+            )
+            .await;
         }
     }
 }
@@ -255,7 +274,8 @@ mod tests {
             String::from_utf8(request).unwrap()
         });
 
-        let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+        let target =
+            Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
         let headers = [("Saga-Id", "order:7"), ("saga-operation", "action"), ("tenant", "a:b")];
         let headers = headers.map(|(name, value)| (name.to_owned(), value.into())).into();
         let messages = [Message { headers, ..Message::default() }];
@@ -285,7 +305,8 @@ mod tests {
                 .await
                 .unwrap();
         });
-        let target = Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
+        let target =
+            Target::new(&url, None, None, &TlsOptions::default(), Duration::from_secs(30)).unwrap();
         let message = |value: &'static str| Message {
             id: value.to_owned(),
             key: Some("ann".into()),
@@ -295,7 +316,8 @@ mod tests {
         // The service would never accept the second one.
         let action = Action::post("orders", target).unwrap();
         let messages = [message("1"), message("2")];
-        let results = action.commands(&messages, &[], Policy::Repeat, &Arc::default()).await.unwrap();
+        let results =
+            action.commands(&messages, &[], Policy::Repeat, &Arc::default()).await.unwrap();
         assert!(results[1].as_ref().unwrap_err().contains("an earlier message"), "{results:?}");
         service.await.unwrap();
     }

@@ -1,7 +1,8 @@
-//! Shows the writers of a stream how far a reader is, so that a [cap](crate::cap) spares its unread entries.
+//! Shows the writers of a stream how far a reader is, so that a [cap](crate::cap) spares its unread
+//! entries.
 //!
-//! The bookmark is the position of a consumer group that nobody reads through. It is only a copy of the saved position:
-//! if it lags, entries stay longer.
+//! The bookmark is the position of a consumer group that nobody reads through. It is only a copy of
+//! the saved position: if it lags, entries stay longer.
 
 use super::Failure;
 use super::connection::Connection;
@@ -33,8 +34,9 @@ impl Bookmark {
         id: &str,
         is_idle: bool,
     ) -> Result<(), Failure> {
-        let is_due =
-            |(written, at): &(String, Instant)| written != id && (is_idle || at.elapsed() >= MOVE_EVERY);
+        let is_due = |(written, at): &(String, Instant)| {
+            written != id && (is_idle || at.elapsed() >= MOVE_EVERY)
+        };
         if !self.written.as_ref().is_none_or(is_due)
             || self.refused_at.is_some_and(|at| at.elapsed() < RETRY_EVERY)
         {
@@ -42,7 +44,8 @@ impl Bookmark {
         }
 
         // Only a group that is missing is created: the server's health counts each refused command.
-        let command = |verb: &'static str| ["XGROUP", verb, key, &self.group, id].map(str::as_bytes);
+        let command =
+            |verb: &'static str| ["XGROUP", verb, key, &self.group, id].map(str::as_bytes);
         let mut reply = connection.send_all(&[&command("SETID")]).await?.pop();
         if matches!(&reply, Some(Reply::Error(error)) if error.starts_with(b"NOGROUP")) {
             reply = connection.send_all(&[&command("CREATE")]).await?.pop();

@@ -1,4 +1,5 @@
-//! A connection to a Redis server. After an error, it opens again, to the next node if there are several.
+//! A connection to a Redis server. After an error, it opens again, to the next node if there are
+//! several.
 
 use super::Failure;
 use crate::redis::{RedisServer, is_rejection};
@@ -38,14 +39,16 @@ impl Connection {
             let replies = link.exchange().await?;
             Ok::<_, io::Error>((link, replies))
         });
-        let exchange =
-            exchange.await.map_err(|_| Failure::Transient(format!("no response within {TIMEOUT:?}")))?;
+        let exchange = exchange
+            .await
+            .map_err(|_| Failure::Transient(format!("no response within {TIMEOUT:?}")))?;
         let (link, replies) = exchange?;
         self.link = Some(link);
         Ok(replies)
     }
 
-    /// Turns an error reply into a failure. After a transient one, the next request goes to another node.
+    /// Turns an error reply into a failure. After a transient one, the next request goes to another
+    /// node.
     pub fn accept(&mut self, reply: Reply) -> Result<Reply, Failure> {
         let Reply::Error(text) = reply else { return Ok(reply) };
         let reason = String::from_utf8_lossy(&text).into_owned();

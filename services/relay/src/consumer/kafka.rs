@@ -1,7 +1,8 @@
 //! Reads a topic of Apache Kafka.
 //!
-//! A position is the next offset, and a checksum of the message before it. If that message differs later, the topic
-//! was created again, and the offset means nothing. This also works with brokers whose topics have no ids.
+//! A position is the next offset, and a checksum of the message before it. If that message differs
+//! later, the topic was created again, and the offset means nothing. This also works with brokers
+//! whose topics have no ids.
 
 use super::Failure;
 use super::message::{Gap, Message};
@@ -42,8 +43,9 @@ impl From<Error> for Failure {
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Error>>) -> Result<T, Failure> {
     let response = tokio::time::timeout(TIMEOUT, request).await;
-    Ok(response
-        .map_err(|_| Failure::Transient(format!("no Kafka broker has responded within {TIMEOUT:?}")))??)
+    Ok(response.map_err(|_| {
+        Failure::Transient(format!("no Kafka broker has responded within {TIMEOUT:?}"))
+    })??)
 }
 
 impl Topic {
@@ -67,7 +69,8 @@ impl Topic {
         };
         let mut partitions = Vec::new();
         for partition in topic.partitions.into_iter().skip(from) {
-            let client = client.partition_client(&self.name, partition, UnknownTopicHandling::Retry);
+            let client =
+                client.partition_client(&self.name, partition, UnknownTopicHandling::Retry);
             partitions.push(KafkaPartition {
                 client: Arc::new(in_time(client).await?),
                 empty: 0..0,
@@ -123,7 +126,8 @@ impl KafkaPartition {
         })?;
         let messages = self.read_from(from).await?;
         // After the read, so that it covers these messages.
-        let is_due = self.compared_at.is_none_or(|at| !messages.is_empty() && at.elapsed() >= COMPARE_EVERY);
+        let is_due =
+            self.compared_at.is_none_or(|at| !messages.is_empty() && at.elapsed() >= COMPARE_EVERY);
         if is_due && !expected.is_empty() {
             self.compare(from - 1, expected).await?;
             self.compared_at = Some(Instant::now());
@@ -131,13 +135,18 @@ impl KafkaPartition {
         Ok(messages)
     }
 
-    /// Fails if the message at `offset` has another checksum. Retention or compaction may have deleted it.
+    /// Fails if the message at `offset` has another checksum. Retention or compaction may have
+    /// deleted it.
     async fn compare(&self, offset: i64, expected: &str) -> Result<(), Failure> {
         let fetch = async {
-            match self.client.fetch_records(offset, 1..READ_LEN_BYTES, WAIT.as_millis() as i32).await {
-                Err(Error::ServerError { protocol_error: ProtocolError::OffsetOutOfRange, .. }) => {
-                    Ok(Vec::new())
-                }
+            match self
+                .client
+                .fetch_records(offset, 1..READ_LEN_BYTES, WAIT.as_millis() as i32)
+                .await
+            {
+                Err(Error::ServerError {
+                    protocol_error: ProtocolError::OffsetOutOfRange, ..
+                }) => Ok(Vec::new()),
                 fetched => fetched.map(|(records, _)| records),
             }
         };
@@ -182,12 +191,16 @@ impl KafkaPartition {
         let wait_ms = WAIT.as_millis() as i32;
         let fetched = self.client.fetch_records(self.empty.end, 1..READ_LEN_BYTES, wait_ms);
         match tokio::time::timeout(TIMEOUT, fetched).await {
-            Ok(Err(Error::ServerError { protocol_error: ProtocolError::OffsetOutOfRange, .. })) => {
+            Ok(Err(Error::ServerError {
+                protocol_error: ProtocolError::OffsetOutOfRange, ..
+            })) => {
                 self.empty.end = self.first_after(self.empty.end).await?;
                 in_time(self.client.fetch_records(self.empty.end, 1..READ_LEN_BYTES, wait_ms)).await
             }
             Ok(fetched) => Ok(fetched?),
-            Err(_) => Err(Failure::Transient(format!("no Kafka broker has responded within {TIMEOUT:?}"))),
+            Err(_) => {
+                Err(Failure::Transient(format!("no Kafka broker has responded within {TIMEOUT:?}")))
+            }
         }
     }
 

@@ -17,7 +17,8 @@ pub struct Message {
     pub position: String,
     pub key: Option<Bytes>,
     pub value: Bytes,
-    /// For an entry of a stream that `quorate service relay` has written, the type of its aggregate and its payload.
+    /// For an entry of a stream that `quorate service relay` has written, the type of its aggregate
+    /// and its payload.
     pub event: Option<(String, Bytes)>,
     pub headers: Vec<(String, Bytes)>,
     /// When it was written, in milliseconds since 1970.
@@ -67,8 +68,8 @@ enum Chunk {
 }
 
 impl Template {
-    /// Parses a text with placeholders: `{value}`, `{value.player.name}`, `{key}`, `{header.id}`, `{id}` and
-    /// `{timestamp}`. Other names in braces stay, because they can be hash tags.
+    /// Parses a text with placeholders: `{value}`, `{value.player.name}`, `{key}`, `{header.id}`,
+    /// `{id}` and `{timestamp}`. Other names in braces stay, because they can be hash tags.
     ///
     /// # Errors
     /// The name, if it looks like a placeholder and is none.
@@ -126,7 +127,8 @@ pub fn fill(args: &[Template], message: &Message) -> Result<Vec<Bytes>, String> 
     args.iter().map(arg).collect()
 }
 
-/// Replaces the placeholders of a URL. Values are percent-encoded, so a message cannot select another path.
+/// Replaces the placeholders of a URL. Values are percent-encoded, so a message cannot select
+/// another path.
 ///
 /// # Errors
 /// Why the message does not fit.
@@ -168,9 +170,10 @@ fn find(json: &str, path: &[String]) -> Option<String> {
         (b'n', _) => None,
         (b'"', []) => serde_json::from_str(json).ok(),
         (_, []) => Some(json.to_owned()),
-        (b'{', [name, rest @ ..]) => {
-            find(serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok()?.get(name)?.get(), rest)
-        }
+        (b'{', [name, rest @ ..]) => find(
+            serde_json::from_str::<BTreeMap<String, &RawValue>>(json).ok()?.get(name)?.get(),
+            rest,
+        ),
         (b'[', [position, rest @ ..]) => {
             let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
             find(items.get(position.parse::<usize>().ok()?)?.get(), rest)
@@ -192,8 +195,9 @@ mod tests {
         Message {
             id: "scores/0/7".to_owned(),
             key: Some("ann".into()),
-            value: r#"{"score": 12.5, "tags": ["a", "b"], "payload": "{\"n\": 18446744073709551615}"}"#
-                .into(),
+            value:
+                r#"{"score": 12.5, "tags": ["a", "b"], "payload": "{\"n\": 18446744073709551615}"}"#
+                    .into(),
             headers: vec![("id".to_owned(), "e1".into())],
             timestamp_ms: 5,
             ..Message::default()
@@ -216,8 +220,11 @@ mod tests {
 
     #[test]
     fn numbers_keep_their_digits() {
-        for number in ["12345678901234.5678", "123456789012345678901234567890", "1.10", "1e999", "-0"] {
-            let value = format!(r#"{{"a": {number}, "b": [{number}], "c": "{{\"d\": {number}}}"}}"#);
+        for number in
+            ["12345678901234.5678", "123456789012345678901234567890", "1.10", "1e999", "-0"]
+        {
+            let value =
+                format!(r#"{{"a": {number}, "b": [{number}], "c": "{{\"d\": {number}}}"}}"#);
             let template = Template::parse("{value.a} {value.b} {value.c.d}").unwrap();
             let filled = fill(&[template], &Message { value: value.into(), ..message() }).unwrap();
             assert_eq!(filled, [format!("{number} [{number}] {number}")]);

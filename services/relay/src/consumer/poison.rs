@@ -1,8 +1,8 @@
 //! Decides when a message on which a service fails becomes a dead letter.
 //!
-//! **Problem.** A service responds with 500 to a message that it can never handle, and to all messages while its
-//! database is down. **Idea.** A message is given up if it fails for a minute, unless others fail, too, and none is
-//! accepted.
+//! **Problem.** A service responds with 500 to a message that it can never handle, and to all
+//! messages while its database is down. **Idea.** A message is given up if it fails for a minute,
+//! unless others fail, too, and none is accepted.
 
 use http::StatusCode;
 use quorate_types::Time;
@@ -31,9 +31,11 @@ pub(super) enum Verdict {
     FailsForAll,
 }
 
-/// Whether the message may be the cause of a failure. Without a status, the service got it and did not respond.
+/// Whether the message may be the cause of a failure. Without a status, the service got it and did
+/// not respond.
 pub(super) fn may_be_to_blame(status: Option<StatusCode>) -> bool {
-    let is_down = |status| [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE].contains(&status);
+    let is_down =
+        |status| [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE].contains(&status);
     status.is_none_or(|status| status.is_server_error() && !is_down(status))
 }
 
@@ -53,7 +55,9 @@ impl Attempts {
     pub fn on_failure(&mut self, now: Time, may_be_to_blame: bool, fails_for_all: bool) -> Verdict {
         let (limit, at_limit) = match self.policy {
             Policy::After(limit) => (limit, Verdict::Dead),
-            Policy::UnlessDown if may_be_to_blame && fails_for_all => (PATIENCE, Verdict::FailsForAll),
+            Policy::UnlessDown if may_be_to_blame && fails_for_all => {
+                (PATIENCE, Verdict::FailsForAll)
+            }
             Policy::UnlessDown if may_be_to_blame => (PATIENCE, Verdict::Dead),
             Policy::UnlessDown | Policy::Repeat => {
                 self.since = None;

@@ -1,8 +1,8 @@
 //! Saves how far a partition is applied, together with what its messages change.
 //!
-//! Quorate does both with `EXEC.STRICT`, which works across shards. Other servers get a script. Both do nothing if the
-//! saved position is not the expected one: then another consumer is active, or the response to an earlier request was
-//! lost.
+//! Quorate does both with `EXEC.STRICT`, which works across shards. Other servers get a script.
+//! Both do nothing if the saved position is not the expected one: then another consumer is active,
+//! or the response to an earlier request was lost.
 
 use super::Failure;
 use super::connection::Connection;
@@ -11,7 +11,8 @@ use quorate_types::Bytes;
 
 /// Executes commands in order, and saves the position after the last one that succeeded.
 ///
-/// `ARGV` has the expected position, and for each message: its position, the number of arguments, and the arguments.
+/// `ARGV` has the expected position, and for each message: its position, the number of arguments,
+/// and the arguments.
 const APPLY: &str = "
 local saved = redis.call('GET', KEYS[1]) or ''
 if saved ~= ARGV[1] then return {-1, saved} end
@@ -34,7 +35,8 @@ return {done, failure}
 const PROBE: &str = "?";
 /// Between a position and the random number of a claim.
 const CLAIM: char = ' ';
-/// How often a transaction begins again at once. A split, a flush and a new leader each end its `WATCH`.
+/// How often a transaction begins again at once. A split, a flush and a new leader each end its
+/// `WATCH`.
 const CONFLICTS_MAX: usize = 8;
 
 /// What to do for a message, and the position after it.
@@ -58,7 +60,8 @@ pub(super) enum Applied {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ServerKind {
-    /// It keeps positions through flushes and evictions. So a missing one was restored or deleted on purpose.
+    /// It keeps positions through flushes and evictions. So a missing one was restored or deleted
+    /// on purpose.
     Quorate,
     Other,
 }
@@ -69,7 +72,8 @@ impl ServerKind {
     /// # Errors
     /// If the server can evict positions.
     fn of(info: &str) -> Result<ServerKind, Failure> {
-        let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        let field =
+            |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         if field("quorate_version").is_some() {
             return Ok(ServerKind::Quorate);
         }
@@ -90,7 +94,8 @@ pub(super) struct Positions {
     server: Option<ServerKind>,
     /// The last position that was saved or seen; empty before that.
     known: String,
-    /// The maximum number of steps in a transaction. An error does not name its command, so this halves after one.
+    /// The maximum number of steps in a transaction. An error does not name its command, so this
+    /// halves after one.
     window: usize,
 }
 
@@ -112,8 +117,8 @@ impl Positions {
         Positions { connection, key, server: None, known: String::new(), window: usize::MAX }
     }
 
-    /// Saves the first positions of all partitions at once, unless the consumer has begun before. Each item is a
-    /// [key](key_of) and a position.
+    /// Saves the first positions of all partitions at once, unless the consumer has begun before.
+    /// Each item is a [key](key_of) and a position.
     pub async fn begin(&mut self, starts: &[[String; 2]]) -> Result<(), Failure> {
         self.server_kind().await?;
         let mut request: Vec<&[u8]> = vec![b"MSETNX"];
@@ -125,12 +130,14 @@ impl Positions {
     pub async fn saved(&mut self) -> Result<String, Failure> {
         match self.apply(PROBE, &[]).await? {
             Applied::Elsewhere(saved) => Ok(saved),
-            Applied::Steps(..) => Err(Failure::Final(format!("the key {} contains no position", self.key))),
+            Applied::Steps(..) => {
+                Err(Failure::Final(format!("the key {} contains no position", self.key)))
+            }
         }
     }
 
-    /// Claims the messages after `at`, or renews the claim: no other consumer moves the position then, unless this one
-    /// stops renewing it. Returns false if another consumer is active.
+    /// Claims the messages after `at`, or renews the claim: no other consumer moves the position
+    /// then, unless this one stops renewing it. Returns false if another consumer is active.
     pub async fn claim(&mut self, at: &mut String) -> Result<bool, Failure> {
         let number = getrandom::u64().map_err(|error| Failure::Transient(error.to_string()))?;
         let position = format!("{}{CLAIM}{number:016x}", split_claim(at).0);
@@ -141,7 +148,8 @@ impl Positions {
         Ok(is_claimed)
     }
 
-    /// Takes the first of these steps, or all, if the saved position is `at`. After an error, they may have been taken.
+    /// Takes the first of these steps, or all, if the saved position is `at`. After an error, they
+    /// may have been taken.
     pub async fn apply(&mut self, at: &str, steps: &[Step]) -> Result<Applied, Failure> {
         let applied = match self.server_kind().await? {
             ServerKind::Quorate => self.commit(at, steps).await?,
@@ -208,7 +216,8 @@ impl Positions {
     /// Watches the position, and returns it.
     async fn watch(&mut self) -> Result<String, Failure> {
         let key = self.key.as_bytes();
-        let replies = self.connection.send_all(&[&[b"UNWATCH"], &[b"WATCH", key], &[b"GET", key]]).await?;
+        let replies =
+            self.connection.send_all(&[&[b"UNWATCH"], &[b"WATCH", key], &[b"GET", key]]).await?;
         match self.last_reply(replies)? {
             Reply::Bulk(saved) => Ok(text_of(&saved)),
             Reply::Null => Ok(String::new()),
@@ -251,7 +260,10 @@ impl Positions {
                 [Reply::Integer(-1), Reply::Bulk(saved)] => Ok(Applied::Elsewhere(text_of(saved))),
                 [Reply::Integer(done), Reply::Bulk(failure)] => {
                     let done = usize::try_from(*done).unwrap_or_default().min(steps.len());
-                    Ok(Applied::Steps(done, Some(text_of(failure)).filter(|failure| !failure.is_empty())))
+                    Ok(Applied::Steps(
+                        done,
+                        Some(text_of(failure)).filter(|failure| !failure.is_empty()),
+                    ))
                 }
                 _ => Err(unexpected(&replies)),
             },

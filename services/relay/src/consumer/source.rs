@@ -34,7 +34,8 @@ impl Source {
             ("kafka" | "kafkas", Some(_)) => Err("only a Redis server has streams"),
             ("kafka" | "kafkas", None) => Topic::new(url, tls).map(Kind::Kafka),
             ("redis" | "rediss", Some(key)) => {
-                // Only writers enforce a cap, but a saga can use one URL for its calls and their replies.
+                // Only writers enforce a cap, but a saga can use one URL for its calls and their
+                // replies.
                 let server = split_cap(url).and_then(|(url, _)| RedisServer::new(url, tls));
                 server.map(|server| Kind::Stream(server, key.to_owned()))
             }
@@ -117,7 +118,8 @@ impl Partition {
 
     /// The next messages. Waits for a moment if there are none.
     ///
-    /// `from` must be saved already, because a writer may now delete the entries of a stream up to there.
+    /// `from` must be saved already, because a writer may now delete the entries of a stream up to
+    /// there.
     pub fn read<'a>(&'a mut self, from: &'a str) -> BoxFuture<'a, Result<Vec<Message>, Failure>> {
         Box::pin(async move {
             match self {

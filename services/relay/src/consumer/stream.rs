@@ -86,7 +86,9 @@ impl Stream {
         let (from_text, saved) =
             from.split_once(COUNT).map_or((from, None), |(id, count)| (id, count.parse().ok()));
         let from = entry_id(from_text).ok_or_else(|| {
-            Failure::Final(format!("the saved position {from:?} is no id: use another name for the consumer"))
+            Failure::Final(format!(
+                "the saved position {from:?} is no id: use another name for the consumer"
+            ))
         })?;
         let entries = self.entries(from_text).await?;
         if !entries.is_empty() && !last_checksum.is_empty() {
@@ -96,13 +98,16 @@ impl Stream {
 
         // Only a stream that exists can have a group.
         if !entries.is_empty() || totals.last != EntryId::default() {
-            self.bookmark.set(&mut self.connection, &self.key, from_text, entries.is_empty()).await?;
+            self.bookmark
+                .set(&mut self.connection, &self.key, from_text, entries.is_empty())
+                .await?;
         }
 
         let ids: Vec<EntryId> = entries.iter().map(|(id, _)| *id).collect();
         // The new count is less than the saved one if the stream was created again.
         let passed = totals.passed(from, &ids).or(saved);
-        let count = passed.zip(saved).map_or(0, |(passed, saved): (u64, u64)| passed.saturating_sub(saved));
+        let count =
+            passed.zip(saved).map_or(0, |(passed, saved): (u64, u64)| passed.saturating_sub(saved));
         self.gap = (count > 0).then(|| Gap { count, position: position(from, passed) });
         let read = passed.map(|passed| passed + ids.len() as u64);
         self.unread = totals.added.zip(read).map_or(0, |(added, read)| added.saturating_sub(read));
@@ -115,8 +120,14 @@ impl Stream {
     /// Checks that the entry with this id is still the one that was read, unless it is gone.
     async fn compare(&mut self, id: &str, expected: &str) -> Result<(), Failure> {
         let request = [b"XRANGE", self.key.as_bytes(), id.as_bytes(), id.as_bytes()];
-        let Reply::Array(entries) = self.connection.send_request(&request).await? else { return Ok(()) };
-        if entries.into_iter().find_map(entry).is_none_or(|(_, fields)| checksum(&fields) == expected) {
+        let Reply::Array(entries) = self.connection.send_request(&request).await? else {
+            return Ok(());
+        };
+        if entries
+            .into_iter()
+            .find_map(entry)
+            .is_none_or(|(_, fields)| checksum(&fields) == expected)
+        {
             return Ok(());
         }
         Err(Failure::Final(format!(
@@ -125,7 +136,8 @@ impl Stream {
     }
 
     async fn totals(&mut self) -> Result<Totals, Failure> {
-        // While nobody has written the stream, each `XINFO` would count as an error in the server's health.
+        // While nobody has written the stream, each `XINFO` would count as an error in the server's
+        // health.
         if !self.has_existed {
             let exists = self.connection.send_request(&[b"EXISTS", self.key.as_bytes()]).await;
             if matches!(exists, Ok(Reply::Integer(0))) {
@@ -134,20 +146,24 @@ impl Stream {
             self.has_existed = true;
         }
 
-        let fields = match self.connection.send_request(&[b"XINFO", b"STREAM", self.key.as_bytes()]).await {
-            Ok(Reply::Array(fields)) => fields,
-            Err(Failure::Final(reason)) if reason.starts_with("ERR no such key") => {
-                return Ok(Totals { added: Some(0), ..Totals::default() });
-            }
-            // The response contains the first and the last entry. A later one shows what is lost.
-            Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) => Vec::new(),
-            other => other.map(|_| Vec::new())?,
-        };
+        let fields =
+            match self.connection.send_request(&[b"XINFO", b"STREAM", self.key.as_bytes()]).await {
+                Ok(Reply::Array(fields)) => fields,
+                Err(Failure::Final(reason)) if reason.starts_with("ERR no such key") => {
+                    return Ok(Totals { added: Some(0), ..Totals::default() });
+                }
+                // The response contains the first and the last entry. A later one shows what is
+                // lost.
+                Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) => Vec::new(),
+                other => other.map(|_| Vec::new())?,
+            };
         let mut totals = Totals::default();
         let mut fields = fields.into_iter();
         while let (Some(name), Some(value)) = (fields.next(), fields.next()) {
             match (text(&name).as_str(), value) {
-                ("entries-added", Reply::Integer(added)) => totals.added = Some(added.unsigned_abs()),
+                ("entries-added", Reply::Integer(added)) => {
+                    totals.added = Some(added.unsigned_abs())
+                }
                 ("length", Reply::Integer(len)) => totals.len = len.unsigned_abs(),
                 ("last-generated-id", id) => totals.last = entry_id(&text(&id)).unwrap_or_default(),
                 ("first-entry", first) => totals.first = entry(first).map(|(id, _)| id),
@@ -162,9 +178,12 @@ impl Stream {
         let from = from.as_bytes();
         let reply = loop {
             let count = self.read_max.to_string();
-            let request = [b"XREAD", b"COUNT", count.as_bytes(), b"BLOCK", WAIT_MS, b"STREAMS", key, from];
+            let request =
+                [b"XREAD", b"COUNT", count.as_bytes(), b"BLOCK", WAIT_MS, b"STREAMS", key, from];
             match self.connection.send_request(&request).await {
-                Err(Failure::Final(reason)) if reason.starts_with(TOO_LONG) && self.read_max > 1 => {
+                Err(Failure::Final(reason))
+                    if reason.starts_with(TOO_LONG) && self.read_max > 1 =>
+                {
                     self.read_max /= 2;
                 }
                 reply => break reply?,
@@ -176,8 +195,8 @@ impl Stream {
         Ok(entries.into_iter().filter_map(entry).collect())
     }
 
-    /// The value of a message is a JSON object with the fields of the entry. An event of the relay has the key and the
-    /// headers that it has in Kafka.
+    /// The value of a message is a JSON object with the fields of the entry. An event of the relay
+    /// has the key and the headers that it has in Kafka.
     fn message(&self, id: EntryId, count: Option<u64>, fields: &[Reply]) -> Message {
         let after = format!("{}{CHECKSUM}{}", position(id, count), checksum(fields));
         let (pairs, _) = fields.as_chunks::<2>();
@@ -196,7 +215,8 @@ impl Stream {
             position: after,
             key: field("aggregateid").filter(|_| is_event),
             event: is_event.then(|| {
-                let kind = String::from_utf8_lossy(&field("aggregatetype").unwrap_or_default()).into_owned();
+                let kind = String::from_utf8_lossy(&field("aggregatetype").unwrap_or_default())
+                    .into_owned();
                 (kind, field("payload").unwrap_or_default())
             }),
             headers: headers.filter_map(|name| Some((name.clone(), field(name)?))).collect(),
@@ -213,8 +233,9 @@ fn position((ms, sequence): EntryId, count: Option<u64>) -> String {
 }
 
 fn checksum(fields: &[Reply]) -> String {
-    let texts =
-        fields.iter().filter_map(|field| if let Reply::Bulk(text) = field { Some(&text[..]) } else { None });
+    let texts = fields
+        .iter()
+        .filter_map(|field| if let Reply::Bulk(text) = field { Some(&text[..]) } else { None });
     format!("{:08x}", texts.fold(0, crc32c::crc32c_append))
 }
 

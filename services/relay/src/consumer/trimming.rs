@@ -1,7 +1,7 @@
 //! Finds entries of a stream that were deleted before they were read.
 //!
-//! **Problem.** Ids are times, so a gap between two ids says nothing. **Idea.** A stream counts the entries that were
-//! ever added. A position contains how many of them are behind the consumer.
+//! **Problem.** Ids are times, so a gap between two ids says nothing. **Idea.** A stream counts the
+//! entries that were ever added. A position contains how many of them are behind the consumer.
 
 /// Milliseconds, and a sequence number.
 pub(crate) type EntryId = (u64, u64);
@@ -24,8 +24,8 @@ impl Totals {
         Some(self.added?.saturating_sub(self.len))
     }
 
-    /// How many entries were added up to `from` or are gone unread, if the totals show it. `read` are the entries after
-    /// `from`, and were read before the totals.
+    /// How many entries were added up to `from` or are gone unread, if the totals show it. `read`
+    /// are the entries after `from`, and were read before the totals.
     pub fn passed(&self, from: EntryId, read: &[EntryId]) -> Option<u64> {
         if *read.last().unwrap_or(&from) == self.last {
             return self.added?.checked_sub(read.len() as u64);

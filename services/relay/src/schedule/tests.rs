@@ -47,7 +47,12 @@ fn random_schedule(seed: u64) -> Schedule {
 }
 
 /// Returns the parked aggregates that are due to the schedule, as the database does.
-fn unpark(schedule: &mut Schedule, parked: &mut Vec<Parked>, table: &BTreeMap<i64, Event>, now: Time) {
+fn unpark(
+    schedule: &mut Schedule,
+    parked: &mut Vec<Parked>,
+    table: &BTreeMap<i64, Event>,
+    now: Time,
+) {
     let limit = schedule.take_unpark_limit(now);
     let due = parked.extract_if(.., |parked| parked.due <= now).take(limit);
     let events = due.map(|parked| (table[&parked.seq].clone(), parked.history)).collect();
@@ -175,7 +180,10 @@ impl World {
         for _ in 0..2_000 {
             self.step();
         }
-        self.received.iter().zip(self.versions).all(|(received, last)| received.iter().copied().eq(1..=last))
+        self.received
+            .iter()
+            .zip(self.versions)
+            .all(|(received, last)| received.iter().copied().eq(1..=last))
     }
 }
 
@@ -224,10 +232,16 @@ fn a_rejected_event_holds_up_only_its_aggregate() {
         let again = schedule.next_batch(later);
         assert_eq!((again.len(), again[0].seq), (1, 1));
         let removals = schedule.on_outcome(later, &again, rejected());
-        assert_eq!(removals.first().and_then(|removal| removal.reason.as_deref()), is_dead.then_some("bad"));
+        assert_eq!(
+            removals.first().and_then(|removal| removal.reason.as_deref()),
+            is_dead.then_some("bad")
+        );
         schedule.on_removed(&removals);
     }
-    assert!(schedule.busy().all(|aggregate| aggregate.id == "b"), "the rest of a can be read again");
+    assert!(
+        schedule.busy().all(|aggregate| aggregate.id == "b"),
+        "the rest of a can be read again"
+    );
 }
 
 #[test]
@@ -261,8 +275,8 @@ enum Receiver {
     IsAway,
 }
 
-/// Sends an event that the receiver does not accept, and one of another aggregate per second if there are `others`.
-/// Returns how many became dead letters in this time.
+/// Sends an event that the receiver does not accept, and one of another aggregate per second if
+/// there are `others`. Returns how many became dead letters in this time.
 fn dead_letters(seconds: u64, give_up: GiveUp, receiver: Receiver, others: bool) -> usize {
     let mut schedule = Schedule::new(2, 1, Some(give_up), 1);
     schedule.add(Time::default(), vec![event(0, "bad")]);
@@ -294,8 +308,16 @@ fn an_event_that_breaks_its_receiver_becomes_a_dead_letter() {
     assert_eq!(dead_letters(50, attempts, Receiver::Works, true), 0, "this may be a short outage");
     assert_eq!(dead_letters(200, attempts, Receiver::Works, true), 1);
     assert_eq!(dead_letters(200, attempts, Receiver::Fails, false), 1, "there is no other event");
-    assert_eq!(dead_letters(200, attempts, Receiver::Fails, true), 0, "the receiver is down for all");
-    assert_eq!(dead_letters(200, attempts, Receiver::IsAway, false), 0, "the event is not to blame");
+    assert_eq!(
+        dead_letters(200, attempts, Receiver::Fails, true),
+        0,
+        "the receiver is down for all"
+    );
+    assert_eq!(
+        dead_letters(200, attempts, Receiver::IsAway, false),
+        0,
+        "the event is not to blame"
+    );
 }
 
 #[test]
@@ -321,11 +343,13 @@ fn the_age_of_the_oldest_event_is_known() {
     assert_eq!(schedule.oldest(later), Duration::ZERO);
 }
 
-/// Sends a good event every 100 ms for five minutes, beside 300 bad ones whose requests take `bad_ms`. Returns the
-/// longest wait of a good event in the last four minutes, and the number of requests for bad ones.
+/// Sends a good event every 100 ms for five minutes, beside 300 bad ones whose requests take
+/// `bad_ms`. Returns the longest wait of a good event in the last four minutes, and the number of
+/// requests for bad ones.
 fn good_events_beside_bad_ones(bad_ms: u64) -> (Duration, u64) {
     let mut schedule = Schedule::new(16, 1, None, 1);
-    schedule.add(Time::default(), (0..300).map(|number| event(-1, &format!("bad {number}"))).collect());
+    schedule
+        .add(Time::default(), (0..300).map(|number| event(-1, &format!("bad {number}"))).collect());
     let mut in_flight: Vec<(u64, Vec<Arc<Event>>)> = Vec::new();
     let mut longest_wait_ms = 0;
     let mut bad_requests = 0;
@@ -340,7 +364,8 @@ fn good_events_beside_bad_ones(bad_ms: u64) -> (Duration, u64) {
             let removals = schedule.on_outcome(now, &batch, outcome);
             schedule.on_removed(&removals);
         }
-        for batch in std::iter::repeat_with(|| schedule.next_batch(now)).take_while(|batch| !batch.is_empty())
+        for batch in std::iter::repeat_with(|| schedule.next_batch(now))
+            .take_while(|batch| !batch.is_empty())
         {
             let added_ms = u64::try_from(batch[0].seq).ok();
             bad_requests += u64::from(added_ms.is_none());
@@ -366,7 +391,8 @@ fn bad_events_keep_their_pauses_and_do_not_delay_good_ones() {
 #[test]
 fn blocked_aggregates_need_bounded_memory_and_are_retried_at_a_bounded_rate() {
     const BLOCKED: usize = 2 * EVENTS_MAX;
-    let table: BTreeMap<_, _> = (0..BLOCKED as i64).map(|seq| (seq, event(seq, &seq.to_string()))).collect();
+    let table: BTreeMap<_, _> =
+        (0..BLOCKED as i64).map(|seq| (seq, event(seq, &seq.to_string()))).collect();
     let mut schedule = Schedule::new(16, 1, None, 1);
     let mut parked = Vec::new();
     let mut unread = table.values().cloned();
@@ -389,7 +415,8 @@ fn blocked_aggregates_need_bounded_memory_and_are_retried_at_a_bounded_rate() {
     };
 
     let down = Outcome::Unreached { reason: String::new() };
-    let requests: Vec<usize> = (0..12).map(|half| round(&mut schedule, half * 500, &down)).collect();
+    let requests: Vec<usize> =
+        (0..12).map(|half| round(&mut schedule, half * 500, &down)).collect();
     assert_eq!((schedule.blocked(), schedule.capacity()), (BLOCKED, EVENTS_MAX));
     assert_eq!(requests[10] + requests[11], UNPARKED_PER_SECOND);
     assert_eq!(schedule.oldest(Time::from_millis(6_000)), Duration::from_secs(6));

@@ -47,13 +47,24 @@ impl Credentials {
     ///
     /// # Errors
     /// [`CredentialsError`].
-    pub fn new(headers: &[String], signing_key: Option<&str>) -> Result<Credentials, CredentialsError> {
+    pub fn new(
+        headers: &[String],
+        signing_key: Option<&str>,
+    ) -> Result<Credentials, CredentialsError> {
         let current = Mutex::new(Current::read(headers, signing_key)?);
-        Ok(Credentials { headers: headers.to_vec(), signing_key: signing_key.map(str::to_owned), current })
+        Ok(Credentials {
+            headers: headers.to_vec(),
+            signing_key: signing_key.map(str::to_owned),
+            current,
+        })
     }
 
     /// Adds the headers, and signs the request. `id` is the same in each attempt.
-    pub(super) fn add_to(&self, request: &mut Request, id: HeaderValue) -> Result<(), CredentialsError> {
+    pub(super) fn add_to(
+        &self,
+        request: &mut Request,
+        id: HeaderValue,
+    ) -> Result<(), CredentialsError> {
         let mut current = self.current.hold();
         if current.read_at.elapsed() >= READ_EVERY {
             *current = Current::read(&self.headers, self.signing_key.as_deref())?;
@@ -85,7 +96,8 @@ impl Current {
             value.set_sensitive(true);
             headers.append(name, value);
         }
-        let signer = signing_key.map(with_secrets).transpose()?.map(|key| key.parse()).transpose()?;
+        let signer =
+            signing_key.map(with_secrets).transpose()?.map(|key| key.parse()).transpose()?;
         Ok(Current { read_at: Instant::now(), headers, signer })
     }
 }

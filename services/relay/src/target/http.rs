@@ -1,4 +1,5 @@
-//! Sends events as POST requests, in the format of CloudEvents 1.0 ("binary content mode" of its HTTP binding).
+//! Sends events as POST requests, in the format of CloudEvents 1.0 ("binary content mode" of its
+//! HTTP binding).
 
 use super::login::Login;
 use super::{Credentials, KIND, TargetId, escaped};
@@ -20,8 +21,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 /// A shorter word of a header, such as `Bearer`, is no secret.
 const SECRET_LEN_MIN_BYTES: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const UNAUTHORIZED: &str =
-    "401 Unauthorized: put a valid USER:PASSWORD@ into the URL, or check --header and --signing-key";
+const UNAUTHORIZED: &str = "401 Unauthorized: put a valid USER:PASSWORD@ into the URL, or check --header and --signing-key";
 
 /// Where the path of a URL contains the id of the aggregate, or the type of the event.
 const AGGREGATE_ID: &str = "{aggregateid}";
@@ -52,8 +52,11 @@ struct Host {
 /// Why the event does not fit.
 fn url_of(origin: &str, path: &str, event: &Event) -> Result<String, String> {
     let mut url = format!("{origin}{path}");
-    let values =
-        [(KIND, &event.aggregate.kind), (AGGREGATE_ID, &event.aggregate.id), (EVENT_TYPE, &event.kind)];
+    let values = [
+        (KIND, &event.aggregate.kind),
+        (AGGREGATE_ID, &event.aggregate.id),
+        (EVENT_TYPE, &event.kind),
+    ];
     for (placeholder, value) in values {
         // Such a value would select another path.
         if url.contains(placeholder) && matches!(value.as_str(), "" | "." | "..") {
@@ -73,7 +76,11 @@ fn id_of(scheme: &str, hosts: &str, path: &str) -> Result<TargetId, &'static str
 }
 
 impl HttpTarget {
-    pub(super) fn new(url: &str, tls: &TlsOptions, timeout: Duration) -> Result<HttpTarget, &'static str> {
+    pub(super) fn new(
+        url: &str,
+        tls: &TlsOptions,
+        timeout: Duration,
+    ) -> Result<HttpTarget, &'static str> {
         let (scheme, rest) = url.split_once("://").ok_or("this is not a URL")?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
         let (login, hosts) = match authority.rsplit_once('@') {
@@ -96,7 +103,9 @@ impl HttpTarget {
         let id = id_of(scheme, hosts, path)?;
         let hosts = hosts.split(',').map(host).collect::<Result<_, _>>()?;
         if scheme == "https" && Connector::new(tls, &[]).is_err() {
-            return Err("the certificates for TLS cannot be read: check --cacert, --cert and --key");
+            return Err(
+                "the certificates for TLS cannot be read: check --cacert, --cert and --key",
+            );
         }
         Ok(HttpTarget {
             id,
@@ -122,7 +131,8 @@ impl HttpTarget {
         &self.path
     }
 
-    /// Sends an event to a form of [`HttpTarget::path`]. Also returns the status, if there is a response.
+    /// Sends an event to a form of [`HttpTarget::path`]. Also returns the status, if there is a
+    /// response.
     ///
     /// A host that is down or silent gets no further events until the others have failed, too.
     pub(crate) async fn post(&self, path: &str, event: &Event) -> (Outcome, Option<StatusCode>) {
@@ -130,10 +140,11 @@ impl HttpTarget {
         let mut tried = 0;
         loop {
             let index = (first + tried) % self.hosts.len();
-            let (outcome, status) = match self.send_with_login(&self.hosts[index], path, event).await {
-                Ok(response) => (outcome(&response), Some(response.status())),
-                Err(outcome) => (outcome, None),
-            };
+            let (outcome, status) =
+                match self.send_with_login(&self.hosts[index], path, event).await {
+                    Ok(response) => (outcome(&response), Some(response.status())),
+                    Err(outcome) => (outcome, None),
+                };
             tried += 1;
             let is_unreached = matches!(outcome, Outcome::Unreached { .. });
             let is_down = matches!(outcome, Outcome::Unavailable { .. })
@@ -141,7 +152,12 @@ impl HttpTarget {
             if is_unreached || is_down {
                 // If it fails, another request has chosen a host already.
                 let next = (index + 1) % self.hosts.len();
-                let _ = self.current.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed);
+                let _ = self.current.compare_exchange(
+                    index,
+                    next,
+                    Ordering::Relaxed,
+                    Ordering::Relaxed,
+                );
             }
             if !is_unreached || tried == self.hosts.len() {
                 return (outcome, status);
@@ -149,8 +165,14 @@ impl HttpTarget {
         }
     }
 
-    async fn send_with_login(&self, host: &Host, path: &str, event: &Event) -> Result<Response, Outcome> {
-        let url = &url_of(&host.origin, path, event).map_err(|reason| Outcome::Rejected { reason })?;
+    async fn send_with_login(
+        &self,
+        host: &Host,
+        path: &str,
+        event: &Event,
+    ) -> Result<Response, Outcome> {
+        let url =
+            &url_of(&host.origin, path, event).map_err(|reason| Outcome::Rejected { reason })?;
         let Some(login) = &host.login else { return self.send(url, event, None).await };
         let authorization = login.authorization().await;
         let response = self.send(url, event, Some(&authorization)).await?;
@@ -170,9 +192,11 @@ impl HttpTarget {
         event: &Event,
         authorization: Option<&HeaderValue>,
     ) -> Result<Response, Outcome> {
-        let mut request =
-            Self::request(url, event).map_err(|error| Outcome::Rejected { reason: error.to_string() })?;
-        request.headers_mut().extend(authorization.map(|value| (header::AUTHORIZATION, value.clone())));
+        let mut request = Self::request(url, event)
+            .map_err(|error| Outcome::Rejected { reason: error.to_string() })?;
+        request
+            .headers_mut()
+            .extend(authorization.map(|value| (header::AUTHORIZATION, value.clone())));
         if let Some(credentials) = &self.credentials {
             // Periods separate the signed parts.
             let id = escaped(&event.id).replace('.', "%2E").parse().expect("it is percent-encoded");
@@ -185,7 +209,9 @@ impl HttpTarget {
         match self.client.send(request, self.timeout, RESPONSE_LEN_MAX_BYTES).await {
             Ok(response) => Ok(response.map(|body| without_secrets(body, &secrets))),
             Err(HttpError::Unreached(reason)) => Err(Outcome::Unreached { reason }),
-            Err(error) => Err(Outcome::Unavailable { reason: error.to_string(), retry_after: None }),
+            Err(error) => {
+                Err(Outcome::Unavailable { reason: error.to_string(), retry_after: None })
+            }
         }
     }
 
@@ -213,7 +239,8 @@ impl HttpTarget {
     }
 }
 
-/// A response can repeat the headers of its request, and its text goes to logs, spans and dead letters.
+/// A response can repeat the headers of its request, and its text goes to logs, spans and dead
+/// letters.
 fn without_secrets(body: Bytes, secrets: &[HeaderValue]) -> Bytes {
     let words = secrets.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b' '));
     let mut words = words.filter(|word| word.len() >= SECRET_LEN_MIN_BYTES);
@@ -226,7 +253,8 @@ fn without_secrets(body: Bytes, secrets: &[HeaderValue]) -> Bytes {
 fn outcome(response: &Response) -> Outcome {
     let status = response.status();
     let body = String::from_utf8_lossy(response.body());
-    let reason = format!("{status}: {}", body.chars().take(REASON_LEN_MAX_CHARS).collect::<String>());
+    let reason =
+        format!("{status}: {}", body.chars().take(REASON_LEN_MAX_CHARS).collect::<String>());
     let retry_after = retry_after(response.headers()).map(|pause| pause.min(RETRY_AFTER_MAX));
     match status {
         status if status.is_success() => Outcome::Published,
@@ -242,22 +270,26 @@ fn outcome(response: &Response) -> Outcome {
     }
 }
 
-/// The HTTP header for a field of a saga's call, such as `saga-id`. It keeps its name and its value, so that a service
-/// handles a call from a broker like one that the saga has sent directly.
+/// The HTTP header for a field of a saga's call, such as `saga-id`. It keeps its name and its
+/// value, so that a service handles a call from a broker like one that the saga has sent directly.
 pub(crate) fn saga_header(name: &str) -> Option<HeaderName> {
     HeaderName::try_from(name).ok().filter(|name| name.as_str().starts_with("saga-"))
 }
 
-/// The header for a further column. The names of CloudEvents have lowercase letters and digits only.
+/// The header for a further column. The names of CloudEvents have lowercase letters and digits
+/// only.
 fn header_name(column: &str) -> String {
-    let name = column.to_ascii_lowercase().replace(|character: char| !character.is_ascii_alphanumeric(), "");
+    let name = column
+        .to_ascii_lowercase()
+        .replace(|character: char| !character.is_ascii_alphanumeric(), "");
     let is_taken = ["specversion", "id", "source", "subject", "type"].contains(&name.as_str());
     format!("ce-{}{name}", if is_taken { "x" } else { "" })
 }
 
 /// The type of a payload, and its bytes.
 pub(super) fn content(payload: &str, format: Format) -> (&'static str, Bytes) {
-    let is_json = || payload.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(payload).is_ok();
+    let is_json =
+        || payload.starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(payload).is_ok();
     match format {
         Format::Bytes => match payload.strip_prefix("\\x").and_then(decoded) {
             Some(bytes) => ("application/octet-stream", bytes.into()),
@@ -270,7 +302,11 @@ pub(super) fn content(payload: &str, format: Format) -> (&'static str, Bytes) {
 
 fn decoded(digits: &str) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    digits.as_bytes().chunks(2).map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?)).collect()
+    digits
+        .as_bytes()
+        .chunks(2)
+        .map(|pair| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?))
+        .collect()
 }
 
 #[cfg(test)]

@@ -2,21 +2,26 @@
 
 use std::fmt::{self, Display};
 
-/// Identifies a receiver, as `SCHEME://HOST:PORT,HOST:PORT/PLACE`. It has no secret, so it can be saved and logged.
+/// Identifies a receiver, as `SCHEME://HOST:PORT,HOST:PORT/PLACE`. It has no secret, so it can be
+/// saved and logged.
 #[derive(Clone, Debug)]
 pub(crate) struct TargetId(String);
 
 impl TargetId {
-    /// Each address has its port. `place` distinguishes the receivers at one server, such as its topics.
+    /// Each address has its port. `place` distinguishes the receivers at one server, such as its
+    /// topics.
     pub(crate) fn new(scheme: &str, addresses: &[String], place: &str) -> TargetId {
         TargetId(format!("{scheme}://{}/{place}", addresses.join(",").to_ascii_lowercase()))
     }
 
-    /// Whether a saved id names this receiver. All hosts of a URL accept the same events, so one common host is enough.
+    /// Whether a saved id names this receiver. All hosts of a URL accept the same events, so one
+    /// common host is enough.
     pub(crate) fn matches(&self, saved: &str) -> bool {
         parts(&self.0).zip(parts(saved)).is_some_and(|(own, saved)| {
             let is_shared = |address| saved.addresses.contains(address);
-            own.scheme == saved.scheme && own.place == saved.place && own.addresses.iter().any(is_shared)
+            own.scheme == saved.scheme
+                && own.place == saved.place
+                && own.addresses.iter().any(is_shared)
         })
     }
 }

@@ -1,7 +1,8 @@
 //! Appends events to topics of Apache Kafka.
 //!
-//! The key is the id of the aggregate, and the partition is the one that Java clients choose for it. So all events of
-//! an aggregate are in one partition, in order, until the topic gets more partitions.
+//! The key is the id of the aggregate, and the partition is the one that Java clients choose for
+//! it. So all events of an aggregate are in one partition, in order, until the topic gets more
+//! partitions.
 
 use super::http::content;
 use super::{TargetId, named};
@@ -57,7 +58,11 @@ impl From<Error> for Failure {
 }
 
 impl KafkaTarget {
-    pub(super) fn new(url: &str, tls: &TlsOptions, timeout: Duration) -> Result<KafkaTarget, &'static str> {
+    pub(super) fn new(
+        url: &str,
+        tls: &TlsOptions,
+        timeout: Duration,
+    ) -> Result<KafkaTarget, &'static str> {
         let (brokers, topic) = Brokers::new(url, tls)?;
         let topic = if topic.is_empty() { USUAL_TOPIC.to_owned() } else { topic };
         Ok(KafkaTarget {
@@ -116,7 +121,8 @@ impl Session {
     async fn partition(&self, name: String, key: &[u8]) -> Result<Arc<PartitionClient>, Failure> {
         let mut topics = self.topics.lock().await;
         if topics.get(&name).is_none_or(|topic| topic.counted_at.elapsed() >= PARTITIONS_EVERY) {
-            let found = self.client.list_topics().await?.into_iter().find(|topic| topic.name == name);
+            let found =
+                self.client.list_topics().await?.into_iter().find(|topic| topic.name == name);
             let count = found.map_or(0, |topic| topic.partitions.len());
             let partitions = i32::try_from(count).ok().filter(|count| *count > 0);
             let partitions = partitions.ok_or_else(|| Failure::NoTopic(name.clone()))?;
@@ -148,19 +154,25 @@ impl Session {
 fn is_rejection(error: &ProtocolError) -> bool {
     matches!(
         error,
-        ProtocolError::MessageTooLarge | ProtocolError::RecordListTooLarge | ProtocolError::InvalidRecord
+        ProtocolError::MessageTooLarge
+            | ProtocolError::RecordListTooLarge
+            | ProtocolError::InvalidRecord
     )
 }
 
 fn record(event: &Event) -> Record {
-    let mut headers: BTreeMap<String, Vec<u8>> =
-        event.headers.iter().map(|(name, value)| (name.clone(), value.clone().into_bytes())).collect();
+    let mut headers: BTreeMap<String, Vec<u8>> = event
+        .headers
+        .iter()
+        .map(|(name, value)| (name.clone(), value.clone().into_bytes()))
+        .collect();
     headers.insert("id".to_owned(), event.id.clone().into_bytes());
     headers.insert("type".to_owned(), event.kind.clone().into_bytes());
     if let Some(trace) = &event.traceparent {
         headers.insert("traceparent".to_owned(), trace.clone().into_bytes());
     }
-    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
+    let now_ms =
+        SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
     Record {
         key: Some(event.aggregate.id.clone().into_bytes()),
         value: event.payload.as_ref().map(|payload| content(payload, event.format).1.to_vec()),
@@ -198,7 +210,8 @@ mod tests {
     /// The expected values are those of the Java client.
     #[test]
     fn keys_have_the_hash_of_java_clients() {
-        let check = |text: &str, expect: i32| assert_eq!(murmur2(text.as_bytes()) as i32, expect, "{text}");
+        let check =
+            |text: &str, expect: i32| assert_eq!(murmur2(text.as_bytes()) as i32, expect, "{text}");
         check("21", -973_932_308);
         check("foobar", -790_332_482);
         check("a-little-bit-long-string", -985_981_536);

@@ -1,7 +1,7 @@
 //! Logs in with the user and the password of an HTTP URL.
 //!
-//! They are sent with Basic authentication, as URLs mean it. Quorate wants a token instead. So if a server refuses them,
-//! they go to its `/v3/auth/authenticate`. No other server ever gets them.
+//! They are sent with Basic authentication, as URLs mean it. Quorate wants a token instead. So if a
+//! server refuses them, they go to its `/v3/auth/authenticate`. No other server ever gets them.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -70,12 +70,18 @@ impl Login {
         state.failure.clone().map_or(Ok(None), Err)
     }
 
-    async fn token(&self, client: &HttpClient, timeout: Duration) -> Result<Option<HeaderValue>, String> {
+    async fn token(
+        &self,
+        client: &HttpClient,
+        timeout: Duration,
+    ) -> Result<Option<HeaderValue>, String> {
         let request = Request::post(&self.url).header(header::CONTENT_TYPE, JSON);
-        let request = request.body(self.body.clone().into()).expect("the URL and the header are valid");
+        let request =
+            request.body(self.body.clone().into()).expect("the URL and the header are valid");
         let response = client.send(request, timeout, RESPONSE_LEN_MAX_BYTES).await;
         let response = response.map_err(|error| error.to_string())?;
-        if response.status().is_server_error() || response.status() == StatusCode::TOO_MANY_REQUESTS {
+        if response.status().is_server_error() || response.status() == StatusCode::TOO_MANY_REQUESTS
+        {
             return Err(response.status().to_string());
         }
         let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();

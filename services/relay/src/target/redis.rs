@@ -1,5 +1,5 @@
-//! Appends events to lists or streams of a Redis server. Events that are due at the same time share a round trip, and
-//! those of one aggregate are appended together or not at all.
+//! Appends events to lists or streams of a Redis server. Events that are due at the same time share
+//! a round trip, and those of one aggregate are appended together or not at all.
 
 use super::{TargetId, named};
 use crate::cap::Room;
@@ -93,8 +93,10 @@ impl RedisTarget {
                 _ => [word("MULTI")].into_iter().chain(add).chain([word("EXEC")]).collect(),
             }
         };
-        let stopped =
-            || Outcome::Unavailable { reason: "the relay is stopping".to_owned(), retry_after: None };
+        let stopped = || Outcome::Unavailable {
+            reason: "the relay is stopping".to_owned(),
+            retry_after: None,
+        };
         let request = Request { key: name, events: batch.len() as u64, commands, sender };
         if self.requests.send(request).await.is_err() {
             return stopped();
@@ -187,7 +189,11 @@ impl Writer {
 }
 
 /// Answers and removes the requests whose streams are full.
-async fn refuse_excess(link: &mut RedisLink, max_len: u64, requests: &mut Vec<Request>) -> io::Result<()> {
+async fn refuse_excess(
+    link: &mut RedisLink,
+    max_len: u64,
+    requests: &mut Vec<Request>,
+) -> io::Result<()> {
     let mut wanted = BTreeMap::<String, u64>::new();
     for request in requests.iter() {
         *wanted.entry(request.key.clone()).or_default() += request.events;
@@ -202,7 +208,8 @@ async fn refuse_excess(link: &mut RedisLink, max_len: u64, requests: &mut Vec<Re
     for request in std::mem::take(requests) {
         match rooms.get_mut(&request.key).expect("each stream was measured").take(request.events) {
             Ok(()) => requests.push(request),
-            // The event is not to blame, so this attempt does not bring it closer to the dead letters.
+            // The event is not to blame, so this attempt does not bring it closer to the dead
+            // letters.
             Err(reason) => drop(request.sender.send(Outcome::Unreached { reason })),
         }
     }
@@ -227,6 +234,8 @@ fn outcome(reply: Option<Reply>) -> Outcome {
             }
         }
         Some(_) => Outcome::Published,
-        None => Outcome::Unavailable { reason: "a response is missing".to_owned(), retry_after: None },
+        None => {
+            Outcome::Unavailable { reason: "a response is missing".to_owned(), retry_after: None }
+        }
     }
 }

@@ -3,7 +3,8 @@
 use crate::driver::timers::Timers;
 use crate::driver::upload::Upload;
 use crate::{
-    Attempt, Blame, InvalidPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Target, Upstream,
+    Attempt, Blame, InvalidPolicy, Operation, Outcome, Policy, Priority, Refusal, Request, Target,
+    Upstream,
 };
 use quorate_types::{Lock, Rng, Time};
 use std::pin::pin;
@@ -26,16 +27,18 @@ pub struct Caller {
 /// What the policies need to know about a request.
 #[derive(Clone, Default, Debug)]
 pub struct Options {
-    /// After that, nobody waits for the response. If an attempt gets less time because of it, a timeout does not count
-    /// against the upstream.
+    /// After that, nobody waits for the response. If an attempt gets less time because of it, a
+    /// timeout does not count against the upstream.
     pub deadline: Option<Instant>,
     pub priority: Priority,
     pub repeat: Repeat,
-    /// Calls of one operation do not open the breaker for others. Without it, all calls fail together.
+    /// Calls of one operation do not open the breaker for others. Without it, all calls fail
+    /// together.
     pub operation: Option<Operation>,
     /// Repeated failures of one target do not open the breaker for the rest of its operation.
     pub target: Option<Target>,
-    /// Set if the request's body is still arriving. Such a request has no time limit as a whole, except `deadline`.
+    /// Set if the request's body is still arriving. Such a request has no time limit as a whole,
+    /// except `deadline`.
     pub upload: Option<Arc<Upload>>,
 }
 
@@ -66,7 +69,8 @@ pub struct Try {
     pub host: Arc<str>,
     /// From 1.
     pub number: u32,
-    /// The attempt is given up then. Pass it on, so that the upstream stops working at the same time.
+    /// The attempt is given up then. Pass it on, so that the upstream stops working at the same
+    /// time.
     pub deadline: Instant,
     /// How long that is from now.
     pub time_left: Duration,
@@ -86,8 +90,8 @@ pub enum NoResponse {
 }
 
 impl Caller {
-    /// `seed` decides the random part of pauses, and which hosts are chosen. Callers of the same upstream need
-    /// different ones.
+    /// `seed` decides the random part of pauses, and which hosts are chosen. Callers of the same
+    /// upstream need different ones.
     ///
     /// # Errors
     /// If the policy would do harm, or there is no host.
@@ -103,7 +107,8 @@ impl Caller {
         self.upstream.hold()
     }
 
-    /// Makes attempts until one succeeds, or no policy allows another one. Returns the last response.
+    /// Makes attempts until one succeeds, or no policy allows another one. Returns the last
+    /// response.
     ///
     /// # Errors
     /// If there was no response at all.
@@ -168,7 +173,8 @@ impl Caller {
         }
     }
 
-    /// The failover or the retry after an attempt on `host`. Returns `None` if the request ends with that attempt.
+    /// The failover or the retry after an attempt on `host`. Returns `None` if the request ends
+    /// with that attempt.
     async fn next(
         &self,
         outcome: Outcome,
@@ -179,12 +185,14 @@ impl Caller {
         let options = call.options;
         if outcome == Outcome::Unreached {
             call.unreached.push(host.clone());
-            let other = self.upstream().fail_over(now, call.deadline, options.request(), &call.unreached);
+            let other =
+                self.upstream().fail_over(now, call.deadline, options.request(), &call.unreached);
             if other.is_some() {
                 return other;
             }
         }
-        let pause = self.upstream().retry(now, call.deadline, call.counted, outcome, options.operation)?;
+        let pause =
+            self.upstream().retry(now, call.deadline, call.counted, outcome, options.operation)?;
         sleep(pause).await;
         // If it is refused, the reason why the first attempts failed says more.
         self.admit(Instant::now(), Some(&host), call).ok().map(Ok)
@@ -197,8 +205,12 @@ impl Caller {
         previous: Option<&Arc<str>>,
         call: &mut Attempts<'_>,
     ) -> Result<Attempt, Refusal> {
-        let admitted =
-            self.upstream().admit(self.time(now), call.deadline, call.options.request(), previous)?;
+        let admitted = self.upstream().admit(
+            self.time(now),
+            call.deadline,
+            call.options.request(),
+            previous,
+        )?;
         call.counted += 1;
         Ok(admitted)
     }
@@ -228,7 +240,8 @@ impl Caller {
         Sent { deadline, is_cut_short, upload, in_flight, response }
     }
 
-    /// Waits for an attempt. If that takes longer than `slow`, makes a second one, and returns the first success.
+    /// Waits for an attempt. If that takes longer than `slow`, makes a second one, and returns the
+    /// first success.
     async fn hedged<'a, T, F: Future<Output = (T, Outcome)>>(
         &self,
         first: Sent<'a, F>,
@@ -252,8 +265,8 @@ impl Caller {
         }
     }
 
-    /// Waits for the response to a request while its body is sent. Returns `None` if the upload is stuck, or at the
-    /// `latest` time.
+    /// Waits for the response to a request while its body is sent. Returns `None` if the upload is
+    /// stuck, or at the `latest` time.
     async fn response_to<T>(
         &self,
         upload: &Upload,
@@ -330,7 +343,11 @@ impl<T, F: Future<Output = (T, Outcome)>> Sent<'_, F> {
                 // Boxed, so that the future of a call without an upload is small.
                 let response = Box::pin(caller.response_to(upload, *latest, response)).await;
                 is_cut_short = latest.is_some_and(|latest| Instant::now() >= latest);
-                in_flight.attempt.as_mut().expect("it has not ended").on_sent(caller.time(upload.moved_at()));
+                in_flight
+                    .attempt
+                    .as_mut()
+                    .expect("it has not ended")
+                    .on_sent(caller.time(upload.moved_at()));
                 response
             }
         };
@@ -406,7 +423,10 @@ mod tests {
         ] {
             let caller = caller();
             let options = Options { repeat, ..Options::default() };
-            assert_eq!(caller.call(options, async |attempt| (attempt.number, outcome)).await, Ok(expect));
+            assert_eq!(
+                caller.call(options, async |attempt| (attempt.number, outcome)).await,
+                Ok(expect)
+            );
         }
     }
 
@@ -443,7 +463,8 @@ mod tests {
     async fn nobody_waits_beyond_the_deadline() {
         let caller = caller();
         let start = Instant::now();
-        let options = Options { deadline: Some(start + Duration::from_millis(70)), ..Options::default() };
+        let options =
+            Options { deadline: Some(start + Duration::from_millis(70)), ..Options::default() };
         let response = caller.call(options, async |_| {
             sleep(Duration::from_secs(60)).await;
             ((), Outcome::Succeeded)
@@ -501,14 +522,19 @@ mod tests {
             assert_eq!(hurried.await, Err(NoResponse::TimedOut));
             let upload = Upload::default();
             upload.on_owed();
-            let options =
-                Options { repeat: Repeat::Never, upload: Some(Arc::new(upload)), ..Options::default() };
+            let options = Options {
+                repeat: Repeat::Never,
+                upload: Some(Arc::new(upload)),
+                ..Options::default()
+            };
             assert_eq!(caller.call(options, async |_| ((), Outcome::Failed)).await, Ok(()));
         }
         assert_eq!(caller.upstream().counts().canceled, 200);
         // The same timeout counts if the policy sets it.
-        let options =
-            Options { deadline: Some(Instant::now() + Duration::from_secs(60)), ..Options::default() };
+        let options = Options {
+            deadline: Some(Instant::now() + Duration::from_secs(60)),
+            ..Options::default()
+        };
         let stuck = caller.call(options, async |_| {
             std::future::pending::<()>().await;
             ((), Outcome::Succeeded)
@@ -530,7 +556,11 @@ mod tests {
     }
 
     /// Only the host `0` works.
-    async fn call_hosts(caller: &Caller, repeat: Repeat, others: Outcome) -> Result<bool, NoResponse> {
+    async fn call_hosts(
+        caller: &Caller,
+        repeat: Repeat,
+        others: Outcome,
+    ) -> Result<bool, NoResponse> {
         let response = caller.call(Options { repeat, ..Options::default() }, async |attempt| {
             if &*attempt.host == "0" { (true, Outcome::Succeeded) } else { (false, others) }
         });
@@ -555,7 +585,11 @@ mod tests {
                 let caller = with_hosts(hosts, policy.clone());
                 for _ in 0..150 {
                     let response = call_hosts(&caller, repeat, others).await;
-                    assert_eq!(response, Ok(true), "{hosts} hosts, {others:?}, every {pause_ms} ms");
+                    assert_eq!(
+                        response,
+                        Ok(true),
+                        "{hosts} hosts, {others:?}, every {pause_ms} ms"
+                    );
                     sleep(Duration::from_millis(pause_ms)).await;
                 }
                 let counts = caller.upstream().counts();
@@ -566,7 +600,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_budget_holds_if_all_hosts_are_dead() {
-        for (outcome, expect_max) in [(Outcome::Unreached, 300 + 20), (Outcome::Disconnected, 100 + 21)] {
+        for (outcome, expect_max) in
+            [(Outcome::Unreached, 300 + 20), (Outcome::Disconnected, 100 + 21)]
+        {
             let caller = with_hosts(3, Policy { breaker: None, ..Policy::default() });
             for _ in 0..100 {
                 assert_eq!(caller.call(Options::default(), async |_| ((), outcome)).await, Ok(()));
@@ -597,13 +633,19 @@ mod tests {
             let caller = caller();
             let start = Instant::now();
             let upload = Arc::new(Upload::default());
-            let options =
-                Options { repeat: Repeat::Never, upload: Some(upload.clone()), ..Options::default() };
+            let options = Options {
+                repeat: Repeat::Never,
+                upload: Some(upload.clone()),
+                ..Options::default()
+            };
             let response = caller.call(options, async |_| {
                 upload.on_chunk(len_bytes);
                 std::future::pending::<((), Outcome)>().await
             });
-            assert_eq!((response.await, start.elapsed().as_secs()), (Err(NoResponse::TimedOut), expect_s));
+            assert_eq!(
+                (response.await, start.elapsed().as_secs()),
+                (Err(NoResponse::TimedOut), expect_s)
+            );
         }
     }
 }

@@ -1,15 +1,16 @@
 //! Sends equal requests once.
 //!
-//! **Problem.** When a popular entry of a cache expires, a thousand callers compute it at the same moment. **Idea.**
-//! The first caller does the work, and the others wait for its response. **Invariant.** If the caller that works
-//! leaves, one of those that wait takes over.
+//! **Problem.** When a popular entry of a cache expires, a thousand callers compute it at the same
+//! moment. **Idea.** The first caller does the work, and the others wait for its response.
+//! **Invariant.** If the caller that works leaves, one of those that wait takes over.
 
 use quorate_types::Lock;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::OnceCell;
 
-/// Coalesces equal requests. It is not a cache: a request that begins after the response is a new one.
+/// Coalesces equal requests. It is not a cache: a request that begins after the response is a new
+/// one.
 ///
 /// The key must contain everything that the response depends on, also the rights of the caller.
 #[derive(Debug)]
@@ -24,7 +25,8 @@ impl<K: Ord + Clone, V: Clone> Default for Coalescer<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Coalescer<K, V> {
-    /// Returns the response to this request: of `work`, or of an equal request that is already running.
+    /// Returns the response to this request: of `work`, or of an equal request that is already
+    /// running.
     pub async fn call<F: Future<Output = V>>(&self, key: K, work: impl FnOnce() -> F) -> V {
         let cell = {
             let mut running = self.running.hold();
@@ -36,7 +38,8 @@ impl<K: Ord + Clone, V: Clone> Coalescer<K, V> {
     }
 }
 
-/// One caller of a request. The request is forgotten when it completes, or when its last caller leaves.
+/// One caller of a request. The request is forgotten when it completes, or when its last caller
+/// leaves.
 struct Shared<'a, K: Ord, V> {
     coalescer: &'a Coalescer<K, V>,
     key: K,

@@ -1,4 +1,5 @@
-//! Reads the upstreams of a gateway's configuration file, so that programs and the gateway use the same policies.
+//! Reads the upstreams of a gateway's configuration file, so that programs and the gateway use the
+//! same policies.
 
 use crate::driver::caller::Caller;
 use crate::{InvalidPolicy, Policy};
@@ -32,15 +33,18 @@ pub enum ConfigError {
 }
 
 impl Caller {
-    /// A caller for an upstream that is declared in the configuration file of a gateway. `text` is the content of the
-    /// file. See [`Caller::new`] for `seed`.
+    /// A caller for an upstream that is declared in the configuration file of a gateway. `text` is
+    /// the content of the file. See [`Caller::new`] for `seed`.
     ///
     /// # Errors
     /// [`ConfigError`].
     pub fn from_config(text: &str, upstream: &str, seed: u64) -> Result<Caller, ConfigError> {
-        let mut file: File = toml::from_str(text).map_err(|error| ConfigError::Syntax(error.to_string()))?;
-        let found =
-            file.upstream.remove(upstream).ok_or_else(|| ConfigError::Missing(upstream.to_owned()))?;
+        let mut file: File =
+            toml::from_str(text).map_err(|error| ConfigError::Syntax(error.to_string()))?;
+        let found = file
+            .upstream
+            .remove(upstream)
+            .ok_or_else(|| ConfigError::Missing(upstream.to_owned()))?;
         let hosts: Vec<Arc<str>> = found.hosts.into_iter().map(Arc::from).collect();
         let harmful = |source| ConfigError::Harmful { upstream: upstream.to_owned(), source };
         Caller::new(found.policy, &hosts, seed).map_err(harmful)
@@ -67,8 +71,9 @@ mod tests {
         "#;
         let check = |upstream, expect: Result<usize, &str>| {
             let caller = Caller::from_config(text, upstream, 1);
-            let found =
-                caller.map(|caller| caller.upstream().hosts().len()).map_err(|error| error.to_string());
+            let found = caller
+                .map(|caller| caller.upstream().hosts().len())
+                .map_err(|error| error.to_string());
             assert_eq!(found, expect.map_err(str::to_owned));
         };
         check("orders", Ok(2));

@@ -15,8 +15,8 @@ pub trait Classify<Request, Response, Error>: Clone {
     fn outcome(&self, result: &Result<Response, Error>) -> Outcome;
 }
 
-/// Puts all policies of an upstream around a service. There is one layer for all of them, so they cannot be in a
-/// harmful order.
+/// Puts all policies of an upstream around a service. There is one layer for all of them, so they
+/// cannot be in a harmful order.
 #[derive(Clone, Debug)]
 pub struct ResilienceLayer<C> {
     caller: Arc<Caller>,

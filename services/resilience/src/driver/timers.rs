@@ -1,8 +1,9 @@
 //! Timers for deadlines that are rarely reached.
 //!
-//! **Problem.** Nearly all calls end long before their deadline. To register a timer for each of them, and to remove it
-//! again, costs more than all policies. **Idea.** The next call takes over the timer of an earlier one as it is. It is
-//! set to the right time only if it completes too early. **Invariant.** No deadline completes before its time.
+//! **Problem.** Nearly all calls end long before their deadline. To register a timer for each of
+//! them, and to remove it again, costs more than all policies. **Idea.** The next call takes over
+//! the timer of an earlier one as it is. It is set to the right time only if it completes too
+//! early. **Invariant.** No deadline completes before its time.
 
 use quorate_types::Lock;
 use std::future::poll_fn;
@@ -88,12 +89,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_deadline_completes_at_its_time_whatever_its_timer_did_before() {
         let timers = Timers::default();
-        for (wait_ms, is_reached) in [(100, false), (500, true), (50, true), (900, false), (70, true)] {
+        for (wait_ms, is_reached) in
+            [(100, false), (500, true), (50, true), (900, false), (70, true)]
+        {
             let start = Instant::now();
             let deadline = timers.until(start + Duration::from_millis(wait_ms));
-            let ended = timeout(Duration::from_millis(if is_reached { 1_000 } else { 10 }), deadline).await;
+            let ended =
+                timeout(Duration::from_millis(if is_reached { 1_000 } else { 10 }), deadline).await;
             assert_eq!(ended.is_ok(), is_reached);
-            assert_eq!(start.elapsed(), Duration::from_millis(if is_reached { wait_ms } else { 10 }));
+            assert_eq!(
+                start.elapsed(),
+                Duration::from_millis(if is_reached { wait_ms } else { 10 })
+            );
         }
         assert_eq!(timers.0.hold().len(), 1);
     }

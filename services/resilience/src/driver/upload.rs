@@ -1,8 +1,8 @@
 //! The body of a request that is passed on as it arrives.
 //!
-//! **Problem.** An upload may take long, but must not get stuck. Buffers take megabytes at once, so an upstream that
-//! reads slowly looks like one that has stopped. **Idea.** Each forwarded chunk gives the upstream time to read it. The
-//! timeout of the attempt starts when that time is over.
+//! **Problem.** An upload may take long, but must not get stuck. Buffers take megabytes at once, so
+//! an upstream that reads slowly looks like one that has stopped. **Idea.** Each forwarded chunk
+//! gives the upstream time to read it. The timeout of the attempt starts when that time is over.
 
 use quorate_types::Lock;
 use std::sync::Mutex;
@@ -33,7 +33,12 @@ struct Progress {
 impl Default for Upload {
     fn default() -> Upload {
         let now = Instant::now();
-        Upload(Mutex::new(Progress { is_owed: false, moved_at: now, read_at: now, timeout: Duration::ZERO }))
+        Upload(Mutex::new(Progress {
+            is_owed: false,
+            moved_at: now,
+            read_at: now,
+            timeout: Duration::ZERO,
+        }))
     }
 }
 
@@ -42,14 +47,15 @@ impl Upload {
     pub fn on_chunk(&self, len_bytes: usize) {
         let mut progress = self.0.hold();
         let now = Instant::now();
-        let reading =
-            progress.timeout.saturating_mul(len_bytes.try_into().unwrap_or(u32::MAX)) / PART_LEN_BYTES;
-        let read_at = now + progress.read_at.duration_since(now).saturating_add(reading).min(READING_MAX);
+        let reading = progress.timeout.saturating_mul(len_bytes.try_into().unwrap_or(u32::MAX))
+            / PART_LEN_BYTES;
+        let read_at =
+            now + progress.read_at.duration_since(now).saturating_add(reading).min(READING_MAX);
         *progress = Progress { is_owed: false, moved_at: now, read_at, ..*progress };
     }
 
-    /// Records that the next chunk is awaited, or that the last one was invalid. If the request fails now, the upstream
-    /// is not to blame.
+    /// Records that the next chunk is awaited, or that the last one was invalid. If the request
+    /// fails now, the upstream is not to blame.
     pub fn on_owed(&self) {
         self.0.hold().is_owed = true;
     }

@@ -1,21 +1,25 @@
 //! How many sagas a node takes from each [queue](crate::index) in the store.
 //!
-//! **Problem.** 100,000 sagas can wait for a service that is down. Each one that a node takes costs two commits, only
-//! to learn that the breaker is still open. **Idea.** A blocked call closes its queue until the breaker allows a probe.
-//! Then the node takes a few sagas, and more only once that call has worked again.
+//! **Problem.** 100,000 sagas can wait for a service that is down. Each one that a node takes costs
+//! two commits, only to learn that the breaker is still open. **Idea.** A blocked call closes its
+//! queue until the breaker allows a probe. Then the node takes a few sagas, and more only once that
+//! call has worked again.
 //!
-//! **Invariant.** The sagas in memory are limited for each queue, and not in sum. So none takes the room of another.
+//! **Invariant.** The sagas in memory are limited for each queue, and not in sum. So none takes the
+//! room of another.
 
 use quorate_types::Time;
 use std::collections::BTreeMap;
 
-/// A node takes no further sagas from a queue while it drives this many that belong there. This is more than can wait
-/// for their turn in memory, so that new sagas cannot overtake the stored ones for ever.
+/// A node takes no further sagas from a queue while it drives this many that belong there. This is
+/// more than can wait for their turn in memory, so that new sagas cannot overtake the stored ones
+/// for ever.
 pub(crate) const DRIVEN_MAX: usize = 2 * super::services::WAITING_MAX;
 /// The same for a queue whose service is not known to work.
 const PROBING_MAX: usize = 32;
 
-/// The queues whose calls were blocked, and have not worked since, with the time of their next probe.
+/// The queues whose calls were blocked, and have not worked since, with the time of their next
+/// probe.
 #[derive(Default)]
 pub(super) struct Backlog(BTreeMap<String, Time>);
 

@@ -1,7 +1,7 @@
 //! Records which saga the coordinator is working on, in case that saga crashes the node.
 //!
-//! Only sagas that have changed their driver are recorded. A saga that has killed its first driver is among them, and
-//! all others cost nothing.
+//! Only sagas that have changed their driver are recorded. A saga that has killed its first driver
+//! is among them, and all others cost nothing.
 
 use crate::record::Saga;
 use std::sync::Arc;

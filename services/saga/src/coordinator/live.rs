@@ -27,8 +27,10 @@ pub(super) const FAILURES_ALLOWED: u32 = 10;
 pub(super) const UNIX_MAX_MS: u64 = 1 << 43;
 const LOCK_LEN_MAX_BYTES: usize = 512;
 const RETRY: Backoff = Backoff { first: Duration::from_millis(100), max: Duration::from_secs(60) };
-/// If time alone will probably not help, thousands of sagas must not call their service all the time.
-const RARE_RETRY: Backoff = Backoff { first: Duration::from_secs(5), max: Duration::from_secs(300) };
+/// If time alone will probably not help, thousands of sagas must not call their service all the
+/// time.
+const RARE_RETRY: Backoff =
+    Backoff { first: Duration::from_secs(5), max: Duration::from_secs(300) };
 /// The longest pause that a service can ask for.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
@@ -127,8 +129,8 @@ impl ActiveSaga {
         }
     }
 
-    /// How long its current call has been failing, or waiting for its turn or for the store. It is as exact as the
-    /// interval between the calls of this function.
+    /// How long its current call has been failing, or waiting for its turn or for the store. It is
+    /// as exact as the interval between the calls of this function.
     pub(super) fn overdue_for(&mut self, now: Time) -> Duration {
         if !self.saga.failures.is_empty() {
             return Duration::from_millis(unix_ms(now).saturating_sub(self.saga.failures.since_ms));
@@ -155,7 +157,8 @@ impl ActiveSaga {
         check_input(&saga.input)?;
         definition.check_value(0, INPUT, &saga.input).map_err(Refusal::NoValue)?;
         let locks = definition.locks().iter().map(|lock| template::text(lock, &saga.values()));
-        let locks: BTreeSet<String> = locks.collect::<Result<_, _>>().map_err(|_| Refusal::NoLock)?;
+        let locks: BTreeSet<String> =
+            locks.collect::<Result<_, _>>().map_err(|_| Refusal::NoLock)?;
         if !locks.iter().all(|lock| is_valid_lock(lock)) {
             return Err(Refusal::NoLock);
         }
@@ -190,7 +193,8 @@ impl ActiveSaga {
             || self.is_called() && matches!(order, Order::NotDone { .. })
     }
 
-    /// Whether it continues at this time. One that waits for its turn then has reached its deadline.
+    /// Whether it continues at this time. One that waits for its turn then has reached its
+    /// deadline.
     pub(super) fn is_woken_at(&self, time: Time) -> bool {
         match self.phase {
             Phase::Pausing(until) => until == time,
@@ -206,10 +210,16 @@ impl ActiveSaga {
         out.extend(self.requests.drain(..).map(saved));
     }
 
-    /// Interprets the result of a call. A response without a value that is needed later does not count: otherwise, the
-    /// saga would advance to a step that can never be called.
-    pub(super) fn meaning(&self, at: usize, operation: Operation, response: CallResult) -> ResponseKind {
-        let can_be_undone = operation == Operation::Action && self.definition.steps[at].undo.is_some();
+    /// Interprets the result of a call. A response without a value that is needed later does not
+    /// count: otherwise, the saga would advance to a step that can never be called.
+    pub(super) fn meaning(
+        &self,
+        at: usize,
+        operation: Operation,
+        response: CallResult,
+    ) -> ResponseKind {
+        let can_be_undone =
+            operation == Operation::Action && self.definition.steps[at].undo.is_some();
         if can_be_undone && response.is_undone() {
             return ResponseKind::Refused("its service has undone it before".to_owned());
         }
@@ -271,7 +281,8 @@ impl ActiveSaga {
         true
     }
 
-    /// The limit for the attempts of the current call. A restored saga has none: it may have ended after the backup.
+    /// The limit for the attempts of the current call. A restored saga has none: it may have ended
+    /// after the backup.
     pub(super) fn attempts_max(&self) -> Option<u32> {
         let (at, operation) = self.saga.next(&self.definition)?;
         let may_give_up =
@@ -279,7 +290,8 @@ impl ActiveSaga {
         self.definition.steps[at].attempts_max.filter(|_| may_give_up)
     }
 
-    /// Begins to undo the saga if the current call has used up its attempts. Returns whether it has.
+    /// Begins to undo the saga if the current call has used up its attempts. Returns whether it
+    /// has.
     pub(super) fn give_up(&mut self, why: &str, now: Time) -> bool {
         if self.attempts_max().is_none_or(|attempts| self.saga.failures.count < attempts) {
             return false;
@@ -297,12 +309,14 @@ impl ActiveSaga {
             return Some(self.refused_until);
         }
         self.not_before = self.waits_until(now).unwrap_or(self.not_before);
-        let until = self.deadline().map_or(self.not_before, |deadline| deadline.min(self.not_before));
+        let until =
+            self.deadline().map_or(self.not_before, |deadline| deadline.min(self.not_before));
         (now < self.not_before).then_some(until)
     }
 
-    /// Whether this record is that of this saga, and the driver with this epoch still drives it. Another saga can have
-    /// the same id, and this node may have driven that one, too, even in the same millisecond.
+    /// Whether this record is that of this saga, and the driver with this epoch still drives it.
+    /// Another saga can have the same id, and this node may have driven that one, too, even in the
+    /// same millisecond.
     pub(super) fn is_saved_as(&self, saga: &Saga, epoch: i64) -> bool {
         saga.created_at_ms == self.saga.created_at_ms
             && saga.is_started_by(&self.saga.definition, self.saga.started_with())
@@ -319,13 +333,14 @@ impl ActiveSaga {
     pub(super) fn pause(&self, unknown: &Unknown, rng: &mut Rng) -> Duration {
         let requested_pause = unknown.retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
         let pauses = if unknown.is_bug { RARE_RETRY } else { RETRY };
-        // Only the calls that were made count. So a saga that always fails keeps its long pauses, and the others are
-        // ready when the service is back.
+        // Only the calls that were made count. So a saga that always fails keeps its long pauses,
+        // and the others are ready when the service is back.
         let own_pause = pauses.pause(self.saga.failures.made(), rng);
         if !unknown.is_blocked {
             return own_pause.max(requested_pause);
         }
-        // The service may work for another saga before the breaker allows a probe. Checking that costs no request.
+        // The service may work for another saga before the breaker allows a probe. Checking that
+        // costs no request.
         own_pause.max(pauses.pause(self.saga.failures.count, rng).min(requested_pause))
     }
 
@@ -348,8 +363,10 @@ impl ActiveSaga {
 
     /// When it is undone if it has not come to its pivot.
     pub(super) fn deadline(&self) -> Option<Time> {
-        let limit =
-            self.definition.deadline().filter(|_| !self.saga.was_restored && self.may_be_abandoned())?;
+        let limit = self
+            .definition
+            .deadline()
+            .filter(|_| !self.saga.was_restored && self.may_be_abandoned())?;
         Some(Time::from_millis(self.saga.created_at_ms) + limit)
     }
 
@@ -370,7 +387,8 @@ impl ActiveSaga {
             return Err(Refusal::OtherSteps { version });
         }
         definition.check_value(0, INPUT, &self.saga.input).map_err(Refusal::NoValue)?;
-        let done = self.saga.steps.iter().enumerate().filter(|(_, step)| step.state == StepState::Done);
+        let done =
+            self.saga.steps.iter().enumerate().filter(|(_, step)| step.state == StepState::Done);
         for (at, step) in done {
             definition.check_value(at, &step.name, &step.result).map_err(Refusal::NoValue)?;
         }
@@ -432,7 +450,8 @@ impl ActiveSaga {
             }
             Order::Signal { step, signal } => {
                 if let Signal::Done(result) = signal {
-                    let at = self.saga.steps.iter().position(|record| record.name == *step).unwrap_or(0);
+                    let at =
+                        self.saga.steps.iter().position(|record| record.name == *step).unwrap_or(0);
                     self.definition.check_value(at, step, result).map_err(Refusal::NoValue)?;
                 }
                 self.saga.on_signal(&self.definition, step, signal.clone(), at_ms)?;
@@ -443,11 +462,14 @@ impl ActiveSaga {
                 self.edit(input).map_err(Refusal::NoValue)?;
                 format!("an operator changes the input: {reason}")
             }
-            Order::Upgrade => format!("an operator continues it with version {}", self.saga.version),
+            Order::Upgrade => {
+                format!("an operator continues it with version {}", self.saga.version)
+            }
             Order::Reply(_) => unreachable!("the coordinator has turned it into a signal"),
             Order::Retry if self.saga.restored => return Err(Refusal::Restored),
             Order::Retry => {
-                let started = self.saga.steps.iter_mut().filter(|step| step.state == StepState::Started);
+                let started =
+                    self.saga.steps.iter_mut().filter(|step| step.state == StepState::Started);
                 started.for_each(|step| (step.sent_at_ms, step.unanswered) = (None, 0));
                 "an operator wants another attempt".to_owned()
             }
@@ -467,7 +489,8 @@ impl ActiveSaga {
         Ok(())
     }
 
-    /// Replaces the input, unless later steps need another one, or earlier ones were chosen for another one.
+    /// Replaces the input, unless later steps need another one, or earlier ones were chosen for
+    /// another one.
     fn edit(&mut self, input: &Json) -> Result<(), String> {
         self.definition.check_value(0, INPUT, input)?;
         let mut edited = self.saga.clone();
@@ -490,7 +513,9 @@ impl ActiveSaga {
     pub(super) fn describe(&self, why: &str) -> String {
         match self.saga.next(&self.definition) {
             Some((at, Operation::Action)) => format!("{}: {why}", self.saga.steps[at].name),
-            Some((at, Operation::Compensation)) => format!("undoing {}: {why}", self.saga.steps[at].name),
+            Some((at, Operation::Compensation)) => {
+                format!("undoing {}: {why}", self.saga.steps[at].name)
+            }
             None => why.to_owned(),
         }
     }
@@ -500,7 +525,9 @@ impl ActiveSaga {
         let next = self.saga.next(&self.definition);
         let steps = self.saga.steps.iter().enumerate();
         let started = steps.filter(|(_, step)| step.state == StepState::Started).map(|(at, _)| at);
-        started.filter(|at| next != Some((*at, Operation::Action)) && !self.siblings.contains(*at)).collect()
+        started
+            .filter(|at| next != Some((*at, Operation::Action)) && !self.siblings.contains(*at))
+            .collect()
     }
 
     /// The call of the next step, if it was made before its turn.
@@ -522,7 +549,8 @@ impl ActiveSaga {
     /// # Errors
     /// If a placeholder has no value.
     pub(super) fn call(&mut self, number: u64) -> Result<ServiceCall, String> {
-        let (at, operation) = self.saga.next(&self.definition).ok_or("there is nothing left to call")?;
+        let (at, operation) =
+            self.saga.next(&self.definition).ok_or("there is nothing left to call")?;
         self.call_step(at, operation, number)
     }
 
@@ -557,7 +585,8 @@ impl ActiveSaga {
             Operation::Compensation => &mut record.undo_attempts,
         };
         *attempts = attempts.saturating_add(1);
-        let mut idempotency_key = idempotency_key(&self.saga.id, &run, &step.name, operation.name());
+        let mut idempotency_key =
+            idempotency_key(&self.saga.id, &run, &step.name, operation.name());
         bug!(KEY_PER_ATTEMPT, idempotency_key += &format!("/{attempts}"));
         Ok(ServiceCall {
             saga: self.saga.id.clone(),
@@ -580,8 +609,8 @@ impl ActiveSaga {
         })
     }
 
-    /// Adds the record and its entries in the index to a commit, and returns its size. When the saga has ended, the
-    /// record moves to another key.
+    /// Adds the record and its entries in the index to a commit, and returns its size. When the
+    /// saga has ended, the record moves to another key.
     pub(super) fn write(&self, retention: Option<i64>, commit: &mut Commit) -> usize {
         let running = running_key(&self.saga.id);
         let ended = ended_key(&self.saga.id);
@@ -606,9 +635,14 @@ impl ActiveSaga {
         if self.is_new() {
             commit.conditions.push(Condition { key: ended.clone(), revision: 0 });
         }
-        bug!(SAGA_OVERWRITTEN, commit.conditions.retain(|other| other.key != running && other.key != ended));
-        let exists =
-            self.definition_exists.clone().filter(|condition| !commit.conditions.contains(condition));
+        bug!(
+            SAGA_OVERWRITTEN,
+            commit.conditions.retain(|other| other.key != running && other.key != ended)
+        );
+        let exists = self
+            .definition_exists
+            .clone()
+            .filter(|condition| !commit.conditions.contains(condition));
         commit.conditions.extend(exists);
         commit.writes.extend(changes(&self.listed, &self.saga.index_entries()));
         if self.saga.has_ended() {

@@ -7,7 +7,8 @@ use crate::record::{Origin, Saga};
 use crate::response::CallResult;
 use crate::signal::{NoSignal, Reply, Signal};
 use crate::sizes::{
-    INPUT_LEN_MAX_BYTES, ITEM_LEN_BYTES, TEXT_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES, is_longer, memory_len_bytes,
+    INPUT_LEN_MAX_BYTES, ITEM_LEN_BYTES, TEXT_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES, is_longer,
+    memory_len_bytes,
 };
 use crate::step::{CannotCompensate, Operation};
 use crate::template::HeaderPart;
@@ -26,7 +27,8 @@ pub enum Input {
     Retention { time: Duration, lease: i64 },
     /// Start a saga. The response is [`Effect::Saved`] with the same number.
     Start { request: u64, id: Option<String>, definition: String, input: Json, origin: Origin },
-    /// Change a saga by hand. The record is the current one, whoever drives it. The response is [`Effect::Saved`].
+    /// Change a saga by hand. The record is the current one, whoever drives it. The response is
+    /// [`Effect::Saved`].
     Operate { request: u64, saga: Saga, revision: i64, order: Order },
     /// A saga that needs a driver: it is due, or its driver has stopped.
     Orphan { saga: Saga, revision: i64 },
@@ -55,7 +57,8 @@ pub enum Effect {
     Load {
         id: String,
     },
-    /// A request is saved; a new saga will reach its end, whatever happens. Or it was refused, and nothing was changed.
+    /// A request is saved; a new saga will reach its end, whatever happens. Or it was refused, and
+    /// nothing was changed.
     Saved {
         request: u64,
         id: String,
@@ -112,13 +115,17 @@ pub enum Refusal {
     Restored,
     #[error("the saga is at another step")]
     OtherStep,
-    #[error("version {version} has steps with other names or kinds, so this saga cannot continue with it")]
+    #[error(
+        "version {version} has steps with other names or kinds, so this saga cannot continue with it"
+    )]
     OtherSteps { version: u32 },
     #[error(transparent)]
     CannotCompensate(#[from] CannotCompensate),
     #[error(transparent)]
     NoSignal(#[from] NoSignal),
-    #[error("the saga and its requests need too much memory: use an input with fewer objects and values")]
+    #[error(
+        "the saga and its requests need too much memory: use an input with fewer objects and values"
+    )]
     TooLarge,
     #[error(
         "all definitions together would need too much memory: delete some with `quorate saga definition delete`"
@@ -195,10 +202,14 @@ impl Order {
             Order::Done { result, .. } if is_longer(result, result_len_max_bytes) => {
                 too_long("result", result_len_max_bytes)
             }
-            Order::Signal { signal: Signal::Refused(reason), .. } if reason.len() > TEXT_LEN_MAX_BYTES => {
+            Order::Signal { signal: Signal::Refused(reason), .. }
+                if reason.len() > TEXT_LEN_MAX_BYTES =>
+            {
                 too_long("reason", TEXT_LEN_MAX_BYTES)
             }
-            Order::Signal { signal: Signal::Done(result), .. } if is_longer(result, result_len_max_bytes) => {
+            Order::Signal { signal: Signal::Done(result), .. }
+                if is_longer(result, result_len_max_bytes) =>
+            {
                 too_long("result", result_len_max_bytes)
             }
             Order::Edit { input, .. } if is_longer(input, INPUT_LEN_MAX_BYTES) => {
@@ -211,15 +222,21 @@ impl Order {
 
     /// Whether it changes the values for placeholders, or the placeholders.
     pub(super) fn has_values(&self) -> bool {
-        matches!(self, Order::Edit { .. } | Order::Done { .. } | Order::Signal { .. } | Order::Upgrade)
+        matches!(
+            self,
+            Order::Edit { .. } | Order::Done { .. } | Order::Signal { .. } | Order::Upgrade
+        )
     }
 
     /// About how much memory it needs.
     pub(crate) fn memory_len_bytes(&self) -> usize {
-        let texts = |texts: &[String]| texts.iter().map(|text| ITEM_LEN_BYTES + text.len()).sum::<usize>();
+        let texts =
+            |texts: &[String]| texts.iter().map(|text| ITEM_LEN_BYTES + text.len()).sum::<usize>();
         match self {
             Order::Cancel { reason } => reason.len(),
-            Order::Done { step, reason, result } => step.len() + reason.len() + memory_len_bytes(result),
+            Order::Done { step, reason, result } => {
+                step.len() + reason.len() + memory_len_bytes(result)
+            }
             Order::NotDone { step, reason, undone } => step.len() + reason.len() + texts(undone),
             Order::Edit { reason, input } => reason.len() + memory_len_bytes(input),
             Order::Signal { signal, .. } => signal.memory_len_bytes(),
@@ -249,7 +266,8 @@ pub struct ServiceCall {
     pub number: u64,
     pub step: String,
     pub operation: Operation,
-    /// The responses by which the service may refuse it. The service must repeat such a response, and no other failure.
+    /// The responses by which the service may refuse it. The service must repeat such a response,
+    /// and no other failure.
     pub refusals: Vec<String>,
     /// The same for all attempts, so that the service can recognize them.
     pub idempotency_key: String,

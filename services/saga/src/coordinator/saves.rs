@@ -32,15 +32,15 @@ impl Saves {
         std::mem::take(&mut self.committing)
     }
 
-    /// The store may have rejected a commit because of one of its records. So each one is saved alone once, and holds
-    /// up no others.
+    /// The store may have rejected a commit because of one of its records. So each one is saved
+    /// alone once, and holds up no others.
     pub(super) fn split(&mut self, sagas: Vec<String>) {
         self.single_commits = sagas.len();
         sagas.into_iter().rev().for_each(|id| self.changed.push_front(id));
     }
 
-    /// The next commit, if none is under way and there is something to save. `retention` contains the leases for the
-    /// records of ended sagas.
+    /// The next commit, if none is under way and there is something to save. `retention` contains
+    /// the leases for the records of ended sagas.
     pub(super) fn begin(
         &mut self,
         sagas: &BTreeMap<String, ActiveSaga>,
@@ -72,7 +72,9 @@ impl Saves {
             focus.on(&live.saga);
             len_bytes += live.write(lease, &mut commit);
             let operations = commit.conditions.len().max(commit.writes.len());
-            if (len_bytes > LEN_MAX_BYTES || operations > OPERATIONS_MAX) && !self.committing.is_empty() {
+            if (len_bytes > LEN_MAX_BYTES || operations > OPERATIONS_MAX)
+                && !self.committing.is_empty()
+            {
                 commit.conditions.truncate(conditions);
                 commit.writes.truncate(writes);
                 self.changed.push_front(id);

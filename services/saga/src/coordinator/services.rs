@@ -1,20 +1,24 @@
 //! How many calls each service gets.
 //!
-//! **Problem.** Thousands of sagas can need the same service. If all of them call it at once, it serves few of them
-//! in time, and the others call again. **Idea.** Each service has a limit for calls in flight, which adapts to its
-//! latency, and a circuit breaker. The other sagas wait for their turn. **Invariant.** While a saga waits for its turn,
-//! a call to this service is in flight, and its end lets the next saga call.
+//! **Problem.** Thousands of sagas can need the same service. If all of them call it at once, it
+//! serves few of them in time, and the others call again. **Idea.** Each service has a limit for
+//! calls in flight, which adapts to its latency, and a circuit breaker. The other sagas wait for
+//! their turn. **Invariant.** While a saga waits for its turn, a call to this service is in flight,
+//! and its end lets the next saga call.
 //!
-//! **Problem.** A service can fail for certain sagas, and work for all others. Their retries soon outnumber the other
-//! calls, and would keep the breaker open. **Idea.** Each call has a [`Lane`], and each lane its own breaker and queue.
-//! **Invariant.** Only first attempts open the breaker for first attempts, unless the host cannot be reached. A service
-//! that is down gets at most one call of each saga, besides the probes of the breakers.
+//! **Problem.** A service can fail for certain sagas, and work for all others. Their retries soon
+//! outnumber the other calls, and would keep the breaker open. **Idea.** Each call has a [`Lane`],
+//! and each lane its own breaker and queue.
+//! **Invariant.** Only first attempts open the breaker for first attempts, unless the host cannot
+//! be reached. A service that is down gets at most one call of each saga, besides the probes of the
+//! breakers.
 //!
-//! **Problem.** A service can also hang for certain sagas. Their timeouts look like overload, and their retries would
-//! fill the limit. **Idea.** A call that a later one has overtaken did not wait in a queue, so its timeout counts as a
-//! failure. Retries have a limit of their own.
+//! **Problem.** A service can also hang for certain sagas. Their timeouts look like overload, and
+//! their retries would fill the limit. **Idea.** A call that a later one has overtaken did not wait
+//! in a queue, so its timeout counts as a failure. Retries have a limit of their own.
 //!
-//! There is no budget for retries. Each saga must learn the outcome of its call, so it would only delay them.
+//! There is no budget for retries. Each saga must learn the outcome of its call, so it would only
+//! delay them.
 
 use crate::response::{CallResult, Unknown, failure};
 use quorate_resilience::{
@@ -55,7 +59,8 @@ pub(super) struct Caller<'a> {
     pub(super) url: &'a str,
     /// When this call last had no outcome. `None` for a first attempt.
     pub(super) failed_at: Option<Time>,
-    /// Whether it has waited in the store for this call. The number of such sagas is limited when they are taken.
+    /// Whether it has waited in the store for this call. The number of such sagas is limited when
+    /// they are taken.
     pub(super) was_queued: bool,
 }
 
@@ -64,7 +69,8 @@ pub(super) struct Caller<'a> {
 enum Lane {
     /// A first attempt. The service is down if most of these fail.
     First,
-    /// A retry, after the URL has worked for another saga. It needs no breaker, and has its own limit.
+    /// A retry, after the URL has worked for another saga. It needs no breaker, and has its own
+    /// limit.
     Retry,
     /// A retry without such a sign. It needs the permission of a breaker.
     Probe,
@@ -93,8 +99,8 @@ struct Service {
     retries: Upstream,
     /// The sagas that wait, by what they want to call. The first queue has the next turn.
     queues: VecDeque<Queue>,
-    /// When the newest successful call of each URL began, by its hash. A late response to a call from before an outage
-    /// does not show that the service works.
+    /// When the newest successful call of each URL began, by its hash. A late response to a call
+    /// from before an outage does not show that the service works.
     succeeded_at: BTreeMap<u64, Time>,
     /// How the last call failed.
     failure: String,
@@ -131,7 +137,8 @@ impl Service {
         // Sagas repeat their calls themselves.
         let policy = Policy { retry: None, limit: Some(limit), ..Policy::default() };
         let upstream = |policy| {
-            let upstream = Upstream::new(policy, &[Arc::from(host)], Rng::new(hash_of(host) ^ seed));
+            let upstream =
+                Upstream::new(policy, &[Arc::from(host)], Rng::new(hash_of(host) ^ seed));
             upstream.expect("this policy does no harm")
         };
         Service {
@@ -159,13 +166,18 @@ impl Service {
         let blame = if lane == Lane::Probe { Blame::Operation } else { Blame::Host };
         let operation = (lane != Lane::Retry).then(|| Operation(hash_of((url_hash, lane))));
         let request = Request { priority: Priority::Critical, operation, is_upload: false, blame };
-        self.upstream_of(lane).admit(now, now + DEADLINE, request, None).map_err(|refusal| match refusal {
-            // Without a pause, others are trying whether the service works again.
-            Refusal::BreakerOpen { retry_after } if !retry_after.is_zero() => {
-                let why = format!("most calls to this service fail, so it gets few: {}", self.failure);
-                Some(Unknown::blocked(why, retry_after))
+        self.upstream_of(lane).admit(now, now + DEADLINE, request, None).map_err(|refusal| {
+            match refusal {
+                // Without a pause, others are trying whether the service works again.
+                Refusal::BreakerOpen { retry_after } if !retry_after.is_zero() => {
+                    let why = format!(
+                        "most calls to this service fail, so it gets few: {}",
+                        self.failure
+                    );
+                    Some(Unknown::blocked(why, retry_after))
+                }
+                _ => None,
             }
-            _ => None,
         })
     }
 }
@@ -181,14 +193,18 @@ impl Services {
         let host = host_of(caller.url);
         let url_hash = hash_of(caller.url);
         let seed = self.seed;
-        let service = self.by_host.entry(host.to_owned()).or_insert_with(|| Service::new(host, seed));
+        let service =
+            self.by_host.entry(host.to_owned()).or_insert_with(|| Service::new(host, seed));
         let lane = service.lane(url_hash, caller.failed_at);
         let call = || WaitingCall {
             number: caller.number,
             saga: caller.saga.to_owned(),
             failed_at: caller.failed_at,
         };
-        let queue = service.queues.iter_mut().find(|queue| queue.url_hash == url_hash && queue.lane == lane);
+        let queue = service
+            .queues
+            .iter_mut()
+            .find(|queue| queue.url_hash == url_hash && queue.lane == lane);
         // A new call must not overtake the queue.
         if let Some(queue) = queue {
             if queue.waiting.len() >= WAITING_MAX && !caller.was_queued {
@@ -199,22 +215,37 @@ impl Services {
         }
         match service.admit(now, url_hash, lane) {
             Ok(attempt) => {
-                let in_flight =
-                    CallInFlight { host: host.to_owned(), url_hash, lane, started_at: now, attempt };
+                let in_flight = CallInFlight {
+                    host: host.to_owned(),
+                    url_hash,
+                    lane,
+                    started_at: now,
+                    attempt,
+                };
                 self.calls.insert(caller.number, in_flight);
                 Turn::Now
             }
             Err(Some(unknown)) => Turn::Blocked(unknown),
             Err(None) => {
-                service.queues.push_back(Queue { url_hash, lane, waiting: VecDeque::from([call()]) });
+                service.queues.push_back(Queue {
+                    url_hash,
+                    lane,
+                    waiting: VecDeque::from([call()]),
+                });
                 Turn::Later
             }
         }
     }
 
     /// Ends the call with this number; without a response, it was never made. Returns the host.
-    pub(super) fn end(&mut self, now: Time, number: u64, response: Option<&CallResult>) -> Option<String> {
-        let CallInFlight { host, url_hash, lane, started_at, attempt } = self.calls.remove(&number)?;
+    pub(super) fn end(
+        &mut self,
+        now: Time,
+        number: u64,
+        response: Option<&CallResult>,
+    ) -> Option<String> {
+        let CallInFlight { host, url_hash, lane, started_at, attempt } =
+            self.calls.remove(&number)?;
         let service = self.by_host.get_mut(&host)?;
         if let Some(why) = response.and_then(failure) {
             service.failure = why;
@@ -251,8 +282,13 @@ impl Services {
             let lane = service.lane(url_hash, call.failed_at);
             let turn = match service.admit(now, url_hash, lane) {
                 Ok(attempt) => {
-                    let in_flight =
-                        CallInFlight { host: host.to_owned(), url_hash, lane, started_at: now, attempt };
+                    let in_flight = CallInFlight {
+                        host: host.to_owned(),
+                        url_hash,
+                        lane,
+                        started_at: now,
+                        attempt,
+                    };
                     self.calls.insert(call.number, in_flight);
                     Turn::Now
                 }

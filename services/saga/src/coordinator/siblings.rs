@@ -1,8 +1,9 @@
 //! The calls of steps that run at the same time as the current one.
 //!
-//! **Idea.** The record of a saga changes step by step, in their order. The services of several steps can be called at
-//! once, because the record says that all of them have started. A response waits here until it is the turn of its step.
-//! If this node dies, another one calls these services again, one after another.
+//! **Idea.** The record of a saga changes step by step, in their order. The services of several
+//! steps can be called at once, because the record says that all of them have started. A response
+//! waits here until it is the turn of its step. If this node dies, another one calls these services
+//! again, one after another.
 
 use crate::response::CallResult;
 use std::collections::BTreeMap;

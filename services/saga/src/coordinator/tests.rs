@@ -67,7 +67,10 @@ impl<'a> Node<'a> {
             refusal: None,
             has_released: false,
         };
-        node.step(Input::Definition(StoredDefinition::new(Definition::parse(TRIP).expect("valid"), 1)));
+        node.step(Input::Definition(StoredDefinition::new(
+            Definition::parse(TRIP).expect("valid"),
+            1,
+        )));
         node
     }
 
@@ -86,7 +89,9 @@ impl<'a> Node<'a> {
                         Committed::At(revision) => Input::Committed { revision },
                         Committed::Conflict(keys) => Input::Conflict { keys },
                     }),
-                    Effect::Load { id } => inputs.push(Input::Loaded { found: self.record(&id), id }),
+                    Effect::Load { id } => {
+                        inputs.push(Input::Loaded { found: self.record(&id), id })
+                    }
                     Effect::Call(call) => self.calls.push(call),
                     Effect::Saved { refusal, .. } => self.refusal = refusal,
                     Effect::Released { .. } => self.has_released = true,
@@ -97,8 +102,10 @@ impl<'a> Node<'a> {
     }
 
     fn record(&self, id: &str) -> Option<(Saga, i64)> {
-        let entry =
-            self.record_store.entry(&running_key(id)).or_else(|| self.record_store.entry(&ended_key(id)))?;
+        let entry = self
+            .record_store
+            .entry(&running_key(id))
+            .or_else(|| self.record_store.entry(&ended_key(id)))?;
         Some((serde_json::from_slice(&entry.value).expect("a record"), entry.revision))
     }
 
@@ -133,14 +140,20 @@ impl<'a> Node<'a> {
         self.now_ms += ms;
         self.step(Input::Tick);
         let due = [DUE, CALLS].map(|prefix| self.record_store.entries(prefix, "", 9)).concat();
-        if due.iter().any(|entry| crate::index::queue_of(&entry.key).expect("a time").1 <= self.now_ms) {
+        if due
+            .iter()
+            .any(|entry| crate::index::queue_of(&entry.key).expect("a time").1 <= self.now_ms)
+        {
             let (saga, revision) = self.record("t").expect("it exists");
             self.step(Input::Orphan { saga, revision });
         }
     }
 
     fn define(&mut self, text: &str) {
-        self.step(Input::Definition(StoredDefinition::new(Definition::parse(text).expect("valid"), 2)));
+        self.step(Input::Definition(StoredDefinition::new(
+            Definition::parse(text).expect("valid"),
+            2,
+        )));
     }
 
     fn last_step(&self) -> &str {
@@ -218,7 +231,11 @@ fn an_order_moves_the_saga_to_the_node_that_gets_it() {
     let mut first = Node::new("n1", 7, &record_store);
     let mut second = Node::new("n2", 2, &record_store);
     first.start(json!({ "city": "Oslo" }));
-    assert_eq!(second.order(Order::Pause), Some(Refusal::Busy), "the flight may be booked at this moment");
+    assert_eq!(
+        second.order(Order::Pause),
+        Some(Refusal::Busy),
+        "the flight may be booked at this moment"
+    );
     first.respond(503);
     first.now_ms += 1_000;
     first.step(Input::Tick);
@@ -244,7 +261,8 @@ fn a_record_with_other_steps_than_its_definition_is_not_driven() {
     let mut second = Node::new("n2", 8, &record_store);
     first.start(json!({ "city": "Oslo" }));
     let (saga, revision) = first.record("t").expect("it exists");
-    for steps in [Vec::new(), saga.steps[1..].to_vec(), [&saga.steps[..], &saga.steps[..]].concat()] {
+    for steps in [Vec::new(), saga.steps[1..].to_vec(), [&saga.steps[..], &saga.steps[..]].concat()]
+    {
         let mut saga = saga.clone();
         saga.steps = steps;
         second.step(Input::Operate { request: 2, saga, revision, order: cancel() });
@@ -312,8 +330,13 @@ fn only_starts_are_refused_while_the_store_does_not_respond() {
     }
 
     let order = signal(Signal::Done(json!({ "by": "eve" })));
-    coordinator.step(Time::from_millis(1), Input::Operate { request: 0, saga, revision, order }, &mut out);
-    let refusals = out.iter().filter(|effect| matches!(effect, Effect::Saved { refusal: Some(_), .. }));
+    coordinator.step(
+        Time::from_millis(1),
+        Input::Operate { request: 0, saga, revision, order },
+        &mut out,
+    );
+    let refusals =
+        out.iter().filter(|effect| matches!(effect, Effect::Saved { refusal: Some(_), .. }));
     assert_eq!(refusals.count(), 1);
 }
 
@@ -342,12 +365,14 @@ fn an_input_can_be_corrected() {
 fn a_response_without_a_value_that_is_needed_later_does_not_count() {
     let begin = |record_store| {
         let mut node = Node::new("n1", 1, record_store);
-        node.step(Input::Definition(StoredDefinition::new(Definition::parse(USE).expect("valid"), 2)));
+        node.step(Input::Definition(StoredDefinition::new(
+            Definition::parse(USE).expect("valid"),
+            2,
+        )));
         node.start(json!({}));
         node.respond(200);
         let needs_operator = node.record("t").expect("it exists").0.needs_operator;
-        let why =
-            "hotel: the response is incomplete: {hotel.place} has no value, and the step flight needs it";
+        let why = "hotel: the response is incomplete: {hotel.place} has no value, and the step flight needs it";
         assert_eq!((node.calls.len(), needs_operator.as_deref()), (1, Some(why)));
         node
     };
@@ -361,7 +386,8 @@ fn a_response_without_a_value_that_is_needed_later_does_not_count() {
 
     let record_store = MemoryRecordStore::default();
     let mut node = begin(&record_store);
-    let done = |result| Order::Done { step: "hotel".to_owned(), reason: "by phone".to_owned(), result };
+    let done =
+        |result| Order::Done { step: "hotel".to_owned(), reason: "by phone".to_owned(), result };
     assert!(matches!(node.order(done(Json::Null)), Some(Refusal::NoValue(_))));
     assert_eq!(node.order(done(json!({ "place": "Oslo" }))), None);
     assert_eq!(node.calls.last().expect("a call").body, Some(json!({ "near": "Oslo" })));
@@ -381,9 +407,10 @@ fn a_saga_can_be_canceled_while_the_service_of_its_pivot_was_never_reached() {
     node.respond(200);
     assert_eq!(node.status(), Status::Compensated);
 
-    for last in
-        [CallResult::Unreached("connection refused".to_owned()), CallResult::Lost("timeout".to_owned())]
-    {
+    for last in [
+        CallResult::Unreached("connection refused".to_owned()),
+        CallResult::Lost("timeout".to_owned()),
+    ] {
         let record_store = MemoryRecordStore::default();
         let mut node = Node::new("n1", 1, &record_store);
         node.start(json!({ "city": "Oslo" }));
@@ -392,7 +419,11 @@ fn a_saga_can_be_canceled_while_the_service_of_its_pivot_was_never_reached() {
         node.now_ms += 1_000;
         node.step(Input::Tick);
         node.respond_with(last);
-        assert_eq!(node.order(cancel()), Some(Refusal::PastPivot), "the first request may have arrived");
+        assert_eq!(
+            node.order(cancel()),
+            Some(Refusal::PastPivot),
+            "the first request may have arrived"
+        );
     }
 }
 
@@ -414,10 +445,15 @@ fn only_the_current_step_can_be_declared_done() {
 
 fn not_done(step: &str, undone: &[&str]) -> Order {
     let undone = undone.iter().map(|step| (*step).to_owned()).collect();
-    Order::NotDone { step: step.to_owned(), reason: "the service has no such flight".to_owned(), undone }
+    Order::NotDone {
+        step: step.to_owned(),
+        reason: "the service has no such flight".to_owned(),
+        undone,
+    }
 }
 
-/// Otherwise, a service that refuses with a status that the definition does not list would be called for ever.
+/// Otherwise, a service that refuses with a status that the definition does not list would be
+/// called for ever.
 #[test]
 fn an_operator_can_say_that_a_step_did_not_happen() {
     let record_store = MemoryRecordStore::default();
@@ -433,7 +469,10 @@ fn an_operator_can_say_that_a_step_did_not_happen() {
     node.respond(200);
     let saga = node.record("t").expect("it exists").0;
     assert_eq!(saga.status, Status::Compensated);
-    assert_eq!(saga.reason.as_deref(), Some("flight did not happen: the service has no such flight"));
+    assert_eq!(
+        saga.reason.as_deref(),
+        Some("flight did not happen: the service has no such flight")
+    );
 }
 
 #[test]
@@ -446,7 +485,10 @@ fn what_the_saga_cannot_undo_must_be_undone_by_hand() {
     node.start(json!({ "city": "Oslo" }));
     [200, 200, 503].into_iter().for_each(|status| node.respond(status));
     let refused = |refusal| Some(Refusal::CannotCompensate(refusal));
-    assert_eq!(node.order(not_done("mail", &[])), refused(CannotCompensate::NotUndone("flight".to_owned())));
+    assert_eq!(
+        node.order(not_done("mail", &[])),
+        refused(CannotCompensate::NotUndone("flight".to_owned()))
+    );
     let other = refused(CannotCompensate::NothingToUndo("hotel".to_owned()));
     assert_eq!(node.order(not_done("mail", &["flight", "hotel"])), other);
     assert_eq!(node.order(not_done("mail", &["flight"])), None);
@@ -461,7 +503,10 @@ fn a_saga_can_continue_with_a_newer_definition() {
     let record_store = MemoryRecordStore::default();
     let mut node = Node::new("n1", 1, &record_store);
     let define = |node: &mut Node<'_>, text: &str, version| {
-        node.step(Input::Definition(StoredDefinition::new(Definition::parse(text).expect("valid"), version)));
+        node.step(Input::Definition(StoredDefinition::new(
+            Definition::parse(text).expect("valid"),
+            version,
+        )));
     };
     node.start(json!({ "city": "Oslo" }));
     node.respond(200);
@@ -552,7 +597,10 @@ fn a_signal_can_come_early_or_refuse_or_be_missing() {
     assert_eq!(node.last_step(), "http://a/pay/eve");
 
     for (order, why) in [
-        (Some(signal(Signal::Refused("too expensive".to_owned()))), "approve refused: too expensive"),
+        (
+            Some(signal(Signal::Refused("too expensive".to_owned()))),
+            "approve refused: too expensive",
+        ),
         (None, "approve refused: no signal came in time"),
         (Some(cancel()), "approve: canceled: too expensive"),
     ] {
@@ -592,7 +640,10 @@ const BUNDLE: &str = r#"
 
 fn bundle(record_store: &MemoryRecordStore) -> Node<'_> {
     let mut node = Node::new("n1", 1, record_store);
-    node.step(Input::Definition(StoredDefinition::new(Definition::parse(BUNDLE).expect("valid"), 2)));
+    node.step(Input::Definition(StoredDefinition::new(
+        Definition::parse(BUNDLE).expect("valid"),
+        2,
+    )));
     node.start(json!({}));
     assert_eq!((node.calls.len(), node.last_step()), (2, "http://a/car"));
     node
@@ -672,9 +723,11 @@ fn a_record_that_is_always_refused_holds_up_no_others() {
         start(&mut node, request as u64, id, "Oslo", &mut out);
     }
     for _ in 0..10 {
-        let at = out.iter().position(|effect| matches!(effect, Effect::Commit(_))).expect("a commit");
+        let at =
+            out.iter().position(|effect| matches!(effect, Effect::Commit(_))).expect("a commit");
         let Effect::Commit(commit) = out.swap_remove(at) else { unreachable!("it was found") };
-        let is_refused = commit.conditions.iter().any(|condition| condition.key == running_key("bad"));
+        let is_refused =
+            commit.conditions.iter().any(|condition| condition.key == running_key("bad"));
         let input = match is_refused {
             true => Input::NotCommitted,
             false => match record_store.apply(commit) {
@@ -685,7 +738,8 @@ fn a_record_that_is_always_refused_holds_up_no_others() {
         node.step(Time::from_millis(2), input, &mut out);
         node.check_invariants();
     }
-    let is_saved = ["a", "b", "bad", "c", "d"].map(|id| record_store.entry(&running_key(id)).is_some());
+    let is_saved =
+        ["a", "b", "bad", "c", "d"].map(|id| record_store.entry(&running_key(id)).is_some());
     assert_eq!(is_saved, [true, true, false, true, true]);
 }
 
@@ -722,7 +776,9 @@ fn a_changed_input_that_was_not_saved_does_not_make_it_another_saga() {
         Input::CommitUnknown,
         Input::Loaded { id: "t".to_owned(), found },
     ];
-    inputs.into_iter().for_each(|input| coordinator.step(Time::from_millis(9_000), input, &mut out));
+    inputs
+        .into_iter()
+        .for_each(|input| coordinator.step(Time::from_millis(9_000), input, &mut out));
     assert!(!coordinator.is_idle(), "this node still drives it");
 }
 
@@ -762,8 +818,11 @@ fn a_saga_whose_record_is_refused_waits_for_an_operator() {
     node.step(Input::Tick);
     assert_eq!(node.last_step(), "http://a/hotel", "it continues from its record");
     node.respond(200);
-    let done =
-        Order::Done { step: "flight".to_owned(), reason: "a long response".to_owned(), result: json!({}) };
+    let done = Order::Done {
+        step: "flight".to_owned(),
+        reason: "a long response".to_owned(),
+        result: json!({}),
+    };
     assert_eq!(node.order(done), None);
     assert_eq!(node.status(), Status::Completed);
 }
@@ -821,12 +880,18 @@ fn a_restored_saga_calls_nobody_until_an_operator_decides() {
     assert_eq!(node.order(Order::Retry), Some(Refusal::Restored));
     for order in [Order::Pause, Order::Upgrade, done] {
         assert_eq!(node.order(order), None);
-        assert_eq!(node.record("t").expect("it exists").0.needs_operator.as_deref(), Some("restored"));
+        assert_eq!(
+            node.record("t").expect("it exists").0.needs_operator.as_deref(),
+            Some("restored")
+        );
     }
     assert_eq!(node.calls, []);
 
     let reason = "the airline has no booking".to_owned();
-    assert_eq!(node.order(Order::NotDone { step: "flight".to_owned(), reason, undone: Vec::new() }), None);
+    assert_eq!(
+        node.order(Order::NotDone { step: "flight".to_owned(), reason, undone: Vec::new() }),
+        None
+    );
     let urls: Vec<&str> = node.calls.iter().map(|call| &*call.url).collect();
     assert_eq!(urls, ["http://a/cancel"]);
 }

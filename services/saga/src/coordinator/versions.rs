@@ -22,12 +22,20 @@ impl StoredDefinition {
     /// For a store that does not contain its key.
     #[must_use]
     pub fn new(definition: Definition, version: u32) -> StoredDefinition {
-        StoredDefinition { definition: Arc::new(definition), version, revision: 0, is_deleted: false }
+        StoredDefinition {
+            definition: Arc::new(definition),
+            version,
+            revision: 0,
+            is_deleted: false,
+        }
     }
 
     /// Holds until somebody deletes it. A saga begins to use it only under this condition.
     pub(super) fn condition(&self) -> Condition {
-        Condition { key: definition_key(self.definition.name(), self.version), revision: self.revision }
+        Condition {
+            key: definition_key(self.definition.name(), self.version),
+            revision: self.revision,
+        }
     }
 }
 

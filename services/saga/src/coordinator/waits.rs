@@ -1,7 +1,8 @@
 //! When a saga waits, and whether it needs a driver meanwhile.
 //!
-//! **Invariant.** A saga leaves the memory of its driver only with a record that says so, and that the
-//! [index](crate::index) lists at its due time. The record has all that the next driver must know.
+//! **Invariant.** A saga leaves the memory of its driver only with a record that says so, and that
+//! the [index](crate::index) lists at its due time. The record has all that the next driver must
+//! know.
 
 use super::live::{ActiveSaga, FAILURES_ALLOWED, UNIX_MAX_MS, unix_ms};
 use crate::definition::Kind;
@@ -34,7 +35,8 @@ impl ActiveSaga {
         Some(self.wait()?.until_ms.map_or(now + LONG, Time::from_millis))
     }
 
-    /// Ends the wait of the current step, because its time is over. Returns false if it does not wait.
+    /// Ends the wait of the current step, because its time is over. Returns false if it does not
+    /// wait.
     pub(super) fn on_time(&mut self, now: Time) -> bool {
         let Some((at, _)) = self.saga.waiting_step(&self.definition) else { return false };
         let was_sent = self.saga.steps[at].sent_at_ms.is_some();
@@ -53,20 +55,25 @@ impl ActiveSaga {
         now: Time,
     ) -> bool {
         let is_success = matches!(response, CallResult::Response { status: 200..=299, .. });
-        if !is_success || operation != Operation::Action || !self.definition.steps[at].takes_signal() {
+        if !is_success
+            || operation != Operation::Action
+            || !self.definition.steps[at].takes_signal()
+        {
             return false;
         }
         self.on_outcome();
         self.may_have_arrived = true;
         let unanswered = self.saga.steps[at].unanswered;
-        self.saga.repeated_because = (unanswered > 0).then(|| self.describe("no reply came in time"));
+        self.saga.repeated_because =
+            (unanswered > 0).then(|| self.describe("no reply came in time"));
         self.saga.needs_operator =
             self.saga.repeated_because.clone().filter(|_| unanswered >= FAILURES_ALLOWED);
         self.saga.on_sent(&self.definition, at, unix_ms(now));
         true
     }
 
-    /// Ends the waits whose time is over. Then notes in the record whether it waits without a driver.
+    /// Ends the waits whose time is over. Then notes in the record whether it waits without a
+    /// driver.
     pub(super) fn plan_wait(&mut self, now: Time) {
         let is_postponed = std::mem::take(&mut self.is_postponed);
         self.saga.end_waiting();
@@ -89,26 +96,31 @@ impl ActiveSaga {
         }
     }
 
-    /// Puts the saga into the queue of its next call. Its deadline is a timer, so no backlog of that call delays it.
+    /// Puts the saga into the queue of its next call. Its deadline is a timer, so no backlog of
+    /// that call delays it.
     fn wait_for_call(&mut self, now: Time) {
         let Some((at, operation)) = self.saga.next(&self.definition) else { return };
         let deadline_ms = self.deadline().map(unix_ms);
         let due_ms = unix_ms(self.not_before.max(now));
 
-        // So is a pause before one of a limited number of attempts. The saga must end although its service is down.
+        // So is a pause before one of a limited number of attempts. The saga must end although its
+        // service is down.
         if self.attempts_max().is_some() && self.not_before > now {
-            self.saga.waiting = Some(Waiting { until_ms: Some(due_ms.min(deadline_ms.unwrap_or(due_ms))) });
+            self.saga.waiting =
+                Some(Waiting { until_ms: Some(due_ms.min(deadline_ms.unwrap_or(due_ms))) });
             return;
         }
 
         self.saga.waiting = Some(Waiting { until_ms: deadline_ms });
         let failures = self.saga.failures;
         let since_ms = if failures.is_empty() { due_ms } else { failures.since_ms };
-        let call = format!("{}/{}/{}", self.saga.steps[at].name, operation.name(), self.queue_kind());
+        let call =
+            format!("{}/{}/{}", self.saga.steps[at].name, operation.name(), self.queue_kind());
         self.saga.queued = Some(Queued { call, due_ms, since_ms });
     }
 
-    /// A service can fail for certain sagas. Those that it has never seen must not wait behind them.
+    /// A service can fail for certain sagas. Those that it has never seen must not wait behind
+    /// them.
     fn queue_kind(&self) -> &'static str {
         if self.saga.failures.made() == 0 { "first" } else { "retry" }
     }
@@ -137,8 +149,12 @@ impl ActiveSaga {
             let until_ms = self.wait()?.until_ms;
             let deadline_ms = self.deadline().map(unix_ms);
             match until_ms.into_iter().chain(deadline_ms).min() {
-                Some(at_ms) if at_ms <= unix_ms(now) && Some(at_ms) == until_ms => drop(self.on_time(now)),
-                Some(at_ms) if at_ms <= unix_ms(now) => self.abandon("the deadline has passed", now),
+                Some(at_ms) if at_ms <= unix_ms(now) && Some(at_ms) == until_ms => {
+                    drop(self.on_time(now))
+                }
+                Some(at_ms) if at_ms <= unix_ms(now) => {
+                    self.abandon("the deadline has passed", now)
+                }
                 until_ms => return Some(Waiting { until_ms }),
             }
         }

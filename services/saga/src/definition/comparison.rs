@@ -1,9 +1,11 @@
-//! Comparisons in conditions, such as `">100"`. Numbers are compared exactly, however many digits they have.
+//! Comparisons in conditions, such as `">100"`. Numbers are compared exactly, however many digits
+//! they have.
 
 use crate::json::Json;
 use std::cmp::Ordering;
 
-/// A text that starts with one of these must be a comparison. So a mistyped one is never taken for a plain text.
+/// A text that starts with one of these must be a comparison. So a mistyped one is never taken for
+/// a plain text.
 const MARKS: [char; 4] = ['<', '>', '=', '!'];
 /// Each operator with the results for which it holds. One that starts with another comes first.
 const OPERATORS: [(&str, &[Ordering]); 6] = [
@@ -34,7 +36,8 @@ impl<'a> Comparison<'a> {
     /// `None` if the text is no valid comparison.
     pub(super) fn parse(text: &'a str) -> Option<Comparison<'a>> {
         let text = text.trim();
-        let (operator, holds_for) = OPERATORS.into_iter().find(|(operator, _)| text.starts_with(operator))?;
+        let (operator, holds_for) =
+            OPERATORS.into_iter().find(|(operator, _)| text.starts_with(operator))?;
         let operand = text[operator.len()..].trim_start();
 
         let operand = match Decimal::parse(operand) {
@@ -45,11 +48,16 @@ impl<'a> Comparison<'a> {
         Some(Comparison { holds_for, operand })
     }
 
-    /// `None` if the value is of another type. A text with a number counts as that number: many amounts are texts.
+    /// `None` if the value is of another type. A text with a number counts as that number: many
+    /// amounts are texts.
     pub(super) fn holds(&self, value: &Json) -> Option<bool> {
         let order = match (&self.operand, value) {
-            (Operand::Number(operand), Json::Number(digits)) => Decimal::parse(digits)?.compare(operand),
-            (Operand::Number(operand), Json::String(digits)) => Decimal::parse(digits)?.compare(operand),
+            (Operand::Number(operand), Json::Number(digits)) => {
+                Decimal::parse(digits)?.compare(operand)
+            }
+            (Operand::Number(operand), Json::String(digits)) => {
+                Decimal::parse(digits)?.compare(operand)
+            }
             (Operand::Text(operand), Json::String(text)) => text.as_str().cmp(operand),
             _ => return None,
         };
@@ -70,8 +78,10 @@ impl Decimal {
         let (sign, text) = text.strip_prefix('-').map_or((1, text), |rest| (-1, rest));
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let (whole, decimals) = mantissa.split_once('.').unwrap_or((mantissa, "0"));
-        let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
-        let exponent: i32 = exponent.parse().ok().filter(|_| is_digits(whole) && is_digits(decimals))?;
+        let is_digits =
+            |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+        let exponent: i32 =
+            exponent.parse().ok().filter(|_| is_digits(whole) && is_digits(decimals))?;
 
         let all = format!("{whole}{decimals}");
         let significant = all.trim_start_matches('0');
@@ -98,7 +108,11 @@ mod tests {
     fn numbers_are_compared_by_their_exact_values() {
         let check = |value: &str, comparison: &str, expect: Option<bool>| {
             let value: Json = serde_json::from_str(value).unwrap();
-            assert_eq!(Comparison::parse(comparison).unwrap().holds(&value), expect, "{value} {comparison}");
+            assert_eq!(
+                Comparison::parse(comparison).unwrap().holds(&value),
+                expect,
+                "{value} {comparison}"
+            );
         };
 
         let ascending = [

@@ -7,8 +7,14 @@ use serde::{Deserialize, Serialize};
 
 const HEADERS_MAX: usize = 16;
 /// Each scheme with its usual port. The first two are those of HTTP.
-const SCHEMES: [(&str, u16); 6] =
-    [("http", 80), ("https", 443), ("kafka", 9092), ("kafkas", 9092), ("redis", 6379), ("rediss", 6379)];
+const SCHEMES: [(&str, u16); 6] = [
+    ("http", 80),
+    ("https", 443),
+    ("kafka", 9092),
+    ("kafkas", 9092),
+    ("redis", 6379),
+    ("rediss", 6379),
+];
 /// The starts of the headers that belong to the saga.
 const OWN_PREFIXES: [&str; 2] = ["saga-", "webhook-"];
 /// Those that belong to the connection, and the fields of every event.
@@ -49,11 +55,12 @@ pub(crate) fn is_broker(url: &str) -> bool {
     if let Some(service) = ServiceUrl::parse(url) {
         return service.scheme() != "http";
     }
-    url.split_once("://").is_some_and(|(scheme, _)| SCHEMES[2..].iter().any(|(known, _)| *known == scheme))
+    url.split_once("://")
+        .is_some_and(|(scheme, _)| SCHEMES[2..].iter().any(|(known, _)| *known == scheme))
 }
 
-/// The hosts of a URL with their ports. Only a broker can have several. `None` if one is invalid, or not fixed: the
-/// input of a saga must not send requests anywhere else.
+/// The hosts of a URL with their ports. Only a broker can have several. `None` if one is invalid,
+/// or not fixed: the input of a saga must not send requests anywhere else.
 pub(crate) fn hosts_of(url: &str) -> Option<Vec<(&str, u16)>> {
     let (scheme, rest) = url.split_once("://")?;
     let (_, usual_port) = SCHEMES.into_iter().find(|(known, _)| *known == scheme)?;
@@ -64,7 +71,10 @@ pub(crate) fn hosts_of(url: &str) -> Option<Vec<(&str, u16)>> {
             Some((host, port)) => (host, port.parse().ok()?),
             None => (address, usual_port),
         };
-        hosts.push((Some(host).filter(|host| !host.is_empty() && address.bytes().all(is_plain))?, port));
+        hosts.push((
+            Some(host).filter(|host| !host.is_empty() && address.bytes().all(is_plain))?,
+            port,
+        ));
     }
     (hosts.len() == 1 || is_broker(url)).then_some(hosts)
 }
@@ -90,7 +100,8 @@ fn without_cap(query: &str) -> &str {
 }
 
 fn is_valid(url: &str) -> bool {
-    hosts_of(&with_host(url)).is_some() && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+    hosts_of(&with_host(url)).is_some()
+        && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
 }
 
 fn check_broker(written: &str) -> Result<(), StepProblem> {
@@ -154,7 +165,10 @@ impl Step {
         &self,
         scope: &impl Scope,
     ) -> Result<Vec<(String, Vec<HeaderPart>)>, String> {
-        self.headers.iter().map(|(name, value)| Ok((name.clone(), template::header(value, scope)?))).collect()
+        self.headers
+            .iter()
+            .map(|(name, value)| Ok((name.clone(), template::header(value, scope)?)))
+            .collect()
     }
 }
 
@@ -177,9 +191,11 @@ mod tests {
     #[test]
     fn a_secret_is_only_in_a_header_of_a_request() {
         let check = |call: &str, rest: &str, expect: Option<StepProblem>| {
-            let text =
-                format!("[saga]\nname = 'a'\n[[step]]\nname = 'a'\nkind = 'pivot'\ncall = '{call}'\n{rest}");
-            let expect = expect.map(|problem| DefinitionError::Step { step: "a".to_owned(), problem });
+            let text = format!(
+                "[saga]\nname = 'a'\n[[step]]\nname = 'a'\nkind = 'pivot'\ncall = '{call}'\n{rest}"
+            );
+            let expect =
+                expect.map(|problem| DefinitionError::Step { step: "a".to_owned(), problem });
             assert_eq!(Definition::parse(&text).err(), expect, "{text}");
         };
         let http = "http://a/";
@@ -190,7 +206,11 @@ mod tests {
         check("kafka://a/t", "method = 'PUT'", Some(StepProblem::NotHttp));
         check("http://a/{secret.token}", "", unknown.clone());
         check(http, "body = '{secret.token}'", unknown);
-        check(http, "headers = { Cookie = 'x' }", Some(StepProblem::PlainSecret("Cookie".to_owned())));
+        check(
+            http,
+            "headers = { Cookie = 'x' }",
+            Some(StepProblem::PlainSecret("Cookie".to_owned())),
+        );
         for name in ["Host", "saga-epoch", "a b"] {
             check(
                 http,

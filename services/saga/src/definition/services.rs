@@ -1,4 +1,5 @@
-//! URLs that name a service instead of a host, so that one definition serves staging and production.
+//! URLs that name a service instead of a host, so that one definition serves staging and
+//! production.
 //!
 //! | in a definition | the URL of the service | is called as |
 //! |---|---|---|
@@ -27,8 +28,8 @@ impl<'a> ServiceUrl<'a> {
         check_name(name).is_ok().then_some(ServiceUrl { name, rest })
     }
 
-    /// What the URL of the service must start with. The definition decides that, because it is checked without the
-    /// service: for example, no secret may be sent to a broker.
+    /// What the URL of the service must start with. The definition decides that, because it is
+    /// checked without the service: for example, no secret may be sent to a broker.
     pub(super) fn scheme(&self) -> &'static str {
         match self.rest.split_once('=') {
             Some(("?stream", _)) => "redis",
@@ -37,7 +38,8 @@ impl<'a> ServiceUrl<'a> {
         }
     }
 
-    /// The URL to call if the service has the URL `base`. `None` if that is another kind of service.
+    /// The URL to call if the service has the URL `base`. `None` if that is another kind of
+    /// service.
     pub(crate) fn resolve(&self, base: &str) -> Option<String> {
         let (server, options) = base.split_at(base.find('?').unwrap_or(base.len()));
         let server = server.trim_end_matches('/');
@@ -50,7 +52,8 @@ impl<'a> ServiceUrl<'a> {
 
     /// What it would be with any service of its kind.
     pub(super) fn example(&self) -> String {
-        self.resolve(&format!("{}://{}", self.scheme(), self.name)).expect("it has the right scheme")
+        self.resolve(&format!("{}://{}", self.scheme(), self.name))
+            .expect("it has the right scheme")
     }
 }
 
@@ -61,10 +64,12 @@ impl<'a> ServiceUrl<'a> {
 pub(crate) fn check_service(name: &str, base: &str) -> Result<(), String> {
     check_name(name).map_err(|error| error.to_string())?;
 
-    let is_plain = hosts_of(base).is_some() && !base.contains('{') && base.len() <= URL_LEN_MAX_BYTES;
+    let is_plain =
+        hosts_of(base).is_some() && !base.contains('{') && base.len() <= URL_LEN_MAX_BYTES;
     let has_query = base.contains('?') && !base.starts_with("kafka");
-    let mut calls =
-        ["", "?stream=s", "?topic=t"].into_iter().filter_map(|rest| ServiceUrl { name, rest }.resolve(base));
+    let mut calls = ["", "?stream=s", "?topic=t"]
+        .into_iter()
+        .filter_map(|rest| ServiceUrl { name, rest }.resolve(base));
     if is_plain && !has_query && calls.any(|url| check_url(&url).is_ok()) {
         return Ok(());
     }
@@ -87,21 +92,33 @@ mod tests {
             ("service://a/x", "kafka://h", None),
             ("service://a?stream=s", "http://h", None),
         ] {
-            assert_eq!((check_url(url), check_service("a", base)), (Ok(()), Ok(())), "{url} {base}");
+            assert_eq!(
+                (check_url(url), check_service("a", base)),
+                (Ok(()), Ok(())),
+                "{url} {base}"
+            );
             assert_eq!(ServiceUrl::parse(url).unwrap().resolve(base).as_deref(), expect);
         }
     }
 
     #[test]
     fn neither_a_definition_nor_its_input_chooses_the_host() {
-        for url in
-            ["service://{input.a}/x", "service://a:80/x", "service://a@b/", "service://a?topic={input.t}"]
-        {
+        for url in [
+            "service://{input.a}/x",
+            "service://a:80/x",
+            "service://a@b/",
+            "service://a?topic={input.t}",
+        ] {
             assert!(check_url(url).is_err(), "{url}");
         }
-        for base in
-            ["h:1", "service://b", "http://u:p@h", "http://h/{input.a}", "http://h?a", "redis://h?stream=s"]
-        {
+        for base in [
+            "h:1",
+            "service://b",
+            "http://u:p@h",
+            "http://h/{input.a}",
+            "http://h?a",
+            "redis://h?stream=s",
+        ] {
             assert!(check_service("a", base).is_err(), "{base}");
         }
     }

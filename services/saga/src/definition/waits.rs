@@ -59,20 +59,29 @@ impl Step {
     ///
     /// # Errors
     /// If its placeholder has no such value.
-    pub(crate) fn end_of_wait_ms(&self, since_ms: u64, scope: &impl Scope) -> Result<Option<u64>, String> {
+    pub(crate) fn end_of_wait_ms(
+        &self,
+        since_ms: u64,
+        scope: &impl Scope,
+    ) -> Result<Option<u64>, String> {
         let Some(path) = self.time_path() else {
-            let wait_s = if let Some(Seconds::Fixed(wait_s)) = self.wait_s { Some(wait_s) } else { None };
+            let wait_s =
+                if let Some(Seconds::Fixed(wait_s)) = self.wait_s { Some(wait_s) } else { None };
             let wait_s = wait_s.or((self.kind != Kind::Wait).then_some(REPLY_DEFAULT_S));
             return Ok(wait_s.map(|wait_s| since_ms.saturating_add(wait_s * 1000)));
         };
         let text = template::plain(path, scope)?;
         let end_ms = match self.wait_until {
             Some(_) => unix_ms(&text).ok_or_else(|| {
-                format!("{{{path}}} is neither a time such as 2030-01-31T09:00:00Z nor Unix seconds")
+                format!(
+                    "{{{path}}} is neither a time such as 2030-01-31T09:00:00Z nor Unix seconds"
+                )
             }),
             None => millis(&text, WAIT_MAX_S)
                 .map(|wait_ms| since_ms.saturating_add(wait_ms))
-                .ok_or_else(|| format!("{{{path}}} is not a number of seconds from 0 to {WAIT_MAX_S}")),
+                .ok_or_else(|| {
+                    format!("{{{path}}} is not a number of seconds from 0 to {WAIT_MAX_S}")
+                }),
         };
         end_ms.map(Some)
     }
@@ -92,8 +101,8 @@ impl Step {
         }
         if self.refusals.contains(&reply.kind) {
             let detail = reply.payload.get("detail").and_then(|detail| detail.as_str());
-            let why =
-                detail.map_or_else(|| reply.kind.clone(), |detail| format!("{detail} ({})", reply.kind));
+            let why = detail
+                .map_or_else(|| reply.kind.clone(), |detail| format!("{detail} ({})", reply.kind));
             return Some(Signal::Refused(shortened(&why).to_owned()));
         }
         let is_success = self.reply_types.is_empty() || self.reply_types.contains(&reply.kind);
@@ -102,8 +111,8 @@ impl Step {
 }
 
 impl Definition {
-    /// The step that an event answers, and how. An event that fits several steps answers none: if it came twice, it
-    /// would end them all.
+    /// The step that an event answers, and how. An event that fits several steps answers none: if
+    /// it came twice, it would end them all.
     pub(crate) fn signal_of(&self, reply: &Reply) -> Option<(String, Signal)> {
         let mut found =
             self.steps.iter().filter_map(|step| Some((step.name.clone(), step.signal_of(reply)?)));
@@ -125,8 +134,10 @@ impl Definition {
             // The time until a call is repeated is fixed.
             _ => step.time_path().is_some() && step.kind == Kind::Wait,
         };
-        let is_call =
-            !step.call.is_empty() || step.undo.is_some() || step.body.is_some() || !step.headers.is_empty();
+        let is_call = !step.call.is_empty()
+            || step.undo.is_some()
+            || step.body.is_some()
+            || !step.headers.is_empty();
         let has_types =
             !step.reply_types.is_empty() || (step.kind == Kind::Wait && !step.refusals.is_empty());
         let is_valid = match step.kind {
@@ -149,8 +160,8 @@ mod tests {
 
     #[test]
     fn times_are_seconds_or_rfc_3339() {
-        let seconds =
-            ["0", "1.5", "2.0009", "60", "61", "-1", "1e1", "1.x", "1.+2", ""].map(|text| millis(text, 60));
+        let seconds = ["0", "1.5", "2.0009", "60", "61", "-1", "1e1", "1.x", "1.+2", ""]
+            .map(|text| millis(text, 60));
         assert_eq!(
             seconds,
             [Some(0), Some(1500), Some(2000), Some(60_000), None, None, None, None, None, None]

@@ -13,8 +13,9 @@ use crate::driver::sagas::{Page, SagaError, Sagas};
 use crate::driver::services::{ServiceBody, ServiceList};
 use crate::{Definition, Filter, Json, Order, Refusal, Signal, Status, StoredDefinition};
 use bodies::{
-    CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList, DefinitionVersions,
-    DoneBody, EditBody, NotDoneBody, RefusedSaga, SagaDetails, SagaList, SagaSummary, StartedSaga,
+    CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList,
+    DefinitionVersions, DoneBody, EditBody, NotDoneBody, RefusedSaga, SagaDetails, SagaList,
+    SagaSummary, StartedSaga,
 };
 use http::StatusCode;
 use quorate_http::{ErrorCode, Query, Request, Response, Route, json_error, json_response};
@@ -36,7 +37,8 @@ const LIST_LEN: usize = 100;
 const LIST_LEN_MAX: usize = 1000;
 /// The length of an id that comes from an idempotency key: 128 bits.
 const ID_LEN: usize = 32;
-const NO_SAGA: &str = "there is no such saga; the records of ended ones are deleted after some time";
+const NO_SAGA: &str =
+    "there is no such saga; the records of ended ones are deleted after some time";
 /// Stands for the name of a definition that the client must not learn.
 const ANY_NAME: &str = "DEFINITION";
 /// The longest time that a client can wait for the end of a saga.
@@ -53,8 +55,8 @@ pub fn respond<'a>(
     Box::pin(async move { handle(sagas, route, request).await.unwrap_or_else(|refusal| refusal) })
 }
 
-/// Whether a request adds a saga, a definition, an event or a large value. Other requests must also work in a store
-/// that is almost full, so that its sagas can end.
+/// Whether a request adds a saga, a definition, an event or a large value. Other requests must also
+/// work in a store that is almost full, so that its sagas can end.
 #[must_use]
 pub fn adds_records(action: Action, request: &Request) -> bool {
     request.body().len() > SMALL_BODY_LEN_BYTES
@@ -64,7 +66,11 @@ pub fn adds_records(action: Action, request: &Request) -> bool {
         )
 }
 
-async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Result<Response, Response> {
+async fn handle(
+    sagas: &Sagas,
+    route: &Route<Action>,
+    request: &Request,
+) -> Result<Response, Response> {
     let Route { action, arguments } = route;
     let name = &*arguments.text("name");
     let id = &*arguments.text("id");
@@ -87,14 +93,18 @@ async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Resu
         }
         Action::GetInstance => {
             permit(sagas, Right::Read, name)?;
-            choreographies::show(store, name, &arguments.text("subject")).await.map_err(store_failed)
+            choreographies::show(store, name, &arguments.text("subject"))
+                .await
+                .map_err(store_failed)
         }
         Action::ListDefinitions => list_definitions(sagas).await,
         Action::PutDefinition => {
             permit(sagas, Right::Define, name)?;
             Ok(define(sagas, name, body).await)
         }
-        Action::GetDefinition => get_definition(sagas, name, version(query).map_err(invalid)?).await,
+        Action::GetDefinition => {
+            get_definition(sagas, name, version(query).map_err(invalid)?).await
+        }
         Action::DeleteDefinition => delete_definition(sagas, name, query).await,
         Action::PutService => set_service(sagas, name, body).await,
         Action::ListServices => list_services(sagas).await,
@@ -117,7 +127,8 @@ async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Resu
             let permit = permit_saga(sagas, Right::Signal, id).await?;
             let refused = query.value("refused").map(|why| Signal::Refused(why.to_owned()));
             let signal = refused.unwrap_or_else(|| Signal::Done(Json::of_message(body)));
-            carry_out(sagas, id, &Order::Signal { step: arguments.text("step"), signal }, &permit).await
+            carry_out(sagas, id, &Order::Signal { step: arguments.text("step"), signal }, &permit)
+                .await
         }
         Action::StartSaga => {
             permit(sagas, Right::Start, name)?;
@@ -132,8 +143,10 @@ async fn handle(sagas: &Sagas, route: &Route<Action>, request: &Request) -> Resu
 
 fn denied(right: Right, name: &str) -> Response {
     let access = if right.is_write() { "write" } else { "read" };
-    let text =
-        format!("permission denied: the user needs the permission to {access} the key {}", right.key(name));
+    let text = format!(
+        "permission denied: the user needs the permission to {access} the key {}",
+        right.key(name)
+    );
     json_error(ErrorCode::PermissionDenied, &text)
 }
 
@@ -151,12 +164,19 @@ async fn permit_any(sagas: &Sagas, right: Right) -> Result<(), Response> {
         .await
         .map_err(|error| api::failed(&error))?;
     let mut names = entries.iter().filter_map(|entry| definitions::name_of(&entry.key));
-    if names.any(|(name, _)| sagas.client.may(right, name)) { Ok(()) } else { Err(denied(right, ANY_NAME)) }
+    if names.any(|(name, _)| sagas.client.may(right, name)) {
+        Ok(())
+    } else {
+        Err(denied(right, ANY_NAME))
+    }
 }
 
 /// The response if a saga does not exist. A user without any such right does not learn that.
 async fn missing(sagas: &Sagas, right: Right) -> Response {
-    permit_any(sagas, right).await.err().unwrap_or_else(|| json_error(ErrorCode::SagaNotFound, NO_SAGA))
+    permit_any(sagas, right)
+        .await
+        .err()
+        .unwrap_or_else(|| json_error(ErrorCode::SagaNotFound, NO_SAGA))
 }
 
 /// Checks a right for the definition of a saga.
@@ -182,7 +202,11 @@ struct Permit {
 }
 
 fn version(query: &Query) -> Result<Option<u32>, String> {
-    query.value("version").map(str::parse).transpose().map_err(|_| "`version` must be a number".to_owned())
+    query
+        .value("version")
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| "`version` must be a number".to_owned())
 }
 
 /// The names that the client may read, with their versions.
@@ -196,18 +220,29 @@ async fn list_definitions(sagas: &Sagas) -> Result<Response, Response> {
         let Some((name, version)) = readable else { continue };
         by_name.entry(name).or_default()[usize::from(definitions::is_deleted(entry))].push(version);
     }
-    let lines =
-        by_name.into_iter().map(|(name, [versions, deleted])| DefinitionVersions { name, versions, deleted });
+    let lines = by_name.into_iter().map(|(name, [versions, deleted])| DefinitionVersions {
+        name,
+        versions,
+        deleted,
+    });
     Ok(json_response(StatusCode::OK, &DefinitionList { definitions: lines.collect() }))
 }
 
 /// This version, or the one that a new saga would use.
-async fn get_definition(sagas: &Sagas, name: &str, version: Option<u32>) -> Result<Response, Response> {
+async fn get_definition(
+    sagas: &Sagas,
+    name: &str,
+    version: Option<u32>,
+) -> Result<Response, Response> {
     permit(sagas, Right::ReadDefinition, name)?;
     let versions = sagas.versions(name).await.map_err(|error| failed(&error))?;
-    let is_meant =
-        |stored: &&StoredDefinition| version.map_or(!stored.is_deleted, |version| version == stored.version);
-    let stored = versions.iter().rfind(is_meant).ok_or_else(|| failed(&Refusal::UnknownDefinition.into()))?;
+    let is_meant = |stored: &&StoredDefinition| {
+        version.map_or(!stored.is_deleted, |version| version == stored.version)
+    };
+    let stored = versions
+        .iter()
+        .rfind(is_meant)
+        .ok_or_else(|| failed(&Refusal::UnknownDefinition.into()))?;
     let body = DefinitionInfo {
         name,
         version: stored.version,
@@ -219,8 +254,10 @@ async fn get_definition(sagas: &Sagas, name: &str, version: Option<u32>) -> Resu
 
 async fn delete_definition(sagas: &Sagas, name: &str, query: &Query) -> Result<Response, Response> {
     permit(sagas, Right::Define, name)?;
-    let deleted =
-        sagas.delete(name, version(query).map_err(invalid)?).await.map_err(|error| failed(&error))?;
+    let deleted = sagas
+        .delete(name, version(query).map_err(invalid)?)
+        .await
+        .map_err(|error| failed(&error))?;
     Ok(json_response(StatusCode::OK, &deleted))
 }
 
@@ -235,7 +272,10 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
             "the path for this name is that of a list: choose another one",
         );
     } else if definition.name() != name {
-        let text = format!("the definition has the name {:?}, but the path has {name:?}", definition.name());
+        let text = format!(
+            "the definition has the name {:?}, but the path has {name:?}",
+            definition.name()
+        );
         return json_error(ErrorCode::InvalidRequest, &text);
     }
     match sagas.define(&definition).await {
@@ -244,7 +284,8 @@ async fn define(sagas: &Sagas, name: &str, body: &[u8]) -> Response {
     }
 }
 
-/// Checks that the services are in the keyspace of the request. The permissions of another one do not apply to them.
+/// Checks that the services are in the keyspace of the request. The permissions of another one do
+/// not apply to them.
 #[expect(clippy::result_large_err, reason = "the caller returns the response at once")]
 fn own_services(sagas: &Sagas) -> Result<(), Response> {
     let text = "the services of all keyspaces are set in the default keyspace, by an operator";
@@ -257,7 +298,8 @@ async fn set_service(sagas: &Sagas, name: &str, body: &[u8]) -> Result<Response,
     let ServiceBody { url } = fields(body, r#"a "url""#).map_err(invalid)?;
     check_service(name, &url).map_err(invalid)?;
 
-    let service = sagas.caller.services.set(name, url).await.map_err(|error| api::failed(&error))?;
+    let service =
+        sagas.caller.services.set(name, url).await.map_err(|error| api::failed(&error))?;
     Ok(json_response(StatusCode::OK, &service))
 }
 
@@ -276,8 +318,9 @@ async fn delete_service(sagas: &Sagas, name: &str) -> Result<Response, Response>
     Ok(json_response(StatusCode::OK, &Named { name }))
 }
 
-/// The id of the saga that a request with this idempotency key starts. So the record of the key is the saga itself, and
-/// a repetition finds it. The same event can start sagas of several definitions.
+/// The id of the saga that a request with this idempotency key starts. So the record of the key is
+/// the saga itself, and a repetition finds it. The same event can start sagas of several
+/// definitions.
 fn id_of(definition: &str, key: &str) -> String {
     let mut id = fingerprint(&[definition, key], b"");
     id.truncate(ID_LEN);
@@ -296,18 +339,26 @@ async fn begin(
         body => match serde_json::from_slice(body) {
             Ok(input) => input,
             Err(error) => {
-                return json_error(ErrorCode::InvalidRequest, &format!("the input is not JSON: {error}"));
+                return json_error(
+                    ErrorCode::InvalidRequest,
+                    &format!("the input is not JSON: {error}"),
+                );
             }
         },
     };
     let wait = match query.value("wait").map(str::parse) {
         None => None,
         Some(Ok(seconds)) => Some(Duration::from_secs(seconds).min(WAIT_MAX)),
-        Some(Err(_)) => return json_error(ErrorCode::InvalidRequest, "`wait` must be a number of seconds"),
+        Some(Err(_)) => {
+            return json_error(ErrorCode::InvalidRequest, "`wait` must be a number of seconds");
+        }
     };
     let parent = request.headers().get(TRACEPARENT).map(http::HeaderValue::as_bytes);
-    let mut span =
-        sagas.caller.tracer.as_ref().and_then(|tracer| tracer.open("saga start", SpanKind::Server, parent));
+    let mut span = sagas
+        .caller
+        .tracer
+        .as_ref()
+        .and_then(|tracer| tracer.open("saga start", SpanKind::Server, parent));
     let trace = span.as_ref().map(|span| span.context()).or_else(|| TraceContext::parse(parent?));
     let started = sagas.begin(definition, id, input, wait, trace).await;
     if let Some(span) = &mut span {
@@ -325,7 +376,9 @@ async fn begin(
                 let status = if saga.has_ended() { StatusCode::OK } else { StatusCode::ACCEPTED };
                 json_response(status, &StartedSaga::Brief { id: &saga.id, status: saga.status })
             }
-            Some(saga) if saga.has_ended() => json_response(StatusCode::OK, &StartedSaga::Whole(saga)),
+            Some(saga) if saga.has_ended() => {
+                json_response(StatusCode::OK, &StartedSaga::Whole(saga))
+            }
             Some(saga) => json_response(StatusCode::ACCEPTED, &StartedSaga::Whole(saga)),
             None => json_response(
                 StatusCode::ACCEPTED,
@@ -359,8 +412,8 @@ fn selection(query: &Query) -> Result<(Filter, Page), String> {
     let is_active = query.value("status") == Some("active");
     let status = query.value("status").filter(|_| !is_active);
     let status = status.map(|name| serde_json::from_value::<Status>(name.into())).transpose();
-    let status =
-        status.map_err(|_| "`status` must be active, running, compensating, completed or compensated")?;
+    let status = status
+        .map_err(|_| "`status` must be active, running, compensating, completed or compensated")?;
     let before_ms = |age_s: u64| now_ms().saturating_sub(age_s.saturating_mul(1000));
     let filter = Filter {
         definition: text("definition"),
@@ -372,7 +425,8 @@ fn selection(query: &Query) -> Result<(Filter, Page), String> {
         created_before_ms: number("older_than_s")?.map(before_ms),
         search: text("search"),
     };
-    let limit = number("limit")?.map_or(LIST_LEN, |limit| limit.clamp(1, LIST_LEN_MAX as u64) as usize);
+    let limit =
+        number("limit")?.map_or(LIST_LEN, |limit| limit.clamp(1, LIST_LEN_MAX as u64) as usize);
     Ok((filter, Page { after: text("after").unwrap_or_default(), limit }))
 }
 
@@ -381,11 +435,13 @@ async fn list(sagas: &Sagas, query: &Query) -> Result<Response, Response> {
     permit_any(sagas, Right::Read).await?;
     let (filter, page) = selection(query).map_err(invalid)?;
     if query.has("count") {
-        let (summary, next) = sagas.count(&filter, &page.after).await.map_err(|error| failed(&error))?;
+        let (summary, next) =
+            sagas.count(&filter, &page.after).await.map_err(|error| failed(&error))?;
         let body = SagaList::Counted { count: summary.count(), groups: summary.groups(), next };
         return Ok(json_response(StatusCode::OK, &body));
     }
-    let found = sagas.list(&filter, &page, SagaSummary::of).await.map_err(|error| failed(&error))?;
+    let found =
+        sagas.list(&filter, &page, SagaSummary::of).await.map_err(|error| failed(&error))?;
     Ok(json_response(StatusCode::OK, &SagaList::Listed { sagas: found.items, next: found.next }))
 }
 
@@ -402,7 +458,8 @@ fn fields<T: DeserializeOwned>(body: &[u8], needed: &str) -> Result<T, String> {
 /// What an operator wants, from the name of the operation and the body of the request.
 async fn order(sagas: &Sagas, operation: &str, body: &[u8]) -> Result<Order, String> {
     if !body.is_empty() {
-        serde_json::from_slice::<Json>(body).map_err(|error| format!("the body is not JSON: {error}"))?;
+        serde_json::from_slice::<Json>(body)
+            .map_err(|error| format!("the body is not JSON: {error}"))?;
     }
     Ok(match operation {
         "retry" => Order::Retry,
@@ -414,7 +471,8 @@ async fn order(sagas: &Sagas, operation: &str, body: &[u8]) -> Result<Order, Str
         "pause" => Order::Pause,
         "resume" => Order::Resume,
         "cancel" => {
-            let CancelBody { reason } = fields(body, r#"a "reason", as in {"reason": "sold out"}"#)?;
+            let CancelBody { reason } =
+                fields(body, r#"a "reason", as in {"reason": "sold out"}"#)?;
             Order::Cancel { reason }
         }
         "done" => {
@@ -423,7 +481,8 @@ async fn order(sagas: &Sagas, operation: &str, body: &[u8]) -> Result<Order, Str
             Order::Done { step, reason, result }
         }
         "not-done" => {
-            let needed = r#"a "step" and a "reason", and can contain a list of steps that are "undone""#;
+            let needed =
+                r#"a "step" and a "reason", and can contain a list of steps that are "undone""#;
             let NotDoneBody { step, reason, undone } = fields(body, needed)?;
             Order::NotDone { step, reason, undone }
         }
@@ -432,15 +491,19 @@ async fn order(sagas: &Sagas, operation: &str, body: &[u8]) -> Result<Order, Str
             Order::Edit { reason, input }
         }
         _ => {
-            let text =
-                "there are these operations: cancel, retry, edit, done, not-done, upgrade, pause, resume";
+            let text = "there are these operations: cancel, retry, edit, done, not-done, upgrade, pause, resume";
             return Err(text.to_owned());
         }
     })
 }
 
 /// Carries out an order for one saga.
-async fn carry_out(sagas: &Sagas, id: &str, order: &Order, permit: &Permit) -> Result<Response, Response> {
+async fn carry_out(
+    sagas: &Sagas,
+    id: &str,
+    order: &Order,
+    permit: &Permit,
+) -> Result<Response, Response> {
     match sagas.operate(id, &permit.filter, order).await {
         Ok(true) if permit.may_read => {
             Ok(json_response(StatusCode::OK, &ChangedSaga::Whole(get(sagas, id).await?.into())))
@@ -448,8 +511,7 @@ async fn carry_out(sagas: &Sagas, id: &str, order: &Order, permit: &Permit) -> R
         Ok(true) => Ok(json_response(StatusCode::OK, &ChangedSaga::Brief { id: id.to_owned() })),
         Ok(false) => Err(json_error(ErrorCode::SagaNotFound, NO_SAGA)),
         Err(error @ SagaError::Refused(_)) if !permit.may_read => {
-            let text =
-                "the request was refused and changed nothing; only users who may read sagas get the reason";
+            let text = "the request was refused and changed nothing; only users who may read sagas get the reason";
             Err(json_error(code_of(&error), text))
         }
         Err(error) => Err(failed(&error)),
@@ -468,9 +530,12 @@ async fn operate_all(sagas: &Sagas, query: &Query, body: &[u8]) -> Result<Respon
     }
     let (mut filter, page) = selection(query).map_err(invalid)?;
     filter.is_active = true;
-    let order = order(sagas, query.value("operation").unwrap_or_default(), body).await.map_err(invalid)?;
-    let changed = sagas.operate_all(&filter, &page, &order).await.map_err(|error| failed(&error))?;
-    let refusal = |(id, error)| RefusedSaga { id, code: code_of(&error).name(), detail: error.to_string() };
+    let order =
+        order(sagas, query.value("operation").unwrap_or_default(), body).await.map_err(invalid)?;
+    let changed =
+        sagas.operate_all(&filter, &page, &order).await.map_err(|error| failed(&error))?;
+    let refusal =
+        |(id, error)| RefusedSaga { id, code: code_of(&error).name(), detail: error.to_string() };
     let refused = changed.refused.into_iter().map(refusal).collect();
     let body = ChangedSagas { changed: changed.count, refused, next: changed.next };
     Ok(json_response(StatusCode::OK, &body))
@@ -488,9 +553,9 @@ fn code_of(error: &SagaError) -> ErrorCode {
         SagaError::Refused(Refusal::UnknownDefinition) => ErrorCode::DefinitionNotFound,
         SagaError::Refused(Refusal::InvalidId | Refusal::NoLock | Refusal::NoValue(_))
         | SagaError::UnknownPage => ErrorCode::InvalidRequest,
-        SagaError::Refused(Refusal::TooLong { .. } | Refusal::TooLarge | Refusal::TooManyDefinitions) => {
-            ErrorCode::TooLarge
-        }
+        SagaError::Refused(
+            Refusal::TooLong { .. } | Refusal::TooLarge | Refusal::TooManyDefinitions,
+        ) => ErrorCode::TooLarge,
         SagaError::Refused(Refusal::Store(_)) => ErrorCode::StoreRefused,
         SagaError::Refused(Refusal::Exists) => ErrorCode::KeyReused,
         SagaError::Refused(Refusal::Busy) => ErrorCode::SagaBusy,

@@ -42,7 +42,9 @@ type Connected = (Arc<Credentials>, Arc<Target>);
 impl Brokers {
     fn target(&self, url: &str, credentials: Arc<Credentials>) -> Result<Arc<Target>, String> {
         let mut targets = self.0.hold();
-        if let Some((_, target)) = targets.get(url).filter(|(used, _)| Arc::ptr_eq(used, &credentials)) {
+        if let Some((_, target)) =
+            targets.get(url).filter(|(used, _)| Arc::ptr_eq(used, &credentials))
+        {
             return Ok(target.clone());
         }
         let (server, stream) = address(url, &credentials);
@@ -86,9 +88,10 @@ impl Brokers {
                 | Outcome::Unavailable { reason, .. }
                 | Outcome::Rejected { reason },
             ) => CallResult::Lost(reason),
-            Err(_) => {
-                CallResult::Lost(format!("the broker has not confirmed the event within {:?}", call.timeout))
-            }
+            Err(_) => CallResult::Lost(format!(
+                "the broker has not confirmed the event within {:?}",
+                call.timeout
+            )),
         })
     }
 }

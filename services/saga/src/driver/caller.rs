@@ -42,16 +42,20 @@ impl Caller {
     ///
     /// # Errors
     /// Why this node or this definition may not connect to it.
-    pub(crate) fn admit(&self, definition: &str, url: &str) -> Result<(String, Arc<Credentials>), String> {
+    pub(crate) fn admit(
+        &self,
+        definition: &str,
+        url: &str,
+    ) -> Result<(String, Arc<Credentials>), String> {
         let url = self.services.resolve(url)?;
         let hosts = hosts_of(&url).ok_or("the URL has no valid host")?;
         if let Some((host, port)) = hosts.iter().find(|host| !self.is_allowed(**host)) {
-            let advice =
-                "with access control, run `quorate saga service apply NAME URL`; or add it to --saga-hosts";
+            let advice = "with access control, run `quorate saga service apply NAME URL`; or add it to --saga-hosts";
             return Err(format!("this node may not call {host}:{port}: {advice}"));
         }
 
-        let credentials = self.credentials.hold().of(&Owner::new(self.team.as_ref(), definition), &hosts)?;
+        let credentials =
+            self.credentials.hold().of(&Owner::new(self.team.as_ref(), definition), &hosts)?;
         Ok((url, credentials))
     }
 
@@ -66,8 +70,8 @@ impl Caller {
     pub(crate) async fn call(&self, mut call: ServiceCall) -> CallResult {
         let kind = if is_broker(&call.url) { SpanKind::Producer } else { SpanKind::Client };
         let traced = self.tracer.as_ref().zip(call.traceparent.as_deref());
-        let Some(mut span) =
-            traced.and_then(|(tracer, parent)| tracer.open("saga step", kind, Some(parent.as_bytes())))
+        let Some(mut span) = traced
+            .and_then(|(tracer, parent)| tracer.open("saga step", kind, Some(parent.as_bytes())))
         else {
             return self.send(&mut call).await.unwrap_or_else(CallResult::Unreached);
         };
@@ -106,7 +110,8 @@ impl Caller {
             Ok(response) => Ok(CallResult::Response {
                 status: response.status().as_u16(),
                 retry_after: retry_after(response.headers()),
-                body: serde_json::from_str(&credentials.hidden(response.body())).unwrap_or_default(),
+                body: serde_json::from_str(&credentials.hidden(response.body()))
+                    .unwrap_or_default(),
             }),
             Err(HttpError::Unreached(reason)) => Err(reason),
             Err(error) => Ok(CallResult::Lost(error.to_string())),
@@ -124,18 +129,19 @@ fn headers(call: &ServiceCall, credentials: &Credentials) -> Result<Vec<(String,
         ("saga-attempt", call.attempt.to_string()),
         ("saga-epoch", call.epoch.to_string()),
     ];
-    let part = |part: &HeaderPart| match part {
+    let part = |part: &HeaderPart| {
+        match part {
         HeaderPart::Text(text) => Ok(text.clone()),
         HeaderPart::Secret(name) => (credentials.secrets.get(name).cloned()).ok_or_else(|| {
             format!(
                 "this node has no secret {name} for this host: add it to the file of its --saga-credentials"
             )
         }),
+    }
     };
-    let declared = call
-        .headers
-        .iter()
-        .map(|(name, parts)| Ok((name.clone(), parts.iter().map(part).collect::<Result<_, String>>()?)));
+    let declared = call.headers.iter().map(|(name, parts)| {
+        Ok((name.clone(), parts.iter().map(part).collect::<Result<_, String>>()?))
+    });
     let refusals = (!call.refusals.is_empty()).then(|| ("saga-refusals", call.refusals.join(" ")));
     let own = own.into_iter().chain(refusals).map(|(name, value)| Ok((name.to_owned(), value)));
     own.chain(declared).collect()
@@ -144,7 +150,8 @@ fn headers(call: &ServiceCall, credentials: &Credentials) -> Result<Vec<(String,
 fn request(call: &ServiceCall, headers: Vec<(String, String)>) -> http::Result<Request<Bytes>> {
     let request = Request::builder().method(call.method.name()).uri(&call.url);
     let request = request.header("idempotency-key", format!("\"{}\"", call.idempotency_key));
-    let mut request = request.body(call.body.as_ref().map(ToString::to_string).unwrap_or_default().into())?;
+    let mut request =
+        request.body(call.body.as_ref().map(ToString::to_string).unwrap_or_default().into())?;
     if call.body.is_some() {
         request.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(JSON));
     }

@@ -1,8 +1,8 @@
-//! Instances of choreographies as JSON: `/v1/sagas/choreographies/NAME`, as described in `docs/reference/sagas.md`.
-//! Events arrive in the format of CloudEvents.
+//! Instances of choreographies as JSON: `/v1/sagas/choreographies/NAME`, as described in
+//! `docs/reference/sagas.md`. Events arrive in the format of CloudEvents.
 //!
-//! An instance that waits for an event with a time limit has a key in the index, so drivers count the late ones without
-//! reading any instance.
+//! An instance that waits for an event with a time limit has a key in the index, so drivers count
+//! the late ones without reading any instance.
 
 use crate::index::queued_key;
 use crate::keys::EXPECTED;
@@ -43,7 +43,8 @@ fn json_of(value: &impl Serialize) -> Bytes {
 }
 
 fn read<T: serde::de::DeserializeOwned>(entry: &Entry) -> Result<T, RecordStoreError> {
-    let unreadable = |error| RecordStoreError::Refused(format!("cannot read {}: {error}", entry.key));
+    let unreadable =
+        |error| RecordStoreError::Refused(format!("cannot read {}: {error}", entry.key));
     serde_json::from_slice(&entry.value).map_err(unreadable)
 }
 
@@ -108,7 +109,9 @@ impl Choreographies {
             let text = "an event needs the headers ce-subject, ce-type and ce-id";
             return Ok(json_error(ErrorCode::InvalidRequest, text));
         };
-        if [name, &subject, &kind, &id].iter().any(|text| text.is_empty() || text.len() > NAME_LEN_MAX_BYTES)
+        if [name, &subject, &kind, &id]
+            .iter()
+            .any(|text| text.is_empty() || text.len() > NAME_LEN_MAX_BYTES)
         {
             let text = format!("names and ids have up to {NAME_LEN_MAX_BYTES} bytes");
             return Ok(json_error(ErrorCode::InvalidRequest, &text));
@@ -116,12 +119,14 @@ impl Choreographies {
 
         let event = ObservedEvent { name: kind.into_owned(), id: id.into_owned(), at_ms: now_ms() };
         let choreography = choreography(record_store, name).await?;
-        let is_new =
-            self.update(record_store, name, choreography.as_ref(), &escaped(&subject), Some(&event)).await?;
+        let is_new = self
+            .update(record_store, name, choreography.as_ref(), &escaped(&subject), Some(&event))
+            .await?;
         Ok(json_response(StatusCode::OK, &EventAdded { is_new }))
     }
 
-    /// Adds an event to an instance, and updates its key in the index. Returns whether the event is new.
+    /// Adds an event to an instance, and updates its key in the index. Returns whether the event is
+    /// new.
     async fn update(
         &self,
         record_store: &dyn RecordStore,
@@ -146,11 +151,18 @@ impl Choreographies {
 
             // Both keys have the same lease, so they expire together.
             let lease = Some(self.leases.take(record_store).await?);
-            let mut writes = vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
+            let mut writes =
+                vec![Write::Put { key: key.clone(), value: json_of(&instance), lease }];
             writes.extend(
-                listed_ms.filter(|_| listed_ms != due_ms).map(|ms| Write::Delete { key: index_key(ms) }),
+                listed_ms
+                    .filter(|_| listed_ms != due_ms)
+                    .map(|ms| Write::Delete { key: index_key(ms) }),
             );
-            writes.extend(due_ms.map(|ms| Write::Put { key: index_key(ms), value: Bytes::new(), lease }));
+            writes.extend(due_ms.map(|ms| Write::Put {
+                key: index_key(ms),
+                value: Bytes::new(),
+                lease,
+            }));
 
             let conditions = vec![Condition { key: key.clone(), revision }];
             match record_store.commit(Commit { conditions, writes }).await {
@@ -162,7 +174,9 @@ impl Choreographies {
                 }
             }
         }
-        Err(RecordStoreError::Unavailable("too many others change this instance at once".to_owned()))
+        Err(RecordStoreError::Unavailable(
+            "too many others change this instance at once".to_owned(),
+        ))
     }
 
     /// Saves a choreography, and applies its time limits to the instances that exist.
@@ -183,14 +197,25 @@ impl Choreographies {
         let prefix = format!("{INSTANCES}{name}/");
         let mut after = String::new();
         loop {
-            let page = record_store.scan(&prefix, &after, PAGE_LEN, Freshness::Linearizable).await?;
-            let Some(last) = page.last() else { return Ok(json_response(StatusCode::OK, &Named { name })) };
+            let page =
+                record_store.scan(&prefix, &after, PAGE_LEN, Freshness::Linearizable).await?;
+            let Some(last) = page.last() else {
+                return Ok(json_response(StatusCode::OK, &Named { name }));
+            };
             after.clone_from(&last.key);
 
             for entry in &page {
-                if read::<Instance>(entry).is_ok_and(|found| found.listed_ms != found.due_ms(&choreography)) {
-                    self.update(record_store, name, Some(&choreography), &entry.key[prefix.len()..], None)
-                        .await?;
+                if read::<Instance>(entry)
+                    .is_ok_and(|found| found.listed_ms != found.due_ms(&choreography))
+                {
+                    self.update(
+                        record_store,
+                        name,
+                        Some(&choreography),
+                        &entry.key[prefix.len()..],
+                        None,
+                    )
+                    .await?;
                 }
             }
         }
@@ -266,21 +291,27 @@ mod tests {
     async fn events_about_one_thing_are_an_instance() {
         let record_store = MemoryRecordStore::default();
         let choreographies = Choreographies::new();
-        let send_request =
-            async |method: &str, path: &[&str], headers: &[(&str, &str)], body: &'static str| {
-                let request = Request::builder().method(method);
-                let request =
-                    headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-                let request = request.body(Bytes::from_static(body.as_bytes())).expect("valid");
-                let response = match (method, path) {
-                    ("PUT", _) => choreographies.define(&record_store, path[0], request.body()).await,
-                    ("POST", _) => choreographies.add(&record_store, path[0], request.headers()).await,
-                    (_, [name, id]) => super::show(&record_store, name, id).await,
-                    _ => super::list(&record_store, path[0], true).await,
-                };
-                let response = response.expect("the store works");
-                (response.status().as_u16(), String::from_utf8_lossy(response.body()).trim_end().to_owned())
+        let send_request = async |method: &str,
+                                  path: &[&str],
+                                  headers: &[(&str, &str)],
+                                  body: &'static str| {
+            let request = Request::builder().method(method);
+            let request = headers
+                .iter()
+                .fold(request, |request, (name, value)| request.header(*name, *value));
+            let request = request.body(Bytes::from_static(body.as_bytes())).expect("valid");
+            let response = match (method, path) {
+                ("PUT", _) => choreographies.define(&record_store, path[0], request.body()).await,
+                ("POST", _) => choreographies.add(&record_store, path[0], request.headers()).await,
+                (_, [name, id]) => super::show(&record_store, name, id).await,
+                _ => super::list(&record_store, path[0], true).await,
             };
+            let response = response.expect("the store works");
+            (
+                response.status().as_u16(),
+                String::from_utf8_lossy(response.body()).trim_end().to_owned(),
+            )
+        };
         let event = [("ce-subject", "a%2F7"), ("ce-type", "paid"), ("ce-id", "e1")];
         assert_eq!(
             send_request("POST", &["order"], &event, "").await,
@@ -292,13 +323,15 @@ mod tests {
         );
         assert_eq!(send_request("POST", &["order"], &event[..2], "").await.0, 400);
         assert_eq!(send_request("GET", &["order"], &[], "").await.0, 404, "it is not defined yet");
-        let defined = r#"{"event": [{"name": "paid"}, {"name": "sent", "after": "paid", "within_s": 0}]}"#;
+        let defined =
+            r#"{"event": [{"name": "paid"}, {"name": "sent", "after": "paid", "within_s": 0}]}"#;
         assert_eq!(send_request("PUT", &["order"], &[], defined).await.0, 200);
         let (status, shown) = send_request("GET", &["order", "a/7"], &[], "").await;
         assert!(status == 200 && shown.contains(r#""name":"sent""#), "{shown}");
 
         let turns = Turns { own: 1, drivers: vec![1], now_ms: u64::MAX };
-        let late = async || census(&record_store, &turns).await.expect("the store works").late_instances;
+        let late =
+            async || census(&record_store, &turns).await.expect("the store works").late_instances;
         assert_eq!(late().await, 1, "the limit also applies to an earlier event");
         let sent = [event[0], ("ce-type", "sent"), ("ce-id", "e2")];
         assert_eq!(send_request("POST", &["order"], &sent, "").await.0, 200);

@@ -20,8 +20,8 @@ pub struct Counters {
     pub stuck: AtomicU64,
     /// Those of the stuck sagas that are parked because of a restore.
     pub restored: AtomicU64,
-    /// Other sagas whose current call has been failing or waiting for several seconds, or that have needed a driver for
-    /// so long.
+    /// Other sagas whose current call has been failing or waiting for several seconds, or that have
+    /// needed a driver for so long.
     pub late: AtomicU64,
     /// This node's share of the instances of choreographies with an event that is late.
     pub late_instances: AtomicU64,
@@ -47,7 +47,8 @@ impl<const QUIET_S: u64> Failures<QUIET_S> {
     /// Only the thread of the sagas calls this.
     pub(crate) fn add(&self, count: u64) {
         self.total.fetch_add(count, Ordering::Relaxed);
-        let series = (self.recent().saturating_add(count), Instant::now() + Duration::from_secs(QUIET_S));
+        let series =
+            (self.recent().saturating_add(count), Instant::now() + Duration::from_secs(QUIET_S));
         *self.series.hold() = Some(series);
     }
 
@@ -59,7 +60,8 @@ impl<const QUIET_S: u64> Failures<QUIET_S> {
 
 impl Counters {
     pub(crate) fn on_end(&self, saga: &Saga) {
-        let counter = if saga.status == Status::Completed { &self.completed } else { &self.compensated };
+        let counter =
+            if saga.status == Status::Completed { &self.completed } else { &self.compensated };
         counter.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -1,10 +1,10 @@
 //! Parks sagas that crash this node.
 //!
-//! **Problem.** Other nodes take over the sagas of a node that has died. If a saga was the cause, it kills them all,
-//! again and again. **Idea.** A node writes the id of a saga that it has taken over to a file before it works on it.
-//! The file is not synced: the operating system keeps it, however the process dies. A saga that the node finds there
-//! after two crashes is parked. One crash proves nothing, because the node may have been killed at that moment. A panic
-//! does.
+//! **Problem.** Other nodes take over the sagas of a node that has died. If a saga was the cause,
+//! it kills them all, again and again. **Idea.** A node writes the id of a saga that it has taken
+//! over to a file before it works on it. The file is not synced: the operating system keeps it,
+//! however the process dies. A saga that the node finds there after two crashes is parked. One
+//! crash proves nothing, because the node may have been killed at that moment. A panic does.
 //!
 //! ```text
 //! first line     the saga that the node is working on, padded with spaces
@@ -29,8 +29,8 @@ const CRASHES_MAX: usize = 64;
 /// A saga is parked after this many crashes.
 const PARKED_AFTER: usize = 2;
 
-/// Records which saga the node was working on when it crashed. File errors are ignored, because sagas must also run on
-/// a full disk.
+/// Records which saga the node was working on when it crashed. File errors are ignored, because
+/// sagas must also run on a full disk.
 pub(crate) struct Crashes {
     file: Option<File>,
     current: Mutex<String>,
@@ -45,8 +45,9 @@ impl Crashes {
         let mut lines = text.lines().map(|line| line.trim().to_owned());
         let last = lines.next().unwrap_or_default();
         let earlier = lines.collect();
-        let file =
-            path.and_then(|path| File::options().write(true).create(true).truncate(false).open(path).ok());
+        let file = path.and_then(|path| {
+            File::options().write(true).create(true).truncate(false).open(path).ok()
+        });
         let crashes = Crashes { file, current: Mutex::default(), earlier: Mutex::new(earlier) };
         if is_valid_id(&last) {
             crashes.add(&last, 1);
@@ -62,7 +63,10 @@ impl Crashes {
     /// The thread of the sagas has panicked.
     pub(crate) fn on_panic(&self) {
         let id = std::mem::take(&mut *self.current.hold());
-        tracing::error!(saga = id, "the thread of the sagas has panicked, which is a bug; it starts again");
+        tracing::error!(
+            saga = id,
+            "the thread of the sagas has panicked, which is a bug; it starts again"
+        );
         if !id.is_empty() {
             self.add(&id, PARKED_AFTER);
         }
@@ -78,11 +82,14 @@ impl Crashes {
         node: &str,
     ) -> Result<(), RecordStoreError> {
         let earlier = self.earlier.hold().clone();
-        let is_due = |id: &&String| earlier.iter().filter(|other| other == id).count() >= PARKED_AFTER;
+        let is_due =
+            |id: &&String| earlier.iter().filter(|other| other == id).count() >= PARKED_AFTER;
         for id in earlier.iter().filter(is_due).collect::<BTreeSet<_>>() {
             match park(record_store, node, id).await {
                 // Waiting would not help, and would stop all other sagas.
-                Err(RecordStoreError::Refused(why)) => tracing::error!(saga = id, why, "cannot park a saga"),
+                Err(RecordStoreError::Refused(why)) => {
+                    tracing::error!(saga = id, why, "cannot park a saga")
+                }
                 parked => parked?,
             }
             self.earlier.hold().retain(|other| other != id);
@@ -118,7 +125,11 @@ impl SagaRecorder for Crashes {
 }
 
 /// Changes the record without the coordinator, which may have the bug.
-async fn park(record_store: &dyn RecordStore, node: &str, id: &str) -> Result<(), RecordStoreError> {
+async fn park(
+    record_store: &dyn RecordStore,
+    node: &str,
+    id: &str,
+) -> Result<(), RecordStoreError> {
     let key = running_key(id);
     let Some(entry) = record_store.get(&key).await? else { return Ok(()) };
     let Ok(mut saga) = serde_json::from_slice::<Saga>(&entry.value) else { return Ok(()) };
@@ -127,7 +138,9 @@ async fn park(record_store: &dyn RecordStore, node: &str, id: &str) -> Result<()
     let mut commit = Commit::default();
     saga.park_in(&mut commit, entry.revision, node, now_ms(), why);
     if let Committed::Conflict(_) = record_store.commit(commit).await? {
-        return Err(RecordStoreError::Unavailable(format!("saga {id} has changed before it was parked")));
+        return Err(RecordStoreError::Unavailable(format!(
+            "saga {id} has changed before it was parked"
+        )));
     }
     tracing::error!(
         saga = id,
@@ -156,7 +169,8 @@ mod tests {
         "[saga]\nname = \"o\"\n[[step]]\nname = \"a\"\nkind = \"pivot\"\ncall = \"http://a/\"";
 
     async fn start(record_store: &Arc<MemoryRecordStore>, inputs: [(&str, Json); 2]) -> Sagas {
-        let sagas = Sagas::start("n1".to_owned(), record_store.clone(), Options::default()).unwrap();
+        let sagas =
+            Sagas::start("n1".to_owned(), record_store.clone(), Options::default()).unwrap();
         sagas.define(&Definition::parse(DEFINITION).unwrap()).await.unwrap();
         let sagas = sagas.for_client(Client::new(Some("ann".to_owned()), |_, _| true));
         for (id, input) in inputs {
@@ -183,7 +197,10 @@ mod tests {
         let get = async |id| sagas.get(id).await.unwrap().unwrap();
         until(async || get("bad").await.is_parked()).await;
         let bad = get("bad").await;
-        assert!(bad.user() == Some("ann") && bad.needs_operator.unwrap().contains("node n1 has crashed"));
+        assert!(
+            bad.user() == Some("ann")
+                && bad.needs_operator.unwrap().contains("node n1 has crashed")
+        );
         until(async || sagas.counters().stuck.load(Ordering::Relaxed) >= 1).await;
         assert!(!get("good").await.paused);
 
@@ -206,7 +223,10 @@ mod tests {
         .await;
         for (killed_at, expect) in [("a", false), ("", false), ("b", false), ("a", true)] {
             Crashes::open(Some(&dir.path().join("crashes"))).record(killed_at);
-            Crashes::open(Some(&dir.path().join("crashes"))).park(&*record_store, "n2").await.unwrap();
+            Crashes::open(Some(&dir.path().join("crashes")))
+                .park(&*record_store, "n2")
+                .await
+                .unwrap();
             assert_eq!(
                 (get("a").await.is_parked(), get("b").await.is_parked()),
                 (expect, false),

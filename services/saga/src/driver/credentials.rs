@@ -1,8 +1,9 @@
 //! Which hosts a node may call, and how it authenticates there.
 //!
-//! **Problem.** Whoever may save a definition chooses where requests go. **Idea.** Secrets are in a file on each node,
-//! and each belongs to a host and to a keyspace or its definitions. So no API, backup or log of the store contains one,
-//! and no definition can send one elsewhere, or use that of another team.
+//! **Problem.** Whoever may save a definition chooses where requests go. **Idea.** Secrets are in a
+//! file on each node, and each belongs to a host and to a keyspace or its definitions. So no API,
+//! backup or log of the store contains one, and no definition can send one elsewhere, or use that
+//! of another team.
 
 use quorate_http::{HttpClient, Signer};
 use quorate_tls::{Identity, TlsOptions};
@@ -79,7 +80,8 @@ impl std::fmt::Debug for Team {
 pub(crate) struct Owner<'a> {
     keyspace: &'a str,
     definition: &'a str,
-    /// Without access control, everybody can change every definition, so an owner would protect nothing.
+    /// Without access control, everybody can change every definition, so an owner would protect
+    /// nothing.
     has_users: bool,
 }
 
@@ -122,16 +124,23 @@ impl Credentials {
         let Declared { secrets, signing_key, cacert, cert, key, user, password, .. } = declared;
         let [cacert, cert, key] = [cacert, cert, key].map(|path| path.map(|path| dir.join(path)));
         for path in [&cacert, &cert, &key].into_iter().flatten() {
-            std::fs::File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
+            std::fs::File::open(path)
+                .map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         }
         if cert.is_some() != key.is_some() || (user.is_some() && password.is_none()) {
             return Err("`cert` and `key` belong together, and `user` needs `password`".to_owned());
         }
-        if let Some((name, _)) = secrets.iter().find(|(_, value)| !crate::template::fits_header(value)) {
-            return Err(format!("the secret {name} is too long for a header, or not printable ASCII"));
+        if let Some((name, _)) =
+            secrets.iter().find(|(_, value)| !crate::template::fits_header(value))
+        {
+            return Err(format!(
+                "the secret {name} is too long for a header, or not printable ASCII"
+            ));
         }
-        let signer =
-            signing_key.map(|text| text.parse::<Signer>()).transpose().map_err(|error| error.to_string())?;
+        let signer = signing_key
+            .map(|text| text.parse::<Signer>())
+            .transpose()
+            .map_err(|error| error.to_string())?;
         let identity = cert.zip(key).map(|(cert, key)| Identity { cert, key });
         let tls = TlsOptions { identity, trusted_ca: cacert, ..TlsOptions::default() };
         let client = HttpClient::new(tls.clone(), CONNECT_TIMEOUT);
@@ -143,7 +152,8 @@ impl Credentials {
     pub(crate) fn hidden(&self, response: &[u8]) -> String {
         let secrets = self.secrets.values().filter(|secret| secret.len() >= HIDDEN_LEN_MIN_BYTES);
         // The same text can have different escapes.
-        let canonical = serde_json::from_slice::<crate::Json>(response).unwrap_or_default().to_string();
+        let canonical =
+            serde_json::from_slice::<crate::Json>(response).unwrap_or_default().to_string();
         secrets.fold(canonical, |text, secret| {
             let quoted = serde_json::Value::from(secret.as_str()).to_string();
             text.replace(&quoted[1..quoted.len() - 1], "[secret]").replace(secret, "[secret]")
@@ -177,7 +187,8 @@ impl Table {
     }
 }
 
-/// The credentials for all hosts. They follow their file, so secrets can be replaced without a restart.
+/// The credentials for all hosts. They follow their file, so secrets can be replaced without a
+/// restart.
 pub(crate) struct CredentialsFile {
     /// The path, the content that was read last, and when.
     source: Option<(PathBuf, String, Instant)>,
@@ -258,13 +269,18 @@ impl CredentialsFile {
         {
             tracing::warn!(error, "sagas keep their previous credentials");
         }
-        let all: Vec<_> = hosts.iter().map(|host| self.of_host(owner, *host)).collect::<Result<_, _>>()?;
+        let all: Vec<_> =
+            hosts.iter().map(|host| self.of_host(owner, *host)).collect::<Result<_, _>>()?;
         // A list of brokers must not be a way to send a password to another host.
         let shared = all.first().filter(|first| all.iter().all(|other| other.login == first.login));
         Ok(shared.copied().unwrap_or(&self.none).clone())
     }
 
-    fn of_host(&self, owner: &Owner<'_>, (host, port): (&str, u16)) -> Result<&Arc<Credentials>, String> {
+    fn of_host(
+        &self,
+        owner: &Owner<'_>,
+        (host, port): (&str, u16),
+    ) -> Result<&Arc<Credentials>, String> {
         let matching: Vec<&Table> =
             self.tables.iter().filter(|table| table.host.matches((host, port))).collect();
         let Some(first) = matching.first() else { return Ok(&self.none) };
@@ -290,7 +306,8 @@ impl CredentialsFile {
 mod tests {
     use super::{CredentialsFile, HostPattern, Owner};
 
-    const ANYBODY: &Owner<'_> = &Owner { keyspace: "default", definition: "order", has_users: false };
+    const ANYBODY: &Owner<'_> =
+        &Owner { keyspace: "default", definition: "order", has_users: false };
 
     #[test]
     fn a_pattern_can_have_a_port() {
@@ -319,7 +336,8 @@ mod tests {
             CredentialsFile::open(Some(dir.path().join("file")))
         };
         let mut file =
-            open("[a]\nsecrets.t = 'all'\n['a:81']\nsecrets.t = 'se\"same-81'\npassword = 'p'").unwrap();
+            open("[a]\nsecrets.t = 'all'\n['a:81']\nsecrets.t = 'se\"same-81'\npassword = 'p'")
+                .unwrap();
         let found = [("a", 80), ("a", 81), ("b", 81)]
             .map(|host| file.of(ANYBODY, &[host]).unwrap().secrets.get("t").cloned());
         assert_eq!(found, [Some("all".to_owned()), Some("se\"same-81".to_owned()), None]);
@@ -341,7 +359,9 @@ mod tests {
             "a broken file changes nothing"
         );
         open("[a]\nsecrets.t = 'new'").unwrap();
-        assert!(file.read().is_ok() && file.of(ANYBODY, &[("a", 81)]).unwrap().secrets["t"] == "new");
+        assert!(
+            file.read().is_ok() && file.of(ANYBODY, &[("a", 81)]).unwrap().secrets["t"] == "new"
+        );
     }
 
     #[test]

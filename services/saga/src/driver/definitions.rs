@@ -8,7 +8,8 @@ use std::sync::Arc;
 pub(crate) const PAGE_LEN: usize = 500;
 /// The memory for all definitions, with all their versions.
 const DEFINITIONS_LEN_MAX_BYTES: usize = 64 << 20;
-/// The start of the value of a deleted version. The definition follows, as long as sagas may use it.
+/// The start of the value of a deleted version. The definition follows, as long as sagas may use
+/// it.
 pub(crate) const DELETED: &[u8] = b"deleted ";
 
 /// The name and the version in the key of a definition.
@@ -32,9 +33,9 @@ pub(crate) fn parse(entry: &Entry) -> Option<StoredDefinition> {
     let definition = Definition::parse(text)
         .inspect_err(|error| tracing::warn!(key = entry.key, %error, "cannot read a definition"));
     // The right to define one name must not be enough to replace another one.
-    let definition = definition
-        .ok()
-        .filter(|definition| definition.name() == name && definition_key(name, version) == entry.key)?;
+    let definition = definition.ok().filter(|definition| {
+        definition.name() == name && definition_key(name, version) == entry.key
+    })?;
     Some(StoredDefinition {
         definition: Arc::new(definition),
         version,
@@ -56,11 +57,15 @@ pub(crate) async fn read(
         let Some(last) = page.last() else { return Ok((entries, left_len_bytes)) };
         after.clone_from(&last.key);
         for entry in page {
-            if let Some(left) = left_len_bytes.checked_sub(parsed_document_len_bytes(&entry.value)) {
+            if let Some(left) = left_len_bytes.checked_sub(parsed_document_len_bytes(&entry.value))
+            {
                 left_len_bytes = left;
                 entries.push(entry);
             } else {
-                tracing::warn!(key = entry.key, "cannot read a definition: all together are too large");
+                tracing::warn!(
+                    key = entry.key,
+                    "cannot read a definition: all together are too large"
+                );
             }
         }
     }
@@ -68,7 +73,10 @@ pub(crate) async fn read(
 
 /// Whether a step may wait for events. An idle node asks this every second, so it parses nothing.
 pub(crate) async fn have_replies(record_store: &dyn RecordStore) -> bool {
-    let has_field =
-        |entry: &Entry| str::from_utf8(&entry.value).is_ok_and(|text| text.contains("\"replies\":"));
-    read(record_store, Freshness::Local).await.is_ok_and(|(entries, _)| entries.iter().any(has_field))
+    let has_field = |entry: &Entry| {
+        str::from_utf8(&entry.value).is_ok_and(|text| text.contains("\"replies\":"))
+    };
+    read(record_store, Freshness::Local)
+        .await
+        .is_ok_and(|(entries, _)| entries.iter().any(has_field))
 }

@@ -1,12 +1,14 @@
 //! Parks the sagas that a restore has brought back.
 //!
-//! **Problem.** A restored record is older than what its services have done. The saga may have been canceled after the
-//! backup, and would now charge its customer. A restore for practice could call the services of production. **Idea.**
-//! One key names the store in which the sagas ran. A restore or a copy gives the store another name, or empties that
-//! key. So the first driver parks all sagas, and operators can list them. A record that arrives later names its store
-//! itself, and the coordinator parks it.
+//! **Problem.** A restored record is older than what its services have done. The saga may have been
+//! canceled after the backup, and would now charge its customer. A restore for practice could call
+//! the services of production. **Idea.** One key names the store in which the sagas ran. A restore
+//! or a copy gives the store another name, or empties that key. So the first driver parks all
+//! sagas, and operators can list them. A record that arrives later names its store itself, and the
+//! coordinator parks it.
 //!
-//! **Invariant.** No driver registers until the key names its store. By then, each restored saga is paused.
+//! **Invariant.** No driver registers until the key names its store. By then, each restored saga is
+//! paused.
 
 use crate::driver::choreographies::now_ms;
 use crate::driver::sweep::record_of;
@@ -26,10 +28,12 @@ pub(crate) async fn is_pending(record_store: &dyn RecordStore, store: &str) -> b
     found.iter().any(|entry| entry.key == STORE && entry.value != store)
 }
 
-/// Makes the sagas those of `store`. If they ran in another one, it first parks all that have not ended.
+/// Makes the sagas those of `store`. If they ran in another one, it first parks all that have not
+/// ended.
 ///
 /// # Errors
-/// If the store fails, or another node does the same. Some sagas may be parked; the next call continues.
+/// If the store fails, or another node does the same. Some sagas may be parked; the next call
+/// continues.
 pub(crate) async fn adopt(
     record_store: &dyn RecordStore,
     store: &str,
@@ -40,8 +44,10 @@ pub(crate) async fn adopt(
         return Ok(());
     }
     // Once another node has finished, operators resume sagas. This node must not park them again.
-    let unfinished =
-        Condition { key: STORE.to_owned(), revision: found.as_ref().map_or(0, |entry| entry.revision) };
+    let unfinished = Condition {
+        key: STORE.to_owned(),
+        revision: found.as_ref().map_or(0, |entry| entry.revision),
+    };
     if found.is_some() {
         park_all(record_store, store, node, &unfinished).await?;
     }
@@ -83,7 +89,9 @@ async fn park_all(
         if !commit.writes.is_empty()
             && let Committed::Conflict(_) = record_store.commit(commit).await?
         {
-            return Err(RecordStoreError::Unavailable("another node pauses the restored sagas".to_owned()));
+            return Err(RecordStoreError::Unavailable(
+                "another node pauses the restored sagas".to_owned(),
+            ));
         }
     }
 }
@@ -110,7 +118,8 @@ mod tests {
 
     const SAGAS: usize = 2 * PAGE_LEN + 1;
 
-    /// The store of the cluster `old`. Every second saga waits for a time, one is paused, and some are large.
+    /// The store of the cluster `old`. Every second saga waits for a time, one is paused, and some
+    /// are large.
     async fn backup() -> MemoryRecordStore {
         let record_store = MemoryRecordStore::default();
         adopt(&record_store, "old", "n1").await.unwrap();
@@ -125,7 +134,8 @@ mod tests {
             let listed = saga.index_entries().remove(0);
             let value = serde_json::to_vec(&saga).unwrap().into();
             let record = Write::Put { key: running_key(&saga.id), value, lease: None };
-            let writes = vec![record, Write::Put { key: listed.key, value: listed.value, lease: None }];
+            let writes =
+                vec![record, Write::Put { key: listed.key, value: listed.value, lease: None }];
             record_store.apply(Commit { conditions: Vec::new(), writes });
         }
         record_store
@@ -156,8 +166,10 @@ mod tests {
     #[tokio::test]
     async fn a_late_node_parks_nothing_after_another_one_has_finished() {
         let record_store = backup().await;
-        let unfinished =
-            Condition { key: STORE.to_owned(), revision: record_store.entry(STORE).unwrap().revision };
+        let unfinished = Condition {
+            key: STORE.to_owned(),
+            revision: record_store.entry(STORE).unwrap().revision,
+        };
         let finish = Write::Put { key: STORE.to_owned(), value: "new".into(), lease: None };
         record_store.apply(Commit { conditions: Vec::new(), writes: vec![finish] });
         assert!(park_all(&record_store, "new", "n2", &unfinished).await.is_err());

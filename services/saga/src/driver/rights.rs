@@ -4,8 +4,8 @@ use crate::keys::SERVICES;
 use crate::{CHOREOGRAPHIES, DEFINITIONS};
 use std::sync::Arc;
 
-/// Each right is a permission on one key. The keys below `sagas/rights/` do not exist, so their permissions allow
-/// nothing else.
+/// Each right is a permission on one key. The keys below `sagas/rights/` do not exist, so their
+/// permissions allow nothing else.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Right {
     Define,
@@ -53,7 +53,10 @@ pub struct Client {
 
 impl Client {
     /// `may` says whether it has a right for the definition with a name.
-    pub fn new(user: Option<String>, may: impl Fn(Right, &str) -> bool + Send + Sync + 'static) -> Client {
+    pub fn new(
+        user: Option<String>,
+        may: impl Fn(Right, &str) -> bool + Send + Sync + 'static,
+    ) -> Client {
         Client { user, check: Some(Arc::new(may)) }
     }
 

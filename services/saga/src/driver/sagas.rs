@@ -38,12 +38,13 @@ const REQUESTS_MAX: usize = 1024;
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll for the end of a saga that another node drives.
 const POLL: Duration = Duration::from_millis(200);
-/// How long to repeat an operator's order while the saga is changing. In this time, a call that other calls can follow
-/// without a record has succeeded or failed, and then the record is exact.
+/// How long to repeat an operator's order while the saga is changing. In this time, a call that
+/// other calls can follow without a record has succeeded or failed, and then the record is exact.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(4);
 /// Number of records in one read from the store.
 const PAGE_LEN: usize = 500;
-/// Maximum number of records read for one page of a list. So a request ends soon, however many sagas there are.
+/// Maximum number of records read for one page of a list. So a request ends soon, however many
+/// sagas there are.
 const READ_MAX: usize = 20_000;
 /// A record that the index lists needs a read of its own, which counts for this many.
 const LOOKUP_COST: usize = 10;
@@ -62,15 +63,17 @@ pub struct Options {
     pub credentials: Option<PathBuf>,
     /// The keyspace with the records, in a cluster. Credentials and hosts can belong to it.
     pub team: Option<Team>,
-    /// In this file, the node records the saga at which it crashes. Without it, the node parks only sagas at which it
-    /// panics.
+    /// In this file, the node records the saga at which it crashes. Without it, the node parks only
+    /// sagas at which it panics.
     pub crash_file: Option<PathBuf>,
     pub tracer: Option<Tracer>,
-    /// A name of the record store that a restore or a copy changes. Sagas that ran in another one are parked.
+    /// A name of the record store that a restore or a copy changes. Sagas that ran in another one
+    /// are parked.
     pub store: Option<String>,
 }
 
-/// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops driving.
+/// Drives sagas on a node. Clones share everything. When the last one is dropped, the node stops
+/// driving.
 pub struct Sagas {
     pub(crate) record_store: Arc<dyn RecordStore>,
     pub(crate) choreographies: Arc<Choreographies>,
@@ -83,8 +86,8 @@ pub struct Sagas {
 }
 
 impl Sagas {
-    /// A clone for the requests of a client. Sagas record who started them. Lists contain only what it may read, and
-    /// the [API](super::api) checks all other rights.
+    /// A clone for the requests of a client. Sagas record who started them. Lists contain only what
+    /// it may read, and the [API](super::api) checks all other rights.
     #[must_use]
     pub fn for_client(&self, client: Client) -> Self {
         let record_store = self.record_store.clone();
@@ -125,7 +128,8 @@ impl std::fmt::Debug for Sagas {
 #[derive(Clone, PartialEq, Debug)]
 pub struct Started {
     pub id: String,
-    /// The saga as it was when the response was sent, if somebody waited for it or it existed before.
+    /// The saga as it was when the response was sent, if somebody waited for it or it existed
+    /// before.
     pub saga: Option<Saga>,
 }
 
@@ -169,7 +173,9 @@ pub enum SagaError {
     Refused(#[from] Refusal),
     #[error(transparent)]
     RecordStore(#[from] RecordStoreError),
-    #[error("the saga may or may not have been started; repeat the request with the same id to find out")]
+    #[error(
+        "the saga may or may not have been started; repeat the request with the same id to find out"
+    )]
     Unknown,
     #[error("too many clients change this definition at once; nothing was changed")]
     Contended,
@@ -181,8 +187,13 @@ impl Sagas {
     /// Starts the thread that drives the sagas of `node`.
     ///
     /// # Errors
-    /// If the file with the credentials is invalid, or the operating system has no more threads or files.
-    pub fn start(node: String, record_store: Arc<dyn RecordStore>, options: Options) -> io::Result<Sagas> {
+    /// If the file with the credentials is invalid, or the operating system has no more threads or
+    /// files.
+    pub fn start(
+        node: String,
+        record_store: Arc<dyn RecordStore>,
+        options: Options,
+    ) -> io::Result<Sagas> {
         let (sagas, engine) = Sagas::with_engine(node, record_store, options)?;
         // Between several threads, each step of a saga would wake another one.
         let runtime = Builder::new_current_thread().enable_all().build()?;
@@ -201,7 +212,13 @@ impl Sagas {
         let own = Sagas {
             record_store,
             choreographies: Arc::new(Choreographies::new()),
-            caller: Arc::new(Caller::new(options.hosts, services, credentials, options.team, options.tracer)),
+            caller: Arc::new(Caller::new(
+                options.hosts,
+                services,
+                credentials,
+                options.team,
+                options.tracer,
+            )),
             counters: Arc::default(),
             client: Client::default(),
             requests: keeper.downgrade(),
@@ -226,8 +243,8 @@ impl Sagas {
         }
     }
 
-    /// Starts a saga, and waits for its end if `wait` is given. With an `id`, the request can be repeated: if the saga
-    /// exists already, it is returned. Its calls belong to `trace`.
+    /// Starts a saga, and waits for its end if `wait` is given. With an `id`, the request can be
+    /// repeated: if the saga exists already, it is returned. Its calls belong to `trace`.
     ///
     /// # Errors
     /// [`SagaError`].
@@ -254,11 +271,14 @@ impl Sagas {
         let Sent { id, refusal, end } = sent;
         match refusal {
             // It may have been started before the definition changed.
-            Some(refusal @ (Refusal::Exists | Refusal::NoValue(_) | Refusal::UnknownDefinition)) => {
+            Some(
+                refusal @ (Refusal::Exists | Refusal::NoValue(_) | Refusal::UnknownDefinition),
+            ) => {
                 let saga = self.get(&id).await?;
                 // Otherwise, a user could find the input of another one's saga by trying.
                 let saga = saga.filter(|saga| {
-                    self.client.may(Right::Read, definition) || saga.user() == origin.user.as_deref()
+                    self.client.may(Right::Read, definition)
+                        || saga.user() == origin.user.as_deref()
                 });
                 if !saga.is_some_and(|saga| saga.is_started_by(definition, &input)) {
                     return Err(refusal.into());
@@ -292,7 +312,10 @@ impl Sagas {
         let input = input.clone();
         let pending = Pending { saved, ended: waits.then_some(ended) };
         let (id, refusal) = self
-            .exchange(Request::Start { definition, id, input, origin: origin.clone(), pending }, is_saved)
+            .exchange(
+                Request::Start { definition, id, input, origin: origin.clone(), pending },
+                is_saved,
+            )
             .await?;
         Ok(Sent { id, refusal, end })
     }
@@ -330,11 +353,17 @@ impl Sagas {
         Ok(entry.as_ref().and_then(record_of))
     }
 
-    /// Carries out an operator's order, if the filter still selects the saga. Returns whether it does.
+    /// Carries out an operator's order, if the filter still selects the saga. Returns whether it
+    /// does.
     ///
     /// # Errors
     /// [`SagaError`].
-    pub async fn operate(&self, id: &str, filter: &Filter, order: &Order) -> Result<bool, SagaError> {
+    pub async fn operate(
+        &self,
+        id: &str,
+        filter: &Filter,
+        order: &Order,
+    ) -> Result<bool, SagaError> {
         self.operate_if(id, &|saga| filter.selects(saga), order).await
     }
 
@@ -354,12 +383,15 @@ impl Sagas {
             }
             let (saved, is_saved) = oneshot::channel();
             let pending = Pending { saved, ended: None };
-            let request = Request::Operate { saga, revision: entry.revision, order: order.clone(), pending };
+            let request =
+                Request::Operate { saga, revision: entry.revision, order: order.clone(), pending };
             match self.exchange(request, is_saved).await? {
                 (_, None) => return Ok(true),
                 (_, Some(Refusal::Busy)) if Instant::now() < deadline => sleep(POLL / 4).await,
                 // Another node may have saved it a moment ago.
-                (_, Some(Refusal::UnknownDefinition)) if !std::mem::replace(&mut is_refreshed, true) => {
+                (_, Some(Refusal::UnknownDefinition))
+                    if !std::mem::replace(&mut is_refreshed, true) =>
+                {
                     self.refresh().await;
                 }
                 (_, Some(refusal)) => return Err(refusal.into()),
@@ -378,7 +410,9 @@ impl Sagas {
         order: &Order,
     ) -> Result<Changed, SagaError> {
         let permitted = |saga: Saga| {
-            self.client.may(Right::Operate, &saga.definition).then(|| (saga.memory_len_bytes(), saga.id))
+            self.client
+                .may(Right::Operate, &saga.definition)
+                .then(|| (saga.memory_len_bytes(), saga.id))
         };
         let found = self.list(filter, page, permitted).await?;
         let mut changed = Changed { next: found.next, ..Changed::default() };
@@ -406,8 +440,9 @@ impl Sagas {
         Ok(changed)
     }
 
-    /// A page of the selected sagas, first those that have not ended. The list can be slightly old, and shorter than
-    /// its limit although there are more. Only [`Found::next`] says whether the search is complete.
+    /// A page of the selected sagas, first those that have not ended. The list can be slightly old,
+    /// and shorter than its limit although there are more. Only [`Found::next`] says whether the
+    /// search is complete.
     ///
     /// # Errors
     /// [`SagaError::RecordStore`] and [`SagaError::UnknownPage`].
@@ -418,14 +453,18 @@ impl Sagas {
         mut item: impl FnMut(Saga) -> T,
     ) -> Result<Found<T>, SagaError> {
         let prefixes = filter.prefixes();
-        let mut last = if page.after.is_empty() { prefixes[0].to_owned() } else { page.after.clone() };
-        let first =
-            prefixes.iter().position(|prefix| last.starts_with(prefix)).ok_or(SagaError::UnknownPage)?;
+        let mut last =
+            if page.after.is_empty() { prefixes[0].to_owned() } else { page.after.clone() };
+        let first = prefixes
+            .iter()
+            .position(|prefix| last.starts_with(prefix))
+            .ok_or(SagaError::UnknownPage)?;
 
         let mut readable = BTreeMap::new();
         let mut is_listed = |saga: &Saga| {
             let may_read = || self.client.may(Right::Read, &saga.definition);
-            *readable.entry(saga.definition.clone()).or_insert_with(may_read) && filter.selects(saga)
+            *readable.entry(saga.definition.clone()).or_insert_with(may_read)
+                && filter.selects(saga)
         };
 
         // An id is looked up, because a page covers only a part of many sagas.
@@ -440,15 +479,18 @@ impl Sagas {
         for prefix in &prefixes[first..] {
             loop {
                 let after = if last.starts_with(prefix) { &last } else { "" };
-                let entries = self.record_store.scan(prefix, after, PAGE_LEN, Freshness::Local).await?;
+                let entries =
+                    self.record_store.scan(prefix, after, PAGE_LEN, Freshness::Local).await?;
                 if entries.is_empty() {
                     break;
                 }
 
                 for entry in entries {
-                    let indexed = if *prefix == STUCK { self.running(id_of(&entry)).await? } else { None };
+                    let indexed =
+                        if *prefix == STUCK { self.running(id_of(&entry)).await? } else { None };
                     let record = indexed.as_ref().unwrap_or(&entry);
-                    let saga = record_of(record).filter(|saga| exact_id != Some(&saga.id) && is_listed(saga));
+                    let saga = record_of(record)
+                        .filter(|saga| exact_id != Some(&saga.id) && is_listed(saga));
                     let is_long = read >= READ_MAX || read_len_bytes > READ_LEN_MAX_BYTES;
                     if is_long || (saga.is_some() && items.len() == page.limit) {
                         return Ok(Found { items, next: Some(last) });
@@ -471,11 +513,16 @@ impl Sagas {
         Ok(first.filter(|entry| entry.key == key))
     }
 
-    /// Counts the selected sagas after the key `after`. Returns where to continue, if there are more.
+    /// Counts the selected sagas after the key `after`. Returns where to continue, if there are
+    /// more.
     ///
     /// # Errors
     /// As for [`Sagas::list`].
-    pub async fn count(&self, filter: &Filter, after: &str) -> Result<(Summary, Option<String>), SagaError> {
+    pub async fn count(
+        &self,
+        filter: &Filter,
+        after: &str,
+    ) -> Result<(Summary, Option<String>), SagaError> {
         let mut summary = Summary::default();
         let page = Page { after: after.to_owned(), limit: usize::MAX };
         let found = self.list(filter, &page, |saga| summary.add(&saga)).await?;

@@ -8,8 +8,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Number of sweeps for orphaned sagas after a change of drivers. Several are needed, because drivers notice the change
-/// at different moments.
+/// Number of sweeps for orphaned sagas after a change of drivers. Several are needed, because
+/// drivers notice the change at different moments.
 const SWEEPS: u32 = 5;
 /// Rounds of maintenance between sweeps while the drivers do not change.
 const SWEEP_EVERY: u32 = 30;
@@ -18,11 +18,13 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// How many records are read at once.
 const READS_MAX: usize = 64;
-/// After a census, one round of maintenance is skipped for this many entries. So a backlog costs little time.
+/// After a census, one round of maintenance is skipped for this many entries. So a backlog costs
+/// little time.
 const CENSUS_ENTRIES_PER_ROUND: usize = 10_000;
 
 pub(crate) struct Search {
-    /// Rounds of maintenance until the next sweep, and how many sweeps follow each other from there.
+    /// Rounds of maintenance until the next sweep, and how many sweeps follow each other from
+    /// there.
     rounds_left: u32,
     sweeps: u32,
     /// What the last sweep has found for this driver.
@@ -89,7 +91,12 @@ impl Search {
     }
 
     /// Sorts the entries of the sagas that do not wait.
-    pub(crate) fn on_swept(&mut self, entries: Vec<Entry>, turns: &Turns, drives: impl Fn(&str) -> bool) {
+    pub(crate) fn on_swept(
+        &mut self,
+        entries: Vec<Entry>,
+        turns: &Turns,
+        drives: impl Fn(&str) -> bool,
+    ) {
         let mut is_any = false;
         let mut taken = 0;
         self.orphans = VecDeque::new();
@@ -101,7 +108,8 @@ impl Search {
                 self.orphans.push_back(entry);
             }
         }
-        self.orphaned = is_any.then(|| (self.orphaned.map_or_else(Instant::now, |(since, _)| since), taken));
+        self.orphaned =
+            is_any.then(|| (self.orphaned.map_or_else(Instant::now, |(since, _)| since), taken));
     }
 
     /// When to call [`Search::begin_search`].
@@ -116,13 +124,15 @@ impl Search {
     }
 
     pub(crate) fn on_searched(&mut self, due: Due, now_ms: u64) {
-        let next =
-            due.next_ms.map_or(PAUSE_MAX, |next_ms| Duration::from_millis(next_ms.saturating_sub(now_ms)));
+        let next = due
+            .next_ms
+            .map_or(PAUSE_MAX, |next_ms| Duration::from_millis(next_ms.saturating_sub(now_ms)));
         // After a turn, the sagas of another driver can be those of this one.
         let pause = if due.is_any { next.min(PAUSE_MAX / 4) } else { next };
         self.next_at = Some(Instant::now() + pause.clamp(PAUSE_MIN, PAUSE_MAX));
 
-        self.due = due.queues.into_iter().filter(|queue| !queue.is_empty()).map(VecDeque::from).collect();
+        self.due =
+            due.queues.into_iter().filter(|queue| !queue.is_empty()).map(VecDeque::from).collect();
         self.has_more = due.has_more;
         self.has_taken = false;
         self.late_due = due.late;
@@ -158,6 +168,9 @@ impl Search {
     pub(crate) fn late(&self) -> usize {
         self.late_due
             + self.census.late
-            + self.orphaned.filter(|(since, _)| since.elapsed() >= LATE_AFTER).map_or(0, |(_, count)| count)
+            + self
+                .orphaned
+                .filter(|(since, _)| since.elapsed() >= LATE_AFTER)
+                .map_or(0, |(_, count)| count)
     }
 }

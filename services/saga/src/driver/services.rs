@@ -1,9 +1,11 @@
-//! The URLs of the services that definitions name: `/v1/sagas/services`, as described in `docs/using/sagas.md`.
+//! The URLs of the services that definitions name: `/v1/sagas/services`, as described in
+//! `docs/using/sagas.md`.
 //!
-//! A cluster has one list, in its default keyspace. The sagas of all homes use it, and their users cannot change it.
+//! A cluster has one list, in its default keyspace. The sagas of all homes use it, and their users
+//! cannot change it.
 //!
-//! **Invariant.** A URL counts only in the cluster in which it was set. So a staging cluster that was restored from the
-//! backup of production does not call the services of production.
+//! **Invariant.** A URL counts only in the cluster in which it was set. So a staging cluster that
+//! was restored from the backup of production does not call the services of production.
 
 use crate::definition::{ServiceUrl, check_service, hosts_of};
 use crate::driver::sweep::walk;
@@ -81,7 +83,11 @@ impl Services {
         let mut found = BTreeMap::new();
         let mut add = |entry: Entry| {
             found.extend(self.parse(&entry).map(|service| (service.name.clone(), service)));
-            if found.len() < SERVICES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if found.len() < SERVICES_MAX {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         };
         walk(&*self.record_store, SERVICES, &mut add).await?;
 
@@ -167,9 +173,15 @@ mod tests {
         let default: Arc<dyn RecordStore> = Arc::new(MemoryRecordStore::default());
         let home: Arc<dyn RecordStore> = Arc::new(MemoryRecordStore::default());
         let of_home = |id: &str| {
-            Services::new(Cluster { id: id.to_owned(), default_keyspace: Some(default.clone()) }, &home)
+            Services::new(
+                Cluster { id: id.to_owned(), default_keyspace: Some(default.clone()) },
+                &home,
+            )
         };
-        let own = Services::new(Cluster { id: "production".to_owned(), default_keyspace: None }, &default);
+        let own = Services::new(
+            Cluster { id: "production".to_owned(), default_keyspace: None },
+            &default,
+        );
         own.set("pay", "https://pay".to_owned()).await.unwrap();
 
         let [production, staging] = ["production", "staging"].map(of_home);

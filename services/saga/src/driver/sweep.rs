@@ -23,7 +23,8 @@ const AHEAD_MS: u64 = 2_000;
 /// The memory for one record.
 const RECORD_LEN_MAX_BYTES: usize = 96 << 20;
 
-/// Gives the entries below `prefix` to `visit` in their order, until it breaks. This only reads the node's own data.
+/// Gives the entries below `prefix` to `visit` in their order, until it breaks. This only reads the
+/// node's own data.
 pub(crate) async fn walk(
     record_store: &dyn RecordStore,
     prefix: &str,
@@ -66,7 +67,11 @@ async fn queues(
 /// Whether a driver may have something to do, or to report. This only reads the node's own data.
 pub(crate) async fn is_needed(record_store: &dyn RecordStore) -> bool {
     for prefix in [DRIVEN, CALLS, STUCK] {
-        if record_store.scan(prefix, "", 1, Freshness::Local).await.is_ok_and(|page| !page.is_empty()) {
+        if record_store
+            .scan(prefix, "", 1, Freshness::Local)
+            .await
+            .is_ok_and(|page| !page.is_empty())
+        {
             return true;
         }
     }
@@ -185,7 +190,8 @@ pub(crate) async fn due(
     Ok(due)
 }
 
-/// The trouble that the index shows. Each driver counts its share, so the sum of all drivers is the total.
+/// The trouble that the index shows. Each driver counts its share, so the sum of all drivers is the
+/// total.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Census {
     /// Sagas that need an operator.
@@ -218,8 +224,9 @@ pub(crate) async fn census(
     let mut count_call = |entry: Entry| {
         let since_ms = str::from_utf8(&entry.value).ok().and_then(|text| text.parse().ok());
         census.read += 1;
-        census.late +=
-            usize::from(is_own(&entry) && since_ms.is_some_and(|since_ms| is_late(since_ms, turns)));
+        census.late += usize::from(
+            is_own(&entry) && since_ms.is_some_and(|since_ms| is_late(since_ms, turns)),
+        );
         ControlFlow::Continue(())
     };
     walk(record_store, CALLS, &mut count_call).await?;
@@ -238,7 +245,8 @@ pub(crate) async fn census(
     Ok(census)
 }
 
-/// The record that an entry of the index lists, with its revision. `None` if the saga has changed meanwhile.
+/// The record that an entry of the index lists, with its revision. `None` if the saga has changed
+/// meanwhile.
 pub(crate) async fn listed(
     record_store: &dyn RecordStore,
     entry: &Entry,
@@ -250,7 +258,9 @@ pub(crate) async fn listed(
     match saga {
         Some(Some(saga)) if saga.is_listed_as(entry) => return Ok(Some((saga, revision))),
         // The entry stays, so the saga counts as late.
-        Some(None) => return Err(RecordStoreError::Refused(format!("{key} is not the record of a saga"))),
+        Some(None) => {
+            return Err(RecordStoreError::Refused(format!("{key} is not the record of a saga")));
+        }
         _ => {}
     }
 
@@ -258,12 +268,15 @@ pub(crate) async fn listed(
     if record_store.get(&entry.key).await?.as_ref() == Some(entry) {
         let own = saga.flatten().filter(|saga| saga.id == id_of(entry));
         let expected = own.map(|saga| saga.index_entries()).unwrap_or_default();
-        // The earlier record may have needed an operator. No true entry has this value, so it is deleted or replaced.
+        // The earlier record may have needed an operator. No true entry has this value, so it is
+        // deleted or replaced.
         let stuck = IndexEntry { key: format!("{STUCK}{}", id_of(entry)), value: "unknown".into() };
         let old = [IndexEntry { key: entry.key.clone(), value: entry.value.clone() }, stuck];
 
-        let conditions =
-            vec![Condition { key, revision }, Condition { key: entry.key.clone(), revision: entry.revision }];
+        let conditions = vec![
+            Condition { key, revision },
+            Condition { key: entry.key.clone(), revision: entry.revision },
+        ];
         record_store.commit(Commit { conditions, writes: changes(&old, &expected) }).await?;
     }
     Ok(None)

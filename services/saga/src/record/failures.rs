@@ -1,4 +1,5 @@
-//! What a record says about a call that has no outcome yet. With it, the saga can wait in the store.
+//! What a record says about a call that has no outcome yet. With it, the saga can wait in the
+//! store.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

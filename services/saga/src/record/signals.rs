@@ -10,7 +10,8 @@ use std::mem::discriminant;
 impl Saga {
     /// The step that waits now, and since when.
     pub(crate) fn waiting_step(&self, definition: &Definition) -> Option<(usize, u64)> {
-        let (at, _) = self.next(definition).filter(|(_, operation)| *operation == Operation::Action)?;
+        let (at, _) =
+            self.next(definition).filter(|(_, operation)| *operation == Operation::Action)?;
         let step = &self.steps[at];
         match definition.steps[at].kind {
             Kind::Wait => Some((at, step.started_at_ms.unwrap_or_default())),
@@ -18,8 +19,9 @@ impl Saga {
         }
     }
 
-    /// A signal has come for a step that waits, or will wait for it. A further one with the same outcome changes
-    /// nothing, even if its body differs: senders add the time or the number of each attempt.
+    /// A signal has come for a step that waits, or will wait for it. A further one with the same
+    /// outcome changes nothing, even if its body differs: senders add the time or the number of
+    /// each attempt.
     ///
     /// # Errors
     /// If no step does. Nothing was changed.
@@ -41,8 +43,11 @@ impl Saga {
             }
             _ if early.is_some_and(|early| discriminant(early) == discriminant(&signal)) => {}
             _ if early.is_some() => return Err(NoSignal::TooLate),
-            // The next step may be the pivot. An operator could not cancel the saga after its start.
-            (StepState::Started, _) if self.restored => drop(self.signals.insert(name.to_owned(), signal)),
+            // The next step may be the pivot. An operator could not cancel the saga after its
+            // start.
+            (StepState::Started, _) if self.restored => {
+                drop(self.signals.insert(name.to_owned(), signal))
+            }
             (StepState::Started, _) => self.end_wait(definition, at, signal, at_ms),
             (StepState::Planned, _) if self.status == Status::Running => {
                 self.signals.insert(name.to_owned(), signal);
@@ -73,7 +78,8 @@ impl Saga {
         }
     }
 
-    /// The time of a waiting step is over. If it has called a service, its outcome is unknown, so it calls again.
+    /// The time of a waiting step is over. If it has called a service, its outcome is unknown, so
+    /// it calls again.
     pub(crate) fn on_time(&mut self, definition: &Definition, at: usize, at_ms: u64) {
         let step = &mut self.steps[at];
         if step.sent_at_ms.take().is_some() {

@@ -1,5 +1,6 @@
-//! The services of the simulated world. Each one keeps a row per saga, step and operation, as `docs/using/sagas.md`
-//! advises, so that it recognizes repeated requests, and actions that arrive after their compensation.
+//! The services of the simulated world. Each one keeps a row per saga, step and operation, as
+//! `docs/using/sagas.md` advises, so that it recognizes repeated requests, and actions that arrive
+//! after their compensation.
 
 use crate::coordinator::ServiceCall;
 use crate::json::{Json, json};
@@ -26,8 +27,9 @@ impl Services {
         self.done.contains(&(saga.to_owned(), step.to_owned()))
     }
 
-    /// Makes sure that a step that was not done will never be done, and that the customer gets the money back. Returns
-    /// false if it was done, or if no operator has looked at it yet and `may_begin` is false.
+    /// Makes sure that a step that was not done will never be done, and that the customer gets the
+    /// money back. Returns false if it was done, or if no operator has looked at it yet and
+    /// `may_begin` is false.
     pub(super) fn declare_undone(&mut self, saga: &str, step: &str, may_begin: bool) -> bool {
         let row = (saga.to_owned(), step.to_owned());
         if self.done.contains(&row) || !(may_begin || self.barred.contains(&row)) {
@@ -54,10 +56,19 @@ impl Services {
         CallResult::Response { status, retry_after: None, body }
     }
 
-    fn handle(&mut self, record_store: &MemoryRecordStore, call: &ServiceCall, rng: &mut Rng) -> (u16, Json) {
+    fn handle(
+        &mut self,
+        record_store: &MemoryRecordStore,
+        call: &ServiceCall,
+        rng: &mut Rng,
+    ) -> (u16, Json) {
         let row = (call.saga.clone(), call.step.clone());
         if call.operation == Operation::Compensation {
-            assert!(!self.is_done(&call.saga, "charge"), "{} is charged without a reservation", call.saga);
+            assert!(
+                !self.is_done(&call.saga, "charge"),
+                "{} is charged without a reservation",
+                call.saga
+            );
             self.done.remove(&row);
             self.barred.insert(row);
             return (200, Json::Null);
@@ -69,7 +80,9 @@ impl Services {
         match call.step.as_str() {
             "reserve" if rng.chance(1, 8) => return (409, json!({ "title": "out of stock" })),
             "charge" if rng.chance(1, 4) => return (402, json!({ "title": "card declined" })),
-            "charge" => assert!(self.is_done(&call.saga, "reserve"), "{} has no reservation", call.saga),
+            "charge" => {
+                assert!(self.is_done(&call.saga, "reserve"), "{} has no reservation", call.saga)
+            }
             _ => {}
         }
         assert!(self.done.insert(row), "{} did {} twice", call.saga, call.step);
@@ -77,11 +90,12 @@ impl Services {
     }
 }
 
-/// The record must say that the step was started, or nobody would undo it after a crash. Once the pivot was started,
-/// nothing is undone. While the saga runs, it has its lock.
+/// The record must say that the step was started, or nobody would undo it after a crash. Once the
+/// pivot was started, nothing is undone. While the saga runs, it has its lock.
 fn check_record(record_store: &MemoryRecordStore, call: &ServiceCall) {
-    let entry =
-        record_store.entry(&running_key(&call.saga)).or_else(|| record_store.entry(&ended_key(&call.saga)));
+    let entry = record_store
+        .entry(&running_key(&call.saga))
+        .or_else(|| record_store.entry(&ended_key(&call.saga)));
     let saga: Option<Saga> = entry.and_then(|entry| serde_json::from_slice(&entry.value).ok());
     for lock in saga.iter().filter(|saga| !saga.has_ended()).flat_map(|saga| &saga.locks) {
         let holder = record_store.entry(&lock_key(lock)).map(|entry| entry.value);

@@ -1,7 +1,8 @@
 //! The bits that replicas have set and cleared.
 //!
-//! **Idea:** each bit counts how often it was switched: an odd *generation* sets it, and an even one clears it. The
-//! highest one wins. So changes of different bits never conflict, and merging is a maximum.
+//! **Idea:** each bit counts how often it was switched: an odd *generation* sets it, and an even
+//! one clears it. The highest one wins. So changes of different bits never conflict, and merging is
+//! a maximum.
 //!
 //! Source: Yu and Rostad, "A low-cost set CRDT based on causal lengths" (2020).
 
@@ -38,8 +39,10 @@ impl BitChanges {
             newer = (word, replaced | bits);
             if bits & !replaced != 0 {
                 out.extend(
-                    (u128::from(word) << 96 | u128::from(generation) << 64 | u128::from(bits & !replaced))
-                        .to_be_bytes(),
+                    (u128::from(word) << 96
+                        | u128::from(generation) << 64
+                        | u128::from(bits & !replaced))
+                    .to_be_bytes(),
                 );
             }
         }
@@ -49,7 +52,8 @@ impl BitChanges {
     /// The change that gives a bit this value, after these changes.
     pub fn next(&self, offset: u32, is_set: bool) -> BitChanges {
         let (word, mask) = word_and_mask(offset);
-        let newest = self.0.range((word, 0)..=(word, u32::MAX)).rfind(|(_, bits)| *bits & mask != 0);
+        let newest =
+            self.0.range((word, 0)..=(word, u32::MAX)).rfind(|(_, bits)| *bits & mask != 0);
         let current = newest.map_or(1, |((_, generation), _)| *generation);
         let generation = current.saturating_add(((current % 2 == 1) != is_set).into());
         BitChanges([((word, generation), mask)].into())
@@ -63,8 +67,11 @@ impl BitChanges {
                 (word as usize * 8..).zip(bits.to_be_bytes()).filter(|(_, mask)| *mask != 0)
             {
                 string.resize(string.len().max(position + 1), 0);
-                string[position] =
-                    if generation % 2 == 1 { string[position] | mask } else { string[position] & !mask };
+                string[position] = if generation % 2 == 1 {
+                    string[position] | mask
+                } else {
+                    string[position] & !mask
+                };
             }
         }
         string

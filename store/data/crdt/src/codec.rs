@@ -14,10 +14,11 @@
 //! removal   =  0: none      stamp | last stamp that it has seen | value
 //! ```
 //!
-//! A string that [replaces its key](Register::replaces_key) is a register, followed by what it deletes.
+//! A string that [replaces its key](Register::replaces_key) is a register, followed by what it
+//! deletes.
 //!
-//! Numbers are varints. A score is a float whose eight bytes are read as one number, the last byte first: the zeros at
-//! the end of whole numbers then take no space.
+//! Numbers are varints. A score is a float whose eight bytes are read as one number, the last byte
+//! first: the zeros at the end of whole numbers then take no space.
 
 use crate::delta::{Delta, DeltaId, Key, Kind, Part, RegisterId};
 use crate::register::{Register, Removal, ReplicaIncrements};
@@ -78,7 +79,9 @@ impl Encoder {
                     self.put_stamp(share.last);
                     self.out.put_u8(share.combine as u8);
                     put_value(&mut self.out, &share.amount);
-                    self.put_stamp(share.removal.as_ref().map_or(Stamp::NEVER, |removal| removal.at));
+                    self.put_stamp(
+                        share.removal.as_ref().map_or(Stamp::NEVER, |removal| removal.at),
+                    );
                     if let Some(removal) = &share.removal {
                         self.put_stamp(removal.upto);
                         put_value(&mut self.out, &removal.amount);
@@ -104,7 +107,8 @@ impl Encoder {
     fn put_stamp(&mut self, stamp: Stamp) {
         if stamp == Stamp::NEVER {
             self.out.put_u8(0);
-        } else if (stamp.timestamp, stamp.sequence) == (self.update.timestamp, self.update.sequence) {
+        } else if (stamp.timestamp, stamp.sequence) == (self.update.timestamp, self.update.sequence)
+        {
             self.out.put_u8(1);
             self.out.put_varint(u64::from(stamp.position));
         } else {
@@ -229,13 +233,16 @@ pub fn decode(body: &Bytes, update: Stamp, databases: u16) -> Result<Vec<Delta>,
     Ok(deltas)
 }
 
-/// Whether `delta` is the tombstone that the preceding string implies. If so, the string's flag replaces it.
+/// Whether `delta` is the tombstone that the preceding string implies. If so, the string's flag
+/// replaces it.
 fn joins(last: Option<&mut Delta>, delta: &Delta) -> bool {
-    let (Some(Delta::Register { id, register }), Delta::Deleted { key, upto }) = (last, delta) else {
+    let (Some(Delta::Register { id, register }), Delta::Deleted { key, upto }) = (last, delta)
+    else {
         return false;
     };
     let is_string = id.kind == Kind::String && matches!(register.value, Value::Bytes(_));
-    let is_before = |stamp: &Stamp| *stamp < register.written && *stamp == register.written.previous();
+    let is_before =
+        |stamp: &Stamp| *stamp < register.written && *stamp == register.written.previous();
     let is_joined = is_string && id.key == *key && upto.iter().all(is_before);
     register.replaces_key |= is_joined;
     is_joined
@@ -250,10 +257,15 @@ struct Decoder {
 impl Decoder {
     fn delta(&mut self) -> Result<Delta, DecodeError> {
         Ok(match self.input.u8()? {
-            FLUSHED => Delta::Flushed { database: small(self.input.varint()?)?, upto: self.stamp()? },
+            FLUSHED => {
+                Delta::Flushed { database: small(self.input.varint()?)?, upto: self.stamp()? }
+            }
             DELETED => {
                 let key = self.key()?;
-                Delta::Deleted { key, upto: [self.stamp()?, self.stamp()?, self.stamp()?, self.stamp()?] }
+                Delta::Deleted {
+                    key,
+                    upto: [self.stamp()?, self.stamp()?, self.stamp()?, self.stamp()?],
+                }
             }
             REGISTER => {
                 let id = self.register_id()?;
@@ -264,7 +276,10 @@ impl Decoder {
                 for _ in 0..self.input.count()? {
                     register.shares.push(self.share(&id)?);
                 }
-                if !register.shares.is_sorted_by(|previous, next| previous.replica() < next.replica()) {
+                if !register
+                    .shares
+                    .is_sorted_by(|previous, next| previous.replica() < next.replica())
+                {
                     return Err(DecodeError::Invalid { field: "shares" });
                 }
                 Delta::Register { id, register }

@@ -14,8 +14,8 @@ use crate::value::{Combine, Value};
 use crate::write::{Write, Writer, increment, rewritten};
 use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
 use quorate_redis_data::{
-    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Eviction, Expiry, Group, Lookups,
-    MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, Watched, errors,
+    Change, Command, DatabaseSize, Dataset, Effect, Evaluated as InDataset, Eviction, Expiry,
+    Group, Lookups, MemoryMeter, Outcome, RequestLimit, ResourceLimit, UnixMs, Watched, errors,
 };
 use quorate_redis_data::{HashSeed, transfer};
 use quorate_resp::Reply;
@@ -28,16 +28,18 @@ use std::sync::Arc;
 
 /// Shorter replies need so little memory that they are not checked against the node's limit.
 const SHORT_LEN_BYTES: usize = 64 << 10;
-/// What a written element needs besides its data: mostly its merge state, until the update is stable.
+/// What a written element needs besides its data: mostly its merge state, until the update is
+/// stable.
 const ARGUMENT_BYTES: usize = 400;
-/// Cached merge state may use this part of a quota. A replica cannot refuse the updates of others, and learns later
-/// than their writer that they are stable.
+/// Cached merge state may use this part of a quota. A replica cannot refuse the updates of others,
+/// and learns later than their writer that they are stable.
 const QUOTA_PER_CACHED_BYTE: u64 = 8;
 /// How much deletes may add beyond a quota.
 const TOMBSTONES_MAX_BYTES: u64 = 16 << 20;
 /// The same in a cache, where most writes evict a key.
 const CACHE_TOMBSTONES_MAX_BYTES: u64 = 256 << 20;
-/// How many of the keys or elements of a delete may be missing, if the quota has no room for its tombstones.
+/// How many of the keys or elements of a delete may be missing, if the quota has no room for its
+/// tombstones.
 const MISSING_MAX: usize = 100;
 /// The maximum number of keys that one update evicts, and the size at which it ends that.
 const EVICTED_MAX: usize = 4_096;
@@ -76,7 +78,12 @@ impl DecodedUpdate {
     ///
     /// # Errors
     /// [`DecodeError`] if `body` is damaged, or from a newer version.
-    pub fn new(dot: Dot, time: u64, body: &Bytes, databases: u16) -> Result<DecodedUpdate, DecodeError> {
+    pub fn new(
+        dot: Dot,
+        time: u64,
+        body: &Bytes,
+        databases: u16,
+    ) -> Result<DecodedUpdate, DecodeError> {
         let timestamp = Timestamp { time, replica: dot.replica };
         let update = Stamp { timestamp, sequence: dot.sequence, position: 0 };
         Ok(DecodedUpdate { time, deltas: codec::decode(body, update, databases)? })
@@ -94,8 +101,9 @@ impl DecodedUpdate {
 
 /// The Redis data of one replica.
 ///
-/// Methods with the argument `tables` may read the rows of [`MergedData::stage`] there. After a [`TableError`], the
-/// data can contain a part of an update. It must not be used or staged any more.
+/// Methods with the argument `tables` may read the rows of [`MergedData::stage`] there. After a
+/// [`TableError`], the data can contain a part of an update. It must not be used or staged any
+/// more.
 #[derive(Clone, Debug)]
 pub struct MergedData {
     registers: Registers,
@@ -106,14 +114,15 @@ pub struct MergedData {
     scripts: Scripts,
     /// The number of keys that this replica has evicted.
     evicted: u64,
-    /// Evicted keys that keep their time to live until the eviction is stable, because a concurrent write would need
-    /// it. After a restart, it stays until it is over.
+    /// Evicted keys that keep their time to live until the eviction is stable, because a concurrent
+    /// write would need it. After a restart, it stays until it is over.
     expiring: VecDeque<(Stamp, Key)>,
     /// The size up to which clients of this replica can add data.
     quota_bytes: Option<u64>,
     /// See [`MergedData::set_cache_limit`].
     cache_max_bytes: usize,
-    /// Tells the versions of this dataset from those of other replicas and runs. The first `WATCH` draws it.
+    /// Tells the versions of this dataset from those of other replicas and runs. The first `WATCH`
+    /// draws it.
     watch_epoch: Option<u64>,
 }
 
@@ -160,8 +169,8 @@ impl MergedData {
         }
     }
 
-    /// Reads the data from tables, which can be empty. Then [merge](MergedData::merge) all updates that came after the
-    /// last batch, this replica's own updates too.
+    /// Reads the data from tables, which can be empty. Then [merge](MergedData::merge) all updates
+    /// that came after the last batch, this replica's own updates too.
     ///
     /// # Errors
     /// [`TableError`] if the rows cannot be read, or are damaged.
@@ -183,8 +192,9 @@ impl MergedData {
         Ok(data)
     }
 
-    /// Adds rows of one complete state to data that has nothing else, each row once. This needs little more memory than
-    /// the dataset. The data can be changed only with tables that contain these rows.
+    /// Adds rows of one complete state to data that has nothing else, each row once. This needs
+    /// little more memory than the dataset. The data can be changed only with tables that contain
+    /// these rows.
     ///
     /// # Errors
     /// [`TableError`] if they are damaged. Nothing changed.
@@ -199,21 +209,22 @@ impl MergedData {
         self.registers.changed_rows()
     }
 
-    /// Adds the rows that changed since the last call. Commit the batch before the next call of any method, and then
-    /// call [`MergedData::release`].
+    /// Adds the rows that changed since the last call. Commit the batch before the next call of any
+    /// method, and then call [`MergedData::release`].
     ///
     /// Call this regularly: all changed registers stay in memory until then.
     pub fn stage(&mut self, batch: &mut Batch) {
         self.registers.stage(batch);
     }
 
-    /// Frees the merge state of elements whose rows are committed, if they are stable or exceed the cache limit.
+    /// Frees the merge state of elements whose rows are committed, if they are stable or exceed the
+    /// cache limit.
     pub fn release(&mut self) {
         self.registers.release();
     }
 
-    /// Sets how much memory the merge state of unstable elements may keep after their rows are committed. Beyond that,
-    /// concurrent updates must read rows. A small quota lowers this limit.
+    /// Sets how much memory the merge state of unstable elements may keep after their rows are
+    /// committed. Beyond that, concurrent updates must read rows. A small quota lowers this limit.
     pub fn set_cache_limit(&mut self, len_bytes: usize) {
         self.cache_max_bytes = len_bytes;
         let share_bytes =
@@ -222,7 +233,12 @@ impl MergedData {
     }
 
     /// As [`Dataset::export`].
-    pub fn export(&mut self, unix_ms: i64, seed: u64, read: &transfer::Read) -> transfer::TransferResponse {
+    pub fn export(
+        &mut self,
+        unix_ms: i64,
+        seed: u64,
+        read: &transfer::Read,
+    ) -> transfer::TransferResponse {
         self.registers.dataset_mut().export(UnixMs(unix_ms), seed, read)
     }
 
@@ -241,12 +257,14 @@ impl MergedData {
         keys.into_iter().map(watched).collect()
     }
 
-    /// Whether this replica has returned the version, and no command or merge has changed its key since.
+    /// Whether this replica has returned the version, and no command or merge has changed its key
+    /// since.
     #[must_use]
     pub fn is_unchanged(&self, unix_ms: i64, watched: &Watched) -> bool {
         self.terms.has_local_conditions
             && self.watch_epoch == Some(watched.epoch)
-            && self.dataset().version(watched.database, &watched.key, UnixMs(unix_ms)) == watched.version
+            && self.dataset().version(watched.database, &watched.key, UnixMs(unix_ms))
+                == watched.version
     }
 
     /// The dataset that clients read.
@@ -255,8 +273,8 @@ impl MergedData {
         self.registers.dataset()
     }
 
-    /// Evaluates a transaction, or commands that arrived together. Each sees the effects of those before it. All that
-    /// they write is one update, named by `dot`. Randomness comes from `seed`.
+    /// Evaluates a transaction, or commands that arrived together. Each sees the effects of those
+    /// before it. All that they write is one update, named by `dot`. Randomness comes from `seed`.
     ///
     /// # Errors
     /// [`TableError`] if a row cannot be read.
@@ -275,8 +293,8 @@ impl MergedData {
     }
 
     /// As [`MergedData::evaluate`], but postpones a command that [may be
-    /// costly](quorate_redis_data::Spec::may_be_costly), and all that follow, once the replies have `max_bytes` or the
-    /// work corresponds to that.
+    /// costly](quorate_redis_data::Spec::may_be_costly), and all that follow, once the replies have
+    /// `max_bytes` or the work corresponds to that.
     ///
     /// # Errors
     /// [`TableError`] if a row cannot be read.
@@ -299,7 +317,8 @@ impl MergedData {
         let steps = self.dataset().steps();
         for command in commands {
             let work = usize::try_from(self.dataset().steps() - steps).unwrap_or(usize::MAX);
-            if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly() {
+            if len_bytes.max(work.saturating_mul(16)) > max_bytes && command.spec().may_be_costly()
+            {
                 break;
             }
             let reply = if let Some(refusal) = refusal(command, self.terms) {
@@ -315,16 +334,25 @@ impl MergedData {
             } else if command.spec().is_read() {
                 let reply = self.dataset().read(UnixMs(unix_ms), seeds.next_u64(), command);
                 let is_long = len_bytes + reply.len_bytes() > SHORT_LEN_BYTES;
-                let checked = is_long.then(|| self.dataset().check_replies(len_bytes + reply.memory_bytes()));
+                let checked =
+                    is_long.then(|| self.dataset().check_replies(len_bytes + reply.memory_bytes()));
                 checked.and_then(Result::err).unwrap_or(reply)
-            } else if max_bytes < usize::MAX && self.has_too_many_tombstones(std::slice::from_ref(command)) {
+            } else if max_bytes < usize::MAX
+                && self.has_too_many_tombstones(std::slice::from_ref(command))
+            {
                 Reply::error(TOO_MANY_TOMBSTONES)
             } else if max_bytes < usize::MAX && self.exceeds_quota(std::slice::from_ref(command)) {
                 // A transaction was checked as a whole.
                 ResourceLimit::Memory.refusal()
             } else {
                 let is_in_transaction = max_bytes == usize::MAX;
-                self.write(UnixMs(unix_ms), seeds.next_u64(), command, is_in_transaction, &mut update)?
+                self.write(
+                    UnixMs(unix_ms),
+                    seeds.next_u64(),
+                    command,
+                    is_in_transaction,
+                    &mut update,
+                )?
             };
             len_bytes += reply.len_bytes();
             replies.push(reply);
@@ -342,11 +370,13 @@ impl MergedData {
         self.registers.dataset_mut().set_eviction(limit.filter(|limit| limit.policy.evicts()));
     }
 
-    /// Whether merge state takes much of the quota. Only [`MergedData::forget`] frees its tombstones.
+    /// Whether merge state takes much of the quota. Only [`MergedData::forget`] frees its
+    /// tombstones.
     #[must_use]
     pub fn must_forget(&self) -> bool {
-        let is_much =
-            |quota_bytes| self.registers.merge_state_bytes() as u64 > quota_bytes / QUOTA_PER_CACHED_BYTE;
+        let is_much = |quota_bytes| {
+            self.registers.merge_state_bytes() as u64 > quota_bytes / QUOTA_PER_CACHED_BYTE
+        };
         self.quota_bytes.is_some_and(is_much) && !self.evicts()
     }
 
@@ -354,7 +384,8 @@ impl MergedData {
         self.dataset().eviction().is_some()
     }
 
-    /// Evicts some keys on all replicas, if merged updates have exceeded the limit. One replica is enough to call this.
+    /// Evicts some keys on all replicas, if merged updates have exceeded the limit. One replica is
+    /// enough to call this.
     ///
     /// # Errors
     /// [`TableError`] if a row cannot be read.
@@ -398,13 +429,16 @@ impl MergedData {
         dataset.stop_recording();
         for effect in effects {
             // The rest of the update is for the names of the removed writes.
-            let Some(name) = effect.change.key().filter(|_| update.len_bytes() < EVICTING_LEN_MAX_BYTES)
+            let Some(name) =
+                effect.change.key().filter(|_| update.len_bytes() < EVICTING_LEN_MAX_BYTES)
             else {
                 break;
             };
             let key = Key::new(effect.database, name);
-            let expires =
-                self.dataset().get(key.database, name).is_some_and(|held| held.expires_at_ms.is_some());
+            let expires = self
+                .dataset()
+                .get(key.database, name)
+                .is_some_and(|held| held.expires_at_ms.is_some());
             self.expiring.extend(expires.then(|| (update.stamp(), key.clone())));
             update.remove_seen(&mut self.registers, key, expires)?;
             self.registers.dataset_mut().notify(None, &[effect]);
@@ -417,8 +451,9 @@ impl MergedData {
     fn exceeds_quota(&self, commands: &[Command]) -> bool {
         let Some(quota_bytes) = self.quota_bytes else { return false };
         let adding = commands.iter().filter(|command| command.spec().may_take_memory());
-        let more: usize =
-            adding.map(|command| command.len_bytes() + ARGUMENT_BYTES * command.arguments().len()).sum();
+        let more: usize = adding
+            .map(|command| command.len_bytes() + ARGUMENT_BYTES * command.arguments().len())
+            .sum();
         more > 0
             && if self.evicts() {
                 self.dataset().is_full()
@@ -427,7 +462,8 @@ impl MergedData {
             }
     }
 
-    /// A delete leaves a tombstone even if its key does not exist, until all replicas have it. A flush always passes.
+    /// A delete leaves a tombstone even if its key does not exist, until all replicas have it. A
+    /// flush always passes.
     fn has_too_many_tombstones(&self, commands: &[Command]) -> bool {
         let is_over = |quota_bytes: u64| {
             self.registers.merge_state_bytes() as u64
@@ -438,24 +474,34 @@ impl MergedData {
                 })
         };
         self.quota_bytes.is_some_and(is_over)
-            && commands.iter().any(|command| !command.spec().is_read() && command.first_key().is_some())
+            && commands
+                .iter()
+                .any(|command| !command.spec().is_read() && command.first_key().is_some())
     }
 
-    /// How many tombstones a delete of missing data may leave. It frees nothing, so they may exceed the quota only by a
-    /// quarter.
+    /// How many tombstones a delete of missing data may leave. It frees nothing, so they may exceed
+    /// the quota only by a quarter.
     fn room_for_tombstones(&self, command: &Command) -> Option<u64> {
-        let quota_bytes = self.quota_bytes.filter(|_| !self.evicts() && command.first_key().is_some())?;
+        let quota_bytes =
+            self.quota_bytes.filter(|_| !self.evicts() && command.first_key().is_some())?;
         let used_bytes = self.memory_bytes() + command.len_bytes() as u64;
         let room_bytes = quota_bytes.saturating_add(quota_bytes / 4).saturating_sub(used_bytes);
         Some(room_bytes / ARGUMENT_BYTES as u64)
     }
 
-    /// The error if these commands together exceed the quota, or the budget of one request. Changes nothing.
+    /// The error if these commands together exceed the quota, or the budget of one request. Changes
+    /// nothing.
     ///
     /// # Panics
     /// If a command's database does not exist.
-    pub fn transaction_refusal(&mut self, unix_ms: i64, seed: u64, commands: &[Command]) -> Option<Reply> {
-        if let Some(script) = commands.iter().find(|command| command.spec().group == Group::Script) {
+    pub fn transaction_refusal(
+        &mut self,
+        unix_ms: i64,
+        seed: u64,
+        commands: &[Command],
+    ) -> Option<Reply> {
+        if let Some(script) = commands.iter().find(|command| command.spec().group == Group::Script)
+        {
             return Some(self.terms.error(
                 script.spec().name,
                 "a script is refused only once it writes: run it outside of MULTI",
@@ -467,7 +513,9 @@ impl MergedData {
         }
         let may_exceed =
             commands.len() > 1024 || commands.iter().any(|command| command.spec().may_be_costly());
-        may_exceed.then(|| self.registers.dataset_mut().refusal(UnixMs(unix_ms), seed, commands)).flatten()
+        may_exceed
+            .then(|| self.registers.dataset_mut().refusal(UnixMs(unix_ms), seed, commands))
+            .flatten()
     }
 
     /// Reads an update of another replica, for [`MergedData::merge_decoded`].
@@ -485,11 +533,12 @@ impl MergedData {
         deltas.is_ok_and(|deltas| newest(&deltas) <= latest)
     }
 
-    /// Deletes at most `limit` keys that expired before `before_ms`. Clients do not see expired keys, so this only
-    /// frees memory, on all replicas.
+    /// Deletes at most `limit` keys that expired before `before_ms`. Clients do not see expired
+    /// keys, so this only frees memory, on all replicas.
     ///
-    /// One replica is enough to call this. The clocks of all replicas must have passed `before_ms`, and all updates
-    /// that they made before must be merged here, because one of them may extend the key's time to live.
+    /// One replica is enough to call this. The clocks of all replicas must have passed `before_ms`,
+    /// and all updates that they made before must be merged here, because one of them may extend
+    /// the key's time to live.
     ///
     /// # Errors
     /// [`TableError`] if a row cannot be read.
@@ -514,11 +563,18 @@ impl MergedData {
         Ok(self.end(update))
     }
 
-    /// Merges an update of another replica. After a restart, also merges this replica's own updates.
+    /// Merges an update of another replica. After a restart, also merges this replica's own
+    /// updates.
     ///
     /// # Errors
     /// [`TableError`] if `body` is damaged, or a row cannot be read.
-    pub fn merge(&mut self, tables: &dyn Read, dot: Dot, time: u64, body: &Bytes) -> Result<(), TableError> {
+    pub fn merge(
+        &mut self,
+        tables: &dyn Read,
+        dot: Dot,
+        time: u64,
+        body: &Bytes,
+    ) -> Result<(), TableError> {
         let update = self.decode(dot, time, body).map_err(rows::corrupt)?;
         self.merge_decoded(tables, update)
     }
@@ -527,7 +583,11 @@ impl MergedData {
     ///
     /// # Errors
     /// [`TableError`] if a row cannot be read.
-    pub fn merge_decoded(&mut self, tables: &dyn Read, update: DecodedUpdate) -> Result<(), TableError> {
+    pub fn merge_decoded(
+        &mut self,
+        tables: &dyn Read,
+        update: DecodedUpdate,
+    ) -> Result<(), TableError> {
         self.observe(update.time);
         self.merge_deltas(tables, update.deltas)
     }
@@ -541,8 +601,8 @@ impl MergedData {
         self.merge_deltas(tables, deltas)
     }
 
-    /// Replaces the data by that of another replica, which has the updates in `version`. `rows` are all of its rows.
-    /// What other updates have written here stays.
+    /// Replaces the data by that of another replica, which has the updates in `version`. `rows` are
+    /// all of its rows. What other updates have written here stays.
     ///
     /// # Errors
     /// As [`MergedData::merge_rows`], but nothing changed.
@@ -572,8 +632,8 @@ impl MergedData {
         }
     }
 
-    /// Deletes tombstones and [releases](MergedData::release) elements, because every replica has the updates in
-    /// `stable`.
+    /// Deletes tombstones and [releases](MergedData::release) elements, because every replica has
+    /// the updates in `stable`.
     ///
     /// All updates that a replica made before it had these must be merged here.
     pub fn forget(&mut self, stable: &VersionVector) {
@@ -617,7 +677,8 @@ impl MergedData {
         self.registers.dataset_mut().set_request_limit(limit);
     }
 
-    /// As [`Dataset::take_published`]. These are the notifications about this replica's own changes.
+    /// As [`Dataset::take_published`]. These are the notifications about this replica's own
+    /// changes.
     pub fn take_published(&mut self) -> Vec<Message> {
         self.published.extend(self.registers.dataset_mut().take_published());
         std::mem::take(&mut self.published)
@@ -647,8 +708,8 @@ impl MergedData {
         self.registers.state().tombstones()
     }
 
-    /// A hash of everything that clients see. Replicas that have the same updates have the same hash. Reading it costs
-    /// nothing.
+    /// A hash of everything that clients see. Replicas that have the same updates have the same
+    /// hash. Reading it costs nothing.
     #[must_use]
     pub fn state_hash(&self) -> StateHash {
         self.registers.hash()
@@ -681,34 +742,41 @@ impl MergedData {
             Ok(by_name) => by_name,
             Err(refusal) => return Ok(refusal),
         };
-        if by_name
-            .as_ref()
-            .is_some_and(|named| update.len_bytes() + update_len_bytes(named) > UPDATE_LEN_MAX_BYTES)
-        {
+        if by_name.as_ref().is_some_and(|named| {
+            update.len_bytes() + update_len_bytes(named) > UPDATE_LEN_MAX_BYTES
+        }) {
             return Ok(Reply::error(
                 "ERR nothing was done: a keyspace without a leader cannot remove so many members at once: use a \
                  smaller range",
             ));
         }
         let tombstones_max = self.room_for_tombstones(command).filter(|_| !is_in_transaction);
-        let Attempt { reply, writes } =
-            self.try_out(now, seed, by_name.as_ref().unwrap_or(command), update.len_bytes(), tombstones_max);
+        let Attempt { reply, writes } = self.try_out(
+            now,
+            seed,
+            by_name.as_ref().unwrap_or(command),
+            update.len_bytes(),
+            tombstones_max,
+        );
         let has_increment = writes.iter().any(|write| matches!(write, Write::Add { .. }));
         writes.into_iter().try_for_each(|write| update.write(&mut self.registers, write))?;
-        // The dataset has added the increment to the visible value, the register to this replica's share. With
-        // fractions, the results can differ in the last digit. The register's result wins.
+        // The dataset has added the increment to the visible value, the register to this replica's
+        // share. With fractions, the results can differ in the last digit. The register's result
+        // wins.
         Ok(match (reply, update.take_sum().filter(|_| has_increment)) {
             (Reply::Bulk(_), Some(Value::Bytes(sum))) => Reply::Bulk(Bytes::copy_from_slice(&sum)),
             (Reply::Double(_), Some(Value::Score(sum))) => Reply::Double(sum.get()),
-            (Reply::Error(text), _) if text == errors::NOT_INTEGER || text == errors::FIELD_NOT_INTEGER => {
+            (Reply::Error(text), _)
+                if text == errors::NOT_INTEGER || text == errors::FIELD_NOT_INTEGER =>
+            {
                 self.count_beyond_range(command, update)?.unwrap_or(Reply::Error(text))
             }
             (reply, _) => reply,
         })
     }
 
-    /// Evaluates a command in the dataset, and undoes it. Its writes are then merged like those of other replicas: that
-    /// needs the values that they replace, which only the dataset has.
+    /// Evaluates a command in the dataset, and undoes it. Its writes are then merged like those of
+    /// other replicas: that needs the values that they replace, which only the dataset has.
     fn try_out(
         &mut self,
         now: UnixMs,
@@ -734,21 +802,27 @@ impl MergedData {
             .filter_map(rewritten)
             .filter_map(|key| Some(dataset.get(key.database, &key.name)?.value.memory_bytes()))
             .max();
-        let mut refusal = (rewritten_bytes > Some(REWRITTEN_MAX_BYTES)).then(|| Reply::error(TOO_MUCH));
+        let mut refusal =
+            (rewritten_bytes > Some(REWRITTEN_MAX_BYTES)).then(|| Reply::error(TOO_MUCH));
         let mut writer = Writer { dataset, now, writes: Vec::new() };
         writer.expired(&effects);
         if !reply.is_error() && refusal.is_none() {
-            if is_decided { writer.decided(&effects, &reply) } else { writer.command(command, &effects) }
+            if is_decided {
+                writer.decided(&effects, &reply)
+            } else {
+                writer.command(command, &effects)
+            }
         }
         let writes = writer.writes;
         // The arguments of these do not show how much they write.
         if is_decided || matches!(command.spec().group, Group::Bitmap | Group::HyperLogLog) {
-            let len_bytes: usize = writes.iter().map(|write| write.len_bytes() + ARGUMENT_BYTES).sum();
+            let len_bytes: usize =
+                writes.iter().map(|write| write.len_bytes() + ARGUMENT_BYTES).sum();
             if update_len_bytes + len_bytes > UPDATE_LEN_MAX_BYTES {
                 refusal = Some(Reply::error(TOO_MUCH));
-            } else if room_bytes
-                .is_some_and(|room_bytes| dataset.memory_bytes() > len_before.saturating_add(room_bytes))
-            {
+            } else if room_bytes.is_some_and(|room_bytes| {
+                dataset.memory_bytes() > len_before.saturating_add(room_bytes)
+            }) {
                 refusal = Some(ResourceLimit::Memory.refusal());
             }
         }
@@ -768,8 +842,9 @@ impl MergedData {
         }
     }
 
-    /// Concurrent increments can add up to more than 64 bits, which the dataset does not take for an integer. Such a
-    /// counter can still count toward zero. `None` if the command is not about one.
+    /// Concurrent increments can add up to more than 64 bits, which the dataset does not take for
+    /// an integer. Such a counter can still count toward zero. `None` if the command is not about
+    /// one.
     fn count_beyond_range(
         &mut self,
         command: &Command,
@@ -777,8 +852,14 @@ impl MergedData {
     ) -> Result<Option<Reply>, TableError> {
         let Some((id, amount)) = increment(command) else { return Ok(None) };
         let count = show::value(self.dataset(), &id).and_then(|value| value.integer());
-        let Some(count) = count.filter(|count| i64::try_from(*count).is_err()) else { return Ok(None) };
-        if self.registers.get(update.tables(), &id)?.is_none_or(|register| register.shares.is_empty()) {
+        let Some(count) = count.filter(|count| i64::try_from(*count).is_err()) else {
+            return Ok(None);
+        };
+        if self
+            .registers
+            .get(update.tables(), &id)?
+            .is_none_or(|register| register.shares.is_empty())
+        {
             return Ok(None);
         }
         if count.signum() == i128::from(amount.signum()) {
@@ -788,8 +869,8 @@ impl MergedData {
             )));
         }
         let text = |number: i128| Value::Bytes(number.to_string().as_bytes().into());
-        let expiry =
-            show::value(self.dataset(), &RegisterId::expiry(id.key.clone(), id.kind)).unwrap_or_default();
+        let expiry = show::value(self.dataset(), &RegisterId::expiry(id.key.clone(), id.kind))
+            .unwrap_or_default();
         let sum = count + i128::from(amount);
         let effect = show::effect(&id, &text(sum), Expiry::Kept);
         update.write(
@@ -798,11 +879,15 @@ impl MergedData {
         )?;
         update.take_sum();
         self.registers.dataset_mut().notify(Some(command), &[effect]);
-        Ok(Some(i64::try_from(sum).map_or_else(|_| Reply::BigNumber(sum.to_string().into()), Reply::Integer)))
+        Ok(Some(
+            i64::try_from(sum)
+                .map_or_else(|_| Reply::BigNumber(sum.to_string().into()), Reply::Integer),
+        ))
     }
 
     fn decode_rows(&mut self, rows: &Bytes) -> Result<Vec<Delta>, TableError> {
-        let deltas = codec::decode(rows, Stamp::NEVER, self.dataset().databases()).map_err(rows::corrupt)?;
+        let deltas =
+            codec::decode(rows, Stamp::NEVER, self.dataset().databases()).map_err(rows::corrupt)?;
         self.observe(newest(&deltas));
         Ok(deltas)
     }
@@ -818,7 +903,9 @@ fn misses_data(command: &Command, reply: &Reply, effects: &[Effect], writes: &[W
     // One effect can remove many elements. The reply of a delete is their number, or their values.
     let removed = match reply {
         Reply::Integer(count) => usize::try_from(*count).unwrap_or(0),
-        Reply::Array(values) => values.iter().filter(|value| matches!(value, Reply::Bulk(_))).count(),
+        Reply::Array(values) => {
+            values.iter().filter(|value| matches!(value, Reply::Bulk(_))).count()
+        }
         _ => 0,
     };
     effects.is_empty() || named.saturating_sub(effects.len().max(removed)) > MISSING_MAX
@@ -826,5 +913,10 @@ fn misses_data(command: &Command, reply: &Reply, effects: &[Effect], writes: &[W
 
 /// The newest time in `deltas`; 0 if there is none.
 fn newest(deltas: &[Delta]) -> u64 {
-    deltas.iter().flat_map(Delta::stamps).map(|stamp| stamp.timestamp.time).max().unwrap_or_default()
+    deltas
+        .iter()
+        .flat_map(Delta::stamps)
+        .map(|stamp| stamp.timestamp.time)
+        .max()
+        .unwrap_or_default()
 }

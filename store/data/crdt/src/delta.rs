@@ -8,7 +8,8 @@ use quorate_types::{StateHash, VersionVector};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// The name of a key, field or member. It is a copy, so that it does not keep the message in memory that it came in.
+/// The name of a key, field or member. It is a copy, so that it does not keep the message in memory
+/// that it came in.
 pub type Name = Arc<[u8]>;
 
 /// A key in one of the databases.
@@ -88,7 +89,9 @@ pub struct RegisterId {
 impl Ord for RegisterId {
     fn cmp(&self, other: &RegisterId) -> Ordering {
         let hashes = |id: &RegisterId| (id.key.hash, id.kind, id.hash);
-        hashes(self).cmp(&hashes(other)).then_with(|| (&self.key, &self.part).cmp(&(&other.key, &other.part)))
+        hashes(self)
+            .cmp(&hashes(other))
+            .then_with(|| (&self.key, &self.part).cmp(&(&other.key, &other.part)))
     }
 }
 
@@ -121,7 +124,8 @@ impl RegisterId {
     }
 
     pub fn heap_bytes(&self) -> usize {
-        self.key.heap_bytes() + if let Part::Element(name) = &self.part { heap_bytes(name) } else { 0 }
+        self.key.heap_bytes()
+            + if let Part::Element(name) = &self.part { heap_bytes(name) } else { 0 }
     }
 
     /// The start of a scan over one type of a key.
@@ -130,8 +134,8 @@ impl RegisterId {
         RegisterId { key, kind, hash: 0, part: Part::Expiry }
     }
 
-    /// Whether a scan that began at [`RegisterId::first`] must continue. It can also meet other keys with the same
-    /// hash.
+    /// Whether a scan that began at [`RegisterId::first`] must continue. It can also meet other
+    /// keys with the same hash.
     pub fn may_be_of(&self, key: &Key, kind: Kind) -> bool {
         (self.key.hash, self.kind) == (key.hash, kind)
     }
@@ -148,15 +152,18 @@ impl RegisterId {
     }
 }
 
-/// For each of [`Kind::ALL`]: the registers of a key that were written at this stamp or before are deleted.
+/// For each of [`Kind::ALL`]: the registers of a key that were written at this stamp or before are
+/// deleted.
 pub type Deleted = [Stamp; Kind::ALL.len()];
 
-/// A unit of state. Merging it into a [`MergedState`](crate::state::MergedState) keeps what is newer.
+/// A unit of state. Merging it into a [`MergedState`](crate::state::MergedState) keeps what is
+/// newer.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Delta {
     /// The tombstone of a whole database.
     Flushed { database: u16, upto: Stamp },
-    /// The tombstone of a key. `DEL` deletes all types of value, and a write deletes the other types.
+    /// The tombstone of a key. `DEL` deletes all types of value, and a write deletes the other
+    /// types.
     Deleted { key: Key, upto: Deleted },
     /// One element.
     Register { id: RegisterId, register: Register },
@@ -174,7 +181,9 @@ impl Delta {
     pub fn database(&self) -> u16 {
         match self {
             Delta::Flushed { database, .. } => *database,
-            Delta::Deleted { key, .. } | Delta::Register { id: RegisterId { key, .. }, .. } => key.database,
+            Delta::Deleted { key, .. } | Delta::Register { id: RegisterId { key, .. }, .. } => {
+                key.database
+            }
         }
     }
 
@@ -183,7 +192,9 @@ impl Delta {
         let is_other = |stamp: Stamp| stamp != Stamp::NEVER && !version.contains(stamp.dot());
         let other = |stamp: Stamp| if is_other(stamp) { stamp } else { Stamp::NEVER };
         Some(match self {
-            Delta::Flushed { database, upto } if is_other(upto) => Delta::Flushed { database, upto },
+            Delta::Flushed { database, upto } if is_other(upto) => {
+                Delta::Flushed { database, upto }
+            }
             Delta::Deleted { key, upto } if upto.into_iter().any(is_other) => {
                 Delta::Deleted { key, upto: upto.map(other) }
             }
@@ -206,7 +217,9 @@ impl Delta {
         let (upto, register): (&[Stamp], _) = match self {
             Delta::Flushed { upto, .. } => (std::slice::from_ref(upto), None),
             Delta::Deleted { upto, .. } => (upto, None),
-            Delta::Register { register, .. } => (std::slice::from_ref(&register.written), Some(register)),
+            Delta::Register { register, .. } => {
+                (std::slice::from_ref(&register.written), Some(register))
+            }
         };
         let shares = register.into_iter().flat_map(|register| &register.shares);
         let all = upto

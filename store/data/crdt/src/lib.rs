@@ -1,12 +1,13 @@
 //! A CRDT for Redis commands: every replica accepts writes, and all replicas converge.
 //!
-//! **Problem.** In a keyspace without a leader, each replica executes commands by itself. The other replicas learn of
-//! the writes later, and each in a different order. They must still end up with the same data.
+//! **Problem.** In a keyspace without a leader, each replica executes commands by itself. The other
+//! replicas learn of the writes later, and each in a different order. They must still end up with
+//! the same data.
 //!
-//! **Idea.** Each string, hash field, set member and score has a *register*: its value and the timestamp of its last
-//! write. A command is evaluated on one replica. Its writes become an [`Update`], a list of *deltas* (small units of
-//! state). Other replicas merge these by keeping the newer timestamp, so the order of updates does not matter, and
-//! neither does receiving one twice.
+//! **Idea.** Each string, hash field, set member and score has a *register*: its value and the
+//! timestamp of its last write. A command is evaluated on one replica. Its writes become an
+//! [`Update`], a list of *deltas* (small units of state). Other replicas merge these by keeping the
+//! newer timestamp, so the order of updates does not matter, and neither does receiving one twice.
 //!
 //! | concurrent commands on | result |
 //! |---|---|
@@ -19,23 +20,25 @@
 //! | a key, one of them `DEL` or `FLUSHDB` | everything older is deleted, everything newer stays |
 //! | a key, as different types | the type of the last write replaces the other |
 //!
-//! "Last" means the highest [`Timestamp`](quorate_types::Timestamp). It follows the writer's wall clock, but is always
-//! later than all timestamps that the writer had seen. `tests/scenarios.txt` has an example of each rule. [`refusal`]
-//! says which commands cannot be merged, and why.
+//! "Last" means the highest [`Timestamp`](quorate_types::Timestamp). It follows the writer's wall
+//! clock, but is always later than all timestamps that the writer had seen. `tests/scenarios.txt`
+//! has an example of each rule. [`refusal`] says which commands cannot be merged, and why.
 //!
-//! The modules, from the bottom up: `register` is the CRDT for a single element, and `state` merges all of them.
-//! `registers` shows them in a [`Dataset`](quorate_redis_data::Dataset), where clients read, and keeps only recent ones
-//! in memory. `write` and `update_builder` turn commands into deltas.
+//! The modules, from the bottom up: `register` is the CRDT for a single element, and `state` merges
+//! all of them. `registers` shows them in a [`Dataset`](quorate_redis_data::Dataset), where clients
+//! read, and keeps only recent ones in memory. `write` and `update_builder` turn commands into
+//! deltas.
 //!
-//! **Invariant:** replicas that have the same updates show the same data, whatever order the updates came in.
+//! **Invariant:** replicas that have the same updates show the same data, whatever order the
+//! updates came in.
 //!
 //! **Invariant:** after each call, the dataset shows exactly what the registers contain.
 //!
-//! **Limit:** tombstones stay in memory until every replica has them. So do all changed registers until their rows are
-//! written, at about 400 bytes each.
+//! **Limit:** tombstones stay in memory until every replica has them. So do all changed registers
+//! until their rows are written, at about 400 bytes each.
 //!
-//! Sources: Shapiro et al., "A comprehensive study of convergent and commutative replicated data types" (2011);
-//! Almeida, Shoker, Baquero, "Delta state replicated data types" (2018).
+//! Sources: Shapiro et al., "A comprehensive study of convergent and commutative replicated data
+//! types" (2011); Almeida, Shoker, Baquero, "Delta state replicated data types" (2018).
 
 #![forbid(unsafe_code)]
 

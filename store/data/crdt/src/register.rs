@@ -1,14 +1,15 @@
 //! A last-writer-wins register that can also count.
 //!
-//! A write replaces the value. An increment does not: each replica has its own *share*, the sum of its increments since
-//! the last write that it saw. The register shows its value plus all shares. This is a PN-counter whose shares are
-//! deleted with the value that they were added to. Leaderboards can use the highest or lowest share instead of the sum.
+//! A write replaces the value. An increment does not: each replica has its own *share*, the sum of
+//! its increments since the last write that it saw. The register shows its value plus all shares.
+//! This is a PN-counter whose shares are deleted with the value that they were added to.
+//! Leaderboards can use the highest or lowest share instead of the sum.
 //!
-//! An update contains the replica's whole share, not only the last increment. So it does no harm if it arrives twice,
-//! or after a newer one.
+//! An update contains the replica's whole share, not only the last increment. So it does no harm if
+//! it arrives twice, or after a newer one.
 //!
-//! Expiry and eviction are no writes of a client, so they must not win over one. They name the value and the increments
-//! that they have seen, and remove only these.
+//! Expiry and eviction are no writes of a client, so they must not win over one. They name the
+//! value and the increments that they have seen, and remove only these.
 
 use crate::bitmap::BitChanges;
 use crate::stamp::Stamp;
@@ -24,8 +25,8 @@ pub struct Register {
     pub value: Value,
     /// When expiry or eviction has removed the value that was `written`.
     pub removed: Stamp,
-    /// Whether this write also deleted everything older under the key, as `SET` does. Most keys need no other
-    /// tombstone.
+    /// Whether this write also deleted everything older under the key, as `SET` does. Most keys
+    /// need no other tombstone.
     pub replaces_key: bool,
     /// At most one for each replica, ordered by replica. All are newer than `written`.
     pub shares: Vec<ReplicaIncrements>,
@@ -93,12 +94,17 @@ impl Register {
         }
         for share in self.live_shares().filter(|share| share.combine != Combine::Bits) {
             value = value.combined(share.combine, &share.amount);
-            if let Some(removal) = share.removal.as_ref().filter(|_| share.combine == Combine::Sum) {
+            if let Some(removal) = share.removal.as_ref().filter(|_| share.combine == Combine::Sum)
+            {
                 value = value.combined(Combine::Sum, &removal.amount.negated());
             }
         }
         let has_bits = self.live_shares().any(|share| share.combine == Combine::Bits);
-        if has_bits { Value::Bytes(self.bit_changes().applied_to(value.text()).into()) } else { value }
+        if has_bits {
+            Value::Bytes(self.bit_changes().applied_to(value.text()).into())
+        } else {
+            value
+        }
     }
 
     pub fn live_shares(&self) -> impl Iterator<Item = &ReplicaIncrements> {
@@ -116,7 +122,8 @@ impl Register {
     /// The delta that removes what it has now, and nothing else. `None` if it has nothing.
     pub fn removal(&self, at: Stamp) -> Option<Register> {
         let remove = |share: &ReplicaIncrements| {
-            let amount = if share.combine == Combine::Sum { share.amount.clone() } else { Value::Absent };
+            let amount =
+                if share.combine == Combine::Sum { share.amount.clone() } else { Value::Absent };
             ReplicaIncrements {
                 removal: Some(Box::new(Removal { upto: share.last, amount, at })),
                 ..share.clone()
@@ -133,11 +140,14 @@ impl Register {
 
     /// When its parts were deleted.
     pub fn tombstones(&self) -> impl Iterator<Item = Stamp> {
-        self.deleted_at().into_iter().chain(self.shares.iter().filter_map(ReplicaIncrements::removed_at))
+        self.deleted_at()
+            .into_iter()
+            .chain(self.shares.iter().filter_map(ReplicaIncrements::removed_at))
     }
 
     fn deleted_at(&self) -> Option<Stamp> {
-        (self.value == Value::Absent && self.written != Stamp::NEVER).then(|| self.written.max(self.removed))
+        (self.value == Value::Absent && self.written != Stamp::NEVER)
+            .then(|| self.written.max(self.removed))
     }
 
     /// Drops the tombstones that every replica has. Returns whether there were any.
@@ -151,7 +161,8 @@ impl Register {
         has_some
     }
 
-    /// Whether it keeps older writes from coming back, and must be cleaned up when they can no longer arrive.
+    /// Whether it keeps older writes from coming back, and must be cleaned up when they can no
+    /// longer arrive.
     pub fn is_tombstone(&self) -> bool {
         self.tombstones().next().is_some()
     }
@@ -174,7 +185,10 @@ impl Register {
     /// Merges another state of the same register. This is commutative, associative and idempotent.
     pub fn merge(&mut self, other: Register) {
         let mut is_newer = (other.written, other.removed) > (self.written, self.removed);
-        bug!(TIE_BY_ARRIVAL, is_newer = other.written.timestamp.time >= self.written.timestamp.time);
+        bug!(
+            TIE_BY_ARRIVAL,
+            is_newer = other.written.timestamp.time >= self.written.timestamp.time
+        );
         if is_newer {
             self.written = other.written;
             self.value = other.value;

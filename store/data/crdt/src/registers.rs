@@ -1,12 +1,13 @@
 //! All registers of a replica. Only recent ones are in memory.
 //!
-//! **Problem:** a register needs many times the memory of its value. **Idea:** its row has all of it anyway. So a
-//! register is either *cached* in the [`MergedState`], or *released*: then the dataset has its value, and its row has
-//! the rest. A write that is newer than all released registers replaces or deletes them whatever their stamps are. Only
-//! other deltas read rows: increments, and writes that are concurrent with released ones (ADR 43).
+//! **Problem:** a register needs many times the memory of its value. **Idea:** its row has all of
+//! it anyway. So a register is either *cached* in the [`MergedState`], or *released*: then the
+//! dataset has its value, and its row has the rest. A write that is newer than all released
+//! registers replaces or deletes them whatever their stamps are. Only other deltas read rows:
+//! increments, and writes that are concurrent with released ones (ADR 43).
 //!
-//! **Invariant:** a register is released if and only if the dataset shows it and the state lacks it. Then its row is up
-//! to date, and no part of it is newer than `released_upto`.
+//! **Invariant:** a register is released if and only if the dataset shows it and the state lacks
+//! it. Then its row is up to date, and no part of it is newer than `released_upto`.
 //!
 //! **Invariant:** the result of merging does not depend on which registers are released.
 
@@ -118,7 +119,11 @@ impl Registers {
     }
 
     /// A register, which is cached from now on.
-    pub fn get(&mut self, tables: &dyn Read, id: &RegisterId) -> Result<Option<&Register>, TableError> {
+    pub fn get(
+        &mut self,
+        tables: &dyn Read,
+        id: &RegisterId,
+    ) -> Result<Option<&Register>, TableError> {
         self.load(tables, id)?;
         Ok(self.state.register(id))
     }
@@ -156,18 +161,25 @@ impl Registers {
     pub fn expired(&self, before_ms: i64) -> Option<Key> {
         self.state.expired(before_ms).cloned().or_else(|| {
             let effect = self.dataset.due(UnixMs(before_ms), 1).pop()?;
-            let Change::Expire { key } = &effect.change else { unreachable!("only whole keys expire here") };
+            let Change::Expire { key } = &effect.change else {
+                unreachable!("only whole keys expire here")
+            };
             Some(Key::new(effect.database, key))
         })
     }
 
     /// Merges a delta, and returns how it has changed cached registers.
-    pub fn merge(&mut self, tables: &dyn Read, mut delta: Delta) -> Result<Vec<Changed>, TableError> {
+    pub fn merge(
+        &mut self,
+        tables: &dyn Read,
+        mut delta: Delta,
+    ) -> Result<Vec<Changed>, TableError> {
         match &mut delta {
             Delta::Flushed { database, upto } => self.flush_released(tables, *database, *upto)?,
             Delta::Deleted { key, upto } => {
                 // Increments repeat tombstones. Those that are stable have nothing left to delete.
-                *upto = upto.map(|stamp| if self.state.is_stable(stamp) { Stamp::NEVER } else { stamp });
+                *upto = upto
+                    .map(|stamp| if self.state.is_stable(stamp) { Stamp::NEVER } else { stamp });
                 self.delete_released(tables, key, upto)?;
             }
             Delta::Register { id, register } => self.prepare_write(tables, id, register)?,
@@ -200,7 +212,10 @@ impl Registers {
             self.load(tables, id)?;
         } else if let Some(value) = self.released_value(id) {
             self.released -= 1;
-            self.state.load(id.clone(), Register { written: Stamp::OLDEST, value, ..Register::default() });
+            self.state.load(
+                id.clone(),
+                Register { written: Stamp::OLDEST, value, ..Register::default() },
+            );
         }
         if write.is_tombstone() {
             // The dataset loses the expiry together with the last element.
@@ -209,7 +224,8 @@ impl Registers {
         // Most writes replace a string without an expiry. Its only register is cached by now.
         let is_plain_string = || {
             show::kind(&self.dataset, &id.key) == Some(Kind::String)
-                && show::value(&self.dataset, &RegisterId::expiry(id.key.clone(), Kind::String)).is_none()
+                && show::value(&self.dataset, &RegisterId::expiry(id.key.clone(), Kind::String))
+                    .is_none()
         };
         if write.replaces_key && !(id.is_string() && is_plain_string()) {
             self.delete_released(tables, &id.key, &[write.deletes_upto(); Kind::ALL.len()])?;
@@ -218,7 +234,12 @@ impl Registers {
     }
 
     /// Applies the tombstone of a key to its released registers, or caches them.
-    fn delete_released(&mut self, tables: &dyn Read, key: &Key, upto: &Deleted) -> Result<(), TableError> {
+    fn delete_released(
+        &mut self,
+        tables: &dyn Read,
+        key: &Key,
+        upto: &Deleted,
+    ) -> Result<(), TableError> {
         let Some(kind) = show::kind(&self.dataset, key) else { return Ok(()) };
         let stamp = upto[kind as usize];
         if stamp == Stamp::NEVER || stamp <= self.state.deleted_upto(key, kind) {
@@ -235,14 +256,20 @@ impl Registers {
     }
 
     /// Applies the tombstone of a database to its released registers, or caches them.
-    fn flush_released(&mut self, tables: &dyn Read, database: u16, upto: Stamp) -> Result<(), TableError> {
+    fn flush_released(
+        &mut self,
+        tables: &dyn Read,
+        database: u16,
+        upto: Stamp,
+    ) -> Result<(), TableError> {
         if self.released == 0 || upto <= self.state.flushed_upto(database) {
             return Ok(());
         }
         if !self.is_newest(upto) {
             return self.delete_old_rows(tables, codec::database_prefix(database), upto, |_| true);
         }
-        let keys = self.dataset.keys(database, UnixMs(i64::MIN)).map(|name| Key::new(database, name));
+        let keys =
+            self.dataset.keys(database, UnixMs(i64::MIN)).map(|name| Key::new(database, name));
         keys.collect::<Vec<_>>().into_iter().for_each(|key| self.delete_all_released(&key));
         Ok(())
     }
@@ -260,8 +287,8 @@ impl Registers {
         released.into_iter().for_each(|(id, value)| self.delete_one(id, &value));
     }
 
-    /// Reads the released registers with this prefix. Deletes those that were written at `upto` or before, and caches
-    /// those that were so in part.
+    /// Reads the released registers with this prefix. Deletes those that were written at `upto` or
+    /// before, and caches those that were so in part.
     fn delete_old_rows(
         &mut self,
         tables: &dyn Read,
@@ -301,7 +328,9 @@ impl Registers {
 
     /// Caches a register, if it is released.
     fn load(&mut self, tables: &dyn Read, id: &RegisterId) -> Result<(), TableError> {
-        if self.released > 0 && self.state.register(id).is_none() && show::value(&self.dataset, id).is_some()
+        if self.released > 0
+            && self.state.register(id).is_none()
+            && show::value(&self.dataset, id).is_some()
         {
             self.cache(id.clone(), rows::read(tables, id)?);
         }
@@ -337,7 +366,8 @@ impl Registers {
         // The key may be new in the dataset, which could not show its expiry so far.
         let id = RegisterId::expiry(id.key.clone(), id.kind);
         let expiry = self.state.register(&id).filter(|expiry| expiry.value != Value::Absent);
-        if let Some(expiry) = expiry.filter(|_| show::value(&self.dataset, &id).is_none()).cloned() {
+        if let Some(expiry) = expiry.filter(|_| show::value(&self.dataset, &id).is_none()).cloned()
+        {
             show::apply(&mut self.dataset, &id, &expiry.value);
             self.note_saved(id, &expiry);
         }
@@ -360,14 +390,17 @@ impl Registers {
             tombstone => {
                 let mut changed = Vec::new();
                 self.state.merge(tombstone, &mut changed);
-                changed.iter().for_each(|changed| self.show(&changed.id, &changed.before, &changed.after));
+                changed
+                    .iter()
+                    .for_each(|changed| self.show(&changed.id, &changed.before, &changed.after));
                 drop(self.state.take_unsaved());
             }
         }
         self.release_above(0);
     }
 
-    /// These registers replace `before`, whose rows are in the tables. They get its writes that are not in `version`.
+    /// These registers replace `before`, whose rows are in the tables. They get its writes that are
+    /// not in `version`.
     pub fn take_place_of(
         &mut self,
         before: &Registers,
@@ -380,9 +413,10 @@ impl Registers {
         for row in tables.range(STATE, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
             let (key, row) = row?;
             self.deleted_rows.push(Bytes::copy_from_slice(&key));
-            let released = rows::register(&row)?.filter(|(id, _)| before.released_value(id).is_some());
-            if let Some(delta) =
-                released.and_then(|(id, register)| Delta::Register { id, register }.without(version))
+            let released =
+                rows::register(&row)?.filter(|(id, _)| before.released_value(id).is_some());
+            if let Some(delta) = released
+                .and_then(|(id, register)| Delta::Register { id, register }.without(version))
             {
                 self.merge(tables, delta)?;
             }
@@ -425,7 +459,8 @@ impl Registers {
         }
     }
 
-    /// Releases the oldest saved registers, as long as they are stable or all of them need more than `max_bytes`.
+    /// Releases the oldest saved registers, as long as they are stable or all of them need more
+    /// than `max_bytes`.
     fn release_above(&mut self, max_bytes: usize) {
         while self
             .saved
@@ -434,7 +469,8 @@ impl Registers {
         {
             let Saved { id, newest, len_bytes } = self.saved.pop_front().expect("it was there");
             self.saved_bytes -= len_bytes;
-            let is_same = |register: &Register| register.newest() == newest && !register.is_tombstone();
+            let is_same =
+                |register: &Register| register.newest() == newest && !register.is_tombstone();
             let is_shown = || id.part != Part::Expiry || show::value(&self.dataset, &id).is_some();
             let mut is_saved = self.state.is_saved(&id);
             bug!(RELEASED_BEFORE_SAVED, is_saved = true);
@@ -465,7 +501,10 @@ impl Registers {
         assert_eq!(released.len(), self.released, "released registers are counted");
         for (id, value) in &released {
             hash.add_item(&codec::visible(id, value));
-            assert!(self.state.register(id).is_none(), "the dataset shows {id:?}, which is deleted");
+            assert!(
+                self.state.register(id).is_none(),
+                "the dataset shows {id:?}, which is deleted"
+            );
             let row = match rows::read(tables, id) {
                 Err(TableError::Io { .. }) => continue,
                 row => row.expect("a released register has a row"),

@@ -1,7 +1,8 @@
-//! The complete merge state in tables: for released registers, for restarts, and for replicas that are far behind.
+//! The complete merge state in tables: for released registers, for restarts, and for replicas that
+//! are far behind.
 //!
-//! Each delta has a row. If a replica lacks updates that nobody has in memory anymore, another replica sends the rows
-//! that are newer instead. They are merged like updates.
+//! Each delta has a row. If a replica lacks updates that nobody has in memory anymore, another
+//! replica sends the rows that are newer instead. They are merged like updates.
 //!
 //! ```text
 //! table  key                                              value
@@ -25,7 +26,8 @@ pub const TABLES: [TableId; 1] = [STATE];
 
 /// Table engines do not accept much longer keys.
 const KEY_LEN_MAX_BYTES: usize = 1024;
-/// Maximum number of rows scanned for one chunk, needed or not, because clients wait during the scan.
+/// Maximum number of rows scanned for one chunk, needed or not, because clients wait during the
+/// scan.
 const CHUNK_ROWS: usize = 10_000;
 /// A chunk that has reached this size is complete.
 const CHUNK_LEN_BYTES: usize = 1 << 20;
@@ -33,7 +35,8 @@ const CHUNK_LEN_BYTES: usize = 1 << 20;
 /// The register in the row with this name, which must exist.
 pub fn read(tables: &dyn Read, id: &RegisterId) -> Result<Register, TableError> {
     let row = tables.get(STATE, &row_key(&DeltaId::Register(id.clone()), &mut Vec::new()))?;
-    let found = row.map(|row| register(&row)).transpose()?.flatten().filter(|(found, _)| found == id);
+    let found =
+        row.map(|row| register(&row)).transpose()?.flatten().filter(|(found, _)| found == id);
     let missing = || TableError::Corrupt { detail: "a row of merged data is missing".into() };
     found.map(|(_, register)| register).ok_or_else(missing)
 }
@@ -47,7 +50,8 @@ pub fn scan(
     // Without an end, the scan would pass over all deleted rows that follow.
     let last = prefix.iter().rposition(|byte| *byte < u8::MAX).expect("a prefix starts with a tag");
     let end = [&prefix[..last], &[prefix[last] + 1]].concat();
-    let rows = tables.range(STATE, (Bound::Included(&prefix), Bound::Excluded(&end)), Direction::Forward);
+    let rows =
+        tables.range(STATE, (Bound::Included(&prefix), Bound::Excluded(&end)), Direction::Forward);
     rows.filter_map(|row| row.and_then(|(_, row)| register(&row)).transpose())
 }
 
@@ -68,17 +72,24 @@ pub struct Chunk {
     pub next: Option<Bytes>,
 }
 
-/// Rows that a replica needs if it has only the updates in `seen`, from `from` on. Start with `None`.
+/// Rows that a replica needs if it has only the updates in `seen`, from `from` on. Start with
+/// `None`.
 ///
-/// The replica must merge all chunks in this order, and must not serve clients in between. Then it has all updates that
-/// the tables contain.
+/// The replica must merge all chunks in this order, and must not serve clients in between. Then it
+/// has all updates that the tables contain.
 ///
 /// # Errors
 /// [`TableError`] if the rows cannot be read, or are damaged.
-pub fn rows_since(tables: &dyn Read, seen: &VersionVector, from: Option<&[u8]>) -> Result<Chunk, TableError> {
+pub fn rows_since(
+    tables: &dyn Read,
+    seen: &VersionVector,
+    from: Option<&[u8]>,
+) -> Result<Chunk, TableError> {
     let mut chunk = Encoder::new(Stamp::NEVER);
     let from = from.map_or(Bound::Unbounded, Bound::Included);
-    for (scanned, row) in tables.range(STATE, (from, Bound::Unbounded), Direction::Forward).enumerate() {
+    for (scanned, row) in
+        tables.range(STATE, (from, Bound::Unbounded), Direction::Forward).enumerate()
+    {
         let (key, row) = row?;
         if chunk.len_bytes() >= CHUNK_LEN_BYTES || scanned == CHUNK_ROWS {
             return Ok(Chunk { rows: chunk.finish(), next: Some(key) });
@@ -116,10 +127,21 @@ mod tests {
     use quorate_table::{Batch, MemoryTables, Tables};
     use quorate_types::{Bytes, Dot, NodeId, ReplicaId, VersionVector};
 
-    fn write(data: &mut MergedData, tables: &MemoryTables, replica: ReplicaId, sequence: u64, args: &str) {
+    fn write(
+        data: &mut MergedData,
+        tables: &MemoryTables,
+        replica: ReplicaId,
+        sequence: u64,
+        args: &str,
+    ) {
         let args = args.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
         let command = Command::parse(args, 0).unwrap();
-        assert!(data.evaluate(tables, Dot { replica, sequence }, 0, 0, &[command]).unwrap().update.is_some());
+        assert!(
+            data.evaluate(tables, Dot { replica, sequence }, 0, 0, &[command])
+                .unwrap()
+                .update
+                .is_some()
+        );
     }
 
     fn save(data: &mut MergedData, tables: &mut MemoryTables) {
@@ -158,7 +180,9 @@ mod tests {
         assert_eq!(data.state_hash(), current.state_hash());
         save(&mut data, &mut tables);
         assert_eq!(
-            MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap().state_hash(),
+            MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7))
+                .unwrap()
+                .state_hash(),
             data.state_hash()
         );
     }
@@ -172,7 +196,10 @@ mod tests {
         write(&mut data, &tables, replica, 1, "incr count");
         save(&mut data, &mut tables);
         let command = Command::parse(vec!["incr".into(), "count".into()], 0).unwrap();
-        assert!(data.evaluate(&MemoryTables::new(), Dot { replica, sequence: 2 }, 0, 0, &[command]).is_err());
+        assert!(
+            data.evaluate(&MemoryTables::new(), Dot { replica, sequence: 2 }, 0, 0, &[command])
+                .is_err()
+        );
     }
 
     #[test]
@@ -183,17 +210,23 @@ mod tests {
         for sequence in 1..=10 {
             // These names differ only in the suffix that the row key replaces with a hash.
             let name = [&[b'k'; 2 * KEY_LEN_MAX_BYTES], sequence.to_string().as_bytes()].concat();
-            let args = vec!["set".into(), name.into(), Bytes::from(vec![b'v'; CHUNK_LEN_BYTES / 4])];
+            let args =
+                vec!["set".into(), name.into(), Bytes::from(vec![b'v'; CHUNK_LEN_BYTES / 4])];
             let command = Command::parse(args, 0).unwrap();
             assert!(
-                data.evaluate(&tables, Dot { replica, sequence }, 0, 0, &[command]).unwrap().update.is_some()
+                data.evaluate(&tables, Dot { replica, sequence }, 0, 0, &[command])
+                    .unwrap()
+                    .update
+                    .is_some()
             );
         }
         let mut batch = Batch::new();
         data.stage(&mut batch);
         tables.commit(batch).unwrap();
         assert_eq!(
-            MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap().state_hash(),
+            MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7))
+                .unwrap()
+                .state_hash(),
             data.state_hash()
         );
 

@@ -32,12 +32,16 @@ impl Scripts {
         command: &Command,
     ) -> Reply {
         let arguments = command.arguments();
-        let is = |name: &str| !command.runs_script() && arguments[1].eq_ignore_ascii_case(name.as_bytes());
+        let is = |name: &str| {
+            !command.runs_script() && arguments[1].eq_ignore_ascii_case(name.as_bytes())
+        };
         if is("exists") && arguments.len() > 2 {
             return Reply::Array(
                 arguments[2..].iter().map(|name| Reply::flag(self.text(name).is_some())).collect(),
             );
-        } else if let Some(text) = arguments.get(2).filter(|_| is("show")).and_then(|name| self.text(name)) {
+        } else if let Some(text) =
+            arguments.get(2).filter(|_| is("show")).and_then(|name| self.text(name))
+        {
             return Reply::Bulk(text.clone());
         }
         let mut resolved = command.clone();
@@ -61,7 +65,9 @@ impl Scripts {
         if self.0.contains_key(&name) {
             return;
         }
-        if self.0.len() >= TEXTS_MAX || self.0.values().map(Bytes::len).sum::<usize>() > TEXTS_MAX_BYTES {
+        if self.0.len() >= TEXTS_MAX
+            || self.0.values().map(Bytes::len).sum::<usize>() > TEXTS_MAX_BYTES
+        {
             self.0.clear();
         }
         self.0.insert(name, Bytes::copy_from_slice(text));
@@ -76,7 +82,8 @@ fn run(dataset: &mut Dataset, terms: Terms, now: UnixMs, seed: u64, command: &Co
     let evaluated = dataset.tentatively(|dataset| {
         let before = dataset.published_count();
         let evaluated = dataset.evaluate(now, seed, command);
-        let has_written = evaluated.effects.iter().any(|effect| effect.database < dataset.databases());
+        let has_written =
+            evaluated.effects.iter().any(|effect| effect.database < dataset.databases());
         (!has_written && dataset.published_count() == before).then_some(evaluated.outcome)
     });
     dataset.stop_recording();

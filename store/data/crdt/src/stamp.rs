@@ -2,12 +2,12 @@
 
 use quorate_types::{Dot, NodeId, ReplicaId, Timestamp};
 
-/// Puts all writes into one order, the same on every replica. Each write has its own stamp, which is later than all
-/// stamps that its replica had seen.
+/// Puts all writes into one order, the same on every replica. Each write has its own stamp, which
+/// is later than all stamps that its replica had seen.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Stamp {
-    /// All writes of an update share it. So concurrent transactions do not mix: one of them is last for all of its
-    /// keys.
+    /// All writes of an update share it. So concurrent transactions do not mix: one of them is last
+    /// for all of its keys.
     pub timestamp: Timestamp,
     /// The position of the update among those of its replica.
     pub sequence: u64,

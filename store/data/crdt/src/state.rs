@@ -1,14 +1,15 @@
 //! The merge state in memory: tombstones, and the registers that are cached.
 //!
-//! The state has the newest [`Delta`] of each name. It does not keep registers that a tombstone has deleted. So deltas
-//! do not depend on one another, and each can be sent by itself.
+//! The state has the newest [`Delta`] of each name. It does not keep registers that a tombstone has
+//! deleted. So deltas do not depend on one another, and each can be sent by itself.
 //!
-//! It knows nothing of released registers. The caller loads or deletes those that a delta concerns (`registers.rs`).
+//! It knows nothing of released registers. The caller loads or deletes those that a delta concerns
+//! (`registers.rs`).
 //!
 //! **Invariant:** merging deltas is commutative, associative and idempotent.
 //!
-//! **Invariant:** every register is newer than the tombstones of its key and database. So at most one type of value is
-//! visible under a key.
+//! **Invariant:** every register is newer than the tombstones of its key and database. So at most
+//! one type of value is visible under a key.
 
 use crate::delta::{Deleted, Delta, DeltaId, Key, Kind, RegisterId};
 use crate::register::{Register, ReplicaIncrements};
@@ -63,8 +64,8 @@ impl Tombstones {
         }
     }
 
-    /// Keeps the newest entry of each delta. While a replica is away, nothing is forgotten; then memory must follow the
-    /// data, not the number of writes.
+    /// Keeps the newest entry of each delta. While a replica is away, nothing is forgotten; then
+    /// memory must follow the data, not the number of writes.
     fn deduplicate(&mut self) {
         let mut seen = BTreeSet::new();
         let newest: VecDeque<_> =
@@ -87,7 +88,8 @@ pub struct MergedState {
     tombstones: BTreeMap<ReplicaId, Tombstones>,
     /// No tombstone of these updates is needed any more.
     stable: VersionVector,
-    /// Deltas that changed since the last [`MergedState::take_unsaved`], each with whether it may have a row already.
+    /// Deltas that changed since the last [`MergedState::take_unsaved`], each with whether it may
+    /// have a row already.
     unsaved: BTreeMap<DeltaId, bool>,
 }
 
@@ -151,7 +153,8 @@ impl MergedState {
         if raised.is_empty() {
             return;
         }
-        let newest = |kind: Kind| if is_raised(kind) { upto[kind as usize] } else { old[kind as usize] };
+        let newest =
+            |kind: Kind| if is_raised(kind) { upto[kind as usize] } else { old[kind as usize] };
         self.deleted.insert(key.clone(), Kind::ALL.map(newest));
         self.len_bytes += if known.is_none() { deleted_bytes(key) } else { 0 };
         let id = DeltaId::Deleted(key.clone());
@@ -163,9 +166,14 @@ impl MergedState {
         self.delete(old, changed);
     }
 
-    /// The registers of a key that a tombstone deletes, for these types of value. A scan that meets another type skips
-    /// it: it can be a large collection.
-    fn written_before(&self, key: &Key, upto: &Deleted, is_wanted: impl Fn(Kind) -> bool) -> Vec<RegisterId> {
+    /// The registers of a key that a tombstone deletes, for these types of value. A scan that meets
+    /// another type skips it: it can be a large collection.
+    fn written_before(
+        &self,
+        key: &Key,
+        upto: &Deleted,
+        is_wanted: impl Fn(Kind) -> bool,
+    ) -> Vec<RegisterId> {
         let mut found = Vec::new();
         let mut from = Some(Kind::String);
         while let Some(kind) = from.take() {
@@ -239,7 +247,8 @@ impl MergedState {
         self.unsaved.entry(id.clone()).or_insert(!is_new);
     }
 
-    /// The delta's row must be deleted, if it has one. Most tombstones are gone before they get a row.
+    /// The delta's row must be deleted, if it has one. Most tombstones are gone before they get a
+    /// row.
     fn note_removed(&mut self, id: DeltaId) {
         if self.unsaved.get(&id) == Some(&false) {
             self.unsaved.remove(&id);
@@ -279,15 +288,21 @@ impl MergedState {
         }
     }
 
-    /// Deletes tombstones of updates in `stable`, which every replica has. Updates that conflict with them were made
-    /// before their replica had the tombstone. All of those are merged here, so the tombstone has nothing left to do.
+    /// Deletes tombstones of updates in `stable`, which every replica has. Updates that conflict
+    /// with them were made before their replica had the tombstone. All of those are merged here, so
+    /// the tombstone has nothing left to do.
     pub fn forget(&mut self, stable: &VersionVector) {
         self.stable.clone_from(stable);
         for (replica, stable_sequence) in stable.iter() {
             let Some(mut tombstones) = self.tombstones.remove(&replica) else { continue };
             // Tombstones that came out of order are deleted a little later than possible.
-            while tombstones.queue.front().is_some_and(|(sequence, _)| *sequence <= stable_sequence) {
-                tombstones.queue.pop_front().into_iter().for_each(|(_, id)| self.forget_one(id, stable));
+            while tombstones.queue.front().is_some_and(|(sequence, _)| *sequence <= stable_sequence)
+            {
+                tombstones
+                    .queue
+                    .pop_front()
+                    .into_iter()
+                    .for_each(|(_, id)| self.forget_one(id, stable));
             }
             if !tombstones.queue.is_empty() {
                 if tombstones.queue.len() < tombstones.queue.capacity() / 4 {
@@ -352,7 +367,9 @@ impl MergedState {
         kind: Kind,
     ) -> impl Iterator<Item = (&'a RegisterId, &'a Register)> {
         let there = self.registers.range(RegisterId::first(key, kind)..);
-        there.take_while(move |(id, _)| id.may_be_of(key, kind)).filter(move |(id, _)| id.key == *key)
+        there
+            .take_while(move |(id, _)| id.may_be_of(key, kind))
+            .filter(move |(id, _)| id.key == *key)
     }
 
     /// The tombstone of a key.
@@ -365,7 +382,9 @@ impl MergedState {
             DeltaId::Flushed(database) => {
                 Delta::Flushed { database: *database, upto: *self.flushed.get(database)? }
             }
-            DeltaId::Deleted(key) => Delta::Deleted { key: key.clone(), upto: *self.deleted.get(key)? },
+            DeltaId::Deleted(key) => {
+                Delta::Deleted { key: key.clone(), upto: *self.deleted.get(key)? }
+            }
             DeltaId::Register(id) => {
                 let mut register = self.registers.get(id)?.clone();
                 register.replaces_key &= !self.stable.contains(register.written.dot());
@@ -383,7 +402,8 @@ impl MergedState {
 
     /// The registers that have a value.
     pub fn visible(&self) -> impl Iterator<Item = (RegisterId, Value)> + '_ {
-        let registers = self.registers.iter().map(|(id, register)| (id.clone(), register.visible()));
+        let registers =
+            self.registers.iter().map(|(id, register)| (id.clone(), register.visible()));
         registers.filter(|(_, value)| *value != Value::Absent)
     }
 
@@ -401,8 +421,12 @@ impl MergedState {
     pub fn check_invariants(&self) {
         for (id, register) in &self.registers {
             let deleted = self.deleted_upto(&id.key, id.kind);
-            let mut stamps = register.shares.iter().map(|share| share.since).chain([register.written]);
-            assert!(stamps.all(|stamp| stamp == Stamp::NEVER || stamp > deleted), "{id:?} is deleted");
+            let mut stamps =
+                register.shares.iter().map(|share| share.since).chain([register.written]);
+            assert!(
+                stamps.all(|stamp| stamp == Stamp::NEVER || stamp > deleted),
+                "{id:?} is deleted"
+            );
             assert!(*register != Register::default(), "{id:?} contains nothing");
             assert!(
                 register.shares.is_sorted_by_key(ReplicaIncrements::replica),
@@ -425,7 +449,8 @@ impl MergedState {
 
     /// About how much memory it needs. This is cheap.
     pub fn memory_bytes(&self) -> usize {
-        let tombstones: usize = self.tombstones.values().map(|tombstones| tombstones.queue.capacity()).sum();
+        let tombstones: usize =
+            self.tombstones.values().map(|tombstones| tombstones.queue.capacity()).sum();
         self.len_bytes
             + tombstones * size_of::<(u64, DeltaId)>()
             + self.expiring.len() * entry_bytes::<(i64, RegisterId)>()
@@ -472,11 +497,18 @@ mod tests {
             let mut last = since;
             last.timestamp.time += later;
             last.sequence += later;
-            ReplicaIncrements { removal: None, since, last, combine: Combine::Sum, amount: number(last) }
+            ReplicaIncrements {
+                removal: None,
+                since,
+                last,
+                combine: Combine::Sum,
+                amount: number(last),
+            }
         });
         let written = proptest::option::of(stamp()).prop_map(Option::unwrap_or_default);
         (written, proptest::option::of(share)).prop_map(|(written, share)| {
-            let value = if written.timestamp.time % 3 == 0 { Value::Absent } else { number(written) };
+            let value =
+                if written.timestamp.time % 3 == 0 { Value::Absent } else { number(written) };
             let mut register = Register { written, value, ..Register::default() };
             register.merge(Register { shares: share.into_iter().collect(), ..Register::default() });
             register

@@ -1,10 +1,12 @@
 //! Which commands a keyspace without a leader accepts.
 //!
-//! Commands that only read are accepted, except `XREAD` and `CACHE.BGET`. A command that can write is accepted if its
-//! result can be merged with whatever other replicas write at the same time.
+//! Commands that only read are accepted, except `XREAD` and `CACHE.BGET`. A command that can write
+//! is accepted if its result can be merged with whatever other replicas write at the same time.
 
 use crate::bitmap::BITS_MAX;
-use quorate_redis_data::{Command, Group, RULES_FIELD, declares_leaderboard, parse_score, rules_merge};
+use quorate_redis_data::{
+    Command, Group, RULES_FIELD, declares_leaderboard, parse_score, rules_merge,
+};
 use quorate_resp::{Reply, parse_integer};
 use quorate_types::Bytes;
 use std::ops::Range;
@@ -19,15 +21,15 @@ const CONDITIONS: [&str; 5] = [FIRST, CHANGING, EDIT, TAKE, ADMIT];
 const WAIT: &str = "only a leader can serve waiting clients in turn: use a linearizable keyspace";
 const RESTORE: &str = "the value may have a type that cannot be merged: use `quorate import`";
 const LONG_BITMAP: &str = "only the first 8388608 bits can be merged: use several keys";
-const FUNCTION: &str = "libraries of functions cannot be merged: use EVAL_RO, or a linearizable keyspace";
-const LIST: &str = "concurrent changes to a list cannot be merged: use a sorted set with times as scores";
+const FUNCTION: &str =
+    "libraries of functions cannot be merged: use EVAL_RO, or a linearizable keyspace";
+const LIST: &str =
+    "concurrent changes to a list cannot be merged: use a sorted set with times as scores";
 const STREAM: &str = "two nodes could add entries with the same id: use a linearizable keyspace";
 pub(crate) const SCRIPT: &str =
     "another node may be changing what the script reads: use a linearizable keyspace";
-const FIELD_EXPIRY: &str =
-    "times to live of fields cannot be merged: use a key for each field, or a linearizable keyspace";
-const LEADERBOARD: &str =
-    "leaderboards with TIES time or SHARDS cannot be merged: leave that out, or use a linearizable keyspace";
+const FIELD_EXPIRY: &str = "times to live of fields cannot be merged: use a key for each field, or a linearizable keyspace";
+const LEADERBOARD: &str = "leaderboards with TIES time or SHARDS cannot be merged: leave that out, or use a linearizable keyspace";
 
 #[derive(Clone, Copy, Debug)]
 enum Support {
@@ -189,7 +191,8 @@ impl Terms {
         Terms { level, has_local_conditions: false, is_sharded: false }
     }
 
-    /// The error for a command that a replica would decide with its own data, unless the keyspace allows that.
+    /// The error for a command that a replica would decide with its own data, unless the keyspace
+    /// allows that.
     fn condition_refusal(self, name: &str, why: &str) -> Option<Reply> {
         let advice = "use a linearizable keyspace, or accept that risk with local_conditions = true, which makes locks unsafe";
         (!self.has_local_conditions).then(|| self.error(name, &format!("{why}: {advice}")))
@@ -212,8 +215,8 @@ impl Terms {
     }
 }
 
-/// The error for a command that a keyspace without a leader does not accept. It names the keyspace's consistency level
-/// and the reason. `None` if the command is accepted.
+/// The error for a command that a keyspace without a leader does not accept. It names the
+/// keyspace's consistency level and the reason. `None` if the command is accepted.
 #[must_use]
 pub fn refusal(command: &Command, terms: Terms) -> Option<Reply> {
     let why = conflict(command)?;
@@ -226,12 +229,14 @@ pub fn refusal(command: &Command, terms: Terms) -> Option<Reply> {
 /// Why a command does not merge with those of other replicas.
 pub(crate) fn conflict(command: &Command) -> Option<&'static str> {
     let spec = command.spec();
-    let has = |name: &&str| options_of(command).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
+    let has =
+        |name: &&str| options_of(command).any(|arg| arg.eq_ignore_ascii_case(name.as_bytes()));
     match spec.name {
         _ if spec.is_read() => return None,
         // Restoring a backup writes the rules in this way.
         _ if spec.group == Group::Hash && declares_leaderboard(spec.name, command.arguments()) => {
-            let mut rules = command.arguments()[2..].chunks_exact(2).filter(|pair| pair[0] == RULES_FIELD);
+            let mut rules =
+                command.arguments()[2..].chunks_exact(2).filter(|pair| pair[0] == RULES_FIELD);
             let merges = spec.name == "hset" && rules.all(|pair| rules_merge(&pair[1]));
             return (!merges).then_some(LEADERBOARD);
         }
@@ -245,7 +250,9 @@ pub(crate) fn conflict(command: &Command) -> Option<&'static str> {
     match row.map_or(No("it is not known here: use a linearizable keyspace"), |at| WRITES[at].1) {
         Yes => None,
         No(why) => Some(why),
-        Without(groups) => groups.iter().find(|(options, _)| options.iter().any(has)).map(|(_, why)| *why),
+        Without(groups) => {
+            groups.iter().find(|(options, _)| options.iter().any(has)).map(|(_, why)| *why)
+        }
     }
 }
 
@@ -266,14 +273,15 @@ fn options_of(command: &Command) -> impl Iterator<Item = &Bytes> {
     arguments[2..data.start].iter().chain(&arguments[data.end..])
 }
 
-/// The positions of the arguments after `FIELDS` and their number, `width` for each field. Options can come before and
-/// after them.
+/// The positions of the arguments after `FIELDS` and their number, `width` for each field. Options
+/// can come before and after them.
 pub(crate) fn fields(arguments: &[Bytes], width: usize) -> Range<usize> {
     let keyword = arguments[2..].iter().position(|arg| arg.eq_ignore_ascii_case(b"fields"));
     keyword.map_or(2..2, |keyword| counted(arguments, 3 + keyword, width))
 }
 
-/// The positions of the arguments that the number at `at` announces, `width` for each. They end with the command.
+/// The positions of the arguments that the number at `at` announces, `width` for each. They end
+/// with the command.
 fn counted(arguments: &[Bytes], at: usize, width: usize) -> Range<usize> {
     let count = arguments.get(at).and_then(|count| usize::try_from(parse_integer(count)?).ok());
     let end = count.unwrap_or(0).saturating_mul(width).saturating_add(at + 1);
@@ -289,7 +297,8 @@ mod tests {
 
     #[test]
     fn every_command_that_writes_has_a_row() {
-        let writes: Vec<_> = commands().iter().filter(|spec| !spec.is_read()).map(|spec| spec.name).collect();
+        let writes: Vec<_> =
+            commands().iter().filter(|spec| !spec.is_read()).map(|spec| spec.name).collect();
         let rows: Vec<_> = WRITES.iter().map(|(name, _)| *name).collect();
         assert_eq!(rows, writes);
     }
@@ -303,9 +312,9 @@ mod tests {
                 Support::Yes => {}
                 Support::No(why) => add(*why, (*name).to_owned()),
                 Support::Without(groups) => {
-                    groups
-                        .iter()
-                        .for_each(|(options, why)| add(*why, format!("{name} ({})", options.join(" "))));
+                    groups.iter().for_each(|(options, why)| {
+                        add(*why, format!("{name} ({})", options.join(" ")))
+                    });
                 }
             }
         }

@@ -1,4 +1,5 @@
-//! Gives writes their stamps, merges them on this replica, and collects their deltas for the others.
+//! Gives writes their stamps, merges them on this replica, and collects their deltas for the
+//! others.
 
 use crate::codec::Encoder;
 use crate::state::register_bytes;
@@ -58,7 +59,8 @@ impl<'a> UpdateBuilder<'a> {
 
     /// `None` if nothing was written.
     pub fn finish(mut self) -> Option<Update> {
-        (!self.is_empty).then(|| Update { time: self.stamp.timestamp.time, body: self.body.finish() })
+        (!self.is_empty)
+            .then(|| Update { time: self.stamp.timestamp.time, body: self.body.finish() })
     }
 
     pub fn write(&mut self, registers: &mut Registers, write: Write) -> Result<(), TableError> {
@@ -72,15 +74,20 @@ impl<'a> UpdateBuilder<'a> {
             Write::RemoveSeen { key } => return self.remove_seen(registers, key, false),
             Write::Bit { key, offset, is_set, expiry } => {
                 let id = RegisterId::string(key);
-                let changes = registers.get(self.tables, &id)?.map(Register::bit_changes).unwrap_or_default();
+                let changes =
+                    registers.get(self.tables, &id)?.map(Register::bit_changes).unwrap_or_default();
                 let amount = Value::Bytes(changes.next(offset, is_set).encode().into());
                 return self.add(registers, id, Combine::Bits, amount, expiry);
             }
             Write::Replace { key, value } => {
                 // Skips one stamp, which belongs to the tombstone (`Register::deletes_upto`).
                 self.stamp();
-                let register =
-                    Register { written: self.stamp(), value, replaces_key: true, ..Register::default() };
+                let register = Register {
+                    written: self.stamp(),
+                    value,
+                    replaces_key: true,
+                    ..Register::default()
+                };
                 Delta::Register { id: RegisterId::string(key), register }
             }
             Write::Begin { key, kind, expiry } => return self.begin(registers, key, kind, expiry),
@@ -110,8 +117,8 @@ impl<'a> UpdateBuilder<'a> {
         Ok(())
     }
 
-    /// Removes the writes to a key that this replica has. If they are too many to name, it also removes older ones that
-    /// have not arrived.
+    /// Removes the writes to a key that this replica has. If they are too many to name, it also
+    /// removes older ones that have not arrived.
     pub fn remove_seen(
         &mut self,
         registers: &mut Registers,
@@ -125,28 +132,34 @@ impl<'a> UpdateBuilder<'a> {
         let mut newest = 0;
         registers.for_each_of(self.tables, &key, |id, register| {
             newest = newest.max(register.newest().timestamp.time);
-            let Some(register) = register.removal(at).filter(|_| !keeps_expiry || id.part != Part::Expiry)
+            let Some(register) =
+                register.removal(at).filter(|_| !keeps_expiry || id.part != Part::Expiry)
             else {
                 return;
             };
             len_bytes += register_bytes(id, &register);
             removals.extend(
-                (len_bytes <= REMOVALS_MAX_BYTES).then(|| Delta::Register { id: id.clone(), register }),
+                (len_bytes <= REMOVALS_MAX_BYTES)
+                    .then(|| Delta::Register { id: id.clone(), register }),
             );
         })?;
         if len_bytes > REMOVALS_MAX_BYTES {
-            removals = vec![Delta::Deleted { key, upto: [self.stamp_at(newest + 1); Kind::ALL.len()] }];
+            removals =
+                vec![Delta::Deleted { key, upto: [self.stamp_at(newest + 1); Kind::ALL.len()] }];
         }
         removals.into_iter().try_for_each(|delta| self.push(registers, delta))
     }
 
-    /// An expired key is deleted as of the time when it expired, not as of now. Other replicas may have written to the
-    /// key since then, for example to a counter that restarts every minute. These writes stay.
+    /// An expired key is deleted as of the time when it expired, not as of now. Other replicas may
+    /// have written to the key since then, for example to a counter that restarts every minute.
+    /// These writes stay.
     fn expired_at(&mut self, registers: &mut Registers, key: &Key) -> Result<Stamp, TableError> {
         let mut time = 0;
         registers.for_each_of(self.tables, key, |_, register| {
-            let ended = if let Value::ExpiresAt(at_ms) = register.value { last_time_of(at_ms) } else { 0 };
-            // Stamps can be ahead of the wall clock. All visible registers must be deleted in any case.
+            let ended =
+                if let Value::ExpiresAt(at_ms) = register.value { last_time_of(at_ms) } else { 0 };
+            // Stamps can be ahead of the wall clock. All visible registers must be deleted in any
+            // case.
             time = time.max(ended).max(register.newest().timestamp.time + 1);
         })?;
         Ok(self.stamp_at(time))
@@ -170,8 +183,8 @@ impl<'a> UpdateBuilder<'a> {
         let mut upto = [self.stamp(); Kind::ALL.len()];
         upto[kind as usize] = Stamp::NEVER;
         self.push(registers, Delta::Deleted { key: key.clone(), upto })?;
-        // Two cases need a new time to live: the last element of the old value was removed, or `KEEPTTL` was used on a
-        // value of another type.
+        // Two cases need a new time to live: the last element of the old value was removed, or
+        // `KEEPTTL` was used on a value of another type.
         let id = RegisterId::expiry(key, kind);
         if registers.value(&id) == expiry {
             Ok(())
@@ -180,7 +193,8 @@ impl<'a> UpdateBuilder<'a> {
         }
     }
 
-    /// Shares of different kinds have no order. So the result of adding to another kind is written as a value.
+    /// Shares of different kinds have no order. So the result of adding to another kind is written
+    /// as a value.
     fn replace_shares(
         &mut self,
         registers: &mut Registers,
@@ -190,8 +204,15 @@ impl<'a> UpdateBuilder<'a> {
         expiry: Value,
     ) -> Result<(), TableError> {
         let before = registers.value(&id);
-        let share = ReplicaIncrements { since: self.stamp, last: self.stamp, combine, amount, removal: None };
-        let value = Register { value: before.clone(), shares: vec![share], ..Register::default() }.visible();
+        let share = ReplicaIncrements {
+            since: self.stamp,
+            last: self.stamp,
+            combine,
+            amount,
+            removal: None,
+        };
+        let value = Register { value: before.clone(), shares: vec![share], ..Register::default() }
+            .visible();
         if value == before {
             return Ok(());
         }
@@ -216,13 +237,23 @@ impl<'a> UpdateBuilder<'a> {
         let own = shares().find(|share| share.replica() == replica).cloned();
         let share = match own {
             Some(share) if combine == Combine::Sum || combine.is_sent_in_parts() => {
-                // Other replicas may not have the first increment yet, which replaced values of other types.
+                // Other replicas may not have the first increment yet, which replaced values of
+                // other types.
                 if let Some(upto) = registers.state().deleted(&id.key).copied() {
                     self.push(registers, Delta::Deleted { key: id.key.clone(), upto })?;
                 }
-                let amount =
-                    if combine == Combine::Sum { share.amount.combined(combine, &amount) } else { amount };
-                ReplicaIncrements { since: share.since, last: self.stamp(), combine, amount, removal: None }
+                let amount = if combine == Combine::Sum {
+                    share.amount.combined(combine, &amount)
+                } else {
+                    amount
+                };
+                ReplicaIncrements {
+                    since: share.since,
+                    last: self.stamp(),
+                    combine,
+                    amount,
+                    removal: None,
+                }
             }
             // The replica already has a better score.
             Some(share) if share.amount.combined(combine, &amount) == share.amount => return Ok(()),
@@ -234,7 +265,10 @@ impl<'a> UpdateBuilder<'a> {
         };
         self.push(
             registers,
-            Delta::Register { id, register: Register { shares: vec![share], ..Register::default() } },
+            Delta::Register {
+                id,
+                register: Register { shares: vec![share], ..Register::default() },
+            },
         )
     }
 }

@@ -33,13 +33,15 @@ pub enum Combine {
 }
 
 impl Combine {
-    /// Whether an update has only the new part of a share, because merging a part twice does no harm.
+    /// Whether an update has only the new part of a share, because merging a part twice does no
+    /// harm.
     pub fn is_sent_in_parts(self) -> bool {
         matches!(self, Combine::Union | Combine::Bits)
     }
 }
 
-/// About how much memory a shared copy of `text` needs, with its counters and the allocator's rounding.
+/// About how much memory a shared copy of `text` needs, with its counters and the allocator's
+/// rounding.
 pub fn heap_bytes(text: &[u8]) -> usize {
     if text.is_empty() { 0 } else { (2 * size_of::<usize>() + text.len()).next_multiple_of(16) }
 }
@@ -57,7 +59,9 @@ impl Value {
     /// The number with the other sign.
     pub fn negated(&self) -> Value {
         match (self, self.text()) {
-            (Value::Score(score), _) => Value::Score(Score::new(-score.get()).expect("it is a number")),
+            (Value::Score(score), _) => {
+                Value::Score(Score::new(-score.get()).expect("it is a number"))
+            }
             (_, [b'-', digits @ ..]) => Value::Bytes(digits.into()),
             (_, [b'+', digits @ ..] | digits) => Value::Bytes([b"-", digits].concat().into()),
         }
@@ -99,7 +103,9 @@ fn integer(text: &[u8]) -> Option<i128> {
 
 /// The sum of two numbers. A string that is not a number counts as zero.
 fn sum(one: &[u8], other: &[u8]) -> Arc<[u8]> {
-    if let Some(sum) = integer(one).zip(integer(other)).and_then(|(left, right)| left.checked_add(right)) {
+    if let Some(sum) =
+        integer(one).zip(integer(other)).and_then(|(left, right)| left.checked_add(right))
+    {
         return sum.to_string().as_bytes().into();
     }
     let sum = add_decimals(one, other).or_else(|| add_decimals(b"0", other));
@@ -114,7 +120,11 @@ mod tests {
     fn numbers_add_up_and_other_strings_count_as_zero() {
         let check = |left: &str, right: &str, expect: &str| {
             let value = |text: &str| Value::Bytes(text.as_bytes().into());
-            assert_eq!(value(left).combined(Combine::Sum, &value(right)), value(expect), "{left} + {right}");
+            assert_eq!(
+                value(left).combined(Combine::Sum, &value(right)),
+                value(expect),
+                "{left} + {right}"
+            );
         };
         check("5", "-7", "-2");
         check("9223372036854775807", "9223372036854775807", "18446744073709551614");
@@ -122,6 +132,10 @@ mod tests {
         check("1.5", "1.5", "3");
         check("apple", "3", "3");
         check("3", "apple", "3");
-        check("170141183460469231731687303715884105727", "1", "170141183460469231731687303715884105728");
+        check(
+            "170141183460469231731687303715884105727",
+            "1",
+            "170141183460469231731687303715884105728",
+        );
     }
 }

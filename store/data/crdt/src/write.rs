@@ -1,8 +1,9 @@
 //! Translates commands into writes that can be merged.
 //!
-//! A write follows from the command's arguments, not from what changed on this replica. For example, `SADD` writes a
-//! member even if it exists: it must win over an older `SREM` that has not arrived yet. Results that Redis computes
-//! from the arguments, such as expiry times, come from the dataset and from the effects of the command.
+//! A write follows from the command's arguments, not from what changed on this replica. For
+//! example, `SADD` writes a member even if it exists: it must win over an older `SREM` that has not
+//! arrived yet. Results that Redis computes from the arguments, such as expiry times, come from the
+//! dataset and from the effects of the command.
 
 use crate::delta::{Key, Kind, RegisterId};
 use crate::show;
@@ -44,7 +45,8 @@ pub enum Write {
         key: Key,
         value: Value,
     },
-    /// Comes before the elements of a key are set. It deletes values of other types, and leaves the key this expiry.
+    /// Comes before the elements of a key are set. It deletes values of other types, and leaves the
+    /// key this expiry.
     Begin {
         key: Key,
         kind: Kind,
@@ -122,7 +124,8 @@ impl Writer<'_> {
             "hdel" => self.remove(&key(1), Kind::Hash, names()),
             "lb.add" if arguments[2].eq_ignore_ascii_case(b"once") => {
                 // A repetition has no effects.
-                let record = effects.iter().find(|effect| matches!(effect.change, Change::PutString { .. }));
+                let record =
+                    effects.iter().find(|effect| matches!(effect.change, Change::PutString { .. }));
                 if let Some(record) = record {
                     self.add_scores(key(1), &arguments[4..]);
                     self.effect(record);
@@ -173,7 +176,11 @@ impl Writer<'_> {
             match &effect.change {
                 // Only the reply of a pop names all its members.
                 Change::RemoveBetween { key, .. } => {
-                    self.remove(&Key::new(effect.database, key), Kind::SortedSet, popped(reply).into_iter());
+                    self.remove(
+                        &Key::new(effect.database, key),
+                        Kind::SortedSet,
+                        popped(reply).into_iter(),
+                    );
                 }
                 // The last one writes the whole string.
                 Change::Overwrite { .. } if position + 1 < effects.len() => {}
@@ -190,7 +197,8 @@ impl Writer<'_> {
     fn put_whole(&mut self, key: &Key) {
         self.delete(key.clone());
         let held = self.dataset.get(key.database, &key.name);
-        for (id, value) in held.map(|held| show::registers(key.database, held)).unwrap_or_default() {
+        for (id, value) in held.map(|held| show::registers(key.database, held)).unwrap_or_default()
+        {
             self.write(id, value);
         }
     }
@@ -198,9 +206,13 @@ impl Writer<'_> {
     /// `GEOADD`: options, then a longitude, a latitude and a name for each member.
     fn put_positions(&mut self, key: &Key, arguments: &[Bytes]) {
         let dataset = self.dataset;
-        let names =
-            arguments.iter().skip_while(|argument| parse_score(argument).is_none()).skip(2).step_by(3);
-        let score = |name| show::value(dataset, &RegisterId::element(key.clone(), Kind::SortedSet, name));
+        let names = arguments
+            .iter()
+            .skip_while(|argument| parse_score(argument).is_none())
+            .skip(2)
+            .step_by(3);
+        let score =
+            |name| show::value(dataset, &RegisterId::element(key.clone(), Kind::SortedSet, name));
         self.put(key, Kind::SortedSet, names.filter_map(|name| Some((&name[..], score(name)?))));
     }
 
@@ -219,13 +231,20 @@ impl Writer<'_> {
                     self.write(RegisterId::expiry(key, Kind::String), Value::ExpiresAt(*at_ms));
                 }
             }
-            Change::ExpireAt { key: name, at_ms } => self.set_expiry(key(name), Value::ExpiresAt(*at_ms)),
+            Change::ExpireAt { key: name, at_ms } => {
+                self.set_expiry(key(name), Value::ExpiresAt(*at_ms))
+            }
             Change::Persist { key: name } => self.set_expiry(key(name), Value::Absent),
             Change::Delete { key: name } => self.delete(key(name)),
             Change::Overwrite { key: name, .. } => {
-                self.put(&key(name), Kind::String, std::iter::once((&b""[..], self.string(&key(name)))));
+                self.put(
+                    &key(name),
+                    Kind::String,
+                    std::iter::once((&b""[..], self.string(&key(name)))),
+                );
             }
-            Change::PutFields { key: name, pairs } | Change::WriteFields { key: name, pairs, .. } => {
+            Change::PutFields { key: name, pairs }
+            | Change::WriteFields { key: name, pairs, .. } => {
                 self.put(
                     &key(name),
                     Kind::Hash,
@@ -233,10 +252,18 @@ impl Writer<'_> {
                 );
             }
             Change::AddMembers { key: name, members } => {
-                self.put(&key(name), Kind::Set, slices(members).map(|member| (member, Value::Member)));
+                self.put(
+                    &key(name),
+                    Kind::Set,
+                    slices(members).map(|member| (member, Value::Member)),
+                );
             }
             Change::PutScore { key: name, member, score } => {
-                self.put(&key(name), Kind::SortedSet, std::iter::once((&member[..], Value::Score(*score))));
+                self.put(
+                    &key(name),
+                    Kind::SortedSet,
+                    std::iter::once((&member[..], Value::Score(*score))),
+                );
             }
             Change::PutScores { key: name, scores } => {
                 self.put(
@@ -245,7 +272,9 @@ impl Writer<'_> {
                     scores.iter().map(|(member, score)| (&member[..], Value::Score(*score))),
                 );
             }
-            Change::RemoveFields { key: name, fields } => self.remove(&key(name), Kind::Hash, slices(fields)),
+            Change::RemoveFields { key: name, fields } => {
+                self.remove(&key(name), Kind::Hash, slices(fields))
+            }
             Change::RemoveMembers { key: name, members } => {
                 self.remove(&key(name), Kind::Set, slices(members));
             }
@@ -282,7 +311,12 @@ impl Writer<'_> {
         self.write(RegisterId::expiry(key, kind), value);
     }
 
-    fn put<'a>(&mut self, key: &Key, kind: Kind, elements: impl Iterator<Item = (&'a [u8], Value)>) {
+    fn put<'a>(
+        &mut self,
+        key: &Key,
+        kind: Kind,
+        elements: impl Iterator<Item = (&'a [u8], Value)>,
+    ) {
         self.writes.push(Write::Begin { key: key.clone(), kind, expiry: self.expiry(key) });
         for (name, value) in elements {
             self.write(RegisterId::element(key.clone(), kind, name), value);
@@ -290,30 +324,39 @@ impl Writer<'_> {
     }
 
     fn put_fields(&mut self, key: &Key, pairs: &[Bytes]) {
-        self.put(key, Kind::Hash, pairs.chunks_exact(2).map(|pair| (&pair[0][..], bytes(&pair[1]))));
+        self.put(
+            key,
+            Kind::Hash,
+            pairs.chunks_exact(2).map(|pair| (&pair[0][..], bytes(&pair[1]))),
+        );
     }
 
     fn remove<'a>(&mut self, key: &Key, kind: Kind, names: impl Iterator<Item = &'a [u8]>) {
-        names.for_each(|name| self.write(RegisterId::element(key.clone(), kind, name), Value::Absent));
+        names.for_each(|name| {
+            self.write(RegisterId::element(key.clone(), kind, name), Value::Absent)
+        });
     }
 
     fn expiry(&self, key: &Key) -> Value {
-        let expires_at_ms = self.dataset.get(key.database, &key.name).and_then(|held| held.expires_at_ms);
+        let expires_at_ms =
+            self.dataset.get(key.database, &key.name).and_then(|held| held.expires_at_ms);
         expires_at_ms.map_or(Value::Absent, Value::ExpiresAt)
     }
 
     /// The rules of a leaderboard are stored as a hash.
     fn declare(&mut self, name: &Key) {
         let dataset = self.dataset;
-        if let Some(value::Value::Hash(hash)) = dataset.get(name.database, &name.name).map(|held| held.value)
+        if let Some(value::Value::Hash(hash)) =
+            dataset.get(name.database, &name.name).map(|held| held.value)
         {
             let fields = hash.iter().map(|(field, value)| (field.as_slice(), bytes(&value)));
             self.put(name, Kind::Hash, fields);
         }
     }
 
-    /// The sorted set that a command refers to. For a leaderboard, this is the set of the current season; its `MERGE`
-    /// rule says how scores are combined. `None` means that a new score replaces the old one.
+    /// The sorted set that a command refers to. For a leaderboard, this is the set of the current
+    /// season; its `MERGE` rule says how scores are combined. `None` means that a new score
+    /// replaces the old one.
     fn sorted_set(&self, key: Key) -> (Key, Option<Combine>) {
         let held = self.dataset.get(key.database, &key.name);
         if held.is_none_or(|held| Kind::of(held.value) != Some(Kind::Hash)) {
@@ -393,11 +436,15 @@ pub fn rewritten(effect: &Effect) -> Option<Key> {
 /// The members in the reply of `ZPOPMIN`, `ZPOPMAX` or `ZMPOP`. Each one is followed by its score.
 fn popped(reply: &Reply) -> Vec<&[u8]> {
     match reply {
-        Reply::Array(pair) if let [Reply::Bulk(member), Reply::Double(_)] = &pair[..] => vec![member],
+        Reply::Array(pair) if let [Reply::Bulk(member), Reply::Double(_)] = &pair[..] => {
+            vec![member]
+        }
         Reply::Array(items) => items.iter().flat_map(popped).collect(),
         Reply::Pairs(pairs) => pairs
             .iter()
-            .filter_map(|pair| if let (Reply::Bulk(member), _) = pair { Some(&member[..]) } else { None })
+            .filter_map(
+                |pair| if let (Reply::Bulk(member), _) = pair { Some(&member[..]) } else { None },
+            )
             .collect(),
         _ => Vec::new(),
     }
@@ -426,7 +473,8 @@ fn bytes(text: &[u8]) -> Value {
 }
 
 fn negated(text: &[u8]) -> Value {
-    let number = parse_integer(text).and_then(i64::checked_neg).expect("the dataset has subtracted it");
+    let number =
+        parse_integer(text).and_then(i64::checked_neg).expect("the dataset has subtracted it");
     bytes(number.to_string().as_bytes())
 }
 

@@ -1,5 +1,5 @@
-//! Random runs: replicas with the same updates show the same data. It is also what a single store has after the same
-//! commands in the order of their timestamps.
+//! Random runs: replicas with the same updates show the same data. It is also what a single store
+//! has after the same commands in the order of their timestamps.
 
 use crate::world::World;
 use quorate_testkit::seeds;

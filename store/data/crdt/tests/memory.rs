@@ -25,7 +25,8 @@ const SHAPES: [&str; 7] = [
 
 fn command(shape: &str, number: u64) -> Command {
     let text = shape.replace('#', &number.to_string());
-    Command::parse(text.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0).unwrap()
+    Command::parse(text.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0)
+        .unwrap()
 }
 
 /// The memory that dropping it frees.
@@ -82,8 +83,9 @@ fn stable_data_needs_only_its_dataset() {
         let Replica { data, tables, .. } = Replica::new().write(shape).stabilize();
         assert!(freed_bytes(data) <= max_bytes, "{shape}");
         assert!(
-            freed_bytes(MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap())
-                <= max_bytes,
+            freed_bytes(
+                MergedData::open(&tables, 1, "causal", quorate_redis_data::HashSeed(7)).unwrap()
+            ) <= max_bytes,
             "{shape}, restarted"
         );
     }
@@ -97,7 +99,8 @@ fn deleted_data_leaves_nothing() {
     {
         let mut dataset = Dataset::new(1);
         for shape in [shape, removal] {
-            (1..=KEYS).for_each(|number| drop(dataset.evaluate(UnixMs(0), 0, &command(shape, number))));
+            (1..=KEYS)
+                .for_each(|number| drop(dataset.evaluate(UnixMs(0), 0, &command(shape, number))));
         }
         let replica = Replica::new().write(shape).stabilize().write(removal).stabilize();
         let rows = rows_since(&replica.tables, &VersionVector::new(), None).unwrap().rows;
@@ -138,7 +141,8 @@ fn only_tombstones_can_take_a_receiver_beyond_its_quota() {
         while writer.data.dataset().memory_bytes() < QUOTA_BYTES / 2 {
             writer.sequence += 1;
             let dot = Dot { replica: REPLICA, sequence: writer.sequence };
-            let evaluated = writer.data.evaluate(&writer.tables, dot, 0, 0, &[command(shape, dot.sequence)]);
+            let evaluated =
+                writer.data.evaluate(&writer.tables, dot, 0, 0, &[command(shape, dot.sequence)]);
             let update = evaluated.unwrap().update.unwrap();
             receiver.data.merge(&receiver.tables, dot, update.time, &update.body).unwrap();
         }
@@ -157,7 +161,10 @@ fn only_tombstones_can_take_a_receiver_beyond_its_quota() {
 #[test]
 fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
     let Replica { mut data, tables, .. } = Replica::new();
-    data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 20 }));
+    data.set_limit(Some(Eviction {
+        policy: EvictionPolicy::NoEviction,
+        max_memory_bytes: 1 << 20,
+    }));
     let delete = format!("del #{}", "x".repeat(50_000));
     let accepted = (1..2_000).take_while(|&sequence| {
         let commands = [command(&delete, sequence)];
@@ -172,12 +179,16 @@ fn deletes_of_missing_keys_cannot_exceed_a_quota_by_much() {
 #[test]
 fn only_deletes_that_free_nothing_are_refused_at_the_quota() {
     let Replica { mut data, tables, .. } = Replica::new();
-    data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 20 }));
+    data.set_limit(Some(Eviction {
+        policy: EvictionPolicy::NoEviction,
+        max_memory_bytes: 1 << 20,
+    }));
     let mut sequence = 0;
     let mut passes = |line: &str| {
         let dot = Dot { replica: REPLICA, sequence: sequence + 1 };
-        let evaluated =
-            data.evaluate_some(&tables, dot, 0, 0, &[command(line, dot.sequence)], 1 << 20).unwrap();
+        let evaluated = data
+            .evaluate_some(&tables, dot, 0, 0, &[command(line, dot.sequence)], 1 << 20)
+            .unwrap();
         sequence += u64::from(evaluated.update.is_some());
         !evaluated.replies[0].is_error()
     };
@@ -191,9 +202,14 @@ fn only_deletes_that_free_nothing_are_refused_at_the_quota() {
 #[test]
 #[ignore = "slow"]
 fn one_existing_name_does_not_admit_the_tombstones_of_many_missing_ones() {
-    for (shape, removal) in [("set # 1", "del"), ("sadd key #", "srem key"), ("hset key # 1", "hdel key")] {
+    for (shape, removal) in
+        [("set # 1", "del"), ("sadd key #", "srem key"), ("hset key # 1", "hdel key")]
+    {
         let Replica { mut data, tables, sequence } = Replica::new().write(shape).stabilize();
-        data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 10 }));
+        data.set_limit(Some(Eviction {
+            policy: EvictionPolicy::NoEviction,
+            max_memory_bytes: 1 << 10,
+        }));
         let mut remove_from = |first: u64| {
             let names: Vec<String> = (first..first + KEYS).map(|name| name.to_string()).collect();
             let commands = [command(&format!("{removal} {}", names.join(" ")), 0)];
@@ -213,11 +229,15 @@ fn one_existing_name_does_not_admit_the_tombstones_of_many_missing_ones() {
 fn a_delete_that_returns_values_can_empty_a_full_keyspace() {
     let Replica { mut data, tables, sequence } = Replica::new().write("hset key # 1").stabilize();
     data.set_terms(Terms { has_local_conditions: true, ..data.terms() });
-    data.set_limit(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 << 10 }));
+    data.set_limit(Some(Eviction {
+        policy: EvictionPolicy::NoEviction,
+        max_memory_bytes: 1 << 10,
+    }));
     let fields: Vec<String> = (1..=KEYS).map(|field| field.to_string()).collect();
     let commands = [command(&format!("hgetdel key fields {KEYS} {}", fields.join(" ")), 0)];
     let dot = Dot { replica: REPLICA, sequence: sequence + 1 };
-    let values = data.evaluate_some(&tables, dot, 0, 0, &commands, 1 << 20).unwrap().replies.remove(0);
+    let values =
+        data.evaluate_some(&tables, dot, 0, 0, &commands, 1 << 20).unwrap().replies.remove(0);
     assert!(!values.is_error(), "{values:?}");
     assert_eq!(data.state_hash(), Replica::new().data.state_hash());
 }

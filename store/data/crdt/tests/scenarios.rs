@@ -1,8 +1,9 @@
 //! Examples of concurrent commands, as text.
 //!
-//! `1>` and `2>` send a command to a replica; commands separated by `;` are a transaction. `@` sets the time in
-//! milliseconds, `sync` delivers all updates, and `#` starts a comment. Indented lines are the replies. `UPDATE=1`
-//! rewrites them. `local conditions` declares that setting, and `evict` lets replica 1 evict all keys.
+//! `1>` and `2>` send a command to a replica; commands separated by `;` are a transaction. `@` sets
+//! the time in milliseconds, `sync` delivers all updates, and `#` starts a comment. Indented lines
+//! are the replies. `UPDATE=1` rewrites them. `local conditions` declares that setting, and `evict`
+//! lets replica 1 evict all keys.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic, and read files")]
 
@@ -47,11 +48,18 @@ impl Replicas {
     }
 
     fn evaluate(&mut self, at: usize, commands: &str) -> Vec<Reply> {
-        let command = |text: &str| Command::parse(split_inline(text.trim().as_bytes()).unwrap(), 0).unwrap();
+        let command =
+            |text: &str| Command::parse(split_inline(text.trim().as_bytes()).unwrap(), 0).unwrap();
         let commands: Vec<_> = commands.split(';').map(command).collect();
         let sent = &mut self.sent[at].0;
         let evaluated = self.data[at]
-            .evaluate(&MemoryTables::new(), Replicas::dot(at, sent.len() + 1), self.now_ms, 0, &commands)
+            .evaluate(
+                &MemoryTables::new(),
+                Replicas::dot(at, sent.len() + 1),
+                self.now_ms,
+                0,
+                &commands,
+            )
             .unwrap();
         sent.extend(evaluated.update);
         evaluated.replies
@@ -61,7 +69,9 @@ impl Replicas {
         for (at, (sent, delivered)) in self.sent.iter_mut().enumerate() {
             for (before, update) in sent.iter().enumerate().skip(*delivered) {
                 let dot = Replicas::dot(at, before + 1);
-                self.data[1 - at].merge(&MemoryTables::new(), dot, update.time, &update.body).unwrap();
+                self.data[1 - at]
+                    .merge(&MemoryTables::new(), dot, update.time, &update.body)
+                    .unwrap();
             }
             *delivered = sent.len();
         }
@@ -88,8 +98,12 @@ pub fn run(input: &str) -> String {
             replicas.data.iter_mut().for_each(|data| data.set_terms(terms));
         } else if line == "evict" {
             let dot = Replicas::dot(0, replicas.sent[0].0.len() + 1);
-            let update =
-                crate::world::evict_all(&mut replicas.data[0], &MemoryTables::new(), dot, replicas.now_ms);
+            let update = crate::world::evict_all(
+                &mut replicas.data[0],
+                &MemoryTables::new(),
+                dot,
+                replicas.now_ms,
+            );
             replicas.sent[0].0.extend(update);
         }
     }

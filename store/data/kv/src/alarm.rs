@@ -1,12 +1,13 @@
-//! Alarms, and the commands that change them. `alarm_rows` stores them, and `alarm_rule` applies them.
+//! Alarms, and the commands that change them. `alarm_rows` stores them, and `alarm_rule` applies
+//! them.
 
 use quorate_types::NodeId;
 
 /// The problem that an alarm reports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum AlarmKind {
-    /// There is no space left. Requests that make the store grow are rejected; deletions, compactions and reads still
-    /// work.
+    /// There is no space left. Requests that make the store grow are rejected; deletions,
+    /// compactions and reads still work.
     NoSpace,
     /// Replicas have different data. All writes are rejected.
     Corrupt,

@@ -4,7 +4,8 @@
 //! meta row  "alarm/" | kind u8 (1 no space, 2 corrupt) | member u64 BE   →   raised by u8 (0 operator, 1 system)
 //! ```
 //!
-//! **Invariant:** [`Alarms`] contains exactly the alarms in the rows. All these rows are part of the state hash.
+//! **Invariant:** [`Alarms`] contains exactly the alarms in the rows. All these rows are part of
+//! the state hash.
 
 use crate::alarm::{Alarm, AlarmKind, RaisedBy};
 use crate::row;
@@ -32,7 +33,8 @@ impl Alarms {
         let to = Bound::Excluded(PREFIX_END);
         for item in rows.range(row::META, (from, to), Direction::Forward) {
             let (key, value) = item?;
-            let (alarm, by) = alarm_of(&key, value).ok_or_else(|| row::corrupt("alarm row", &key))?;
+            let (alarm, by) =
+                alarm_of(&key, value).ok_or_else(|| row::corrupt("alarm row", &key))?;
             raised.insert(alarm, by);
         }
         Ok(Alarms { raised })
@@ -53,7 +55,12 @@ impl Alarms {
             Some(to) => self.raised.insert(alarm, to),
             None => self.raised.remove(&alarm),
         };
-        rows.replace(row::META, alarm_key(alarm), from.map(alarm_row).as_deref(), to.map(alarm_row));
+        rows.replace(
+            row::META,
+            alarm_key(alarm),
+            from.map(alarm_row).as_deref(),
+            to.map(alarm_row),
+        );
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (Alarm, RaisedBy)> + '_ {

@@ -1,8 +1,8 @@
 //! Rejects commands because of alarms, and raises and ends alarms.
 //!
-//! Log entries create and delete the rows of alarms, so all replicas reject the same entries. The system ends only the
-//! alarms that it raised for lack of space itself. An alarm that an operator raised or took over stays until it is
-//! disarmed.
+//! Log entries create and delete the rows of alarms, so all replicas reject the same entries. The
+//! system ends only the alarms that it raised for lack of space itself. An alarm that an operator
+//! raised or took over stays until it is disarmed.
 
 use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 use crate::alarm_rows::Alarms;
@@ -26,7 +26,11 @@ impl Alarms {
         }
     }
 
-    pub(crate) fn apply(&mut self, rows: &mut StagedRows, command: AlarmCommand) -> Result<Outcome, Refusal> {
+    pub(crate) fn apply(
+        &mut self,
+        rows: &mut StagedRows,
+        command: AlarmCommand,
+    ) -> Result<Outcome, Refusal> {
         let mut alarms = Vec::new();
         match command {
             AlarmCommand::Raise { alarm, by } => {
@@ -34,7 +38,9 @@ impl Alarms {
                 if stands.is_none() && self.len() >= ALARMS_MAX {
                     return Err(Refusal::TooManyAlarms);
                 }
-                if stands.is_none_or(|stands| stands == RaisedBy::System && by == RaisedBy::Operator) {
+                if stands
+                    .is_none_or(|stands| stands == RaisedBy::System && by == RaisedBy::Operator)
+                {
                     self.set(rows, alarm, Some(by));
                 }
                 alarms.push(alarm);

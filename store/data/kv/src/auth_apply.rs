@@ -1,6 +1,7 @@
 //! Changes of the access rules, and the permission check for commands.
 //!
-//! Each change first does all checks that can reject it. The messages and the order of the checks match etcd.
+//! Each change first does all checks that can reject it. The messages and the order of the checks
+//! match etcd.
 
 use crate::auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
 use crate::auth_rows as rows;
@@ -36,8 +37,8 @@ pub struct ImportedUser {
     pub acl: String,
 }
 
-/// Checks the permissions for a command and returns the name of the user. The name is empty for a node, and for
-/// anonymous requests while access control is disabled.
+/// Checks the permissions for a command and returns the name of the user. The name is empty for a
+/// node, and for anonymous requests while access control is disabled.
 pub(crate) fn authorize<'a>(
     auth: &Auth,
     rows: &StagedRows,
@@ -71,7 +72,9 @@ impl AuthChange<'_> {
         match command {
             AuthCommand::Enable { secret } => self.auth_enable(secret)?,
             AuthCommand::Disable => self.auth_disable(),
-            AuthCommand::UserAdd { name, password_hash } => self.user_add(name, password_hash.as_ref())?,
+            AuthCommand::UserAdd { name, password_hash } => {
+                self.user_add(name, password_hash.as_ref())?
+            }
             AuthCommand::UserDelete { name } => self.user_delete(name)?,
             AuthCommand::UserChangePassword { name, password_hash } => {
                 self.user_change_password(name, password_hash)?;
@@ -162,12 +165,18 @@ impl AuthChange<'_> {
         Ok(())
     }
 
-    fn user_set_acl(&mut self, name: &str, password_hash: Option<&Bytes>, acl: &str) -> Result<(), Refusal> {
+    fn user_set_acl(
+        &mut self,
+        name: &str,
+        password_hash: Option<&Bytes>,
+        acl: &str,
+    ) -> Result<(), Refusal> {
         if self.auth.user(name).is_none() {
             self.user_add(name, password_hash)?;
         }
         let was = self.auth.users[name].clone();
-        let mut user = User { password_hash: password_hash.cloned(), acl: acl.to_owned(), ..was.clone() };
+        let mut user =
+            User { password_hash: password_hash.cloned(), acl: acl.to_owned(), ..was.clone() };
         let revision = self.move_auth_revision();
         if user.password_hash != was.password_hash || user.is_disabled() {
             user.since = revision;
@@ -235,7 +244,11 @@ impl AuthChange<'_> {
         Ok(())
     }
 
-    fn role_grant_permission(&mut self, name: &str, permission: &Permission) -> Result<(), Refusal> {
+    fn role_grant_permission(
+        &mut self,
+        name: &str,
+        permission: &Permission,
+    ) -> Result<(), Refusal> {
         let mut role = self.auth.role(name).ok_or(Refusal::RoleNotFound)?.clone();
         let can_be_owned = !["", Scope::DEFAULT.keyspace].contains(&&*permission.keyspace)
             && permission.range == KeyRange::all();
@@ -302,7 +315,10 @@ impl AuthChange<'_> {
         // The initial state has no row.
         let from = (self.auth.revision > 1 || self.auth.enabled).then(|| self.auth.state_row());
         change(self.auth);
-        assert!(self.auth.revision > 1, "access control cannot be enabled before a root user was created");
+        assert!(
+            self.auth.revision > 1,
+            "access control cannot be enabled before a root user was created"
+        );
         let to = self.auth.state_row();
         self.rows.replace(row::AUTH, rows::state_key(), from.as_deref(), Some(to));
     }
@@ -313,7 +329,12 @@ impl AuthChange<'_> {
             Some(user) => self.auth.users.insert(name.to_owned(), user),
             None => self.auth.users.remove(name),
         };
-        self.rows.replace(row::AUTH, rows::user_key(name), from.as_ref().map(rows::user_row).as_deref(), row);
+        self.rows.replace(
+            row::AUTH,
+            rows::user_key(name),
+            from.as_ref().map(rows::user_row).as_deref(),
+            row,
+        );
     }
 
     fn set_role(&mut self, name: &str, to: Option<Role>) {
@@ -322,6 +343,11 @@ impl AuthChange<'_> {
             Some(role) => self.auth.roles.insert(name.to_owned(), role),
             None => self.auth.roles.remove(name),
         };
-        self.rows.replace(row::AUTH, rows::role_key(name), from.as_ref().map(rows::role_row).as_deref(), row);
+        self.rows.replace(
+            row::AUTH,
+            rows::role_key(name),
+            from.as_ref().map(rows::role_row).as_deref(),
+            row,
+        );
     }
 }

@@ -7,8 +7,8 @@
 //! 0x02 | role       role, see `codec`
 //! ```
 //!
-//! **Invariant:** [`Auth`] contains exactly the content of the rows, and all of them are part of the state hash.
-//! Without rows, it has its initial state.
+//! **Invariant:** [`Auth`] contains exactly the content of the rows, and all of them are part of
+//! the state hash. Without rows, it has its initial state.
 
 use crate::auth::{Auth, Role, User};
 use crate::row::{self, corrupt};
@@ -24,7 +24,8 @@ const ROLE: u8 = 2;
 impl Auth {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
         let mut auth = Auth::default();
-        for item in rows.range(row::AUTH, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+        for item in rows.range(row::AUTH, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+        {
             let (key, value) = item?;
             auth.take(&key, value).map_err(|_| corrupt("auth row", &key))?;
         }
@@ -33,8 +34,11 @@ impl Auth {
 
     fn take(&mut self, key: &[u8], value: Bytes) -> Result<(), DecodeError> {
         let (kind, name) = key.split_first().ok_or(DecodeError::Truncated)?;
-        let name =
-            || str::from_utf8(name).map(str::to_owned).map_err(|_| DecodeError::Invalid { field: "name" });
+        let name = || {
+            str::from_utf8(name)
+                .map(str::to_owned)
+                .map_err(|_| DecodeError::Invalid { field: "name" })
+        };
         let mut input = Reader::new(value);
         match *kind {
             STATE => {

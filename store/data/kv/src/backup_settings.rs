@@ -1,7 +1,7 @@
 //! The settings of the continuous backup, which the default keyspace stores for all nodes.
 //!
-//! **Invariant:** they contain secrets, so they never get into a backup. They are not part of the state hash either, so
-//! a restored store has the hash of the original.
+//! **Invariant:** they contain secrets, so they never get into a backup. They are not part of the
+//! state hash either, so a restored store has the hash of the original.
 
 use crate::meta::BACKUP_KEY;
 use crate::row::META;
@@ -11,7 +11,8 @@ use quorate_types::Bytes;
 use std::sync::Arc;
 
 impl View {
-    /// The last [`crate::Command::BackupSettings`]; empty if there is none. Only nodes interpret them.
+    /// The last [`crate::Command::BackupSettings`]; empty if there is none. Only nodes interpret
+    /// them.
     ///
     /// # Errors
     /// [`TableError`] if the row cannot be read.
@@ -35,7 +36,11 @@ impl Read for WithoutSettings {
 
     fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'_> {
         let is_secret = move |(key, _): &Row| table == META && key == BACKUP_KEY;
-        Box::new(self.0.range(table, keys, direction).filter(move |row| !row.as_ref().is_ok_and(is_secret)))
+        Box::new(
+            self.0
+                .range(table, keys, direction)
+                .filter(move |row| !row.as_ref().is_ok_and(is_secret)),
+        )
     }
 }
 

@@ -1,13 +1,14 @@
-//! The encoding of a command in the log, which follows the other parts of its [`Envelope`](crate::Envelope), and of the
-//! responses that sessions keep. A released layout never changes; a new layout gets a new number.
+//! The encoding of a command in the log, which follows the other parts of its
+//! [`Envelope`](crate::Envelope), and of the responses that sessions keep. A released layout never
+//! changes; a new layout gets a new number.
 
 use crate::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 use crate::auth::{Access, AuthCommand, Permission, Role, User};
 
 use crate::request::{
-    Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue, MergeStep,
-    Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse, SortOrder, SortTarget,
-    TxnRequest, TxnResponse,
+    Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue,
+    MergeStep, Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse,
+    SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 use crate::validate::LEVELS_MAX;
 use quorate_types::codec::{Codec, DecodeError, Reader};
@@ -224,7 +225,11 @@ impl Codec for TxnRequest {
 
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         input.nested(LEVELS_MAX, |input| {
-            Ok(TxnRequest { compare: input.read()?, success: input.read()?, failure: input.read()? })
+            Ok(TxnRequest {
+                compare: input.read()?,
+                success: input.read()?,
+                failure: input.read()?,
+            })
         })
     }
 }

@@ -1,9 +1,9 @@
 //! Compaction of the history.
 //!
-//! A log entry sets the compacted revision, so all replicas stop serving older revisions at the same point. The rows
-//! that can no longer be read are always the first ones of the history. Each replica deletes them in slices when it
-//! has time. The events of the compacted revision stay, but without the pairs that they replaced. This progress is not
-//! part of the replicated state.
+//! A log entry sets the compacted revision, so all replicas stop serving older revisions at the
+//! same point. The rows that can no longer be read are always the first ones of the history. Each
+//! replica deletes them in slices when it has time. The events of the compacted revision stay, but
+//! without the pairs that they replaced. This progress is not part of the replicated state.
 
 use crate::coverage_points;
 use crate::request::{Outcome, Refusal};
@@ -46,18 +46,24 @@ impl Store {
         if !is_done {
             coverage_points::COMPACTED_IN_SLICES.reach();
         }
-        self.trimmed = slice.last().map(|last| Position { sub: last.position.sub + 1, ..last.position });
+        self.trimmed =
+            slice.last().map(|last| Position { sub: last.position.sub + 1, ..last.position });
         self.meta.purged = match slice.last() {
-            Some(last) if !is_done => last.position.revision.min(Revision(self.meta.compacted.0 - 1)),
+            Some(last) if !is_done => {
+                last.position.revision.min(Revision(self.meta.compacted.0 - 1))
+            }
             _ => self.meta.compacted,
         };
         for Obsolete { position, version_key, kept, len_bytes } in slice {
             let key = Bytes::copy_from_slice(&position.key());
             let of_row = kept.as_ref().map_or(key.len() + len_bytes, |kept| len_bytes - kept.len());
-            self.meta.purged_len_bytes += (of_row + version_key.as_ref().map_or(0, Bytes::len)) as u64;
+            self.meta.purged_len_bytes +=
+                (of_row + version_key.as_ref().map_or(0, Bytes::len)) as u64;
             match kept {
                 None => self.rows.delete_unhashed(row::HISTORY, key),
-                Some(kept) if version_key.is_some() => self.rows.put_unhashed(row::HISTORY, key, kept),
+                Some(kept) if version_key.is_some() => {
+                    self.rows.put_unhashed(row::HISTORY, key, kept)
+                }
                 Some(_) => {}
             }
             version_key.into_iter().for_each(|key| self.rows.delete_unhashed(row::VERSIONS, key));
@@ -66,12 +72,20 @@ impl Store {
     }
 
     /// The next history rows, including those of the compacted revision `upto`.
-    fn slice(&self, from: Position, upto: Revision, rows_max: usize) -> Result<Vec<Obsolete>, TableError> {
+    fn slice(
+        &self,
+        from: Position,
+        upto: Revision,
+        rows_max: usize,
+    ) -> Result<Vec<Obsolete>, TableError> {
         let from = from.key();
         let to = Position::start_of(upto.next()).key();
         let rows = self.rows.read();
-        let range =
-            rows.range(row::HISTORY, (Bound::Included(&from), Bound::Excluded(&to)), Direction::Forward);
+        let range = rows.range(
+            row::HISTORY,
+            (Bound::Included(&from), Bound::Excluded(&to)),
+            Direction::Forward,
+        );
         let obsolete = |item: Result<(Bytes, Bytes), TableError>| {
             let (key, value) = item?;
             let position = Position::of(&key)?;

@@ -19,7 +19,8 @@ pub(crate) fn all_hold(
     Ok(true)
 }
 
-/// Whether every key in the range satisfies the comparison. A range without keys counts as one missing key.
+/// Whether every key in the range satisfies the comparison. A range without keys counts as one
+/// missing key.
 fn holds(state: &StoreState<'_>, compare: &Compare) -> Result<bool, TableError> {
     let mut any = false;
     for pair in state.pairs(&compare.range, ReadRevision::Now)? {
@@ -29,8 +30,10 @@ fn holds(state: &StoreState<'_>, compare: &Compare) -> Result<bool, TableError> 
         any = true;
     }
     // A missing key has no value, and its numbers are 0.
-    let of_missing =
-        || !matches!(compare.target, CompareTarget::Value(_)) && satisfies(&KeyValue::default(), compare);
+    let of_missing = || {
+        !matches!(compare.target, CompareTarget::Value(_))
+            && satisfies(&KeyValue::default(), compare)
+    };
     Ok(any || of_missing())
 }
 

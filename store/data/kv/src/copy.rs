@@ -1,13 +1,13 @@
 //! Stores pairs of another keyspace or another cluster.
 //!
-//! **Problem:** clients compare revisions, use them as fencing tokens, and order the waiters of a lock by them. A copy
-//! with ordinary puts would change all of these.
+//! **Problem:** clients compare revisions, use them as fencing tokens, and order the waiters of a
+//! lock by them. A copy with ordinary puts would change all of these.
 //!
-//! **Idea:** the pairs keep their revisions, versions and leases, but have no history. The store moves to a revision
-//! above those of both keyspaces, and compacts everything before it.
+//! **Idea:** the pairs keep their revisions, versions and leases, but have no history. The store
+//! moves to a revision above those of both keyspaces, and compacts everything before it.
 //!
-//! **Invariant:** no revision goes back for a client that moves from the source to the copy. Its watchers learn that
-//! their revision is compacted, and read again.
+//! **Invariant:** no revision goes back for a client that moves from the source to the copy. Its
+//! watchers learn that their revision is compacted, and read again.
 
 use crate::lease::{self, LeaseIndex};
 use crate::meter::{Cost, Meter};
@@ -34,14 +34,22 @@ impl Copied {
             Err(Refusal::EmptyKey)
         } else if self.revision > REVISION_MAX || !self.pairs.iter().all(is_in_order) {
             Err(Refusal::FutureRevision)
-        } else if self.leases.iter().any(|(id, ttl_s)| id.0 == 0 || !(1..=LEASE_TTL_MAX_S).contains(ttl_s)) {
+        } else if self
+            .leases
+            .iter()
+            .any(|(id, ttl_s)| id.0 == 0 || !(1..=LEASE_TTL_MAX_S).contains(ttl_s))
+        {
             Err(Refusal::LeaseTtlTooLarge)
         } else {
             Ok(())
         }
     }
 
-    pub(crate) fn apply(&self, store: &mut Store, leases: &mut LeaseIndex) -> Result<Outcome, ReadError> {
+    pub(crate) fn apply(
+        &self,
+        store: &mut Store,
+        leases: &mut LeaseIndex,
+    ) -> Result<Outcome, ReadError> {
         for id in self.pairs.iter().filter_map(|pair| pair.lease) {
             if self.leases.iter().all(|(other, _)| *other != id)
                 && lease::find(&store.rows.read(), id)?.is_none()
@@ -52,7 +60,8 @@ impl Copied {
         for (id, ttl_s) in &self.leases {
             leases.replace(store, *id, *ttl_s, LEASE_TTL_MAX_S)?;
         }
-        // A watcher of this keyspace waits for the next revision, so that one must be compacted, too.
+        // A watcher of this keyspace waits for the next revision, so that one must be compacted,
+        // too.
         let revision = store.meta.revision.max(self.revision).next().next();
         store.meta.revision = revision;
         store.meta.compacted = revision;
@@ -63,7 +72,8 @@ impl Copied {
         }
         for id in &self.revoked {
             match leases.revoke(store, *id, &Meter::of_entry(Cost::ANY)) {
-                // A refusal must leave the store unchanged. If a lease has too many keys, the comparison finds them.
+                // A refusal must leave the store unchanged. If a lease has too many keys, the
+                // comparison finds them.
                 Ok(_) | Err(ReadError::Refused(_)) => {}
                 Err(error) => return Err(error),
             }

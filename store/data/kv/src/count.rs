@@ -1,7 +1,9 @@
-//! The pages that count keys. This limits the size of a page, and keeps the rows of the pages equal to the tree.
+//! The pages that count keys. This limits the size of a page, and keeps the rows of the pages equal
+//! to the tree.
 //!
-//! **Invariant:** a page has at most [`PAGE_KEYS_MAX`] keys. Of two neighbors with less than a quarter of that, one is
-//! removed. Splits and merges depend only on the sequence of writes, so that replicas have equal rows.
+//! **Invariant:** a page has at most [`PAGE_KEYS_MAX`] keys. Of two neighbors with less than a
+//! quarter of that, one is removed. Splits and merges depend only on the sequence of writes, so
+//! that replicas have equal rows.
 
 use crate::count_tree::{CountTree, Page};
 use crate::request::KeyRange;
@@ -14,7 +16,8 @@ use std::ops::Bound;
 
 /// A page with more keys is split in half.
 pub(crate) const PAGE_KEYS_MAX: u32 = 256;
-/// A page with fewer keys is merged with a neighbor if both together have at most [`MERGED_KEYS_MAX`].
+/// A page with fewer keys is merged with a neighbor if both together have at most
+/// [`MERGED_KEYS_MAX`].
 const PAGE_KEYS_MIN: u32 = 64;
 const MERGED_KEYS_MAX: u32 = 192;
 
@@ -28,9 +31,12 @@ pub(crate) struct Counts {
 impl Counts {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
         let mut pages = Vec::new();
-        for item in rows.range(row::COUNTS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+        for item in
+            rows.range(row::COUNTS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+        {
             let (key, value) = item?;
-            let keys = u32::try_from(row::number(&value)?).map_err(|_| row::corrupt("count row", &key))?;
+            let keys =
+                u32::try_from(row::number(&value)?).map_err(|_| row::corrupt("count row", &key))?;
             pages.push(Page { first: key.slice(1..), keys });
         }
         let tree = match pages.first() {
@@ -106,9 +112,13 @@ impl Counts {
     }
 }
 
-/// The number of keys of `rows` in `range`. The tree counts whole pages, and a scan counts at most the first and the
-/// last one.
-pub(crate) fn count(tree: &CountTree, rows: &dyn Read, range: &KeyRange) -> Result<u64, TableError> {
+/// The number of keys of `rows` in `range`. The tree counts whole pages, and a scan counts at most
+/// the first and the last one.
+pub(crate) fn count(
+    tree: &CountTree,
+    rows: &dyn Read,
+    range: &KeyRange,
+) -> Result<u64, TableError> {
     if range.is_empty() {
         return Ok(0);
     }
@@ -130,7 +140,9 @@ pub(crate) fn count(tree: &CountTree, rows: &dyn Read, range: &KeyRange) -> Resu
 /// Counts the keys in `[from, to)` one by one.
 fn scan(rows: &dyn Read, from: &[u8], to: &[u8]) -> Result<u64, TableError> {
     let mut keys = 0;
-    for item in rows.range(row::CURRENT, (Bound::Included(from), Bound::Excluded(to)), Direction::Forward) {
+    for item in
+        rows.range(row::CURRENT, (Bound::Included(from), Bound::Excluded(to)), Direction::Forward)
+    {
         item?;
         keys += 1;
     }

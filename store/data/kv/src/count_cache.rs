@@ -1,9 +1,10 @@
 //! Caches how many keys follow each page of a paginated list.
 //!
-//! **Problem.** Each page of a list reports how many keys are left, at the revision of the first page. Only the newest
-//! revision has counts. Counting an older one for each page would make the list quadratic. **Idea.** A revision never
-//! changes. So after a page, the node remembers how many keys follow, and the next page subtracts from that. This also
-//! works if other nodes have served the pages in between. **Invariant.** The cache changes only the cost of a read.
+//! **Problem.** Each page of a list reports how many keys are left, at the revision of the first
+//! page. Only the newest revision has counts. Counting an older one for each page would make the
+//! list quadratic. **Idea.** A revision never changes. So after a page, the node remembers how many
+//! keys follow, and the next page subtracts from that. This also works if other nodes have served
+//! the pages in between. **Invariant.** The cache changes only the cost of a read.
 
 use crate::request::KeyRange;
 use quorate_types::{Bytes, Lock, Revision};
@@ -30,7 +31,8 @@ impl CountCache {
     /// At the committed `revision`, `range` has this many keys after `last`.
     pub(crate) fn add(&self, revision: Revision, range: &KeyRange, last: &[u8], keys: u64) {
         // A copy, because the end may be a slice of a much larger buffer.
-        let rest = KeyRange { key: [last, &[0]].concat().into(), end: Bytes::copy_from_slice(&range.end) };
+        let rest =
+            KeyRange { key: [last, &[0]].concat().into(), end: Bytes::copy_from_slice(&range.end) };
         let mut all = self.0.hold();
         all.truncate(COUNTS_MAX - 1);
         all.push_front(CachedCount { revision, rest, keys });
@@ -39,8 +41,12 @@ impl CountCache {
     /// The nearest count at or before the start of `range`.
     pub(crate) fn before(&self, revision: Revision, range: &KeyRange) -> Option<CachedCount> {
         let all = self.0.hold();
-        let of_list = all.iter().filter(|cached| cached.revision == revision && cached.rest.end == range.end);
-        of_list.filter(|cached| cached.rest.key <= range.key).max_by_key(|cached| &cached.rest.key).cloned()
+        let of_list =
+            all.iter().filter(|cached| cached.revision == revision && cached.rest.end == range.end);
+        of_list
+            .filter(|cached| cached.rest.key <= range.key)
+            .max_by_key(|cached| &cached.rest.key)
+            .cloned()
     }
 }
 
@@ -93,14 +99,25 @@ mod tests {
         let mut request = RangeRequest { range, limit, revision, ..RangeRequest::default() };
         for (page, first) in (0..KEYS).step_by(PAGE_KEYS).enumerate() {
             let rows = Counting(&**view.rows(), Cell::new(0));
-            let state =
-                StoreState { rows: &rows, count_cache: Some(&count_cache[page % nodes]), ..view.state() };
+            let state = StoreState {
+                rows: &rows,
+                count_cache: Some(&count_cache[page % nodes]),
+                ..view.state()
+            };
             let meter = crate::meter::Meter::new(crate::Cost::ANY);
-            let found = range::range(&state, &request, state.at(revision, false).unwrap(), &meter).unwrap();
+            let found =
+                range::range(&state, &request, state.at(revision, false).unwrap(), &meter).unwrap();
             let pairs = found.kvs.iter().map(|pair| (pair.key.clone(), pair.version));
-            assert!(pairs.eq((first..first + PAGE_KEYS).map(|number| (key(number), 2))), "page {page}");
+            assert!(
+                pairs.eq((first..first + PAGE_KEYS).map(|number| (key(number), 2))),
+                "page {page}"
+            );
             assert_eq!(found.count, (KEYS - first) as i64);
-            assert!(page < nodes || rows.1.get() < KEYS / 3, "page {page} read {} rows", rows.1.get());
+            assert!(
+                page < nodes || rows.1.get() < KEYS / 3,
+                "page {page} read {} rows",
+                rows.1.get()
+            );
             request.range.key = [&key(first + PAGE_KEYS - 1)[..], &[0]].concat().into();
         }
     }
@@ -117,7 +134,9 @@ mod tests {
         let change = |number| match number % 3 {
             0 => put(key(number)),
             1 => put([&key(number)[..], b"/new"].concat().into()),
-            _ => Command::Delete(DeleteRequest { range: KeyRange::one(key(number)), prev_kv: false }),
+            _ => {
+                Command::Delete(DeleteRequest { range: KeyRange::one(key(number)), prev_kv: false })
+            }
         };
         check(3, (0..KEYS).map(change));
     }
@@ -126,8 +145,10 @@ mod tests {
     fn the_oldest_count_is_replaced() {
         let count_cache = CountCache::default();
         let range = KeyRange { key: "b".into(), end: "c".into() };
-        (0..=COUNTS_MAX as i64).for_each(|revision| count_cache.add(Revision(revision), &range, b"a", 7));
-        let keys = |revision| count_cache.before(Revision(revision), &range).map(|cached| cached.keys);
+        (0..=COUNTS_MAX as i64)
+            .for_each(|revision| count_cache.add(Revision(revision), &range, b"a", 7));
+        let keys =
+            |revision| count_cache.before(Revision(revision), &range).map(|cached| cached.keys);
         assert_eq!((keys(0), keys(1)), (None, Some(7)));
     }
 }

@@ -1,12 +1,12 @@
 //! Counts the keys before a page of keys in O(log n), in a tree that costs O(1) to copy.
 //!
-//! The key space is split into pages. The name of a page is a lower bound of its keys. The first name is empty, so that
-//! every key belongs to exactly one page. The leaves of the tree contain pages with their key counts, and each node has
-//! the sum of its entries. Copies share nodes. A change copies only the path to its page, and only if an older copy
-//! still uses it.
+//! The key space is split into pages. The name of a page is a lower bound of its keys. The first
+//! name is empty, so that every key belongs to exactly one page. The leaves of the tree contain
+//! pages with their key counts, and each node has the sum of its entries. Copies share nodes. A
+//! change copies only the path to its page, and only if an older copy still uses it.
 //!
-//! **Invariant:** `keys` of a node is the sum of its entries. No node is empty except a root that is a leaf. There is
-//! at least one page.
+//! **Invariant:** `keys` of a node is the sum of its entries. No node is empty except a root that
+//! is a leaf. There is at least one page.
 
 use quorate_types::Bytes;
 use std::sync::Arc;
@@ -72,8 +72,8 @@ impl Node {
             (Entries::Pages(pages), Change::Add(keys)) => {
                 let position = last_not_above(key, pages, |page| &page.first);
                 let page = &mut pages[position];
-                page.keys =
-                    u32::try_from(i64::from(page.keys) + keys).expect("a page cannot have fewer than 0 keys");
+                page.keys = u32::try_from(i64::from(page.keys) + keys)
+                    .expect("a page cannot have fewer than 0 keys");
             }
             (Entries::Pages(pages), Change::Insert(page)) => {
                 let position = pages.partition_point(|other| *other.first < *key);
@@ -111,7 +111,9 @@ impl Node {
             Entries::Pages(pages) => {
                 (pages.first().map(|p| &p.first), pages.iter().map(|p| u64::from(p.keys)).sum())
             }
-            Entries::Nodes(nodes) => (nodes.first().map(|n| &n.first), nodes.iter().map(|n| n.keys).sum()),
+            Entries::Nodes(nodes) => {
+                (nodes.first().map(|n| &n.first), nodes.iter().map(|n| n.keys).sum())
+            }
         };
         self.keys = keys;
         match first {
@@ -149,11 +151,19 @@ impl CountTree {
     /// # Panics
     /// If there is no page, or the name of the first one is not empty.
     pub(crate) fn of(pages: &[Page]) -> Self {
-        assert!(pages.first().is_some_and(|page| page.first.is_empty()), "every key belongs to a page");
-        let mut level: Vec<Arc<Node>> =
-            pages.chunks(FANOUT / 2).map(|pages| Arc::new(Node::of_pages(pages.to_vec()))).collect();
+        assert!(
+            pages.first().is_some_and(|page| page.first.is_empty()),
+            "every key belongs to a page"
+        );
+        let mut level: Vec<Arc<Node>> = pages
+            .chunks(FANOUT / 2)
+            .map(|pages| Arc::new(Node::of_pages(pages.to_vec())))
+            .collect();
         while level.len() > 1 {
-            level = level.chunks(FANOUT / 2).map(|nodes| Arc::new(Node::of_nodes(nodes.to_vec()))).collect();
+            level = level
+                .chunks(FANOUT / 2)
+                .map(|nodes| Arc::new(Node::of_nodes(nodes.to_vec())))
+                .collect();
         }
         CountTree { root: level.remove(0) }
     }
@@ -175,7 +185,8 @@ impl CountTree {
                 }
                 Entries::Pages(pages) => {
                     let position = last_not_above(key, pages, |page| &page.first);
-                    before += pages[..position].iter().map(|page| u64::from(page.keys)).sum::<u64>();
+                    before +=
+                        pages[..position].iter().map(|page| u64::from(page.keys)).sum::<u64>();
                     return (&pages[position], before);
                 }
             }
@@ -188,11 +199,13 @@ impl CountTree {
         loop {
             match &node.entries {
                 Entries::Pages(pages) => {
-                    let position = pages.partition_point(|page| *page.first < *first).checked_sub(1)?;
+                    let position =
+                        pages.partition_point(|page| *page.first < *first).checked_sub(1)?;
                     return Some(&pages[position]);
                 }
                 Entries::Nodes(nodes) => {
-                    node = &nodes[nodes.partition_point(|node| *node.first < *first).checked_sub(1)?];
+                    node = &nodes
+                        [nodes.partition_point(|node| *node.first < *first).checked_sub(1)?];
                 }
             }
         }
@@ -284,13 +297,19 @@ mod tests {
         let (page, before) = tree.page_of(&key);
         let (first, keys) = model.range(..=Bytes::copy_from_slice(&key)).next_back().unwrap();
         assert_eq!((&page.first, page.keys), (first, *keys));
-        assert_eq!(before, model.range(..first.clone()).map(|(_, keys)| u64::from(*keys)).sum::<u64>());
+        assert_eq!(
+            before,
+            model.range(..first.clone()).map(|(_, keys)| u64::from(*keys)).sum::<u64>()
+        );
         let name = page.first.clone();
         assert_eq!(
             tree.page_before(&name).map(|p| &p.first),
             model.range(..name.clone()).next_back().map(|(f, _)| f)
         );
-        assert_eq!(tree.page_after(&name).map(|p| &p.first), model.range(name..).nth(1).map(|(f, _)| f));
+        assert_eq!(
+            tree.page_after(&name).map(|p| &p.first),
+            model.range(name..).nth(1).map(|(f, _)| f)
+        );
     }
 
     proptest! {

@@ -1,5 +1,5 @@
-//! A command with everything that is known about its request. The front ends, the log and the state machine use this
-//! type.
+//! A command with everything that is known about its request. The front ends, the log and the state
+//! machine use this type.
 //!
 //! This is the payload of a log entry:
 //!
@@ -17,9 +17,9 @@
 //! ceiling  after the catalog: bytes
 //! ```
 //!
-//! The *log time* is a clock that the log carries, so that all replicas agree when a lease expires. Only the leader
-//! knows its value. So a command is proposed with the time 0, and [`stamp`] sets the time at its
-//! fixed position when the leader adds the command to its log.
+//! The *log time* is a clock that the log carries, so that all replicas agree when a lease expires.
+//! Only the leader knows its value. So a command is proposed with the time 0, and [`stamp`] sets
+//! the time at its fixed position when the leader adds the command to its log.
 
 use crate::auth::By;
 use crate::meter::Cost;
@@ -51,23 +51,27 @@ const HEAD_LEN_BYTES: usize = 64;
 /// A request to the state machine, from the front end through the log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Envelope {
-    /// The node that proposed the command, and the number of the request there that waits for the outcome.
+    /// The node that proposed the command, and the number of the request there that waits for the
+    /// outcome.
     pub id: ProposalId,
     /// The trace of the request, if it is recorded. It does not affect the command.
     pub trace: Option<TraceContext>,
-    /// The log time: how long the group has had a leader, as measured by its leaders. The state machine never moves
-    /// it backward.
+    /// The log time: how long the group has had a leader, as measured by its leaders. The state
+    /// machine never moves it backward.
     pub log_time_ns: u64,
-    /// The source of the command. While access control is enabled, a command without a source is rejected.
+    /// The source of the command. While access control is enabled, a command without a source is
+    /// rejected.
     pub by: Option<By>,
     /// Ensures that the write is executed only once, even if the client repeats it.
     pub session: Option<SessionWrite>,
-    /// The budget that the proposing node has reserved for the command. A command that needs more is rejected.
+    /// The budget that the proposing node has reserved for the command. A command that needs more
+    /// is rejected.
     pub budget: Option<Cost>,
-    /// When it was proposed, in milliseconds since 1970. Only continuous backups and restored stores need it.
+    /// When it was proposed, in milliseconds since 1970. Only continuous backups and restored
+    /// stores need it.
     pub unix_ms: Option<i64>,
-    /// The last version of the catalog that has restricted the keyspace, as the proposing node knows it. See
-    /// [`Command::Fence`].
+    /// The last version of the catalog that has restricted the keyspace, as the proposing node
+    /// knows it. See [`Command::Fence`].
     pub catalog_version: Option<u64>,
     /// The command is rejected if it makes the store exceed this [limit](crate::Quota::ceiling).
     pub ceiling: Option<u64>,
@@ -180,7 +184,8 @@ impl Envelope {
         let session = if parts & IN_SESSION != 0 { some::decode(&mut reader)? } else { None };
         let budget = if parts & HAS_BUDGET != 0 { some::decode(&mut reader)? } else { None };
         let unix_ms = if parts & HAS_WALL_CLOCK != 0 { some::decode(&mut reader)? } else { None };
-        let catalog_version = if parts & HAS_CATALOG != 0 { some::decode(&mut reader)? } else { None };
+        let catalog_version =
+            if parts & HAS_CATALOG != 0 { some::decode(&mut reader)? } else { None };
         let ceiling = if parts & HAS_CEILING != 0 { some::decode(&mut reader)? } else { None };
         let command = reader.read()?;
         reader.finish()?;
@@ -202,7 +207,8 @@ impl Envelope {
 layout! { struct SessionWrite { session, sequence, acknowledged } }
 layout! { struct Cost { response_len_bytes, written_len_bytes, steps } }
 
-/// The approximate size of the keys and values in frequent commands. A wrong value only costs an allocation.
+/// The approximate size of the keys and values in frequent commands. A wrong value only costs an
+/// allocation.
 fn payload_len_bytes(command: &Command) -> usize {
     match command {
         Command::Put(put) => put.key.len() + put.value.len(),
@@ -224,8 +230,8 @@ pub fn trace_context(envelope: &[u8]) -> Option<TraceContext> {
     if has_trace { TraceContext::from_bytes(envelope.get(TRACE)?.first_chunk()?) } else { None }
 }
 
-/// Sets the time of an encoded envelope, in place if no other code shares the bytes. Bytes that are too short for an
-/// envelope stay unchanged, and cannot be decoded later.
+/// Sets the time of an encoded envelope, in place if no other code shares the bytes. Bytes that are
+/// too short for an envelope stay unchanged, and cannot be decoded later.
 #[must_use]
 pub fn stamp(envelope: Bytes, log_time_ns: u64) -> Bytes {
     if envelope.len() < TIME.end {
@@ -270,7 +276,11 @@ mod tests {
         check(&Envelope { by: by.clone(), ..plain.clone() }, 2, &[1, b'u', 0xac, 0x02]);
         let session = Some(SessionWrite { session: SessionId(7), sequence: 5, acknowledged: 4 });
         check(&Envelope { session, ..plain.clone() }, 8, &[7, 5, 4]);
-        check(&Envelope { trace: trace(), by, session, ..plain }, 11, &[1, b'u', 0xac, 0x02, 7, 5, 4]);
+        check(
+            &Envelope { trace: trace(), by, session, ..plain },
+            11,
+            &[1, b'u', 0xac, 0x02, 7, 5, 4],
+        );
     }
 
     #[test]

@@ -41,9 +41,10 @@ pub trait History {
     /// The oldest revision whose events can still be read; 0 if there was no compaction.
     fn compacted(&self) -> Revision;
 
-    /// Appends events to `out` in order, starting with revision `from`. Stops after `max_revisions` revisions with
-    /// changes, or when the keys and values exceed `max_len_bytes`. A revision is always complete. Returns the revision
-    /// to continue from; after the last event, this is larger than [`History::revision`].
+    /// Appends events to `out` in order, starting with revision `from`. Stops after `max_revisions`
+    /// revisions with changes, or when the keys and values exceed `max_len_bytes`. A revision is
+    /// always complete. Returns the revision to continue from; after the last event, this is larger
+    /// than [`History::revision`].
     ///
     /// # Errors
     /// [`HistoryError`]; `out` may have a part of the events.

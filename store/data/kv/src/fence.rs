@@ -1,7 +1,7 @@
 //! Stops the writes of nodes that do not know yet that the keyspace is read-only.
 //!
-//! **Invariant:** after a fence, no entry changes data unless its node has checked it against the catalog that the
-//! fence names, or a later one.
+//! **Invariant:** after a fence, no entry changes data unless its node has checked it against the
+//! catalog that the fence names, or a later one.
 //!
 //! Source: ADR 50.
 

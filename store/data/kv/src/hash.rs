@@ -1,17 +1,18 @@
 //! Hashes of the replicated data, with which operators compare members.
 //!
-//! **Problem:** members with the same state can have different rows, because each deletes compacted history when it has
-//! time. So a hash of the rows would differ.
+//! **Problem:** members with the same state can have different rows, because each deletes compacted
+//! history when it has time. So a hash of the rows would differ.
 //!
-//! **Idea:** hash what can be read. First come the pairs as of the oldest readable revision, in the order of their
-//! keys. Then come all later changes up to the requested revision, in their order. Together, these describe exactly the
-//! versions that any read of these revisions can see.
+//! **Idea:** hash what can be read. First come the pairs as of the oldest readable revision, in the
+//! order of their keys. Then come all later changes up to the requested revision, in their order.
+//! Together, these describe exactly the versions that any read of these revisions can see.
 //!
-//! **Invariant:** two members with the same log, and so the same compacted revision, have equal hashes for the same
-//! revision, however many rows they have deleted. Rows are read one by one, so memory use is limited.
+//! **Invariant:** two members with the same log, and so the same compacted revision, have equal
+//! hashes for the same revision, however many rows they have deleted. Rows are read one by one, so
+//! memory use is limited.
 //!
-//! **Source:** etcd's `HashKV` has the same guarantee and the same checksum (CRC-32C). Its values differ because its
-//! rows do.
+//! **Source:** etcd's `HashKV` has the same guarantee and the same checksum (CRC-32C). Its values
+//! differ because its rows do.
 
 use crate::event::{Event, EventKind};
 use crate::request::{KeyRange, KeyValue};
@@ -38,7 +39,8 @@ pub struct HistoryHash {
     pub revision: Revision,
 }
 
-/// A checksum of fields. It includes the length of each one, so that different sequences of fields differ.
+/// A checksum of fields. It includes the length of each one, so that different sequences of fields
+/// differ.
 #[derive(Clone, Copy, Default)]
 struct Checksum(u32);
 
@@ -73,8 +75,9 @@ impl Checksum {
 }
 
 impl View {
-    /// The hash of everything that can be read at the revisions from [`View::compacted`] to `revision` (inclusive). 0
-    /// or less means the current revision. Takes time proportional to the size of the store.
+    /// The hash of everything that can be read at the revisions from [`View::compacted`] to
+    /// `revision` (inclusive). 0 or less means the current revision. Takes time proportional to the
+    /// size of the store.
     ///
     /// # Errors
     /// [`ReadError`] if the revision is in the future or compacted, or if the tables failed.
@@ -95,8 +98,9 @@ impl View {
         Ok(HistoryHash { hash: checksum.0, compacted: self.compacted(), revision: upto })
     }
 
-    /// The hash of the whole store: the history of the keys and all replicated rows. Two members have equal hashes if
-    /// they have applied the same entries. Takes time proportional to the size of the store.
+    /// The hash of the whole store: the history of the keys and all replicated rows. Two members
+    /// have equal hashes if they have applied the same entries. Takes time proportional to the size
+    /// of the store.
     ///
     /// # Errors
     /// [`ReadError`] if the tables failed.
@@ -108,11 +112,14 @@ impl View {
         }
         for table in HASHED {
             checksum.number(u64::from(table.0));
-            for item in self.rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+            for item in
+                self.rows.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+            {
                 let (key, value) = item?;
-                // The rows of the machine also describe how many compacted rows this member has deleted. The
-                // times of revisions are not data.
-                if table != row::META || !(meta::is_machine_row(&key) || key == REVISION_TIMES_KEY) {
+                // The rows of the machine also describe how many compacted rows this member has
+                // deleted. The times of revisions are not data.
+                if table != row::META || !(meta::is_machine_row(&key) || key == REVISION_TIMES_KEY)
+                {
                     checksum.bytes(&key);
                     checksum.bytes(&value);
                 }

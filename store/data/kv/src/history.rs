@@ -33,9 +33,11 @@ impl History for View {
         let mut revisions = 0;
         let mut len_bytes = 0;
         let mut last = None;
-        for item in
-            self.rows.range(row::HISTORY, (Bound::Included(&start), Bound::Unbounded), Direction::Forward)
-        {
+        for item in self.rows.range(
+            row::HISTORY,
+            (Bound::Included(&start), Bound::Unbounded),
+            Direction::Forward,
+        ) {
             let (key, value) = item?;
             let revision = Position::of(&key)?.revision;
             if last != Some(revision) {
@@ -57,7 +59,8 @@ impl History for View {
 impl View {
     /// The event that a history row describes.
     pub(crate) fn event(&self, revision: Revision, change: Change) -> Result<Event, TableError> {
-        // Pairs from before the compacted revision are gone for readers, even if the tables still contain them.
+        // Pairs from before the compacted revision are gone for readers, even if the tables still
+        // contain them.
         let keeps_previous = revision > View::compacted(self);
         let prev_kv = change.previous.filter(|_| keeps_previous).map(|stored| stored.pair);
         let Some(put) = change.put else {
@@ -76,8 +79,8 @@ impl View {
         Ok(Event { kind: EventKind::Put, kv, prev_kv })
     }
 
-    /// The value that the put of `key` at `revision` wrote. It is in the next change of the key, or else it is still
-    /// current.
+    /// The value that the put of `key` at `revision` wrote. It is in the next change of the key, or
+    /// else it is still current.
     fn value_written_at(&self, revision: Revision, key: &Bytes) -> Result<Bytes, TableError> {
         match old_revisions::pair_at(&*self.rows, key, revision)? {
             Some(pair) if pair.mod_revision == revision => Ok(pair.value),

@@ -1,11 +1,11 @@
 //! Fills an empty state machine with the records of another store, revision by revision.
 //!
-//! **Problem:** a new cluster that starts from a backup needs all revisions, not only the current pairs, because
-//! clients continue from the revisions that they know.
+//! **Problem:** a new cluster that starts from a backup needs all revisions, not only the current
+//! pairs, because clients continue from the revisions that they know.
 //!
-//! **Idea:** the records arrive in the order in which the changes were made. Records from before the compacted revision
-//! only create the pairs of that time, without history. Later records are normal changes, but each one contains the new
-//! pair.
+//! **Idea:** the records arrive in the order in which the changes were made. Records from before
+//! the compacted revision only create the pairs of that time, without history. Later records are
+//! normal changes, but each one contains the new pair.
 //!
 //! **Invariant:** the same records give the same rows and the same state hash on every replica.
 
@@ -62,8 +62,8 @@ pub struct ImportedLease {
 /// Why records cannot be imported. The caller must delete the tables.
 #[derive(Debug, thiserror::Error)]
 pub enum ImportError {
-    /// A record does not follow the previous one, changes a key twice in one revision, or is inconsistent with the pair
-    /// that it replaces.
+    /// A record does not follow the previous one, changes a key twice in one revision, or is
+    /// inconsistent with the pair that it replaces.
     #[error("revision {revision} of key `{}`: {what}", .key.escape_ascii())]
     Record { revision: Revision, key: Bytes, what: &'static str },
     /// A lease occurs twice, or its time to live is invalid.
@@ -88,7 +88,8 @@ pub struct Import {
 }
 
 impl Import {
-    /// Starts an import into empty `tables`. Revisions before `compacted` will not be readable; with 0, all will be.
+    /// Starts an import into empty `tables`. Revisions before `compacted` will not be readable;
+    /// with 0, all will be.
     ///
     /// # Errors
     /// [`ImportError::Open`].
@@ -97,7 +98,10 @@ impl Import {
     /// If the tables already have the state of a machine.
     pub fn new(tables: Box<dyn Tables>, compacted: Revision) -> Result<Self, ImportError> {
         let mut kv = Kv::open_with(tables, KvOptions::default()).map_err(ImportError::Open)?;
-        assert!(kv.applied().0 == LogIndex(0) && kv.revision() == Revision(1), "the tables are empty");
+        assert!(
+            kv.applied().0 == LogIndex(0) && kv.revision() == Revision(1),
+            "the tables are empty"
+        );
         kv.store.meta.compacted = compacted;
         kv.store.meta.purged = compacted;
         kv.store.meta.revision = compacted.max(Revision(1));
@@ -128,21 +132,28 @@ impl Import {
         self.next.sub += 1;
         let previous = self.kv.store.read(revision, |state| state.get(&key))?;
         let is_past = revision < self.kv.store.meta.compacted;
-        let changed_before = previous.as_ref().is_some_and(|stored| stored.pair.mod_revision == revision);
+        let changed_before =
+            previous.as_ref().is_some_and(|stored| stored.pair.mod_revision == revision);
         if changed_before && !is_past {
             return refuse("its key already changed at this revision");
         }
         match record {
             Record::Put(pair) => {
-                if let Some(what) = contradiction(&pair, previous.as_ref(), self.kv.store.meta.compacted) {
+                if let Some(what) =
+                    contradiction(&pair, previous.as_ref(), self.kv.store.meta.compacted)
+                {
                     return refuse(what);
                 }
                 self.kv.store.import(position, &key, Some(&pair), previous.as_ref())?;
             }
-            Record::Delete { .. } if previous.is_none() && revision > self.kv.store.meta.compacted => {
+            Record::Delete { .. }
+                if previous.is_none() && revision > self.kv.store.meta.compacted =>
+            {
                 return refuse("it deletes a key that does not exist");
             }
-            Record::Delete { .. } => self.kv.store.import(position, &key, None, previous.as_ref())?,
+            Record::Delete { .. } => {
+                self.kv.store.import(position, &key, None, previous.as_ref())?
+            }
         }
         if self.kv.pending_len_bytes() >= BATCH_LEN_BYTES {
             self.kv.commit()?;
@@ -168,32 +179,36 @@ impl Import {
         Ok(())
     }
 
-    /// Grants all leases that keys refer to but that were not imported, for `ttl_s` seconds each. Their holders can
-    /// renew them. Otherwise, the keys are deleted with the lease, as they would have been before. Returns the number
-    /// of leases. Call this after all records.
+    /// Grants all leases that keys refer to but that were not imported, for `ttl_s` seconds each.
+    /// Their holders can renew them. Otherwise, the keys are deleted with the lease, as they would
+    /// have been before. Returns the number of leases. Call this after all records.
     ///
     /// # Errors
     /// [`ImportError`].
     pub fn grant_missing_leases(&mut self, ttl_s: i64) -> Result<u64, ImportError> {
         let missing = lease::missing(&self.kv.store.rows.read())?;
         for id in &missing {
-            self.add_lease(ImportedLease { id: *id, granted_ttl_s: ttl_s, remaining_ttl_s: ttl_s })?;
+            self.add_lease(ImportedLease {
+                id: *id,
+                granted_ttl_s: ttl_s,
+                remaining_ttl_s: ttl_s,
+            })?;
         }
         Ok(missing.len() as u64)
     }
 
-    /// Adds the users and roles, whether or not access control is enabled. There is no secret for tokens until the
-    /// first login.
+    /// Adds the users and roles, whether or not access control is enabled. There is no secret for
+    /// tokens until the first login.
     ///
     /// # Errors
-    /// [`ImportError::Auth`] if a user or role occurs twice or has no name, or if access control is enabled without a
-    /// root user.
+    /// [`ImportError::Auth`] if a user or role occurs twice or has no name, or if access control is
+    /// enabled without a root user.
     pub fn add_auth(&mut self, auth: ImportedAuth) -> Result<(), ImportError> {
         self.kv.change_auth().import(auth).ok_or(ImportError::Auth)
     }
 
-    /// Commits everything and returns the machine. Its last applied entry is the one at `index` with `term`. The state
-    /// is not durable yet.
+    /// Commits everything and returns the machine. Its last applied entry is the one at `index`
+    /// with `term`. The state is not durable yet.
     ///
     /// # Errors
     /// [`ImportError`].
@@ -206,10 +221,18 @@ impl Import {
 }
 
 /// Why `pair` cannot follow `previous`.
-fn contradiction(pair: &KeyValue, previous: Option<&Stored>, compacted: Revision) -> Option<&'static str> {
+fn contradiction(
+    pair: &KeyValue,
+    previous: Option<&Stored>,
+    compacted: Revision,
+) -> Option<&'static str> {
     let created = pair.create_revision;
     let changed = pair.mod_revision;
-    if pair.version < 1 || created.0 < 1 || created > changed || changed.0 - created.0 < pair.version - 1 {
+    if pair.version < 1
+        || created.0 < 1
+        || created > changed
+        || changed.0 - created.0 < pair.version - 1
+    {
         return Some("its versions are inconsistent");
     }
     if changed <= compacted {

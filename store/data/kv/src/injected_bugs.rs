@@ -1,10 +1,10 @@
-//! Proves that two injected bugs of this crate violate a guarantee. The simulator finds the others, but its clients do
-//! not log in.
+//! Proves that two injected bugs of this crate violate a guarantee. The simulator finds the others,
+//! but its clients do not log in.
 
 use crate::bugs;
 use crate::{
-    Access, AuthCommand, By, Command, Envelope, KeyRange, Kv, Operation, Permission, PutRequest, Refusal,
-    TxnRequest,
+    Access, AuthCommand, By, Command, Envelope, KeyRange, Kv, Operation, Permission, PutRequest,
+    Refusal, TxnRequest,
 };
 use quorate_table::MemoryTables;
 use quorate_types::{Bug, Term};
@@ -23,9 +23,11 @@ fn apply(kv: &mut Kv, envelope: impl Into<Envelope>) {
 fn guarded() -> Kv {
     let mut kv = Kv::open(Box::new(MemoryTables::new())).unwrap();
     let name = |name: &str| name.to_owned();
-    let root = |role: &str, user: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
+    let root =
+        |role: &str, user: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
     let add = |user: &str| AuthCommand::UserAdd { name: name(user), password_hash: None };
-    let permission = Permission { keyspace: String::new(), access: Access::Write, range: KeyRange::one("a") };
+    let permission =
+        Permission { keyspace: String::new(), access: Access::Write, range: KeyRange::one("a") };
     for change in [
         add("root"),
         root("root", "root"),
@@ -64,7 +66,10 @@ fn a_write_with_old_permissions_is_executed_after_a_change() {
     let (right, wrong) = compare(bugs::OLD_PERMISSIONS_ACCEPTED, || {
         let mut kv = guarded();
         let old = kv.commit().unwrap().view.auth().revision();
-        apply(&mut kv, Envelope::by_node(Command::Auth(AuthCommand::RoleAdd { name: "new".into() })));
+        apply(
+            &mut kv,
+            Envelope::by_node(Command::Auth(AuthCommand::RoleAdd { name: "new".into() })),
+        );
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         as_user(&mut kv, old, Command::Put(put))
     });

@@ -121,7 +121,9 @@ mod tests {
         check(b"b", b"b", &[], &[b"b"]);
         check(b"b", b"a", &[], &[b"a", b"b"]);
         assert!(
-            range(b"b", b"b").is_empty() && !range(b"b", b"").is_empty() && !range(b"b", b"\0").is_empty()
+            range(b"b", b"b").is_empty()
+                && !range(b"b", b"").is_empty()
+                && !range(b"b", b"\0").is_empty()
         );
     }
 

@@ -1,8 +1,8 @@
 //! The state machine: how it is opened, how it applies each command, and how it is committed.
 //!
-//! Each handler first does all checks that can reject the command, and then makes its changes. A handler returns
-//! [`ReadError`] only from these checks or if the tables failed. A failure of the tables stops the machine, so no
-//! command is ever half done.
+//! Each handler first does all checks that can reject the command, and then makes its changes. A
+//! handler returns [`ReadError`] only from these checks or if the tables failed. A failure of the
+//! tables stops the machine, so no command is ever half done.
 
 use crate::alarm_rows::Alarms;
 use crate::auth::Auth;
@@ -37,7 +37,8 @@ use std::sync::Arc;
 pub struct KvOptions {
     /// Minimum time to live of a lease, in seconds. A shorter grant is raised to it.
     pub lease_ttl_min_s: i64,
-    /// Maximum number of write sessions, at least 1. A new session replaces the one that was idle for the longest time.
+    /// Maximum number of write sessions, at least 1. A new session replaces the one that was idle
+    /// for the longest time.
     pub sessions_max: usize,
 }
 
@@ -51,7 +52,9 @@ impl Default for KvOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another version wrote the tables in a format that this one cannot read.
-    #[error("the key-value tables have format {found}, but this version reads only format {FORMAT}")]
+    #[error(
+        "the key-value tables have format {found}, but this version reads only format {FORMAT}"
+    )]
     UnknownFormat { found: u8 },
     /// The tables failed or are damaged.
     #[error("{0}")]
@@ -83,8 +86,8 @@ pub struct Committed {
     pub events: Vec<Event>,
 }
 
-/// The key-value state machine. After any [`TableError`], it must be dropped. Everything that it committed before is
-/// consistent.
+/// The key-value state machine. After any [`TableError`], it must be dropped. Everything that it
+/// committed before is consistent.
 pub struct Kv {
     pub(crate) store: Store,
     options: KvOptions,
@@ -128,15 +131,17 @@ impl Kv {
         let auth = Auth::open(rows)?;
         let revision_times = RevisionTimes::open(rows)?;
         let count_cache = CountCache::default();
-        let indexes = Indexes { leases, alarms, members, auth, revision_times, count_cache, awaits_floor };
+        let indexes =
+            Indexes { leases, alarms, members, auth, revision_times, count_cache, awaits_floor };
         let configuration = meta::configuration(rows)?;
         let view = Arc::new(View::new(&store, indexes.clone(), configuration.clone()));
         Ok(Kv { store, options, indexes, sessions, fence, merge, configuration, view })
     }
 
-    /// Applies the log entry at `index`. Later entries see its changes at once, readers after [`Kv::commit`]. Without
-    /// an envelope (the first entry of a leader, or a configuration), only the applied index changes. A rejected
-    /// command changes only the applied index and the log time.
+    /// Applies the log entry at `index`. Later entries see its changes at once, readers after
+    /// [`Kv::commit`]. Without an envelope (the first entry of a leader, or a configuration), only
+    /// the applied index changes. A rejected command changes only the applied index and the log
+    /// time.
     ///
     /// # Errors
     /// [`TableError`]; the machine must be dropped.
@@ -152,8 +157,8 @@ impl Kv {
         self.apply_for(true, index, term, envelope)
     }
 
-    /// Like [`Kv::apply`]. Unless a client of this node waits for the entry, its ranges are not read, and its outcome
-    /// can be [`Outcome::Done`]. The state is the same in both cases.
+    /// Like [`Kv::apply`]. Unless a client of this node waits for the entry, its ranges are not
+    /// read, and its outcome can be [`Outcome::Done`]. The state is the same in both cases.
     ///
     /// # Errors
     /// [`TableError`]; the machine must be dropped.
@@ -182,7 +187,11 @@ impl Kv {
         if let Some(revision_times) =
             self.indexes.revision_times.advance(before_ns, revision_before, meta.log_time_ns)
         {
-            self.store.rows.put_unhashed(row::META, Bytes::from_static(REVISION_TIMES_KEY), revision_times);
+            self.store.rows.put_unhashed(
+                row::META,
+                Bytes::from_static(REVISION_TIMES_KEY),
+                revision_times,
+            );
         }
         if let Some(unix_ms) = envelope.unix_ms.filter(|_| self.indexes.awaits_floor) {
             self.indexes.awaits_floor = false;
@@ -241,7 +250,8 @@ impl Kv {
         merge.admit(store, command)?;
         alarms.admit(command)?;
         if let Some(ceiling) = envelope.ceiling
-            && growth_len_bytes(command) > ceiling.saturating_sub(gross_len_bytes(&store.meta, leases.len()))
+            && growth_len_bytes(command)
+                > ceiling.saturating_sub(gross_len_bytes(&store.meta, leases.len()))
         {
             return Err(Refusal::NoSpace.into());
         }
@@ -261,7 +271,11 @@ impl Kv {
             Command::Merge { job, step } => merge.apply(store, leases, *job, step),
             Command::Tick => Ok(Outcome::Done),
             Command::BackupSettings(settings) => {
-                store.rows.put_unhashed(row::META, Bytes::from_static(BACKUP_KEY), settings.clone());
+                store.rows.put_unhashed(
+                    row::META,
+                    Bytes::from_static(BACKUP_KEY),
+                    settings.clone(),
+                );
                 Ok(Outcome::Done)
             }
             Command::SessionOpen => sessions.begin(store, user, options.sessions_max),
@@ -281,8 +295,8 @@ impl Kv {
         members::replace(&mut self.indexes.members, &mut self.store.rows, list);
     }
 
-    /// Marks a restored store: its first write raises its revision to the wall clock. The next [`Kv::commit`] stores
-    /// that.
+    /// Marks a restored store: its first write raises its revision to the wall clock. The next
+    /// [`Kv::commit`] stores that.
     pub fn await_revision_floor(&mut self) {
         self.indexes.awaits_floor = true;
         revision_floor::mark(&mut self.store);
@@ -298,9 +312,9 @@ impl Kv {
         self.store.has_garbage()
     }
 
-    /// Stages the deletion of up to `rows_max` history rows that compaction has freed. The next commit executes it.
-    /// Returns whether there are more. Call this between entries. One slice costs about as much as `rows_max` puts.
-    /// After a restart, it continues from the last commit.
+    /// Stages the deletion of up to `rows_max` history rows that compaction has freed. The next
+    /// commit executes it. Returns whether there are more. Call this between entries. One slice
+    /// costs about as much as `rows_max` puts. After a restart, it continues from the last commit.
     ///
     /// # Errors
     /// [`TableError`]; the machine must be dropped.
@@ -328,8 +342,8 @@ impl Kv {
         self.store.meta.revision
     }
 
-    /// The hash of all replicated data, including uncommitted changes. Equal on all replicas that applied the same
-    /// entries.
+    /// The hash of all replicated data, including uncommitted changes. Equal on all replicas that
+    /// applied the same entries.
     #[must_use]
     pub fn state_hash(&self) -> StateHash {
         self.store.rows.hash()
@@ -346,8 +360,8 @@ impl Kv {
         Arc::clone(&self.view)
     }
 
-    /// Blocks the calling thread until everything that is committed now is durable. Invalid after the installation of a
-    /// snapshot: then get a new one.
+    /// Blocks the calling thread until everything that is committed now is durable. Invalid after
+    /// the installation of a snapshot: then get a new one.
     #[must_use]
     pub fn persist_handle(&self) -> Arc<dyn Persist> {
         self.store.rows.persist_handle()
@@ -371,8 +385,8 @@ impl Kv {
         &self.configuration
     }
 
-    /// Stores the configuration of the group with the state. The machine does not interpret it. Durable with the next
-    /// commit.
+    /// Stores the configuration of the group with the state. The machine does not interpret it.
+    /// Durable with the next commit.
     pub fn set_configuration(&mut self, configuration: Bytes) {
         let (key, value) = meta::configuration_row(&configuration);
         self.store.rows.put_unhashed(row::META, key, value);
@@ -393,7 +407,8 @@ impl Kv {
         let Some(events) = self.store.commit(self.view.meta())? else {
             return Ok(Committed { view: self.view(), events: Vec::new() });
         };
-        self.view = Arc::new(View::new(&self.store, self.indexes.clone(), self.configuration.clone()));
+        self.view =
+            Arc::new(View::new(&self.store, self.indexes.clone(), self.configuration.clone()));
         Ok(Committed { view: self.view(), events })
     }
 }

@@ -20,7 +20,9 @@ pub(crate) struct LeaseIndex {
 impl LeaseIndex {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
         let mut by_expiry = OrdMap::new();
-        for item in rows.range(row::LEASES, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+        for item in
+            rows.range(row::LEASES, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+        {
             let (key, value) = item?;
             let lease = row::lease(&value)?;
             by_expiry.insert((lease.expiry_ns, row::lease_id(&key)?), lease.renewal);
@@ -29,7 +31,13 @@ impl LeaseIndex {
     }
 
     /// Creates, changes or ends a lease. `from` is its current state.
-    pub(crate) fn set(&mut self, rows: &mut StagedRows, id: LeaseId, from: Option<Lease>, to: Option<Lease>) {
+    pub(crate) fn set(
+        &mut self,
+        rows: &mut StagedRows,
+        id: LeaseId,
+        from: Option<Lease>,
+        to: Option<Lease>,
+    ) {
         if let Some(from) = from {
             let known = self.by_expiry.remove(&(from.expiry_ns, id));
             assert_eq!(known, Some(from.renewal), "the index contains every lease");
@@ -57,7 +65,10 @@ pub(crate) fn find(rows: &dyn Read, id: LeaseId) -> Result<Option<Lease>, TableE
 }
 
 /// The keys of lease `id`, in order.
-pub(crate) fn keys(rows: &dyn Read, id: LeaseId) -> impl Iterator<Item = Result<Bytes, TableError>> + '_ {
+pub(crate) fn keys(
+    rows: &dyn Read,
+    id: LeaseId,
+) -> impl Iterator<Item = Result<Bytes, TableError>> + '_ {
     keys_from(rows, id, &[])
 }
 
@@ -91,7 +102,9 @@ pub(crate) fn all_keys(
 /// The leases that keys refer to but that do not exist, in order.
 pub(crate) fn missing(rows: &dyn Read) -> Result<Vec<LeaseId>, TableError> {
     let mut missing: Vec<LeaseId> = Vec::new();
-    for item in rows.range(row::LEASE_KEYS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+    for item in
+        rows.range(row::LEASE_KEYS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+    {
         let (member, _) = item?;
         let id = member.get(..8).ok_or_else(|| row::corrupt("lease key", &member))?;
         let id = row::lease_id(id)?;

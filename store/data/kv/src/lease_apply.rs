@@ -1,12 +1,14 @@
 //! Leases: keys that are deleted when their owner stops renewing the lease.
 //!
-//! A lease expires at a point of the log time. This clock runs only while the group has a leader, and the next
-//! leader continues it. So a change of the leader does not reduce the remaining time. A leader that finds an expired
-//! lease proposes to end it, with its own term and the renewal number of the lease. The entry has no effect if there is
-//! a newer term or if the lease was renewed in the meantime.
+//! A lease expires at a point of the log time. This clock runs only while the group has a leader,
+//! and the next leader continues it. So a change of the leader does not reduce the remaining time.
+//! A leader that finds an expired lease proposes to end it, with its own term and the renewal
+//! number of the lease. The entry has no effect if there is a newer term or if the lease was
+//! renewed in the meantime.
 //!
-//! A revocation can be refused for its size, but an expiry cannot. So a lease with more than [`EXPIRED_LEN_MAX_BYTES`]
-//! of keys expires in several entries. From the first one on, its time to live is 0, and it cannot be renewed.
+//! A revocation can be refused for its size, but an expiry cannot. So a lease with more than
+//! [`EXPIRED_LEN_MAX_BYTES`] of keys expires in several entries. From the first one on, its time to
+//! live is 0, and it cannot be renewed.
 
 use crate::coverage_points;
 use crate::lease::{LeaseIndex, NS_PER_S, find, keys_from};
@@ -26,7 +28,12 @@ const EXPIRED_LEN_MAX_BYTES: u64 = 256 << 20;
 const KEYS_AT_ONCE: usize = 256;
 
 impl LeaseIndex {
-    pub(crate) fn grant(&mut self, store: &mut Store, id: LeaseId, ttl_s: i64) -> Result<Outcome, ReadError> {
+    pub(crate) fn grant(
+        &mut self,
+        store: &mut Store,
+        id: LeaseId,
+        ttl_s: i64,
+    ) -> Result<Outcome, ReadError> {
         if find(&store.rows.read(), id)?.is_some() {
             return Err(Refusal::LeaseExists.into());
         }
@@ -69,7 +76,11 @@ impl LeaseIndex {
         Ok(Outcome::LeaseRevoked)
     }
 
-    pub(crate) fn renew(&mut self, store: &mut Store, ids: &[LeaseId]) -> Result<Outcome, ReadError> {
+    pub(crate) fn renew(
+        &mut self,
+        store: &mut Store,
+        ids: &[LeaseId],
+    ) -> Result<Outcome, ReadError> {
         let mut ttls_s = Vec::with_capacity(ids.len());
         for id in ids {
             let lease = find(&store.rows.read(), *id)?.filter(|lease| lease.ttl_s > 0);
@@ -111,8 +122,8 @@ impl LeaseIndex {
         Ok(Outcome::Done)
     }
 
-    /// Deletes the keys of the lease in one revision, and then the lease. Stops when that has taken more memory than
-    /// `len_max_bytes`. Returns how much it has taken.
+    /// Deletes the keys of the lease in one revision, and then the lease. Stops when that has taken
+    /// more memory than `len_max_bytes`. Returns how much it has taken.
     fn end(
         &mut self,
         store: &mut Store,
@@ -124,8 +135,9 @@ impl LeaseIndex {
         let mut len_bytes = 0;
         let mut from = Bytes::new();
         let left = 'keys: loop {
-            let keys: Vec<Bytes> =
-                keys_from(&store.rows.read(), id, &from).take(KEYS_AT_ONCE).collect::<Result<_, _>>()?;
+            let keys: Vec<Bytes> = keys_from(&store.rows.read(), id, &from)
+                .take(KEYS_AT_ONCE)
+                .collect::<Result<_, _>>()?;
             let Some(last) = keys.last() else { break None };
             from = last.clone();
             for key in keys {

@@ -1,7 +1,9 @@
-//! Charges the operations of a request before any of them is executed, without keeping what they read.
+//! Charges the operations of a request before any of them is executed, without keeping what they
+//! read.
 //!
-//! **Invariant:** the response of the execution is no larger than what was charged. A range sees the earlier writes of
-//! its transaction, so it is charged for their puts, too, and for one more pair for each deleted key.
+//! **Invariant:** the response of the execution is no larger than what was charged. A range sees
+//! the earlier writes of its transaction, so it is charged for their puts, too, and for one more
+//! pair for each deleted key.
 
 use crate::lease;
 use crate::meter::{Meter, PAIR_LEN_BYTES, change_len_bytes, pair_len_bytes};
@@ -28,7 +30,8 @@ impl<'a> Measure<'a> {
         Measure { state, meter, puts: Vec::new(), deleted: 0 }
     }
 
-    /// Returns the pair that the put replaces. No other operation of a valid transaction writes that key.
+    /// Returns the pair that the put replaces. No other operation of a valid transaction writes
+    /// that key.
     pub(crate) fn put(&mut self, request: &'a PutRequest) -> Result<Option<Stored>, TableError> {
         self.meter.begin();
         let previous = self.state.get(&request.key)?;
@@ -61,7 +64,8 @@ impl<'a> Measure<'a> {
     pub(crate) fn revoke(&self, id: LeaseId) -> Result<(), TableError> {
         for key in lease::keys(self.state.rows, id) {
             let key = key?;
-            let stored = self.state.get(&key)?.ok_or_else(|| row::corrupt("lease without its key", &key))?;
+            let stored =
+                self.state.get(&key)?.ok_or_else(|| row::corrupt("lease without its key", &key))?;
             self.meter.write(change_len_bytes(&stored.pair))?;
         }
         Ok(())
@@ -76,14 +80,16 @@ impl<'a> Measure<'a> {
             return self.state.count(&request.range, at).map(drop);
         }
         // After a write of its transaction, a revision that is the newest one now is an old one.
-        let stays_newest =
-            at == ReadRevision::Now && (request.revision <= 0 || self.puts.len() + self.deleted == 0);
+        let stays_newest = at == ReadRevision::Now
+            && (request.revision <= 0 || self.puts.len() + self.deleted == 0);
         if request.stops_at_limit(stays_newest) {
             self.page(request, at)?;
         } else {
             self.whole(request, at)?;
         }
-        for (key, value_len_bytes) in self.puts.iter().filter(|(key, _)| request.range.contains(key)) {
+        for (key, value_len_bytes) in
+            self.puts.iter().filter(|(key, _)| request.range.contains(key))
+        {
             let value_len_bytes = if request.needs_values() { *value_len_bytes } else { 0 };
             self.meter.respond(PAIR_LEN_BYTES + (key.len() + value_len_bytes) as u64)?;
         }

@@ -1,6 +1,7 @@
 //! The rows of the member list in the table `meta`. [`ClusterMetadata`] defines them.
 //!
-//! **Invariant:** the list has exactly the content of the rows, and all of them are part of the state hash.
+//! **Invariant:** the list has exactly the content of the rows, and all of them are part of the
+//! state hash.
 
 use crate::request::{Outcome, Refusal};
 use crate::row;
@@ -11,8 +12,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub(crate) fn open(rows: &dyn Read) -> Result<Arc<ClusterMetadata>, TableError> {
-    let rows = rows.range(row::META, (Bound::Included(ROW_PREFIX), Bound::Unbounded), Direction::Forward);
-    let ours = rows.take_while(|item| item.as_ref().map_or(true, |(key, _)| key.starts_with(ROW_PREFIX)));
+    let rows =
+        rows.range(row::META, (Bound::Included(ROW_PREFIX), Bound::Unbounded), Direction::Forward);
+    let ours =
+        rows.take_while(|item| item.as_ref().map_or(true, |(key, _)| key.starts_with(ROW_PREFIX)));
     let list = ClusterMetadata::from_rows(ours.collect::<Result<Vec<_>, _>>()?);
     list.map(Arc::new).map_err(|damaged| row::corrupt("member row", &damaged.key))
 }
@@ -28,7 +31,11 @@ pub(crate) fn apply(
     Ok(Outcome::Members(members.clone()))
 }
 
-pub(crate) fn replace(members: &mut Arc<ClusterMetadata>, rows: &mut StagedRows, list: ClusterMetadata) {
+pub(crate) fn replace(
+    members: &mut Arc<ClusterMetadata>,
+    rows: &mut StagedRows,
+    list: ClusterMetadata,
+) {
     let mut before = members.rows_unlike(&list);
     for (key, row) in list.rows_unlike(members) {
         let old = before.remove(&key);

@@ -1,16 +1,22 @@
-//! Lets a job write loaded keys into a keyspace that serves clients: an undo, missing keys, or an import.
+//! Lets a job write loaded keys into a keyspace that serves clients: an undo, missing keys, or an
+//! import.
 //!
-//! **Problem:** such a job takes many entries. Clients write between them, and its entries can be late or repeated.
+//! **Problem:** such a job takes many entries. Clients write between them, and its entries can be
+//! late or repeated.
 //!
-//! **Idea:** the store knows which job is merging, and how far it is. It decides about each key when it applies the
-//! entry. Until the end, it *holds* the keys of an undo: clients can read them, but not write them.
+//! **Idea:** the store knows which job is merging, and how far it is. It decides about each key
+//! when it applies the entry. Until the end, it *holds* the keys of an undo: clients can read them,
+//! but not write them.
 //!
-//! **Invariant:** an undo changes no lease, and no key that has one. After its end, a job changes nothing.
+//! **Invariant:** an undo changes no lease, and no key that has one. After its end, a job changes
+//! nothing.
 //!
 //! Source: ADR 51.
 
 use crate::lease::{self, LeaseIndex};
-use crate::request::{Command, KeyRange, MergeStep, Operation, Outcome, PutRequest, Refusal, TxnRequest};
+use crate::request::{
+    Command, KeyRange, MergeStep, Operation, Outcome, PutRequest, Refusal, TxnRequest,
+};
 use crate::row;
 use crate::state::{ReadError, StoreState};
 use crate::store::Store;
@@ -58,7 +64,8 @@ impl MergeStep {
             MergeStep::Begin(_) | MergeStep::End => Ok(()),
             MergeStep::Copy(copied) => copied.validate(),
             MergeStep::Write(changes) => {
-                let are_keys = changes.iter().all(|(key, _)| (1..=KEY_LEN_MAX_BYTES).contains(&key.len()));
+                let are_keys =
+                    changes.iter().all(|(key, _)| (1..=KEY_LEN_MAX_BYTES).contains(&key.len()));
                 let is_ordered = changes.is_sorted_by(|(left, _), (right, _)| left < right);
                 if are_keys && is_ordered { Ok(()) } else { Err(Refusal::EmptyKey) }
             }
@@ -162,13 +169,15 @@ impl MergeState {
 fn start_leases(store: &mut Store, leases: &mut LeaseIndex) -> Result<(), TableError> {
     let ids: Vec<LeaseId> = leases.iter().map(|(_, id, _)| id).collect();
     for id in ids {
-        let ttl_s = lease::find(&store.rows.read(), id)?.expect("the index lists stored leases").ttl_s;
+        let ttl_s =
+            lease::find(&store.rows.read(), id)?.expect("the index lists stored leases").ttl_s;
         leases.replace(store, id, ttl_s, ttl_s + LEASE_GRACE_S)?;
     }
     Ok(())
 }
 
-/// Decides which writes wait for an undo. Those of keys with a lease do not, so locks and elections continue.
+/// Decides which writes wait for an undo. Those of keys with a lease do not, so locks and elections
+/// continue.
 struct Hold<'a, 'b> {
     selection: &'a Selection,
     state: &'a StoreState<'b>,
@@ -214,9 +223,11 @@ impl Hold<'_, '_> {
         }
         let is_inside = |prefix: &Bytes| {
             let outer = KeyRange::prefix(prefix);
-            outer.contains(&range.key) && (outer.is_open() || !range.is_open() && range.end <= outer.end)
+            outer.contains(&range.key)
+                && (outer.is_open() || !range.is_open() && range.end <= outer.end)
         };
-        let overlaps = self.selection.skip_to(range.key.clone()).is_some_and(|first| range.contains(&first));
+        let overlaps =
+            self.selection.skip_to(range.key.clone()).is_some_and(|first| range.contains(&first));
         Ok(overlaps && !self.selection.excluded.iter().any(is_inside))
     }
 }

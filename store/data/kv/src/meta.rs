@@ -10,7 +10,8 @@ use quorate_table::{Read, TableError};
 use quorate_types::codec::{DecodeError, Reader, Write};
 use quorate_types::{Bytes, LogIndex, Revision, StateHash, Term};
 
-/// The version of the row layouts here and in `row`. A machine opens only tables with its own format.
+/// The version of the row layouts here and in `row`. A machine opens only tables with its own
+/// format.
 pub(crate) const FORMAT: u8 = 2;
 const MACHINE_KEY: &[u8] = b"machine";
 const CONFIGURATION_KEY: &[u8] = b"configuration";
@@ -61,14 +62,17 @@ impl Meta {
         }
     }
 
-    /// Reads the row, which also contains the state hash: it covers the rows of `current`, `leases`, `sessions` and
-    /// `auth`, and in `meta` the alarms and members. Without a row, the store is empty.
+    /// Reads the row, which also contains the state hash: it covers the rows of `current`,
+    /// `leases`, `sessions` and `auth`, and in `meta` the alarms and members. Without a row, the
+    /// store is empty.
     pub(crate) fn open(rows: &dyn Read) -> Result<(Self, StateHash), MetaError> {
         let Some(row) = rows.get(row::META, MACHINE_KEY)? else {
             return Ok((Meta::new(), StateHash::default()));
         };
         match row.first() {
-            Some(&FORMAT) => Meta::decode(&row).map_err(|_| row::corrupt("meta row", MACHINE_KEY).into()),
+            Some(&FORMAT) => {
+                Meta::decode(&row).map_err(|_| row::corrupt("meta row", MACHINE_KEY).into())
+            }
             Some(other) => Err(MetaError::Format(*other)),
             None => Err(row::corrupt("meta row", MACHINE_KEY).into()),
         }

@@ -1,14 +1,15 @@
 //! The budget of one request for memory and work.
 //!
-//! **Problem:** a short transaction can read the same data thousands of times. If it is in the log, every replica does
-//! that, and again after each restart.
+//! **Problem:** a short transaction can read the same data thousands of times. If it is in the log,
+//! every replica does that, and again after each restart.
 //!
-//! **Idea:** a request is charged for each row that it reads, and for each pair before it keeps the pair. Its most
-//! expensive operation may cost as much as the caller has reserved, so data that exists can be read or deleted once.
-//! All other operations together have a fixed limit.
+//! **Idea:** a request is charged for each row that it reads, and for each pair before it keeps the
+//! pair. Its most expensive operation may cost as much as the caller has reserved, so data that
+//! exists can be read or deleted once. All other operations together have a fixed limit.
 //!
-//! **Invariant:** the cost follows from the request and the replicated data. So only pairs count. The index of the
-//! history has a fixed price, because its rows depend on the progress of each replica's compaction.
+//! **Invariant:** the cost follows from the request and the replicated data. So only pairs count.
+//! The index of the history has a fixed price, because its rows depend on the progress of each
+//! replica's compaction.
 
 use crate::request::{KeyValue, Refusal};
 use crate::row;
@@ -33,7 +34,8 @@ const STEP_LEN_BYTES: usize = 256;
 const SEEK_STEPS: u64 = 256;
 /// The steps for finding an old pair in the history.
 const OLD_PAIR_STEPS: u64 = 16;
-/// The steps for the index of the history, if a range with several keys is read at a given revision.
+/// The steps for the index of the history, if a range with several keys is read at a given
+/// revision.
 pub(crate) const HISTORY_STEPS: u64 = REPEATED_STEPS_MAX / 32;
 
 /// The memory and work that a request needs, or may need.
@@ -49,7 +51,8 @@ pub struct Cost {
 
 impl Cost {
     /// Leaves only the fixed limits.
-    pub const ANY: Cost = Cost { response_len_bytes: u64::MAX, written_len_bytes: u64::MAX, steps: u64::MAX };
+    pub const ANY: Cost =
+        Cost { response_len_bytes: u64::MAX, written_len_bytes: u64::MAX, steps: u64::MAX };
 
     fn len_bytes(self) -> u64 {
         self.response_len_bytes + self.written_len_bytes
@@ -91,8 +94,8 @@ impl Repeated {
     }
 }
 
-/// Charges one request. A charge above the budget fails like a read of the tables, which ends every scan.
-/// [`Meter::read`] turns that into the refusal.
+/// Charges one request. A charge above the budget fails like a read of the tables, which ends every
+/// scan. [`Meter::read`] turns that into the refusal.
 pub(crate) struct Meter {
     budget: Cost,
     len_max_bytes: u64,

@@ -1,13 +1,14 @@
 //! Reads older revisions.
 //!
-//! The old value of a key is in its first later change; without such a change, it is the current value. So an old state
-//! is the current one with the previous values of the changed keys. There are two ways to find the changed keys, and
-//! the cheaper one is used. If there are few later changes, they are read from the history. Otherwise, the index
-//! `versions` is read key by key, together with the current pairs.
+//! The old value of a key is in its first later change; without such a change, it is the current
+//! value. So an old state is the current one with the previous values of the changed keys. There
+//! are two ways to find the changed keys, and the cheaper one is used. If there are few later
+//! changes, they are read from the history. Otherwise, the index `versions` is read key by key,
+//! together with the current pairs.
 //!
-//! The index does not contain creations. **Invariant:** between a revision and the next indexed change of a key, there
-//! is at most one change of that key, a creation. So if the previous pair of that change has a higher mod revision, the
-//! key did not exist at the old revision.
+//! The index does not contain creations. **Invariant:** between a revision and the next indexed
+//! change of a key, there is at most one change of that key, a creation. So if the previous pair of
+//! that change has a higher mod revision, the key did not exist at the old revision.
 
 use crate::key_range::{REVISION_MAX, borrowed};
 use crate::request::{KeyRange, KeyValue};
@@ -20,14 +21,15 @@ use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::ops::Bound;
 
-/// Maximum number of history rows that are read to find the changes. With more, the index is faster and needs less
-/// memory.
+/// Maximum number of history rows that are read to find the changes. With more, the index is faster
+/// and needs less memory.
 const RECENT_CHANGES_MAX: u64 = 4096;
 /// Maximum size of these rows.
 const RECENT_LEN_MAX_BYTES: usize = 4 << 20;
 /// This number of history rows can be read cheaply for any range.
 const RECENT_CHANGES_MIN: u64 = 64;
-/// Number of versions of a key that are skipped one by one, before the index is searched for the next relevant one.
+/// Number of versions of a key that are skipped one by one, before the index is searched for the
+/// next relevant one.
 const VERSION_STEPS_MAX: u32 = 16;
 /// The search in the index reports its position after this many keys.
 const REACHED_KEYS_MAX: u32 = 64;
@@ -48,13 +50,18 @@ type Changes<'a> = Box<dyn Iterator<Item = Result<(Bytes, OldState), TableError>
 enum OldState {
     /// The key has changed since. This was its pair.
     Was(Option<KeyValue>),
-    /// Only that no earlier key has a further change. So a page need not search the whole range for the next change.
+    /// Only that no earlier key has a further change. So a page need not search the whole range for
+    /// the next change.
     Reached,
 }
 
 impl<'a> StoreState<'a> {
     /// The pairs in `range`, sorted by key.
-    pub(crate) fn pairs(&self, range: &KeyRange, at: ReadRevision) -> Result<Pairs<'a>, TableError> {
+    pub(crate) fn pairs(
+        &self,
+        range: &KeyRange,
+        at: ReadRevision,
+    ) -> Result<Pairs<'a>, TableError> {
         self.first_pairs(range, at, u64::MAX)
     }
 
@@ -71,13 +78,15 @@ impl<'a> StoreState<'a> {
         }
         if range.is_one_key() {
             let pair = pair_at(self.rows, &range.key, revision)?;
-            self.charge.zip(pair.as_ref()).map_or(Ok(()), |(charge, pair)| charge(pair.value.len()))?;
+            self.charge
+                .zip(pair.as_ref())
+                .map_or(Ok(()), |(charge, pair)| charge(pair.value.len()))?;
             return Ok(Box::new(pair.map(Ok).into_iter()));
         }
         let changes: Changes<'a> = match recent(self, range, revision, wanted)? {
-            Some(recent) => {
-                Box::new(recent.into_iter().map(|(key, changed)| Ok((key, OldState::Was(changed.then)))))
-            }
+            Some(recent) => Box::new(
+                recent.into_iter().map(|(key, changed)| Ok((key, OldState::Was(changed.then)))),
+            ),
             None => Box::new(Indexed::new(self.rows, range, revision)),
         };
         merge_changes(self, range, revision, changes)
@@ -85,7 +94,8 @@ impl<'a> StoreState<'a> {
 
     pub(crate) fn count(&self, range: &KeyRange, at: ReadRevision) -> Result<u64, TableError> {
         let ReadRevision::Past(revision) = at else { return self.current_count(range) };
-        if let Some(cached) = self.count_cache.and_then(|count_cache| count_cache.before(revision, range))
+        if let Some(cached) =
+            self.count_cache.and_then(|count_cache| count_cache.before(revision, range))
             && !range.is_empty()
         {
             if cached.rest.key == range.key {
@@ -103,7 +113,8 @@ impl<'a> StoreState<'a> {
         if !range.is_one_key()
             && let Some(recent) = recent(self, range, revision, u64::MAX)?
         {
-            let appeared = recent.values().filter(|changed| changed.exists && changed.then.is_none()).count();
+            let appeared =
+                recent.values().filter(|changed| changed.exists && changed.then.is_none()).count();
             let vanished =
                 recent.values().filter(|changed| !changed.exists && changed.then.is_some()).count();
             return Ok(self.current_count(range)? + vanished as u64 - appeared as u64);
@@ -156,11 +167,16 @@ fn replaced(change: Change, revision: Revision) -> Option<KeyValue> {
 }
 
 /// The first change of `key` after `revision` that replaced or deleted a pair.
-fn next_change(rows: &dyn Read, key: &[u8], revision: Revision) -> Result<Option<Change>, TableError> {
+fn next_change(
+    rows: &dyn Read,
+    key: &[u8],
+    revision: Revision,
+) -> Result<Option<Change>, TableError> {
     let from = row::version_key(key, revision.next());
     let to = row::version_key(key, REVISION_MAX);
-    let next =
-        rows.range(row::VERSIONS, (Bound::Included(&from), Bound::Included(&to)), Direction::Forward).next();
+    let next = rows
+        .range(row::VERSIONS, (Bound::Included(&from), Bound::Included(&to)), Direction::Forward)
+        .next();
     let Some((version_key, version)) = next.transpose()? else { return Ok(None) };
     Ok(Some(change_at(rows, row::version(&version_key, &version)?.1)?))
 }
@@ -168,10 +184,13 @@ fn next_change(rows: &dyn Read, key: &[u8], revision: Revision) -> Result<Option
 /// The history row at `position`, which comes from the index.
 fn change_at(rows: &dyn Read, position: Position) -> Result<Change, TableError> {
     let key = position.key();
-    row::change(&rows.get(row::HISTORY, &key)?.ok_or_else(|| row::corrupt("missing history row", &key))?)
+    row::change(
+        &rows.get(row::HISTORY, &key)?.ok_or_else(|| row::corrupt("missing history row", &key))?,
+    )
 }
 
-/// The changes in `range` since `revision`, from the history. `None` if the index is faster for `wanted` keys.
+/// The changes in `range` since `revision`, from the history. `None` if the index is faster for
+/// `wanted` keys.
 fn recent(
     state: &StoreState<'_>,
     range: &KeyRange,
@@ -185,7 +204,11 @@ fn recent(
     }
     let from = Position::start_of(revision.next()).key();
     let mut recent = Recent::new();
-    let rows = state.rows.range(row::HISTORY, (Bound::Included(&from), Bound::Unbounded), Direction::Forward);
+    let rows = state.rows.range(
+        row::HISTORY,
+        (Bound::Included(&from), Bound::Unbounded),
+        Direction::Forward,
+    );
     let mut len_bytes = 0;
     for (item, position) in rows.zip(1..) {
         let (_, row) = item?;
@@ -196,17 +219,16 @@ fn recent(
         let change = row::change(&row)?;
         if range.contains(&change.key) {
             let exists = change.put.is_some();
-            recent
-                .entry(change.key)
-                .and_modify(|changed| changed.exists = exists)
-                .or_insert_with(|| Changed { then: change.previous.map(|stored| stored.pair), exists });
+            recent.entry(change.key).and_modify(|changed| changed.exists = exists).or_insert_with(
+                || Changed { then: change.previous.map(|stored| stored.pair), exists },
+            );
         }
     }
     Ok(Some(recent))
 }
 
-/// The keys of a range with an indexed change after a revision, each with its pair at that revision. Reads the index
-/// `versions`.
+/// The keys of a range with an indexed change after a revision, each with its pair at that
+/// revision. Reads the index `versions`.
 struct Indexed<'a> {
     rows: &'a dyn Read,
     versions: Rows<'a>,
@@ -224,12 +246,17 @@ struct Indexed<'a> {
 impl<'a> Indexed<'a> {
     fn new(rows: &'a dyn Read, range: &KeyRange, revision: Revision) -> Self {
         let (from, to) = range.version_bounds();
-        let versions = rows.range(row::VERSIONS, (borrowed(&from), borrowed(&to)), Direction::Forward);
+        let versions =
+            rows.range(row::VERSIONS, (borrowed(&from), borrowed(&to)), Direction::Forward);
         Indexed { rows, versions, to, revision, key: Vec::new(), given: false, steps: 0, keys: 0 }
     }
 
     /// Processes one row of the index.
-    fn step(&mut self, version_key: &[u8], version: &[u8]) -> Result<Option<(Bytes, OldState)>, TableError> {
+    fn step(
+        &mut self,
+        version_key: &[u8],
+        version: &[u8],
+    ) -> Result<Option<(Bytes, OldState)>, TableError> {
         let (escaped, position) = row::version(version_key, version)?;
         if *escaped != *self.key {
             self.key.clear();
@@ -258,7 +285,8 @@ impl<'a> Indexed<'a> {
             return Ok(None);
         }
         self.keys = 0;
-        let key = row::unescaped(escaped).ok_or_else(|| row::corrupt("versions row", version_key))?;
+        let key =
+            row::unescaped(escaped).ok_or_else(|| row::corrupt("versions row", version_key))?;
         Ok(Some((Bytes::copy_from_slice(&key), OldState::Reached)))
     }
 }
@@ -279,8 +307,8 @@ impl Iterator for Indexed<'_> {
     }
 }
 
-/// Merges the current pairs with the old values of the changed keys; both are sorted by key. Skips pairs that were
-/// created later and not changed again.
+/// Merges the current pairs with the old values of the changed keys; both are sorted by key. Skips
+/// pairs that were created later and not changed again.
 struct MergedPairs<'a> {
     now: Peekable<Pairs<'a>>,
     changes: Peekable<Changes<'a>>,

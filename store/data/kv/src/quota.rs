@@ -1,14 +1,15 @@
 //! Limits the size of a store.
 //!
-//! **Problem:** if a quota limits the size of the files, an operator must compact and defragment a full store before it
-//! accepts writes again.
+//! **Problem:** if a quota limits the size of the files, an operator must compact and defragment a
+//! full store before it accepts writes again.
 //!
-//! **Idea:** this quota counts the keys, their history and the leases, so a compaction is enough. A write that would
-//! exceed the quota is rejected. An alarm then makes all members reject such writes. The leader ends the alarm when the
-//! store is smaller than 95 % of the quota.
+//! **Idea:** this quota counts the keys, their history and the leases, so a compaction is enough. A
+//! write that would exceed the quota is rejected. An alarm then makes all members reject such
+//! writes. The leader ends the alarm when the store is smaller than 95 % of the quota.
 //!
-//! The quota can be a setting of a member, and each replica deletes old history at its own pace. So a write carries a
-//! [ceiling](Quota::ceiling) for a size that all replicas agree on, and concurrent writes cannot exceed it together.
+//! The quota can be a setting of a member, and each replica deletes old history at its own pace. So
+//! a write carries a [ceiling](Quota::ceiling) for a size that all replicas agree on, and
+//! concurrent writes cannot exceed it together.
 //!
 //! **Source:** etcd defines which commands count as growth, and their sizes.
 
@@ -24,16 +25,18 @@ use quorate_types::NodeId;
 const PAIR_LEN_BYTES: u64 = 256;
 const LEASE_LEN_BYTES: u64 = 64;
 
-/// The maximum growth of the store by `command`, in bytes; 0 if it cannot grow. For a transaction, the larger branch
-/// counts.
+/// The maximum growth of the store by `command`, in bytes; 0 if it cannot grow. For a transaction,
+/// the larger branch counts.
 #[must_use]
 pub fn growth_len_bytes(command: &Command) -> u64 {
     match command {
         Command::Put(put) => put_len_bytes(put),
         Command::Txn(txn) => txn_len_bytes(txn),
-        Command::Copy(copied) => {
-            copied.pairs.iter().map(|pair| PAIR_LEN_BYTES + (pair.key.len() + pair.value.len()) as u64).sum()
-        }
+        Command::Copy(copied) => copied
+            .pairs
+            .iter()
+            .map(|pair| PAIR_LEN_BYTES + (pair.key.len() + pair.value.len()) as u64)
+            .sum(),
         Command::LeaseGrant { .. } => LEASE_LEN_BYTES,
         _ => 0,
     }
@@ -56,8 +59,8 @@ fn txn_len_bytes(txn: &TxnRequest) -> u64 {
     of_branch(&txn.success).max(of_branch(&txn.failure))
 }
 
-/// The size of the keys and values that `command` deletes from the state in `view`. `None` if it is more than
-/// `limit_len_bytes`. Reads only until that limit.
+/// The size of the keys and values that `command` deletes from the state in `view`. `None` if it is
+/// more than `limit_len_bytes`. Reads only until that limit.
 ///
 /// # Errors
 /// The tables failed.
@@ -113,7 +116,8 @@ impl View {
     /// The size that the quota counts: keys, history and leases.
     #[must_use]
     pub fn used_len_bytes(&self) -> u64 {
-        gross_len_bytes(&self.meta, self.indexes.leases.len()).saturating_sub(self.meta.purged_len_bytes)
+        gross_len_bytes(&self.meta, self.indexes.leases.len())
+            .saturating_sub(self.meta.purged_len_bytes)
     }
 }
 
@@ -129,7 +133,8 @@ impl Quota {
         self.len_bytes == 0 || view.used_len_bytes() < self.len_bytes - self.len_bytes / 20
     }
 
-    /// The value for [`Envelope::ceiling`](crate::Envelope::ceiling). An older `view` gives a lower one.
+    /// The value for [`Envelope::ceiling`](crate::Envelope::ceiling). An older `view` gives a lower
+    /// one.
     #[must_use]
     pub fn ceiling(self, view: &View) -> Option<u64> {
         (self.len_bytes > 0).then(|| self.len_bytes.saturating_add(view.meta.purged_len_bytes))
@@ -151,16 +156,17 @@ impl Quota {
         Ok(())
     }
 
-    /// The alarm that `member` must raise after it rejected a write for lack of space. `None` if there is one already,
-    /// or if the store is still below 95 % of the quota, because then the alarm would end at once.
+    /// The alarm that `member` must raise after it rejected a write for lack of space. `None` if
+    /// there is one already, or if the store is still below 95 % of the quota, because then the
+    /// alarm would end at once.
     #[must_use]
     pub fn alarm_after_refusal(self, view: &View, member: NodeId) -> Option<Command> {
         let is_full = !self.has_capacity(view) && !view.has_alarm(AlarmKind::NoSpace);
         is_full.then(|| raise(member))
     }
 
-    /// The command that the leader `member` must propose for the state in `view`. This is an alarm if writes in
-    /// progress have filled the store, or the end of an alarm.
+    /// The command that the leader `member` must propose for the state in `view`. This is an alarm
+    /// if writes in progress have filled the store, or the end of an alarm.
     #[must_use]
     pub fn due_command(self, view: &View, member: NodeId) -> Option<Command> {
         if view.indexes.alarms.has_system_no_space() && self.has_capacity(view) {

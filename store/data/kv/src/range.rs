@@ -1,7 +1,8 @@
 //! Executes range requests: scan, filter, sort, limit and count.
 //!
-//! A range in key order without filters stops at its limit, and the page counts give the total count. Other orders and
-//! filters need to scan the whole range, but keep only a multiple of the limit.
+//! A range in key order without filters stops at its limit, and the page counts give the total
+//! count. Other orders and filters need to scan the whole range, but keep only a multiple of the
+//! limit.
 
 use crate::meter::{HISTORY_STEPS, Meter, pair_len_bytes};
 use crate::request::{KeyValue, RangeRequest, RangeResponse, SortOrder, SortTarget};
@@ -16,8 +17,12 @@ impl RangeRequest {
     /// Whether it has a bound for the revisions of pairs.
     #[must_use]
     pub fn has_filter(&self) -> bool {
-        [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision]
-            != [0; 4]
+        [
+            self.min_mod_revision,
+            self.max_mod_revision,
+            self.min_create_revision,
+            self.max_create_revision,
+        ] != [0; 4]
     }
 
     /// Whether the pair matches the filters.
@@ -49,9 +54,11 @@ impl RangeRequest {
         pair_len_bytes(pair) - if self.needs_values() { 0 } else { pair.value.len() as u64 }
     }
 
-    /// A copy of what is needed of `pair`. The pair itself shares the memory of its neighbors in the table.
+    /// A copy of what is needed of `pair`. The pair itself shares the memory of its neighbors in
+    /// the table.
     fn copy(&self, pair: &KeyValue) -> KeyValue {
-        let value = if self.needs_values() { Bytes::copy_from_slice(&pair.value) } else { Bytes::new() };
+        let value =
+            if self.needs_values() { Bytes::copy_from_slice(&pair.value) } else { Bytes::new() };
         KeyValue { key: Bytes::copy_from_slice(&pair.key), value, ..*pair }
     }
 }
@@ -59,7 +66,11 @@ impl RangeRequest {
 /// Starts charging `request`.
 pub(crate) fn begin(request: &RangeRequest, meter: &Meter) -> Result<(), TableError> {
     meter.begin();
-    if request.revision > 0 && !request.range.is_one_key() { meter.step(HISTORY_STEPS) } else { Ok(()) }
+    if request.revision > 0 && !request.range.is_one_key() {
+        meter.step(HISTORY_STEPS)
+    } else {
+        Ok(())
+    }
 }
 
 /// Executes `request`. `at` is its revision, which was already checked.
@@ -85,10 +96,22 @@ pub(crate) fn range(
 }
 
 /// Remembers how many keys follow `page`.
-fn cache_count(state: &StoreState<'_>, request: &RangeRequest, at: ReadRevision, page: &RangeResponse) {
-    if let Some((count_cache, last)) = state.count_cache.zip(page.kvs.last()).filter(|_| page.more) {
-        let revision = if let ReadRevision::Past(revision) = at { revision } else { state.revision };
-        count_cache.add(revision, &request.range, &last.key, page.count as u64 - page.kvs.len() as u64);
+fn cache_count(
+    state: &StoreState<'_>,
+    request: &RangeRequest,
+    at: ReadRevision,
+    page: &RangeResponse,
+) {
+    if let Some((count_cache, last)) = state.count_cache.zip(page.kvs.last()).filter(|_| page.more)
+    {
+        let revision =
+            if let ReadRevision::Past(revision) = at { revision } else { state.revision };
+        count_cache.add(
+            revision,
+            &request.range,
+            &last.key,
+            page.count as u64 - page.kvs.len() as u64,
+        );
     }
 }
 
@@ -101,7 +124,11 @@ pub(crate) fn in_key_order<'a>(
     if request.sort_order != SortOrder::Descend {
         return state.first_pairs(&request.range, at, request.pairs_max() as u64);
     }
-    Ok(Box::new(state.stored(&request.range, Direction::Backward).map(|item| item.map(|stored| stored.pair))))
+    Ok(Box::new(
+        state
+            .stored(&request.range, Direction::Backward)
+            .map(|item| item.map(|stored| stored.pair)),
+    ))
 }
 
 /// Reads the first pairs and counts the others without reading them.

@@ -45,13 +45,15 @@ pub enum SortTarget {
     Value,
 }
 
-/// Reads a range. Filters and sorting apply before `limit`. `count` ignores both the filters and the limit.
+/// Reads a range. Filters and sorting apply before `limit`. `count` ignores both the filters and
+/// the limit.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct RangeRequest {
     pub range: KeyRange,
     /// Maximum number of pairs; 0 or less means all.
     pub limit: i64,
-    /// 0 or less means the current revision. (In a transaction, a negative revision is compared as it is.)
+    /// 0 or less means the current revision. (In a transaction, a negative revision is compared as
+    /// it is.)
     pub revision: i64,
     pub sort_order: SortOrder,
     pub sort_target: SortTarget,
@@ -123,7 +125,8 @@ pub enum CompareTarget {
     Lease(i64),
 }
 
-/// A condition, which must hold for every key in the range. An empty range counts as one missing key.
+/// A condition, which must hold for every key in the range. An empty range counts as one missing
+/// key.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Compare {
     pub range: KeyRange,
@@ -140,7 +143,8 @@ pub enum Operation {
     Txn(TxnRequest),
 }
 
-/// Executes `success` if all conditions in `compare` hold, and `failure` otherwise. Atomic, in one revision.
+/// Executes `success` if all conditions in `compare` hold, and `failure` otherwise. Atomic, in one
+/// revision.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TxnRequest {
     pub compare: Vec<Compare>,
@@ -186,9 +190,9 @@ pub enum Command {
     LeaseRevoke { id: LeaseId },
     /// Restarts the time to live of these leases.
     LeaseRenew { ids: Vec<LeaseId> },
-    /// The leader of `term` found that these leases have expired. This has an effect only if the entry itself is in
-    /// that term, and only on leases that were not renewed since. So a late command or one of a former leader does
-    /// nothing.
+    /// The leader of `term` found that these leases have expired. This has an effect only if the
+    /// entry itself is in that term, and only on leases that were not renewed since. So a late
+    /// command or one of a former leader does nothing.
     LeaseExpire {
         /// Each lease with the renewal number that the leader saw.
         leases: Vec<(LeaseId, u64)>,
@@ -204,10 +208,11 @@ pub enum Command {
     Copy(Copied),
     /// Replaces the [settings of the continuous backup](crate::View::backup_settings).
     BackupSettings(Bytes),
-    /// From here on, a command that [changes data](Command::changes_data) is refused if its node had an older catalog.
-    /// A late or repeated fence changes nothing.
+    /// From here on, a command that [changes data](Command::changes_data) is refused if its node
+    /// had an older catalog. A late or repeated fence changes nothing.
     Fence { version: u64 },
-    /// A step of the job with this id, which writes loaded keys into this keyspace. It can be repeated.
+    /// A step of the job with this id, which writes loaded keys into this keyspace. It can be
+    /// repeated.
     Merge { job: u64, step: Box<MergeStep> },
     /// Raises or ends an alarm.
     Alarm(AlarmCommand),
@@ -236,11 +241,11 @@ pub enum Outcome {
     },
     /// Response to [`Command::LeaseRevoke`].
     LeaseRevoked,
-    /// Response to [`Command::LeaseRenew`]: the time to live of each lease in seconds, in order. `None` if the lease
-    /// does not exist.
+    /// Response to [`Command::LeaseRenew`]: the time to live of each lease in seconds, in order.
+    /// `None` if the lease does not exist.
     LeaseRenewed { ttls_s: Vec<Option<i64>> },
-    /// Response to [`Command::LeaseExpire`], [`Command::Tick`], [`Command::SessionClose`] and [`Command::Auth`].
-    /// Also stands for a response that nobody waits for.
+    /// Response to [`Command::LeaseExpire`], [`Command::Tick`], [`Command::SessionClose`] and
+    /// [`Command::Auth`]. Also stands for a response that nobody waits for.
     Done,
     /// Response to [`Command::SessionOpen`].
     SessionOpened { id: SessionId },
@@ -292,7 +297,8 @@ pub enum Refusal {
     Fenced,
     /// A job is changing these keys. The request can be repeated when that has ended.
     Held,
-    /// The session was never opened, was closed, or was replaced because it was idle for the longest time.
+    /// The session was never opened, was closed, or was replaced because it was idle for the
+    /// longest time.
     SessionNotFound,
     /// The client has already acknowledged this number, or the number is too far ahead.
     SessionSequence {

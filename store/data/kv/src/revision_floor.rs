@@ -1,10 +1,11 @@
 //! Raises the revision of a restored cluster to its wall clock, in microseconds.
 //!
-//! **Problem:** two restores of one backup would hand out the same fencing tokens. Each machine restores by itself, so
-//! they cannot agree on a number before the cluster runs.
+//! **Problem:** two restores of one backup would hand out the same fencing tokens. Each machine
+//! restores by itself, so they cannot agree on a number before the cluster runs.
 //!
-//! **Idea:** a restored store is marked. Its nodes then put the time into their entries, and the first one sets the
-//! revision. No store makes a million revisions a second, so a later restore begins above all of them.
+//! **Idea:** a restored store is marked. Its nodes then put the time into their entries, and the
+//! first one sets the revision. No store makes a million revisions a second, so a later restore
+//! begins above all of them.
 
 use crate::row;
 use crate::store::Store;
@@ -24,7 +25,8 @@ pub(crate) fn mark(store: &mut Store) {
     store.rows.put_unhashed(row::META, Bytes::from_static(MARK_KEY), Bytes::new());
 }
 
-/// Earlier revisions are compacted, so the watchers of an earlier cluster learn that they have missed changes.
+/// Earlier revisions are compacted, so the watchers of an earlier cluster learn that they have
+/// missed changes.
 pub(crate) fn set(store: &mut Store, unix_ms: i64) {
     let floor = Revision(unix_ms.saturating_mul(1000).min(FLOOR_MAX));
     store.meta.revision = floor.max(store.meta.revision.next().next());

@@ -1,10 +1,11 @@
 //! Records which revision the store had at which time, for compaction by age.
 //!
-//! **Problem.** A record in memory starts anew with the process, so nodes that restart often would never compact.
+//! **Problem.** A record in memory starts anew with the process, so nodes that restart often would
+//! never compact.
 //! **Idea.** The record is a row that follows from the log. It uses the clock that the log carries
-//! (the *log time*), so it holds on other members.
-//! Old points are thinned out, so some hundred points cover any retention. **Invariant.** At the time of a point, the
-//! store had reached its revision.
+//! (the *log time*), so it holds on other members. Old points are thinned out, so some hundred
+//! points cover any retention. **Invariant.** At the time of a point, the store had reached its
+//! revision.
 //!
 //! ```text
 //! count | log time ns | revision | log time ns | revision | …
@@ -29,16 +30,26 @@ pub(crate) struct RevisionTimes(Arc<[(u64, Revision)]>);
 
 impl RevisionTimes {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
-        let Some(row) = rows.get(row::META, REVISION_TIMES_KEY)? else { return Ok(RevisionTimes::default()) };
-        let point =
-            |reader: &mut Reader| Ok::<_, DecodeError>((reader.varint()?, Revision(reader.signed()?)));
-        let points =
-            Reader::new(row).list(point).map_err(|_| row::corrupt("meta row", REVISION_TIMES_KEY))?;
+        let Some(row) = rows.get(row::META, REVISION_TIMES_KEY)? else {
+            return Ok(RevisionTimes::default());
+        };
+        let point = |reader: &mut Reader| {
+            Ok::<_, DecodeError>((reader.varint()?, Revision(reader.signed()?)))
+        };
+        let points = Reader::new(row)
+            .list(point)
+            .map_err(|_| row::corrupt("meta row", REVISION_TIMES_KEY))?;
         Ok(RevisionTimes(points.into()))
     }
 
-    /// The store had `revision` at `then_ns`, and the time advances to `now_ns`. Returns the row if it changes.
-    pub(crate) fn advance(&mut self, then_ns: u64, revision: Revision, now_ns: u64) -> Option<Bytes> {
+    /// The store had `revision` at `then_ns`, and the time advances to `now_ns`. Returns the row if
+    /// it changes.
+    pub(crate) fn advance(
+        &mut self,
+        then_ns: u64,
+        revision: Revision,
+        now_ns: u64,
+    ) -> Option<Bytes> {
         let (last_ns, last) = self.0.last().copied().unwrap_or((0, Revision(1)));
         if revision <= last || now_ns - last_ns < INTERVAL_NS {
             return None;
@@ -77,12 +88,19 @@ mod tests {
         const SECONDS: u64 = 20_000;
         let mut revision_times = RevisionTimes::default();
         for second in 2..SECONDS {
-            revision_times.advance(second * INTERVAL_NS, Revision(second as i64), (second + 1) * INTERVAL_NS);
+            revision_times.advance(
+                second * INTERVAL_NS,
+                Revision(second as i64),
+                (second + 1) * INTERVAL_NS,
+            );
         }
         assert!(revision_times.0.len() < 80, "{}", revision_times.0.len());
         for age in 1..SECONDS - 2 {
             let found = revision_times.revision_at((SECONDS - age) * INTERVAL_NS).unwrap();
-            assert!((age..=age + age / 4 + 1).contains(&(SECONDS - found.0 as u64)), "{age}: {found:?}");
+            assert!(
+                (age..=age + age / 4 + 1).contains(&(SECONDS - found.0 as u64)),
+                "{age}: {found:?}"
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The layout of all tables: the key and value of every row.
 //!
-//! The byte order of the keys is the order in which readers need the rows. Numbers inside values are LEB128 varints
-//! (`lease` zigzag), as in `types::codec`. Numbers inside keys are big-endian.
+//! The byte order of the keys is the order in which readers need the rows. Numbers inside values
+//! are LEB128 varints (`lease` zigzag), as in `types::codec`. Numbers inside keys are big-endian.
 //!
 //! ```text
 //! table       key                                   value
@@ -23,12 +23,12 @@
 //! escaped  :  each 0x00 becomes 0x00 0xff; 0x00 0x01 ends the key, so that rows of different keys are never mixed
 //! ```
 //!
-//! Each value is stored once. The newest one is in `current`, and an older one is in the history row of the change that
-//! replaced it. So the value that an event wrote is in the *next* history row of its key, or in `current` if there is
-//! none.
+//! Each value is stored once. The newest one is in `current`, and an older one is in the history
+//! row of the change that replaced it. So the value that an event wrote is in the *next* history
+//! row of its key, or in `current` if there is none.
 //!
-//! `versions` contains only changes that replaced or deleted a pair, and no creations. A reader recognizes a creation
-//! by the created pair: its `mod` is higher than the requested revision.
+//! `versions` contains only changes that replaced or deleted a pair, and no creations. A reader
+//! recognizes a creation by the created pair: its `mod` is higher than the requested revision.
 
 use crate::request::KeyValue;
 use quorate_table::{TableError, TableId};
@@ -61,7 +61,8 @@ pub(crate) fn corrupt(what: &str, key: &[u8]) -> TableError {
     TableError::Corrupt { detail: format!("{what} `{}`", key.escape_ascii()).into() }
 }
 
-/// Reads the fields of a value. It does not change reference counts, because a range scan decodes one row per pair.
+/// Reads the fields of a value. It does not change reference counts, because a range scan decodes
+/// one row per pair.
 struct Fields<'a> {
     row: &'a [u8],
     position: usize,
@@ -183,8 +184,8 @@ pub(crate) struct Change {
     pub(crate) previous: Option<Stored>,
 }
 
-/// The fields of the new pair in the history row of a put. The mod revision is in the key of that row, and the value is
-/// in another row.
+/// The fields of the new pair in the history row of a put. The mod revision is in the key of that
+/// row, and the value is in another row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct PutMeta {
     pub(crate) create_revision: Revision,
@@ -198,7 +199,12 @@ pub(crate) fn change_len_max(key: &[u8], previous: Option<&Stored>) -> usize {
 }
 
 /// Writes the value of a history row.
-pub(crate) fn put_change(out: &mut Vec<u8>, key: &[u8], put: Option<PutMeta>, previous: Option<&Stored>) {
+pub(crate) fn put_change(
+    out: &mut Vec<u8>,
+    key: &[u8],
+    put: Option<PutMeta>,
+    previous: Option<&Stored>,
+) {
     let put_flag = if put.is_some() { FLAG_PUT } else { 0 };
     let previous_flag = if previous.is_some() { FLAG_PREVIOUS } else { 0 };
     out.put_u8(put_flag | previous_flag);
@@ -226,7 +232,11 @@ pub(crate) fn change(row: &Bytes) -> Result<Change, TableError> {
             None
         } else {
             let create_revision = fields.revision()?;
-            Some(PutMeta { create_revision, version: fields.varint()? as i64, lease: fields.lease()? })
+            Some(PutMeta {
+                create_revision,
+                version: fields.varint()? as i64,
+                lease: fields.lease()?,
+            })
         };
         (flags <= FLAG_PUT | FLAG_PREVIOUS).then_some((flags, key, put))
     };
@@ -292,7 +302,10 @@ pub(crate) fn version_key(key: &[u8], revision: Revision) -> Vec<u8> {
 }
 
 /// The parts of a row in `versions`: the escaped key, and the position of the event in the history.
-pub(crate) fn version<'a>(row_key: &'a [u8], row: &[u8]) -> Result<(&'a [u8], Position), TableError> {
+pub(crate) fn version<'a>(
+    row_key: &'a [u8],
+    row: &[u8],
+) -> Result<(&'a [u8], Position), TableError> {
     let read = || {
         let (escaped, revision) = row_key.split_at_checked(row_key.len().checked_sub(8)?)?;
         let sub = u32::try_from(Fields { row, position: 0 }.varint()?).ok()?;
@@ -333,7 +346,11 @@ pub(crate) fn lease_row(lease: Lease) -> Bytes {
 pub(crate) fn lease(row: &[u8]) -> Result<Lease, TableError> {
     let mut fields = Fields { row, position: 0 };
     let mut read = || {
-        Some(Lease { ttl_s: fields.varint()? as i64, expiry_ns: fields.varint()?, renewal: fields.varint()? })
+        Some(Lease {
+            ttl_s: fields.varint()? as i64,
+            expiry_ns: fields.varint()?,
+            renewal: fields.varint()?,
+        })
     };
     read().ok_or_else(|| corrupt("lease row", row))
 }
@@ -370,7 +387,8 @@ pub(crate) fn number(row: &[u8]) -> Result<u64, TableError> {
     Fields { row, position: 0 }.varint().ok_or_else(|| corrupt("number row", row))
 }
 
-/// The part of the state hash for one row of `current`, `leases`, `sessions` or `auth`, or for an alarm or a member.
+/// The part of the state hash for one row of `current`, `leases`, `sessions` or `auth`, or for an
+/// alarm or a member.
 pub(crate) fn hash(table: TableId, key: &[u8], row: &[u8]) -> RowHash {
     RowHash::new().part(&[table.0]).part(key).part(row)
 }
@@ -378,14 +396,20 @@ pub(crate) fn hash(table: TableId, key: &[u8], row: &[u8]) -> RowHash {
 #[cfg(test)]
 mod tests {
     use super::{
-        Change, Lease, Position, PutMeta, Stored, change, escaped, lease, lease_row, pair, put_change,
-        put_pair, unescaped, version_key,
+        Change, Lease, Position, PutMeta, Stored, change, escaped, lease, lease_row, pair,
+        put_change, put_pair, unescaped, version_key,
     };
     use crate::request::KeyValue;
     use proptest::prelude::*;
     use quorate_types::{Bytes, LeaseId, Revision};
 
-    fn stored(key: &Bytes, revisions: (i64, i64), version: i64, lease: i64, value: Vec<u8>) -> Stored {
+    fn stored(
+        key: &Bytes,
+        revisions: (i64, i64),
+        version: i64,
+        lease: i64,
+        value: Vec<u8>,
+    ) -> Stored {
         let pair = KeyValue {
             key: key.clone(),
             create_revision: Revision(revisions.0),

@@ -28,7 +28,9 @@ pub(crate) struct SessionIndex {
 impl SessionIndex {
     pub(crate) fn open(rows: &dyn Read) -> Result<Self, TableError> {
         let mut by_use = BTreeSet::new();
-        for item in rows.range(row::SESSIONS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward) {
+        for item in
+            rows.range(row::SESSIONS, (Bound::Unbounded, Bound::Unbounded), Direction::Forward)
+        {
             let (id, value) = item?;
             if let Key::Session(id) = key(&id)? {
                 by_use.insert((session(&value)?.used_ns, id));
@@ -98,7 +100,9 @@ pub(crate) fn response_key(id: SessionId, sequence: u64) -> [u8; 16] {
 pub(crate) fn key(key: &[u8]) -> Result<Key, TableError> {
     let damaged = || corrupt("session key", key);
     match key.split_at_checked(8).ok_or_else(damaged)? {
-        (id, []) => Ok(Key::Session(SessionId(u64::from_be_bytes(id.try_into().map_err(|_| damaged())?)))),
+        (id, []) => {
+            Ok(Key::Session(SessionId(u64::from_be_bytes(id.try_into().map_err(|_| damaged())?))))
+        }
         (_, rest) if rest.len() == 8 => Ok(Key::Response),
         _ => Err(damaged()),
     }
@@ -124,7 +128,11 @@ pub(crate) fn session(row: &Bytes) -> Result<Session, TableError> {
             kept_len_bytes: reader.varint()?,
             owner: if reader.remaining() == 0 { String::new() } else { reader.read()? },
         };
-        if reader.remaining() == 0 { Ok(session) } else { Err(DecodeError::Invalid { field: "session" }) }
+        if reader.remaining() == 0 {
+            Ok(session)
+        } else {
+            Err(DecodeError::Invalid { field: "session" })
+        }
     };
     decode().map_err(|_: DecodeError| corrupt("session", row))
 }

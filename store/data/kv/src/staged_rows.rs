@@ -1,15 +1,16 @@
 //! The rows of the state machine, including changes that are not committed yet.
 //!
-//! **Invariant:** the state hash covers exactly the rows that [`StagedRows::replace`] has written. These are the rows
-//! on which replicas must agree. All others follow from them, or only concern this replica.
+//! **Invariant:** the state hash covers exactly the rows that [`StagedRows::replace`] has written.
+//! These are the rows on which replicas must agree. All others follow from them, or only concern
+//! this replica.
 
 use crate::row;
 use quorate_table::{Overlay, Persist, Read, Snapshot, TableError, TableId, Tables};
 use quorate_types::{Bytes, StateHash};
 use std::sync::Arc;
 
-/// The number of commits between two calls for the size of the tables, because an engine may have to ask the file
-/// system.
+/// The number of commits between two calls for the size of the tables, because an engine may have
+/// to ask the file system.
 const LEN_BYTES_INTERVAL: u32 = 64;
 
 pub(crate) struct StagedRows {
@@ -70,7 +71,13 @@ impl StagedRows {
     }
 
     /// Creates, changes or deletes a replicated row. `from` is its current value.
-    pub(crate) fn replace(&mut self, table: TableId, key: Bytes, from: Option<&[u8]>, to: Option<Bytes>) {
+    pub(crate) fn replace(
+        &mut self,
+        table: TableId,
+        key: Bytes,
+        from: Option<&[u8]>,
+        to: Option<Bytes>,
+    ) {
         if let Some(from) = from {
             self.hash.remove(&row::hash(table, &key, from));
         }

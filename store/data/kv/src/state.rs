@@ -1,4 +1,5 @@
-//! A consistent state of the store for reads: a published view, or the state of a machine while it executes an entry.
+//! A consistent state of the store for reads: a published view, or the state of a machine while it
+//! executes an entry.
 
 use crate::count;
 use crate::count_cache::CountCache;
@@ -45,7 +46,8 @@ pub(crate) enum ReadRevision {
 pub(crate) struct StoreState<'a> {
     pub(crate) rows: &'a dyn Read,
     pub(crate) counts: &'a CountTree,
-    /// The newest revision. In a transaction that has already changed something, this is the new one.
+    /// The newest revision. In a transaction that has already changed something, this is the new
+    /// one.
     pub(crate) revision: Revision,
     pub(crate) compacted: Revision,
     /// Only for a committed state.
@@ -55,10 +57,11 @@ pub(crate) struct StoreState<'a> {
 }
 
 impl<'a> StoreState<'a> {
-    /// Checks the revision of a request. 0 or less means the current one, but a negative one in a transaction is
-    /// compared as it is.
+    /// Checks the revision of a request. 0 or less means the current one, but a negative one in a
+    /// transaction is compared as it is.
     pub(crate) fn at(&self, revision: i64, in_txn: bool) -> Result<ReadRevision, Refusal> {
-        // Without a compaction, the store behaves as if it were compacted at -1 (etcd's initial value).
+        // Without a compaction, the store behaves as if it were compacted at -1 (etcd's initial
+        // value).
         let floor = if self.compacted.0 == 0 { -1 } else { self.compacted.0 };
         match revision {
             _ if revision > self.revision.0 => Err(Refusal::FutureRevision),
@@ -96,7 +99,9 @@ impl<'a> StoreState<'a> {
         if range.is_one_key() {
             return Ok(Box::new(self.get(&range.key)?.map(|stored| Ok(stored.pair)).into_iter()));
         }
-        Ok(Box::new(self.stored(range, Direction::Forward).map(|item| item.map(|stored| stored.pair))))
+        Ok(Box::new(
+            self.stored(range, Direction::Forward).map(|item| item.map(|stored| stored.pair)),
+        ))
     }
 
     pub(crate) fn current_count(&self, range: &KeyRange) -> Result<u64, TableError> {

@@ -1,6 +1,7 @@
 //! The keys with their revisions, and the two changes of a key: put and delete.
 //!
-//! **Invariant:** the current pairs, their history, their counts, the keys of leases and the events change together.
+//! **Invariant:** the current pairs, their history, their counts, the keys of leases and the events
+//! change together.
 
 use crate::count::Counts;
 use crate::count_tree::CountTree;
@@ -52,20 +53,27 @@ impl Store {
     pub(crate) fn open(tables: Box<dyn Tables>) -> Result<Self, MetaError> {
         let (meta, hash) = Meta::open(&*tables)?;
         let counts = Counts::open(&*tables)?;
-        Ok(Store { rows: StagedRows::new(tables, hash), meta, trimmed: None, counts, events: Vec::new() })
+        Ok(Store {
+            rows: StagedRows::new(tables, hash),
+            meta,
+            trimmed: None,
+            counts,
+            events: Vec::new(),
+        })
     }
 
     pub(crate) fn counts(&self) -> &CountTree {
         self.counts.tree()
     }
 
-    /// The size of the uncommitted rows and events. Events keep values that a later change has replaced in the rows,
-    /// but the history has these, too.
+    /// The size of the uncommitted rows and events. Events keep values that a later change has
+    /// replaced in the rows, but the history has these, too.
     pub(crate) fn pending_len_bytes(&self) -> usize {
         self.rows.changes_len_bytes() + self.events.len() * size_of::<Event>()
     }
 
-    /// Reads the state including uncommitted changes. `revision` is the newest one that a request may name.
+    /// Reads the state including uncommitted changes. `revision` is the newest one that a request
+    /// may name.
     pub(crate) fn read<T>(&self, revision: Revision, read: impl FnOnce(&StoreState<'_>) -> T) -> T {
         let rows = self.rows.read();
         let compacted = self.meta.compacted;
@@ -79,7 +87,8 @@ impl Store {
         })
     }
 
-    /// Writes all changes and returns their events. `None` if nothing has changed since `committed`.
+    /// Writes all changes and returns their events. `None` if nothing has changed since
+    /// `committed`.
     pub(crate) fn commit(&mut self, committed: &Meta) -> Result<Option<Vec<Event>>, TableError> {
         if !self.rows.has_changes() && self.meta == *committed {
             assert!(self.events.is_empty(), "each event changes a row");
@@ -99,7 +108,11 @@ impl Store {
 
     /// Completes the revision if the entry changed anything.
     pub(crate) fn end(&mut self, writing: &Writing) {
-        assert_eq!(writing.revision, self.meta.revision.next(), "only one revision is written at a time");
+        assert_eq!(
+            writing.revision,
+            self.meta.revision.next(),
+            "only one revision is written at a time"
+        );
         if writing.has_changes() {
             self.meta.revision = writing.revision;
         }
@@ -125,8 +138,9 @@ impl Store {
             lease,
         };
         // One buffer contains all rows of a change.
-        let mut out =
-            Vec::with_capacity(row::pair_len_max(&pair.value) + self.change_len_max(key, previous.as_ref()));
+        let mut out = Vec::with_capacity(
+            row::pair_len_max(&pair.value) + self.change_len_max(key, previous.as_ref()),
+        );
         row::put_pair(&mut out, &pair);
         let row_end = out.len();
         let (buffer, _) = self.stage_change(out, position, key, Some(&pair), previous.as_ref());
@@ -139,8 +153,8 @@ impl Store {
         Ok(())
     }
 
-    /// Deletes the key whose current pair is `previous`. Returns that pair in the memory of its history row, which the
-    /// event shares. So the value is in memory only once.
+    /// Deletes the key whose current pair is `previous`. Returns that pair in the memory of its
+    /// history row, which the event shares. So the value is in memory only once.
     pub(crate) fn stage_delete(&mut self, writing: &mut Writing, previous: &Stored) -> KeyValue {
         let position = writing.next();
         let key = Bytes::copy_from_slice(&previous.pair.key);
@@ -155,7 +169,8 @@ impl Store {
         pair
     }
 
-    /// Repeats a change from a backup: `pair`, or a deletion. It has a history row if its revision is readable.
+    /// Repeats a change from a backup: `pair`, or a deletion. It has a history row if its revision
+    /// is readable.
     pub(crate) fn import(
         &mut self,
         position: Position,
@@ -213,8 +228,8 @@ impl Store {
         12 + row::change_len_max(key, previous) + version_len
     }
 
-    /// Stages the history row of a change, and its index row if the change replaces a pair. Appends both to `out` and
-    /// returns the whole buffer and the history row.
+    /// Stages the history row of a change, and its index row if the change replaces a pair. Appends
+    /// both to `out` and returns the whole buffer and the history row.
     fn stage_change(
         &mut self,
         mut out: Vec<u8>,

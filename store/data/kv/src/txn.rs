@@ -1,14 +1,15 @@
 //! Transactions.
 //!
-//! First, all conditions are evaluated, also those of nested transactions. Like in etcd, they see the state before the
-//! first write. The result is a single path of operations. All checks of this path follow, and only then its writes. So
-//! a transaction is rejected or executed as a whole.
+//! First, all conditions are evaluated, also those of nested transactions. Like in etcd, they see
+//! the state before the first write. The result is a single path of operations. All checks of this
+//! path follow, and only then its writes. So a transaction is rejected or executed as a whole.
 
 use crate::coverage_points;
 use crate::measure::Measure;
 use crate::meter::Meter;
 use crate::request::{
-    DeleteRequest, Operation, OperationResponse, PutRequest, RangeRequest, Refusal, TxnRequest, TxnResponse,
+    DeleteRequest, Operation, OperationResponse, PutRequest, RangeRequest, Refusal, TxnRequest,
+    TxnResponse,
 };
 use crate::row::Stored;
 use crate::state::{ReadError, StoreState};

@@ -1,11 +1,13 @@
 //! Executes puts, deletes and transactions that write. Each creates at most one revision.
 //!
-//! **Invariant:** a request is measured before its first write, whether or not this replica builds the response.
+//! **Invariant:** a request is measured before its first write, whether or not this replica builds
+//! the response.
 
 use crate::measure::Measure;
 use crate::meter::{Cost, Meter, pair_len_bytes};
 use crate::request::{
-    DeleteRequest, KeyRange, KeyValue, OperationResponse, Outcome, PutRequest, TxnRequest, TxnResponse,
+    DeleteRequest, KeyRange, KeyValue, OperationResponse, Outcome, PutRequest, TxnRequest,
+    TxnResponse,
 };
 use crate::row::Stored;
 use crate::session::KEPT_COST_MAX_BYTES;
@@ -28,7 +30,8 @@ pub(crate) struct Execution {
 }
 
 impl Execution {
-    /// Whether a session may keep the response. Valid after the measurement, and equal on all replicas.
+    /// Whether a session may keep the response. Valid after the measurement, and equal on all
+    /// replicas.
     pub(crate) fn may_be_kept(&self) -> bool {
         self.is_in_session && self.meter.used().response_len_bytes <= KEPT_COST_MAX_BYTES
     }
@@ -117,7 +120,9 @@ impl Store {
                     let (deleted, prev_kvs) = self.write_delete(writing, request, responds)?;
                     OperationResponse::Delete { deleted, prev_kvs }
                 }
-                Step::Nested(nested) => OperationResponse::Txn(self.execute(writing, nested, responds)?),
+                Step::Nested(nested) => {
+                    OperationResponse::Txn(self.execute(writing, nested, responds)?)
+                }
             });
         }
         Ok(TxnResponse { succeeded: path.succeeded, responses })
@@ -132,14 +137,18 @@ impl Store {
     ) -> Result<Option<KeyValue>, TableError> {
         let before = previous.as_ref().map(|stored| &stored.pair);
         let prev_kv = before.filter(|_| request.prev_kv).cloned();
-        let value =
-            before.filter(|_| request.ignore_value).map_or(&request.value, |pair| &pair.value).clone();
-        let lease = if request.ignore_lease { before.and_then(|pair| pair.lease) } else { request.lease };
+        let value = before
+            .filter(|_| request.ignore_value)
+            .map_or(&request.value, |pair| &pair.value)
+            .clone();
+        let lease =
+            if request.ignore_lease { before.and_then(|pair| pair.lease) } else { request.lease };
         self.stage_put(writing, &request.key, value, lease, previous)?;
         Ok(prev_kv)
     }
 
-    /// Executes a delete. Returns the number of deleted keys, and their pairs if the response needs them.
+    /// Executes a delete. Returns the number of deleted keys, and their pairs if the response needs
+    /// them.
     fn write_delete(
         &mut self,
         writing: &mut Writing,

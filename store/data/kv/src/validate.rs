@@ -1,9 +1,11 @@
-//! Checks of requests that need no state. Front ends run them before they propose a command. The state machine repeats
-//! them when it applies the entry, so no entry from any source can violate a rule or stop a node.
+//! Checks of requests that need no state. Front ends run them before they propose a command. The
+//! state machine repeats them when it applies the entry, so no entry from any source can violate a
+//! rule or stop a node.
 //!
-//! These rules are part of the log format. Members with different versions must agree on them, so a release can change
-//! them only together with a new cluster version (`docs/internals/compatibility.md`). Only front ends check other
-//! limits, such as `--max-txn-ops`, and those can change freely.
+//! These rules are part of the log format. Members with different versions must agree on them, so a
+//! release can change them only together with a new cluster version
+//! (`docs/internals/compatibility.md`). Only front ends check other limits, such as
+//! `--max-txn-ops`, and those can change freely.
 
 use crate::auth::AuthCommand;
 use crate::request::{
@@ -13,15 +15,15 @@ use quorate_types::{Bytes, LeaseId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-/// Maximum number of conditions, and of operations in a branch. A nested transaction can use what the outer levels
-/// left. Front ends allow fewer ([`has_at_most`]).
+/// Maximum number of conditions, and of operations in a branch. A nested transaction can use what
+/// the outer levels left. Front ends allow fewer ([`has_at_most`]).
 pub const OPERATIONS_MAX: usize = 1 << 16;
 /// Maximum depth of nested transactions.
 pub(crate) const LEVELS_MAX: usize = 129;
 /// Maximum time to live of a lease, in seconds.
 pub const LEASE_TTL_MAX_S: i64 = 9_000_000_000;
-/// Maximum length of a key. The tables on disk support keys of up to 64 KiB, and the key of an index row can be twice
-/// as long as the user's key.
+/// Maximum length of a key. The tables on disk support keys of up to 64 KiB, and the key of an
+/// index row can be twice as long as the user's key.
 pub const KEY_LEN_MAX_BYTES: usize = 32_000;
 
 /// Checks a write.
@@ -34,7 +36,9 @@ pub fn validate(command: &Command) -> Result<(), Refusal> {
         Command::Delete(delete) => validate_delete(delete),
         Command::Txn(txn) => validate_txn(txn),
         Command::LeaseGrant { id: LeaseId(0), .. } => Err(Refusal::LeaseNotFound),
-        Command::LeaseGrant { ttl_s, .. } if *ttl_s > LEASE_TTL_MAX_S => Err(Refusal::LeaseTtlTooLarge),
+        Command::LeaseGrant { ttl_s, .. } if *ttl_s > LEASE_TTL_MAX_S => {
+            Err(Refusal::LeaseTtlTooLarge)
+        }
         Command::LeaseGrant { .. }
         | Command::LeaseRevoke { .. }
         | Command::LeaseRenew { .. }
@@ -78,7 +82,8 @@ pub fn validate_txn(txn: &TxnRequest) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether no branch contains a write, also in nested transactions. Such a transaction needs no log entry.
+/// Whether no branch contains a write, also in nested transactions. Such a transaction needs no log
+/// entry.
 #[must_use]
 pub fn is_read_only(txn: &TxnRequest) -> bool {
     txn.success.iter().chain(&txn.failure).all(|operation| match operation {
@@ -106,8 +111,8 @@ fn validate_delete(delete: &DeleteRequest) -> Result<(), Refusal> {
     if delete.range.key.is_empty() { Err(Refusal::EmptyKey) } else { Ok(()) }
 }
 
-/// Whether the conditions and the operations of each branch are within the limit `operations`. A nested transaction can
-/// use what the outer levels left.
+/// Whether the conditions and the operations of each branch are within the limit `operations`. A
+/// nested transaction can use what the outer levels left.
 #[must_use]
 pub fn has_at_most(txn: &TxnRequest, operations: usize) -> bool {
     let Some(left) = operations.checked_sub(width(txn)) else { return false };
@@ -143,13 +148,15 @@ fn validate_level(txn: &TxnRequest, allowed: usize, levels: usize) -> Result<(),
 #[derive(Default)]
 struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
-    /// The deleted ranges by first key. They neither overlap nor touch. `None` means that a range has no end.
+    /// The deleted ranges by first key. They neither overlap nor touch. `None` means that a range
+    /// has no end.
     deletes: BTreeMap<&'a [u8], Option<Bytes>>,
 }
 
 impl<'a> WriteSet<'a> {
     fn deletes_contain(&self, key: &[u8]) -> bool {
-        let below = self.deletes.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
+        let below =
+            self.deletes.range::<[u8], _>((Bound::Unbounded, Bound::Included(key))).next_back();
         below.is_some_and(|(_, end)| end.as_ref().is_none_or(|end| *key < **end))
     }
 
@@ -207,8 +214,8 @@ fn end_of(range: &KeyRange) -> Option<Bytes> {
 /// The keys that all `operations` together may write.
 ///
 /// # Errors
-/// [`Refusal::DuplicateKey`] if two operations may write the same key and at least one of them is a put. The two
-/// branches of a nested transaction never conflict, because only one of them runs.
+/// [`Refusal::DuplicateKey`] if two operations may write the same key and at least one of them is a
+/// put. The two branches of a nested transaction never conflict, because only one of them runs.
 fn footprint(operations: &[Operation]) -> Result<WriteSet<'_>, Refusal> {
     let mut all = WriteSet::default();
     for operation in operations {

@@ -27,15 +27,15 @@ pub enum Damage {
         /// The lower bound of the page.
         first: Bytes,
     },
-    /// The lease of a key does not exist or does not contain the key, or a lease contains a key that is not attached to
-    /// it.
+    /// The lease of a key does not exist or does not contain the key, or a lease contains a key
+    /// that is not attached to it.
     LeaseKeys { key: Bytes },
     /// The index of leases by expiry is wrong.
     LeaseExpiry,
     /// The versions of a pair are inconsistent with each other or with the revision of the store.
     Versions { key: Bytes },
-    /// A history row is missing, is outside the readable revisions, has a missing or unexpected index row, or is
-    /// inconsistent with the next change.
+    /// A history row is missing, is outside the readable revisions, has a missing or unexpected
+    /// index row, or is inconsistent with the next change.
     History { key: Bytes },
     /// An index row refers to no history row of its key.
     Index,
@@ -110,11 +110,13 @@ fn verify_current(view: &View, hash: &mut StateHash) -> Result<(), VerifyError> 
         }
         pages[page].keys += 1;
         let age = pair.mod_revision.0 - pair.create_revision.0;
-        let fits = pair.mod_revision <= view.revision() && pair.version >= 1 && age >= pair.version - 1;
+        let fits =
+            pair.mod_revision <= view.revision() && pair.version >= 1 && age >= pair.version - 1;
         ensure(fits, || Damage::Versions { key: pair.key.clone() })?;
         verify_written(view, &pair)?;
         if let Some(id) = pair.lease {
-            let knows = view.rows.get(row::LEASE_KEYS, &row::lease_member_key(id, &pair.key))?.is_some();
+            let knows =
+                view.rows.get(row::LEASE_KEYS, &row::lease_member_key(id, &pair.key))?.is_some();
             let exists = view.rows.get(row::LEASES, &row::lease_key(id))?.is_some();
             ensure(knows && exists, || Damage::LeaseKeys { key: pair.key.clone() })?;
         }
@@ -160,26 +162,35 @@ fn verify_alarms_and_members(view: &View, hash: &mut StateHash) -> Result<(), Ve
 fn verify_lease_keys(view: &View) -> Result<(), VerifyError> {
     for item in rows(view, row::LEASE_KEYS) {
         let (member, _) = item?;
-        let (id, key) = member.split_at_checked(8).ok_or_else(|| row::corrupt("lease key", &member))?;
+        let (id, key) =
+            member.split_at_checked(8).ok_or_else(|| row::corrupt("lease key", &member))?;
         let key = Bytes::copy_from_slice(key);
-        let pair =
-            view.rows.get(row::CURRENT, &key)?.map(|value| row::pair(key.clone(), &value)).transpose()?;
+        let pair = view
+            .rows
+            .get(row::CURRENT, &key)?
+            .map(|value| row::pair(key.clone(), &value))
+            .transpose()?;
         let holds = pair.and_then(|pair| pair.lease) == Some(row::lease_id(id)?);
         ensure(holds, || Damage::LeaseKeys { key })?;
     }
     Ok(())
 }
 
-/// The result of each change must match the pair that the next change of the key replaced, or the current one.
+/// The result of each change must match the pair that the next change of the key replaced, or the
+/// current one.
 fn verify_history(view: &View) -> Result<(), VerifyError> {
     for item in rows(view, row::HISTORY) {
         let (history_key, value) = item?;
         let position = Position::of(&history_key)?;
         let change = row::change(&value)?;
         let damage = || Damage::History { key: change.key.clone() };
-        ensure(position.revision >= view.meta().purged && position.revision <= view.revision(), damage)?;
+        ensure(
+            position.revision >= view.meta().purged && position.revision <= view.revision(),
+            damage,
+        )?;
         let version_key = row::version_key(&change.key, position.revision);
-        let sub = view.rows.get(row::VERSIONS, &version_key)?.map(|row| row::number(&row)).transpose()?;
+        let sub =
+            view.rows.get(row::VERSIONS, &version_key)?.map(|row| row::number(&row)).transpose()?;
         let indexed = change.previous.is_some().then_some(u64::from(position.sub));
         ensure(sub == indexed, damage)?;
         let after = old_revisions::pair_at(&*view.rows, &change.key, position.revision)?;
@@ -200,8 +211,8 @@ fn verify_history(view: &View) -> Result<(), VerifyError> {
     Ok(())
 }
 
-/// Checks that the history row of the write of `pair` exists, unless it may already be deleted. The index cannot show
-/// this, because it does not contain creations.
+/// Checks that the history row of the write of `pair` exists, unless it may already be deleted. The
+/// index cannot show this, because it does not contain creations.
 fn verify_written(view: &View, pair: &KeyValue) -> Result<(), VerifyError> {
     let written = pair.mod_revision;
     if written <= view.meta().purged && written != view.compacted() {
@@ -209,8 +220,11 @@ fn verify_written(view: &View, pair: &KeyValue) -> Result<(), VerifyError> {
     }
     let from = Position::start_of(written).key();
     let to = Position::start_of(written.next()).key();
-    let changes =
-        view.rows.range(row::HISTORY, (Bound::Included(&from), Bound::Excluded(&to)), Direction::Forward);
+    let changes = view.rows.range(
+        row::HISTORY,
+        (Bound::Included(&from), Bound::Excluded(&to)),
+        Direction::Forward,
+    );
     for item in changes {
         let change = row::change(&item?.1)?;
         if change.put.is_some() && change.key == pair.key {
@@ -224,9 +238,13 @@ fn verify_index(view: &View) -> Result<(), VerifyError> {
     for item in rows(view, row::VERSIONS) {
         let (version_key, value) = item?;
         let (escaped, position) = row::version(&version_key, &value)?;
-        let change =
-            view.rows.get(row::HISTORY, &position.key())?.map(|row| row::change(&row)).transpose()?;
-        let key = row::unescaped(escaped).ok_or_else(|| row::corrupt("versions key", &version_key))?;
+        let change = view
+            .rows
+            .get(row::HISTORY, &position.key())?
+            .map(|row| row::change(&row))
+            .transpose()?;
+        let key =
+            row::unescaped(escaped).ok_or_else(|| row::corrupt("versions key", &version_key))?;
         ensure(change.is_some_and(|change| *change.key == *key), || Damage::Index)?;
     }
     Ok(())

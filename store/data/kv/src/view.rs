@@ -87,7 +87,8 @@ impl View {
         }
     }
 
-    /// Whether the response to this numbered write is stored. Then no later state executes the write.
+    /// Whether the response to this numbered write is stored. Then no later state executes the
+    /// write.
     ///
     /// # Errors
     /// If the tables failed.
@@ -99,7 +100,8 @@ impl View {
     /// Executes a range request.
     ///
     /// # Errors
-    /// [`ReadError`] if the key is empty, if the revision is in the future or compacted, or if the tables failed.
+    /// [`ReadError`] if the key is empty, if the revision is in the future or compacted, or if the
+    /// tables failed.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         self.range_within(request, Cost::ANY)
     }
@@ -108,7 +110,11 @@ impl View {
     ///
     /// # Errors
     /// Also [`crate::Refusal::NeedsLargerBudget`].
-    pub fn range_within(&self, request: &RangeRequest, budget: Cost) -> Result<RangeResponse, ReadError> {
+    pub fn range_within(
+        &self,
+        request: &RangeRequest,
+        budget: Cost,
+    ) -> Result<RangeResponse, ReadError> {
         validate_range(request)?;
         let meter = Meter::new(budget);
         meter.read(&self.state(), |state| {
@@ -129,8 +135,8 @@ impl View {
         Ok(meter.used())
     }
 
-    /// The maximum cost of a valid command in this state. A transaction can also be read-only. Keeps no pairs, and
-    /// stops above `limit`.
+    /// The maximum cost of a valid command in this state. A transaction can also be read-only.
+    /// Keeps no pairs, and stops above `limit`.
     ///
     /// # Errors
     /// [`ReadError`] if it would be rejected, also for its cost, or if the tables failed.
@@ -142,7 +148,9 @@ impl View {
             match command {
                 Command::Put(put) => drop(measure.put(put)?),
                 Command::Delete(delete) => measure.delete(delete)?,
-                Command::Txn(txn) => txn::plan(state, txn, &meter)?.measure(state, &mut measure, false)?,
+                Command::Txn(txn) => {
+                    txn::plan(state, txn, &meter)?.measure(state, &mut measure, false)?
+                }
                 Command::LeaseRevoke { id } => measure.revoke(*id)?,
                 _ => {}
             }
@@ -168,8 +176,8 @@ impl View {
     /// Executes a read-only transaction, if it needs no more than `budget`.
     ///
     /// # Errors
-    /// [`ReadError`] if [`crate::validate_txn`] rejects it, if a revision is in the future or compacted, if it
-    /// costs too much, or if the tables failed.
+    /// [`ReadError`] if [`crate::validate_txn`] rejects it, if a revision is in the future or
+    /// compacted, if it costs too much, or if the tables failed.
     ///
     /// # Panics
     /// If `request` is not [`is_read_only`].
@@ -177,11 +185,13 @@ impl View {
         assert!(is_read_only(request), "a transaction that writes goes through the log");
         validate_txn(request)?;
         let meter = Meter::new(budget);
-        meter.read(&self.state(), |state| Ok(txn::read(state, &txn::plan(state, request, &meter)?, &meter)?))
+        meter.read(&self.state(), |state| {
+            Ok(txn::read(state, &txn::plan(state, request, &meter)?, &meter)?)
+        })
     }
 
-    /// The list of members. Empty until the initial members are recorded, and always empty outside the default
-    /// keyspace.
+    /// The list of members. Empty until the initial members are recorded, and always empty outside
+    /// the default keyspace.
     #[must_use]
     pub fn members(&self) -> &Arc<ClusterMetadata> {
         &self.indexes.members
@@ -198,7 +208,8 @@ impl View {
         self.meta.compacted
     }
 
-    /// This replica has deleted the history before this revision. It follows [`View::compacted`] in the background.
+    /// This replica has deleted the history before this revision. It follows [`View::compacted`] in
+    /// the background.
     #[must_use]
     pub fn purged(&self) -> Revision {
         self.meta.purged
@@ -222,8 +233,8 @@ impl View {
         self.meta.log_time_ns
     }
 
-    /// A revision that the store had reached at this log time, if one is known. It can be older than the time by
-    /// a second, or by a quarter of its age.
+    /// A revision that the store had reached at this log time, if one is known. It can be older
+    /// than the time by a second, or by a quarter of its age.
     #[must_use]
     pub fn revision_at(&self, log_time_ns: u64) -> Option<Revision> {
         self.indexes.revision_times.revision_at(log_time_ns)
@@ -284,7 +295,8 @@ impl View {
         self.permit_with(self.auth(), by, Scope::DEFAULT, needs)
     }
 
-    /// Like [`View::permit`], for a keyspace whose users are in another one. This view has its leases.
+    /// Like [`View::permit`], for a keyspace whose users are in another one. This view has its
+    /// leases.
     ///
     /// # Errors
     /// Like [`View::permit`].
@@ -298,7 +310,8 @@ impl View {
         auth.decide(by, scope, needs, &|id, check| Ok(lease::all_keys(&*self.rows, id, check)?))
     }
 
-    /// The lease `id` at the log time `now_ns`; `None` if it does not exist. `with_keys` includes its keys.
+    /// The lease `id` at the log time `now_ns`; `None` if it does not exist. `with_keys` includes
+    /// its keys.
     ///
     /// # Errors
     /// [`TableError`] if the tables failed.
@@ -309,8 +322,11 @@ impl View {
         now_ns: u64,
     ) -> Result<Option<LeaseStatus>, TableError> {
         let Some(lease) = lease::find(&*self.rows, id)? else { return Ok(None) };
-        let keys =
-            if with_keys { lease::keys(&*self.rows, id).collect::<Result<_, _>>()? } else { Vec::new() };
+        let keys = if with_keys {
+            lease::keys(&*self.rows, id).collect::<Result<_, _>>()?
+        } else {
+            Vec::new()
+        };
         let remaining_ttl_s = lease::remaining_s(lease.expiry_ns, now_ns);
         Ok(Some(LeaseStatus { id, granted_ttl_s: lease.ttl_s, remaining_ttl_s, keys }))
     }
@@ -347,8 +363,8 @@ impl View {
         self.indexes.leases.iter().map(|(_, id, _)| id).collect()
     }
 
-    /// Up to `limit` leases that have expired at the log time `now_ns`, each with its renewal number. This is the
-    /// content of [`crate::Command::LeaseExpire`].
+    /// Up to `limit` leases that have expired at the log time `now_ns`, each with its renewal
+    /// number. This is the content of [`crate::Command::LeaseExpire`].
     #[must_use]
     pub fn due_leases(&self, now_ns: u64, limit: usize) -> Vec<(LeaseId, u64)> {
         let due = self.indexes.leases.iter().take_while(|(expiry_ns, ..)| *expiry_ns <= now_ns);

@@ -1,11 +1,12 @@
-//! The encoding of commands in the log: round trips, invalid input, and the layout of released versions.
+//! The encoding of commands in the log: round trips, invalid input, and the layout of released
+//! versions.
 
 use crate::support::{bytes, strategy};
 use proptest::prelude::*;
 use quorate_kv::{
-    Access, Alarm, AlarmCommand, AlarmKind, AuthCommand, Command, Compare, CompareResult, CompareTarget,
-    DeleteRequest, Envelope, KeyRange, Operation, Permission, PutRequest, RaisedBy, RangeRequest, SortOrder,
-    SortTarget, TxnRequest,
+    Access, Alarm, AlarmCommand, AlarmKind, AuthCommand, Command, Compare, CompareResult,
+    CompareTarget, DeleteRequest, Envelope, KeyRange, Operation, Permission, PutRequest, RaisedBy,
+    RangeRequest, SortOrder, SortTarget, TxnRequest,
 };
 use quorate_membership::MemberCommand;
 use quorate_types::codec::DecodeError;
@@ -135,16 +136,24 @@ fn the_layout_of_users_and_roles_has_not_changed() {
         }
         assert_eq!(decoded(expect).unwrap(), envelope);
     };
-    let auth = |change: AuthCommand, expect: &[u8]| check(Command::Auth(change), &[&[45], expect].concat());
+    let auth = |change: AuthCommand, expect: &[u8]| {
+        check(Command::Auth(change), &[&[45], expect].concat())
+    };
     let u = || "u".to_owned();
     let r = || "r".to_owned();
     let range = KeyRange { key: bytes("a"), end: bytes("b") };
     auth(AuthCommand::Enable { secret: bytes("s") }, &[1, 1, b's']);
     auth(AuthCommand::Disable, &[2]);
     auth(AuthCommand::UserAdd { name: u(), password_hash: None }, &[3, 1, b'u', 0]);
-    auth(AuthCommand::UserAdd { name: u(), password_hash: Some(bytes("h")) }, &[3, 1, b'u', 1, 1, b'h']);
+    auth(
+        AuthCommand::UserAdd { name: u(), password_hash: Some(bytes("h")) },
+        &[3, 1, b'u', 1, 1, b'h'],
+    );
     auth(AuthCommand::UserDelete { name: u() }, &[4, 1, b'u']);
-    auth(AuthCommand::UserChangePassword { name: u(), password_hash: bytes("h") }, &[5, 1, b'u', 1, b'h']);
+    auth(
+        AuthCommand::UserChangePassword { name: u(), password_hash: bytes("h") },
+        &[5, 1, b'u', 1, b'h'],
+    );
     auth(AuthCommand::UserGrantRole { user: u(), role: r() }, &[6, 1, b'u', 1, b'r']);
     auth(AuthCommand::UserRevokeRole { user: u(), role: r() }, &[7, 1, b'u', 1, b'r']);
     auth(AuthCommand::RoleAdd { name: r() }, &[8, 1, b'r']);

@@ -4,7 +4,9 @@
 
 use crate::support::{apply, bytes, empty, strategy};
 use proptest::prelude::*;
-use quorate_kv::{Command, DeleteRequest, HistoryHash, KeyRange, Kv, PutRequest, ReadError, Refusal, View};
+use quorate_kv::{
+    Command, DeleteRequest, HistoryHash, KeyRange, Kv, PutRequest, ReadError, Refusal, View,
+};
 use quorate_types::{LeaseId, Revision};
 use std::sync::Arc;
 

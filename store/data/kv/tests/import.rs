@@ -1,4 +1,5 @@
-//! Exports the records of a machine and imports them into another one. Both must have the same content.
+//! Exports the records of a machine and imports them into another one. Both must have the same
+//! content.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
@@ -15,13 +16,14 @@ const TERM: Term = Term(1);
 const LAST: LogIndex = LogIndex(1);
 const NS_PER_S: u64 = 1_000_000_000;
 
-/// The records in a backup of `view`: the pairs from before the compacted revision, sorted by revision, and then all
-/// later changes.
+/// The records in a backup of `view`: the pairs from before the compacted revision, sorted by
+/// revision, and then all later changes.
 fn records(view: &View) -> Vec<Record> {
     let mut records = Vec::new();
     if view.compacted().0 > 0 {
         let pairs = view.pairs_at(view.compacted()).unwrap().map(Result::unwrap);
-        let mut old: Vec<KeyValue> = pairs.filter(|pair| pair.mod_revision < view.compacted()).collect();
+        let mut old: Vec<KeyValue> =
+            pairs.filter(|pair| pair.mod_revision < view.compacted()).collect();
         old.sort_by(|a, b| (a.mod_revision, &a.key).cmp(&(b.mod_revision, &b.key)));
         records.extend(old.into_iter().map(Record::Put));
     }
@@ -45,7 +47,8 @@ fn import(records: &[Record], compacted: i64) -> Result<Import, ImportError> {
 }
 
 fn pairs_at(view: &View, revision: i64) -> Vec<KeyValue> {
-    let request = RangeRequest { range: KeyRange::prefix(b""), revision, ..RangeRequest::default() };
+    let request =
+        RangeRequest { range: KeyRange::prefix(b""), revision, ..RangeRequest::default() };
     view.range(&request).unwrap().kvs
 }
 
@@ -132,11 +135,17 @@ fn inconsistent_records_are_rejected() {
 
 #[test]
 fn rows_that_a_compaction_has_not_deleted_yet_have_no_effect() {
-    let left_over =
-        [put("a", 2, 2, 1), put("b", 3, 3, 1), put("a", 2, 4, 2), delete("b", 5), put("c", 6, 6, 1)];
+    let left_over = [
+        put("a", 2, 2, 1),
+        put("b", 3, 3, 1),
+        put("a", 2, 4, 2),
+        delete("b", 5),
+        put("c", 6, 6, 1),
+    ];
     let view = import(&left_over, 5).unwrap().finish(LAST, TERM).unwrap().view();
     verify(&view).unwrap();
-    let keys: Vec<_> = pairs_at(&view, 5).into_iter().map(|pair| (pair.key, pair.version)).collect();
+    let keys: Vec<_> =
+        pairs_at(&view, 5).into_iter().map(|pair| (pair.key, pair.version)).collect();
     assert_eq!(keys, [(bytes("a"), 2)]);
     let found: Vec<_> =
         events(&view, Revision(5)).into_iter().map(|event| (event.kind, event.kv.key)).collect();
@@ -164,7 +173,9 @@ fn imported_leases_keep_their_remaining_time() {
     assert_eq!(times, [(100, 30, vec![bytes("a")]), (60, 60, vec![bytes("b")])]);
 
     let due = view.due_leases(31 * NS_PER_S, 9);
-    apply_at(&mut kv, 31 * NS_PER_S, Command::LeaseExpire { leases: due, term: TERM.0 }).outcome.unwrap();
+    apply_at(&mut kv, 31 * NS_PER_S, Command::LeaseExpire { leases: due, term: TERM.0 })
+        .outcome
+        .unwrap();
     kv.commit().unwrap();
     assert_eq!(pairs_at(&kv.view(), 0).len(), 1);
 }

@@ -62,7 +62,10 @@ fn counts_are_correct_while_pages_split_and_merge() {
                 let command = if grows {
                     put(number, "v")
                 } else {
-                    Command::Delete(DeleteRequest { range: KeyRange::one(key(number)), prev_kv: false })
+                    Command::Delete(DeleteRequest {
+                        range: KeyRange::one(key(number)),
+                        prev_kv: false,
+                    })
                 };
                 apply(&mut kv, command).unwrap();
                 exists[number as usize] = grows;
@@ -70,8 +73,11 @@ fn counts_are_correct_while_pages_split_and_merge() {
             let low = rng.below(KEYS);
             let high = rng.below(KEYS);
             if low < high && round % 2 == 1 {
-                apply(&mut kv, Command::Delete(DeleteRequest { range: span(low, high), prev_kv: false }))
-                    .unwrap();
+                apply(
+                    &mut kv,
+                    Command::Delete(DeleteRequest { range: span(low, high), prev_kv: false }),
+                )
+                .unwrap();
                 exists[low as usize..high as usize].fill(false);
             }
             kv.commit().unwrap();
@@ -102,7 +108,11 @@ fn deleting_everything_in_either_order_leaves_few_pages() {
         let tables = engine.open("kv").unwrap();
         let unbounded = || std::ops::Bound::Unbounded;
         let pages = tables
-            .range(quorate_table::TableId(7), (unbounded(), unbounded()), quorate_table::Direction::Forward)
+            .range(
+                quorate_table::TableId(7),
+                (unbounded(), unbounded()),
+                quorate_table::Direction::Forward,
+            )
             .count();
         assert!(pages <= 3, "{pages} of about 24 pages are left");
     }
@@ -116,7 +126,8 @@ fn old_revisions_of_hot_and_other_keys_are_readable() {
         let mut kv = crate::support::empty();
         let mut model = crate::support::model::Model::default();
         for step in 0..1000u64 {
-            // A third of the writes go to one hot key. It gets more versions than are skipped one by one.
+            // A third of the writes go to one hot key. It gets more versions than are skipped one
+            // by one.
             let number = if rng.chance(1, 3) { 150 } else { rng.below(KEYS) };
             let command = if rng.chance(1, 5) {
                 Command::Delete(DeleteRequest { range: span(number, number + 2), prev_kv: false })
@@ -137,9 +148,14 @@ fn old_revisions_of_hot_and_other_keys_are_readable() {
             let low = rng.below(KEYS);
             let high = rng.below(KEYS);
             let limit = rng.below(20) as i64;
-            let request = RangeRequest { range: span(low, high), revision, limit, ..RangeRequest::default() };
+            let request =
+                RangeRequest { range: span(low, high), revision, limit, ..RangeRequest::default() };
             check_range(&kv, &model.states[revision as usize], &request);
-            let one = RangeRequest { range: KeyRange::one(key(150)), revision, ..RangeRequest::default() };
+            let one = RangeRequest {
+                range: KeyRange::one(key(150)),
+                revision,
+                ..RangeRequest::default()
+            };
             check_range(&kv, &model.states[revision as usize], &one);
             assert_eq!(
                 count(&kv, span(low, high), revision),

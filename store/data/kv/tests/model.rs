@@ -1,4 +1,5 @@
-//! Compares the machine with a simple model, with random commands, batches, restarts and compactions.
+//! Compares the machine with a simple model, with random commands, batches, restarts and
+//! compactions.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
@@ -6,14 +7,16 @@ use crate::support::model::Model;
 use crate::support::strategy;
 use proptest::prelude::*;
 use quorate_kv::{
-    Command, Envelope, Event, History, HistoryError, Kv, RangeRequest, ReadError, View, is_read_only, verify,
+    Command, Envelope, Event, History, HistoryError, Kv, RangeRequest, ReadError, View,
+    is_read_only, verify,
 };
 use quorate_table::{Engine, MemoryEngine};
 use quorate_types::{LogIndex, Revision, Term};
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A command, the seconds by which the log time advances before it, and whether it starts a new term.
+    /// A command, the seconds by which the log time advances before it, and whether it starts a new
+    /// term.
     Apply(Command, u64, bool),
     /// An entry without a command.
     Empty,
@@ -69,7 +72,8 @@ impl Pair {
         self.term += u64::from(new_term);
         self.time_ns += seconds * 1_000_000_000;
         let envelope = Envelope { log_time_ns: self.time_ns, ..command.clone().into() };
-        let applied = self.kv.apply(self.kv.applied().0.next(), Term(self.term), Some(&envelope)).unwrap();
+        let applied =
+            self.kv.apply(self.kv.applied().0.next(), Term(self.term), Some(&envelope)).unwrap();
         let expect = self.model.apply(self.time_ns, self.term, command);
         assert_eq!(applied.outcome, expect, "{command:?}");
         assert_eq!(applied.revision.0, self.model.revision());
@@ -100,7 +104,9 @@ impl Pair {
     fn range(&self, request: &RangeRequest) {
         match (self.kv.view().range(request), self.committed.range(request)) {
             (Ok(found), expect) => assert_eq!(Ok(found), expect, "{request:?}"),
-            (Err(ReadError::Refused(found)), expect) => assert_eq!(Err(found), expect, "{request:?}"),
+            (Err(ReadError::Refused(found)), expect) => {
+                assert_eq!(Err(found), expect, "{request:?}")
+            }
             (Err(ReadError::Tables(error)), _) => panic!("{error}"),
         }
     }
@@ -127,8 +133,8 @@ impl Pair {
     }
 }
 
-/// Checks the events of one call. They are complete revisions within the limits, where only the last revision may
-/// exceed the size limit.
+/// Checks the events of one call. They are complete revisions within the limits, where only the
+/// last revision may exceed the size limit.
 fn check_chunk(
     events: &[Event],
     from: Revision,
@@ -169,7 +175,10 @@ fn check_view(view: &View, model: &Model) {
         let keys: Vec<_> =
             model.now().values().filter(|p| p.lease == Some(*id)).map(|p| p.key.clone()).collect();
         assert_eq!((status.granted_ttl_s, status.keys), (lease.ttl_s, keys));
-        assert_eq!(status.remaining_ttl_s, lease.expiry_ns.saturating_sub(now_ns) as i64 / 1_000_000_000);
+        assert_eq!(
+            status.remaining_ttl_s,
+            lease.expiry_ns.saturating_sub(now_ns) as i64 / 1_000_000_000
+        );
     }
 }
 

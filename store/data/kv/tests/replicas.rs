@@ -6,8 +6,8 @@ use crate::support::{apply, strategy};
 use proptest::prelude::*;
 use quorate_kv::{Command, Envelope, Kv, View, verify};
 use quorate_table::{
-    Direction, Engine, MemoryEngine, MemoryTables, Row, SnapshotCursor, SnapshotError, SnapshotWriter,
-    TableId, Tables,
+    Direction, Engine, MemoryEngine, MemoryTables, Row, SnapshotCursor, SnapshotError,
+    SnapshotWriter, TableId, Tables,
 };
 use quorate_types::{Bytes, Term};
 use std::ops::Bound;
@@ -19,21 +19,30 @@ fn open(engine: &MemoryEngine) -> Kv {
 fn rows(engine: &MemoryEngine) -> Vec<(u8, Row)> {
     let tables = engine.open("kv").unwrap();
     let table = |id: u8| {
-        let rows = tables.range(TableId(id), (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
+        let rows =
+            tables.range(TableId(id), (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
         rows.map(|row| (id, row.unwrap())).collect::<Vec<_>>()
     };
     (0..=u8::MAX).flat_map(table).collect()
 }
 
 /// The chunks of `view`, and the tables that a writer creates from them.
-fn transfer(view: &View, max_len_bytes: usize, staged: Box<dyn Tables>) -> (Vec<Bytes>, Box<dyn Tables>) {
+fn transfer(
+    view: &View,
+    max_len_bytes: usize,
+    staged: Box<dyn Tables>,
+) -> (Vec<Bytes>, Box<dyn Tables>) {
     let mut writer = SnapshotWriter::new(staged);
     let mut chunks = Vec::new();
     let mut cursor = Some(SnapshotCursor::default());
     while let Some(at) = cursor {
         assert_eq!(at.sequence(), writer.next_sequence());
         let (chunk, next) = view.rows().chunk(&at, max_len_bytes).unwrap();
-        assert_eq!(view.rows().chunk(&at, max_len_bytes).unwrap().0, chunk, "a chunk can be sent again");
+        assert_eq!(
+            view.rows().chunk(&at, max_len_bytes).unwrap().0,
+            chunk,
+            "a chunk can be sent again"
+        );
         assert_eq!(writer.store(&chunk).unwrap(), next.is_none());
         chunks.push(chunk);
         cursor = next;
@@ -45,7 +54,8 @@ fn filled(keys: usize) -> Kv {
     let mut kv = crate::support::empty();
     for number in 0..keys {
         let key = format!("key {number:05}");
-        let put = quorate_kv::PutRequest { key: key.into(), value: "value".into(), ..Default::default() };
+        let put =
+            quorate_kv::PutRequest { key: key.into(), value: "value".into(), ..Default::default() };
         apply(&mut kv, Command::Put(put)).unwrap();
     }
     kv.commit().unwrap();
@@ -128,7 +138,10 @@ fn a_damaged_chunk_is_rejected() {
         let mut damaged = chunks[0].to_vec();
         damaged[position] ^= 0x10;
         let mut writer = SnapshotWriter::new(Box::new(MemoryTables::new()));
-        assert!(matches!(writer.store(&damaged.into()), Err(SnapshotError::Corrupt)), "byte {position}");
+        assert!(
+            matches!(writer.store(&damaged.into()), Err(SnapshotError::Corrupt)),
+            "byte {position}"
+        );
     }
     let mut writer = SnapshotWriter::new(Box::new(MemoryTables::new()));
     assert!(matches!(writer.store(&chunks[0].slice(..10)), Err(SnapshotError::Corrupt)));
@@ -153,7 +166,10 @@ fn a_snapshot_needs_all_chunks_in_order() {
         writer.store(chunk).unwrap();
     }
     let last = mixed.last().unwrap();
-    assert!(matches!(writer.store(last), Err(SnapshotError::Corrupt | SnapshotError::OutOfSequence { .. })));
+    assert!(matches!(
+        writer.store(last),
+        Err(SnapshotError::Corrupt | SnapshotError::OutOfSequence { .. })
+    ));
 }
 
 #[test]
@@ -162,7 +178,12 @@ fn a_missing_row_is_detected() {
     let mut kv = open(&engine);
     for (key, lease) in [("a", None), ("b", Some(quorate_types::LeaseId(1)))] {
         let _ = apply(&mut kv, Command::LeaseGrant { id: quorate_types::LeaseId(1), ttl_s: 5 });
-        let put = quorate_kv::PutRequest { key: key.into(), value: "1".into(), lease, ..Default::default() };
+        let put = quorate_kv::PutRequest {
+            key: key.into(),
+            value: "1".into(),
+            lease,
+            ..Default::default()
+        };
         apply(&mut kv, Command::Put(put.clone())).unwrap();
         apply(&mut kv, Command::Put(put)).unwrap();
     }
@@ -190,5 +211,8 @@ fn another_format_is_rejected() {
     let mut batch = quorate_table::Batch::new();
     batch.put(TableId(1), Bytes::from_static(b"machine"), Bytes::from_static(&[9, 0, 0]));
     tables.commit(batch).unwrap();
-    assert!(matches!(Kv::open(Box::new(tables)), Err(quorate_kv::OpenError::UnknownFormat { found: 9 })));
+    assert!(matches!(
+        Kv::open(Box::new(tables)),
+        Err(quorate_kv::OpenError::UnknownFormat { found: 9 })
+    ));
 }

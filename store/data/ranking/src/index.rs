@@ -1,19 +1,21 @@
 //! Maps the hash of a member to its slot.
 //!
-//! Moving one large table when it is full would block everything for a second with ten million members. Here, the first
-//! bits of the hash select a *segment*, through a directory as in extendible hashing. Each segment is a small table
-//! that grows by half and splits in two when it is large. The buckets of a segment fill one cache line each: twelve
-//! tags of eight bits, so that a member is compared only if the tag matches, and twelve slots.
+//! Moving one large table when it is full would block everything for a second with ten million
+//! members. Here, the first bits of the hash select a *segment*, through a directory as in
+//! extendible hashing. Each segment is a small table that grows by half and splits in two when it
+//! is large. The buckets of a segment fill one cache line each: twelve tags of eight bits, so that
+//! a member is compared only if the tag matches, and twelve slots.
 //!
 //! ```text
 //! hash      segment (directory's depth) | home bucket (next 32 bits, scaled) | … | tag (last 8 bits)
 //! bucket    12 tags | 4 bytes: members that passed by because it was full | 12 slots of 4 bytes
 //! ```
 //!
-//! Buckets are in the order of the hashes, whatever the sizes are, so a [walk](Index::walk) in hash order survives
-//! every growth.
+//! Buckets are in the order of the hashes, whatever the sizes are, so a [walk](Index::walk) in hash
+//! order survives every growth.
 //!
-//! **Invariant:** a member is in its home bucket or after it, and every bucket in between counts it in `passed`.
+//! **Invariant:** a member is in its home bucket or after it, and every bucket in between counts it
+//! in `passed`.
 
 mod bucket;
 mod segment;
@@ -21,12 +23,13 @@ mod segment;
 use crate::slab::Slot;
 use segment::{BUCKETS_MAX, Segment};
 
-/// At most one directory entry for this number of members, so that hashes made to collide fill a segment and not the
-/// memory.
+/// At most one directory entry for this number of members, so that hashes made to collide fill a
+/// segment and not the memory.
 const MEMBERS_PER_ENTRY_MIN: usize = 128;
 /// Maximum number of bits of a hash that the directory uses.
 const DEPTH_MAX: u8 = 24;
-/// Lower bits of a hash that a cursor omits: some clients store cursors as floats, which have 53 bits.
+/// Lower bits of a hash that a cursor omits: some clients store cursors as floats, which have 53
+/// bits.
 const CURSOR_OMITTED_BITS: u32 = 19;
 /// Buckets that one step of a walk visits for each requested member.
 const VISITS_PER_MEMBER: usize = 10;
@@ -112,7 +115,8 @@ impl Index {
     fn may_split(&self, id: u32) -> bool {
         let depth = self.segments[id as usize].depth();
         let doubled = self.directory.len() * 2;
-        depth < self.depth || (depth < DEPTH_MAX && doubled <= (self.len / MEMBERS_PER_ENTRY_MIN).max(2))
+        depth < self.depth
+            || (depth < DEPTH_MAX && doubled <= (self.len / MEMBERS_PER_ENTRY_MIN).max(2))
     }
 
     fn resize(&mut self, id: u32, buckets: usize, hash_of: &impl Fn(Slot) -> u64) {
@@ -139,8 +143,9 @@ impl Index {
         self.segments[id as usize].replace(hash, old, new);
     }
 
-    /// Calls `each` for the slots with hashes from `cursor` on, in the order of their home buckets, until at least
-    /// `count` were visited or enough buckets were. Returns the cursor to continue with: 0 at the end.
+    /// Calls `each` for the slots with hashes from `cursor` on, in the order of their home buckets,
+    /// until at least `count` were visited or enough buckets were. Returns the cursor to continue
+    /// with: 0 at the end.
     pub fn walk(
         &self,
         cursor: u64,
@@ -163,10 +168,11 @@ impl Index {
         from
     }
 
-    /// Calls `each` for `count` slots from `cursor` on, in the order of their hashes, and of their names where these
-    /// are equal. Returns the cursor to continue with. A scan starts with 0 and has ended when the result is 0. It
-    /// visits every member that exists during the whole scan, whatever is added or removed meanwhile. The order depends
-    /// only on the names, so any table with the same names can continue the scan.
+    /// Calls `each` for `count` slots from `cursor` on, in the order of their hashes, and of their
+    /// names where these are equal. Returns the cursor to continue with. A scan starts with 0 and
+    /// has ended when the result is 0. It visits every member that exists during the whole scan,
+    /// whatever is added or removed meanwhile. The order depends only on the names, so any table
+    /// with the same names can continue the scan.
     pub fn scan<'a>(
         &self,
         cursor: u64,
@@ -177,10 +183,15 @@ impl Index {
         let mut next = cursor << CURSOR_OMITTED_BITS;
         let mut seen = Vec::new();
         loop {
-            // One more than requested, to know where to continue. A walk proceeds by buckets, which may be more
-            // numerous here than elsewhere.
+            // One more than requested, to know where to continue. A walk proceeds by buckets, which
+            // may be more numerous here than elsewhere.
             let missing = (count + 1).saturating_sub(seen.len());
-            next = self.walk(next, missing, |slot| name_of(slot).0, |slot| seen.push((name_of(slot), slot)));
+            next = self.walk(
+                next,
+                missing,
+                |slot| name_of(slot).0,
+                |slot| seen.push((name_of(slot), slot)),
+            );
             seen.sort_unstable_by_key(|(name, _)| *name);
             // Names whose cursors would be the same are returned together.
             let cursor_at = |at: usize| seen[at].0.0 >> CURSOR_OMITTED_BITS;
@@ -211,12 +222,19 @@ impl Index {
     /// If the table is inconsistent, or contains a slot twice.
     pub fn check_invariants(&self, hash_of: impl Fn(Slot) -> u64) {
         assert_eq!(self.segments.iter().map(Segment::len).sum::<usize>(), self.len);
-        assert_eq!(self.segments.iter().map(Segment::memory_bytes).sum::<usize>(), self.bucket_bytes);
+        assert_eq!(
+            self.segments.iter().map(Segment::memory_bytes).sum::<usize>(),
+            self.bucket_bytes
+        );
         for (at, id) in self.directory.iter().enumerate() {
             let segment = &self.segments[*id as usize];
             assert!(segment.depth() <= self.depth);
             let width = 1 << (self.depth - segment.depth());
-            assert_eq!(self.directory[at / width * width], *id, "a segment's entries stand together");
+            assert_eq!(
+                self.directory[at / width * width],
+                *id,
+                "a segment's entries stand together"
+            );
         }
         for (id, segment) in self.segments.iter().enumerate() {
             let named = self.directory.iter().filter(|entry| **entry == id as u32).count();
@@ -225,7 +243,9 @@ impl Index {
                 1 << (self.depth - segment.depth()),
                 "a segment is named by all of its prefixes"
             );
-            segment.check_invariants(&hash_of, |hash| self.directory[prefix(hash, self.depth)] == id as u32);
+            segment.check_invariants(&hash_of, |hash| {
+                self.directory[prefix(hash, self.depth)] == id as u32
+            });
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Combines slab, index and tree.
 //!
-//! Every operation on a member takes the same steps: its hash, the bucket in the index, the entry in the slab, and with
-//! the score from there the path down the tree. A change of score uses the index only to find the member.
+//! Every operation on a member takes the same steps: its hash, the bucket in the index, the entry
+//! in the slab, and with the score from there the path down the tree. A change of score uses the
+//! index only to find the member.
 //!
 //! **Invariant:** the slab and the tree have the same score for each member.
 
@@ -24,8 +25,9 @@ pub use bulk::NotSorted;
 
 /// Members ordered by score, then by their bytes.
 ///
-/// Ranks start at 0, for the lowest score. A ranking holds at most 32 GiB of members, and less than 2^32 of them,
-/// because slots are 32-bit numbers; [`Ranking::has_capacity`] returns whether one more fits.
+/// Ranks start at 0, for the lowest score. A ranking holds at most 32 GiB of members, and less than
+/// 2^32 of them, because slots are 32-bit numbers; [`Ranking::has_capacity`] returns whether one
+/// more fits.
 #[derive(Clone, Default, Debug)]
 pub struct Ranking {
     slab: Slab,
@@ -42,9 +44,9 @@ impl Ranking {
         Ranking::default()
     }
 
-    /// Creates an empty ranking whose hashes depend on `seed`. Replicas need the same seed to have the same
-    /// [`Ranking::scan`] cursors. A seed that clients do not know prevents them from choosing members with colliding
-    /// hashes.
+    /// Creates an empty ranking whose hashes depend on `seed`. Replicas need the same seed to have
+    /// the same [`Ranking::scan`] cursors. A seed that clients do not know prevents them from
+    /// choosing members with colliding hashes.
     #[must_use]
     pub fn with_seed(seed: u64) -> Self {
         Ranking { seed, ..Ranking::default() }
@@ -66,8 +68,8 @@ impl Ranking {
         self.slab.has_capacity(member_len_bytes)
     }
 
-    /// Whether new members of all these lengths can be inserted. This may return `false` although they would fit, but
-    /// only once half of the capacity is used.
+    /// Whether new members of all these lengths can be inserted. This may return `false` although
+    /// they would fit, but only once half of the capacity is used.
     #[must_use]
     pub fn has_capacity_for(&self, member_lens_bytes: impl Iterator<Item = usize>) -> bool {
         self.slab.has_capacity_for(member_lens_bytes)
@@ -82,8 +84,8 @@ impl Ranking {
         self.index.find(hash, |slot| self.slab.member(slot) == member)
     }
 
-    /// Sets the score of a member. Returns the old score; `None` for a new member. An equal score is not changed, so
-    /// that a zero keeps its sign.
+    /// Sets the score of a member. Returns the old score; `None` for a new member. An equal score
+    /// is not changed, so that a zero keeps its sign.
     ///
     /// # Panics
     /// If the member is new and [`Ranking::has_capacity`] returns `false`.
@@ -108,7 +110,13 @@ impl Ranking {
     }
 
     /// Sets the score of a member that was already looked up in the index.
-    fn set(&mut self, hash: u64, found: Option<Slot>, member: &[u8], score: Score) -> Option<Score> {
+    fn set(
+        &mut self,
+        hash: u64,
+        found: Option<Slot>,
+        member: &[u8],
+        score: Score,
+    ) -> Option<Score> {
         let Some(slot) = found else {
             let slot = self.take_in(hash, member, score);
             self.tree.insert(&self.slab, Item { key: score.key(), member }, slot);
@@ -213,20 +221,22 @@ impl Ranking {
         self.memory_bytes_by_part().iter().sum::<usize>() + self.rows.memory_bytes()
     }
 
-    /// The largest part of [`Ranking::memory_bytes`], which is cheap to read. It changes only with the members.
+    /// The largest part of [`Ranking::memory_bytes`], which is cheap to read. It changes only with
+    /// the members.
     #[must_use]
     pub fn main_memory_bytes(&self) -> usize {
         self.slab.allocated_bytes() + self.index.memory_bytes() + self.tree.memory_bytes()
     }
 
-    /// [`Ranking::memory_bytes`] by part: slab, index, tree. The data for [`Ranking::save`] is in none of them.
+    /// [`Ranking::memory_bytes`] by part: slab, index, tree. The data for [`Ranking::save`] is in
+    /// none of them.
     #[must_use]
     pub fn memory_bytes_by_part(&self) -> [usize; 3] {
         [self.slab.memory_bytes(), self.index.memory_bytes(), self.tree.memory_bytes()]
     }
 
-    /// A hash of the whole structure, including slots and node numbers. It is the same on replicas that executed the
-    /// same operations.
+    /// A hash of the whole structure, including slots and node numbers. It is the same on replicas
+    /// that executed the same operations.
     #[must_use]
     pub fn structure_hash(&self) -> u64 {
         let mut hash = xxh3_64_with_seed(&[], self.seed);

@@ -1,14 +1,15 @@
 //! Scores, and the integers that order them.
 //!
-//! Comparing floats is slow and not total. Their bits compare as integers in the same order, once the sign bit is
-//! flipped for positive numbers and all bits for negative ones. One more rule is needed: both zeros have the same
-//! position.
+//! Comparing floats is slow and not total. Their bits compare as integers in the same order, once
+//! the sign bit is flipped for positive numbers and all bits for negative ones. One more rule is
+//! needed: both zeros have the same position.
 
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use std::cmp::Ordering;
 use std::fmt;
 
-/// A number, an infinity or a zero of either sign, never NaN. Both zeros are equal, but keep their own bits.
+/// A number, an infinity or a zero of either sign, never NaN. Both zeros are equal, but keep their
+/// own bits.
 #[derive(Clone, Copy)]
 pub struct Score {
     bits: u64,
@@ -32,13 +33,15 @@ impl Score {
         f64::from_bits(self.bits)
     }
 
-    /// The sum, rounded the same way on every machine; `None` if it is NaN, like that of both infinities.
+    /// The sum, rounded the same way on every machine; `None` if it is NaN, like that of both
+    /// infinities.
     #[must_use]
     pub fn plus(self, other: Score) -> Option<Score> {
         Score::new(self.get() + other.get())
     }
 
-    /// The product, rounded the same way on every machine; `None` if it is NaN, like that of zero and an infinity.
+    /// The product, rounded the same way on every machine; `None` if it is NaN, like that of zero
+    /// and an infinity.
     #[must_use]
     pub fn times(self, other: Score) -> Option<Score> {
         Score::new(self.get() * other.get())
@@ -65,7 +68,8 @@ impl Score {
     }
 }
 
-/// The bytes of the float in reverse order, as a varint. Whole numbers end with zeros, which need no space this way.
+/// The bytes of the float in reverse order, as a varint. Whole numbers end with zeros, which need
+/// no space this way.
 impl Codec for Score {
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_varint(self.bits.swap_bytes());
@@ -124,7 +128,12 @@ mod tests {
         ];
         let scores: Vec<Score> = values.iter().map(|value| Score::new(*value).unwrap()).collect();
         assert!(scores.windows(2).all(|pair| pair[0] < pair[1] && pair[0].key() < pair[1].key()));
-        assert!(values.iter().zip(&scores).all(|(value, score)| score.get().to_bits() == value.to_bits()));
+        assert!(
+            values
+                .iter()
+                .zip(&scores)
+                .all(|(value, score)| score.get().to_bits() == value.to_bits())
+        );
     }
 
     #[test]

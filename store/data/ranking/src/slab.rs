@@ -1,8 +1,9 @@
 //! Stores the bytes and scores of members.
 //!
-//! A heap allocation for each member would cost a pointer of eight bytes wherever the member is referenced, and the
-//! header of the allocator. Here, entries of one *size class* are adjacent in chunks, and a 32-bit *slot* refers to a
-//! member: the number of the chunk and the position of the entry in it.
+//! A heap allocation for each member would cost a pointer of eight bytes wherever the member is
+//! referenced, and the header of the allocator. Here, entries of one *size class* are adjacent in
+//! chunks, and a 32-bit *slot* refers to a member: the number of the chunk and the position of the
+//! entry in it.
 //!
 //! ```text
 //! slot    chunk (19 bits) | place in units of 8 bytes (13 bits)
@@ -10,18 +11,21 @@
 //! head    marks (2 bits) | 0: idle, the first two bytes name the next idle place; 1..=62: length + 1; 63: a length of 4 bytes follows
 //! ```
 //!
-//! The marks are two flag bits that belong to the ranking, which reads them together with the score.
+//! The marks are two flag bits that belong to the ranking, which reads them together with the
+//! score.
 //!
-//! An entry that is longer than the largest class gets its own chunk. Empty chunks are freed. A class with more idle
-//! entries than used ones is compacted: see [`Slab::next_to_move`].
+//! An entry that is longer than the largest class gets its own chunk. Empty chunks are freed. A
+//! class with more idle entries than used ones is compacted: see [`Slab::next_to_move`].
 //!
-//! **Invariant:** a class wastes at most half of its space plus three chunks; a slot stays the same until its member is
-//! removed or moved.
+//! **Invariant:** a class wastes at most half of its space plus three chunks; a slot stays the same
+//! until its member is removed or moved.
 
 mod class;
 
 use crate::score::Score;
-use class::{CHUNK_BYTES, ChunkState, Class, OVERSIZE, SHARED_BYTES_MAX, cell_bytes, cells_of, class_of};
+use class::{
+    CHUNK_BYTES, ChunkState, Class, OVERSIZE, SHARED_BYTES_MAX, cell_bytes, cells_of, class_of,
+};
 use std::cmp::Ordering;
 
 /// Maximum length of a member.
@@ -38,8 +42,8 @@ const HEAD_AT: usize = 8;
 const LENGTH_BITS: u8 = 63;
 /// This length means that the actual length follows in four bytes.
 const LONG: u8 = 63;
-/// Maximum idle entries of a class beyond the number of used ones, in chunks: two that it keeps, and what becomes idle
-/// while one is emptied.
+/// Maximum idle entries of a class beyond the number of used ones, in chunks: two that it keeps,
+/// and what becomes idle while one is emptied.
 const IDLE_CHUNKS_MAX: usize = 3;
 /// The end of a chain of idle entries.
 const NO_PLACE: u16 = u16::MAX;
@@ -94,8 +98,8 @@ impl Slab {
                     .is_some_and(|class| !class.open.is_empty()))
     }
 
-    /// Whether there are slots for members of all these lengths. This may return `false` although they would fit, but
-    /// only once half of the slab is used.
+    /// Whether there are slots for members of all these lengths. This may return `false` although
+    /// they would fit, but only once half of the slab is used.
     pub fn has_capacity_for(&self, lens_bytes: impl Iterator<Item = usize>) -> bool {
         let mut shared_bytes = 0;
         let mut own = 0;
@@ -122,7 +126,11 @@ impl Slab {
     /// # Panics
     /// If [`Slab::has_capacity`] returns `false`.
     pub fn insert(&mut self, member: &[u8], score: Score) -> Slot {
-        assert!(member.len() <= MEMBER_LEN_BYTES_MAX, "a member of {} bytes is too long", member.len());
+        assert!(
+            member.len() <= MEMBER_LEN_BYTES_MAX,
+            "a member of {} bytes is too long",
+            member.len()
+        );
         let len_bytes = entry_len_bytes(member.len());
         let class = class_of(len_bytes);
         let slot = if class == OVERSIZE { self.own_chunk(len_bytes) } else { self.take(class) };
@@ -195,7 +203,8 @@ impl Slab {
         let at = bytes.len();
         if bytes.capacity() < at + size {
             let whole = cells_of(state.class) * size;
-            // The only chunk of a small ranking grows with it; later chunks have their full size from the start.
+            // The only chunk of a small ranking grows with it; later chunks have their full size
+            // from the start.
             let first = self.classes[usize::from(state.class)].chunk_count == 1;
             let wanted = if first { (at * 2).clamp(size, whole) } else { whole };
             self.allocated_bytes -= bytes.capacity();
@@ -263,11 +272,12 @@ impl Slab {
         }
     }
 
-    /// A member that the caller must insert again and then remove here, to empty a chunk; `None` while too little is
-    /// idle.
+    /// A member that the caller must insert again and then remove here, to empty a chunk; `None`
+    /// while too little is idle.
     ///
-    /// Each call considers the class of `like`, a slot that was just removed. Moving one member for each removed one is
-    /// enough to keep the bound: a chunk being emptied is at most half full, and frees a whole chunk.
+    /// Each call considers the class of `like`, a slot that was just removed. Moving one member for
+    /// each removed one is enough to keep the bound: a chunk being emptied is at most half full,
+    /// and frees a whole chunk.
     pub fn next_to_move(&mut self, like: Slot) -> Option<Slot> {
         let class = self.states.get(like.chunk())?.class;
         if class == OVERSIZE {
@@ -305,7 +315,9 @@ impl Slab {
     #[inline]
     pub fn score(&self, slot: Slot) -> Score {
         let entry = self.entry(slot);
-        Score::from_bits(u64::from_le_bytes(entry[..HEAD_AT].try_into().expect("a score has eight bytes")))
+        Score::from_bits(u64::from_le_bytes(
+            entry[..HEAD_AT].try_into().expect("a score has eight bytes"),
+        ))
     }
 
     /// Changes the score of the entry; the caller updates the tree.
@@ -321,25 +333,31 @@ impl Slab {
         let head = entry[HEAD_AT] & LENGTH_BITS;
         let rest = &entry[HEAD_AT + 1..];
         if head == LONG {
-            let len = u32::from_le_bytes(rest[..4].try_into().expect("a long length has four bytes"));
+            let len =
+                u32::from_le_bytes(rest[..4].try_into().expect("a long length has four bytes"));
             &rest[4..4 + len as usize]
         } else {
             &rest[..usize::from(head) - 1]
         }
     }
 
-    /// The marks of the entry, in the upper two bits; the other bits are 0. `None` if there is no member.
+    /// The marks of the entry, in the upper two bits; the other bits are 0. `None` if there is no
+    /// member.
     pub fn marks(&self, slot: Slot) -> Option<u8> {
         let head = *self.chunks.get(slot.chunk())?.get(slot.place() * UNIT_BYTES + HEAD_AT)?;
         (head & LENGTH_BITS != 0).then_some(head & !LENGTH_BITS)
     }
 
-    /// Like `marks`, for a slot that may have been freed, so that its chunk may contain entries of another size now.
+    /// Like `marks`, for a slot that may have been freed, so that its chunk may contain entries of
+    /// another size now.
     pub fn marks_of_old(&self, slot: Slot) -> Option<u8> {
         let state = self.states.get(slot.chunk())?;
         let at = slot.place() * UNIT_BYTES;
-        let is_entry =
-            if state.class == OVERSIZE { at == 0 } else { at.is_multiple_of(cell_bytes(state.class)) };
+        let is_entry = if state.class == OVERSIZE {
+            at == 0
+        } else {
+            at.is_multiple_of(cell_bytes(state.class))
+        };
         if is_entry { self.marks(slot) } else { None }
     }
 
@@ -404,7 +422,11 @@ impl Slab {
             + self.states.capacity() * size_of::<ChunkState>()
             + self.vacant.capacity() * size_of::<u32>()
             + self.classes.capacity() * size_of::<Class>()
-            + self.classes.iter().map(|class| class.open.capacity() * size_of::<u32>()).sum::<usize>()
+            + self
+                .classes
+                .iter()
+                .map(|class| class.open.capacity() * size_of::<u32>())
+                .sum::<usize>()
     }
 
     /// # Panics
@@ -414,8 +436,11 @@ impl Slab {
         assert_eq!(self.chunks.iter().map(Vec::capacity).sum::<usize>(), self.allocated_bytes);
         for (number, class) in self.classes.iter().enumerate() {
             let cells = cells_of(number as u8);
-            let ours =
-                || self.states.iter().filter(|state| usize::from(state.class) == number && state.live > 0);
+            let ours = || {
+                self.states
+                    .iter()
+                    .filter(|state| usize::from(state.class) == number && state.live > 0)
+            };
             assert_eq!(ours().map(|state| state.live as usize).sum::<usize>(), class.live);
             assert_eq!(ours().count(), class.chunk_count);
             let most = class.live * 2 + IDLE_CHUNKS_MAX * cells;
@@ -444,8 +469,8 @@ mod tests {
     fn members_of_every_length_come_back() {
         let mut slab = Slab::default();
         let lengths = [
-            0, 1, 7, 14, 15, 60, 61, 62, 63, 252, 253, 254, 255, 256, 1000, 8000, 8170, 8179, 8180, 9000,
-            100_000,
+            0, 1, 7, 14, 15, 60, 61, 62, 63, 252, 253, 254, 255, 256, 1000, 8000, 8170, 8179, 8180,
+            9000, 100_000,
         ];
         let members: Vec<Vec<u8>> = lengths.iter().map(|len| vec![*len as u8; *len]).collect();
         let slots: Vec<Slot> =
@@ -498,7 +523,9 @@ mod tests {
     #[test]
     fn a_full_slab_says_so() {
         let mut slab = Slab::default();
-        assert!(slab.has_capacity(MEMBER_LEN_BYTES_MAX) && !slab.has_capacity(MEMBER_LEN_BYTES_MAX + 1));
+        assert!(
+            slab.has_capacity(MEMBER_LEN_BYTES_MAX) && !slab.has_capacity(MEMBER_LEN_BYTES_MAX + 1)
+        );
         slab.insert(&[1; 14], score(1));
         let taken = ChunkState { class: OVERSIZE, live: 1, idle: NO_PLACE, open_at: 0 };
         slab.states.resize(CHUNKS_MAX, taken);
@@ -527,7 +554,10 @@ mod tests {
     #[should_panic(expected = "chunks of a ranking are taken")]
     fn a_full_slab_takes_nothing() {
         let mut slab = Slab::default();
-        slab.states.resize(CHUNKS_MAX, ChunkState { class: OVERSIZE, live: 1, idle: NO_PLACE, open_at: 0 });
+        slab.states.resize(
+            CHUNKS_MAX,
+            ChunkState { class: OVERSIZE, live: 1, idle: NO_PLACE, open_at: 0 },
+        );
         slab.chunks.resize(CHUNKS_MAX, Vec::new());
         slab.insert(&[1; 14], score(1));
     }

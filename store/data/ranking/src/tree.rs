@@ -1,9 +1,10 @@
 //! The order: a B+tree of slots whose inner nodes count the members below them.
 //!
-//! The rank of a member is found by walking from the root to a leaf, and adding the counts of all skipped children. The
-//! member with a certain rank is found by the same walk, guided by the counts. Leaves and inner nodes contain [`Keys`]:
-//! a leaf those of its members, an inner node those of each child's first member, with the number of the child and its
-//! count. With ten million members, there are three nodes between the root, which stays in the L1 cache, and the leaf,
+//! The rank of a member is found by walking from the root to a leaf, and adding the counts of all
+//! skipped children. The member with a certain rank is found by the same walk, guided by the
+//! counts. Leaves and inner nodes contain [`Keys`]: a leaf those of its members, an inner node
+//! those of each child's first member, with the number of the child and its count. With ten million
+//! members, there are three nodes between the root, which stays in the L1 cache, and the leaf,
 //! which does not.
 //!
 //! ```text
@@ -11,12 +12,12 @@
 //! inner  1024 bytes   a leaf's layout for the children's first members | 62 children | 62 counts | 4 sums of 16 counts
 //! ```
 //!
-//! A full node first moves members to a neighbor, then splits: in half, or at the ends of the tree only one member from
-//! the others, so that inserting members in order leaves full nodes. A node with less than [`FILL_MIN`] is merged with
-//! a neighbor or gets members from it.
+//! A full node first moves members to a neighbor, then splits: in half, or at the ends of the tree
+//! only one member from the others, so that inserting members in order leaves full nodes. A node
+//! with less than [`FILL_MIN`] is merged with a neighbor or gets members from it.
 //!
-//! **Invariant:** a child's first member in its parent is exactly the first member below it; counts are exact; every
-//! node that is not at either edge of the tree contains at least [`FILL_MIN`].
+//! **Invariant:** a child's first member in its parent is exactly the first member below it; counts
+//! are exact; every node that is not at either edge of the tree contains at least [`FILL_MIN`].
 
 mod arena;
 mod balance;
@@ -35,7 +36,8 @@ pub use keys::{Item, Keys};
 
 /// Minimum fill of a node that is not at an edge; a third.
 const FILL_MIN: usize = 20;
-/// Two neighbors are merged if they contain at most this together, so that a merged node has free space.
+/// Two neighbors are merged if they contain at most this together, so that a merged node has free
+/// space.
 const MERGED_MAX: usize = 52;
 /// A neighbor takes some members of a full node if it contains at most this.
 const SHARE_MAX: usize = CAPACITY - 14;
@@ -43,8 +45,8 @@ const SHARE_MAX: usize = CAPACITY - 14;
 const BULK_FILL: usize = 56;
 /// A lower tree, with less than some hundred thousand members, is already in the cache.
 const READ_AHEAD_HEIGHT_MIN: usize = 3;
-/// Maximum levels of inner nodes: nodes that are not at an edge have twenty children, and there are fewer than 2^32
-/// members.
+/// Maximum levels of inner nodes: nodes that are not at an edge have twenty children, and there are
+/// fewer than 2^32 members.
 const HEIGHT_MAX: usize = 12;
 
 /// Inner nodes from the parent of a leaf up to the root, with the selected child in each.
@@ -150,9 +152,15 @@ impl Tree {
         before + place_of(leaf, item, slot)
     }
 
-    /// Finds the ranks of existing members together, level by level, so that their cache misses overlap. `ranks` and
-    /// `nodes` have the same length as `members`.
-    pub fn ranks(&self, slab: &Slab, members: &[(Item<'_>, Slot)], ranks: &mut [usize], nodes: &mut [u32]) {
+    /// Finds the ranks of existing members together, level by level, so that their cache misses
+    /// overlap. `ranks` and `nodes` have the same length as `members`.
+    pub fn ranks(
+        &self,
+        slab: &Slab,
+        members: &[(Item<'_>, Slot)],
+        ranks: &mut [usize],
+        nodes: &mut [u32],
+    ) {
         nodes.fill(self.root);
         ranks.fill(0);
         for level in (0..self.height).rev() {
@@ -201,7 +209,14 @@ impl Tree {
     pub fn append(&mut self, slab: &Slab, key: u64, slot: Slot) {
         if self.len == 0 {
             self.root = self.leaves.add(Keys::default());
-            assert!(self.put(slab, &self.path_to(slab, Item { key, member: &[] }), 0, key, slot, CAPACITY));
+            assert!(self.put(
+                slab,
+                &self.path_to(slab, Item { key, member: &[] }),
+                0,
+                key,
+                slot,
+                CAPACITY
+            ));
             return;
         }
         loop {
@@ -212,8 +227,17 @@ impl Tree {
         }
     }
 
-    /// Inserts a member at a position of a leaf. If the leaf is full, makes space, and the caller must try again.
-    fn put(&mut self, slab: &Slab, path: &Path, at: usize, key: u64, slot: Slot, fill: usize) -> bool {
+    /// Inserts a member at a position of a leaf. If the leaf is full, makes space, and the caller
+    /// must try again.
+    fn put(
+        &mut self,
+        slab: &Slab,
+        path: &Path,
+        at: usize,
+        key: u64,
+        slot: Slot,
+        fill: usize,
+    ) -> bool {
         if self.leaves.get(path.leaf).len() >= fill {
             self.make_space(slab, path, at, fill);
             return false;
@@ -256,7 +280,8 @@ impl Tree {
         slot
     }
 
-    /// Changes the score of a member, also in the slab. After most small changes, it stays in its leaf.
+    /// Changes the score of a member, also in the slab. After most small changes, it stays in its
+    /// leaf.
     pub fn set_score(&mut self, slab: &mut Slab, old: Item<'_>, slot: Slot, score: Score) {
         let new = Item { key: score.key(), ..old };
         let path = self.path_to(slab, old);
@@ -313,8 +338,8 @@ impl Tree {
         }
     }
 
-    /// Copies the first member of the path's node at `level` to its parent, and further up as long as it is the first
-    /// there too.
+    /// Copies the first member of the path's node at `level` to its parent, and further up as long
+    /// as it is the first there too.
     fn name_first(&mut self, slab: &Slab, path: &Path, level: usize) {
         let keys = self.keys(path.node(level), level);
         if keys.len() == 0 {
@@ -334,7 +359,8 @@ impl Tree {
         if level == 0 { self.leaves.get(id) } else { &self.inners.get(id).keys }
     }
 
-    /// Finds the nodes on the paths to all `keys`, level by level, so that their cache misses overlap.
+    /// Finds the nodes on the paths to all `keys`, level by level, so that their cache misses
+    /// overlap.
     pub fn read_ahead(&self, keys: &[u64], nodes: &mut [u32]) -> u32 {
         let mut sum = 0;
         nodes.fill(self.root);

@@ -123,12 +123,17 @@ fn change(rng: &mut Rng, plan: &Plan, ranking: &mut Ranking, model: &mut Model) 
         }
         n if n < 84 => assert!(same(ranking.remove(&member), model.remove(&member))),
         n if n < 92 => {
-            let items: Vec<_> = (0..rng.below(40)).map(|_| (plan.member(rng), plan.score(rng))).collect();
-            let borrowed: Vec<_> = items.iter().map(|(member, score)| (&member[..], *score)).collect();
+            let items: Vec<_> =
+                (0..rng.below(40)).map(|_| (plan.member(rng), plan.score(rng))).collect();
+            let borrowed: Vec<_> =
+                items.iter().map(|(member, score)| (&member[..], *score)).collect();
             let mut old = Vec::new();
             ranking.insert_batch(&borrowed, &mut old);
             assert_eq!(old.len(), items.len());
-            items.iter().zip(old).for_each(|((m, score), old)| assert!(same(model.insert(m, *score), old)));
+            items
+                .iter()
+                .zip(old)
+                .for_each(|((m, score), old)| assert!(same(model.insert(m, *score), old)));
         }
         n if n < 98 => {
             let last = rng.chance(1, 2);
@@ -141,7 +146,8 @@ fn change(rng: &mut Rng, plan: &Plan, ranking: &mut Ranking, model: &mut Model) 
             let to = from.saturating_add(rng.below(ranking.len() as u64 / 2 + 2) as usize);
             let gone: Vec<_> = model.order.iter().skip(from).take(to - from).cloned().collect();
             assert_eq!(ranking.remove_ranks(from..to), gone.len());
-            gone.iter().for_each(|(score, member)| assert!(same(model.remove(member), Some(*score))));
+            gone.iter()
+                .for_each(|(score, member)| assert!(same(model.remove(member), Some(*score))));
         }
     }
     assert_eq!(ranking.len(), model.order.len());
@@ -173,7 +179,9 @@ fn query(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     }
     front.extend(back.into_iter().rev());
     let expected = model.order.iter().skip(rank).take(to - rank);
-    assert!(front.into_iter().map(|(m, s)| (m, bits(s))).eq(expected.map(|(s, m)| (&m[..], bits(*s)))));
+    assert!(
+        front.into_iter().map(|(m, s)| (m, bits(s))).eq(expected.map(|(s, m)| (&m[..], bits(*s))))
+    );
 }
 
 /// Compares everything: batches, iteration and invariants.
@@ -189,18 +197,26 @@ fn compare(rng: &mut Rng, plan: &Plan, ranking: &Ranking, model: &Model) {
     ranking.scores(&members, &mut scores);
     assert!(members.iter().zip(ranks).all(|(member, rank)| rank == model.rank(member)));
     assert!(
-        members.iter().zip(scores).all(|(member, score)| same(score, model.scores.get(*member).copied()))
+        members
+            .iter()
+            .zip(scores)
+            .all(|(member, score)| same(score, model.scores.get(*member).copied()))
     );
     let sorted =
-        Ranking::from_sorted(3, model.order.iter().map(|(score, member)| (&member[..], *score))).unwrap();
+        Ranking::from_sorted(3, model.order.iter().map(|(score, member)| (&member[..], *score)))
+            .unwrap();
     sorted.check_invariants();
     assert!(sorted.iter(0..sorted.len()).map(|(m, s)| (m.to_vec(), bits(s))).eq(model.listed()));
     assert!(
-        gathered(rng, model).iter(0..sorted.len()).map(|(m, s)| (m.to_vec(), bits(s))).eq(model.listed())
+        gathered(rng, model)
+            .iter(0..sorted.len())
+            .map(|(m, s)| (m.to_vec(), bits(s)))
+            .eq(model.listed())
     );
 }
 
-/// A ranking that was given the model's members in another order, and some of them again with other scores.
+/// A ranking that was given the model's members in another order, and some of them again with other
+/// scores.
 fn gathered(rng: &mut Rng, model: &Model) -> Ranking {
     let mut members: Vec<(u64, &[u8], Score)> =
         model.scores.iter().map(|(member, score)| (rng.next_u64(), &member[..], *score)).collect();

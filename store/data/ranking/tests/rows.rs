@@ -1,4 +1,5 @@
-//! The stored rows follow a ranking, whatever happens between two saves, and the newest generation gets all of them.
+//! The stored rows follow a ranking, whatever happens between two saves, and the newest generation
+//! gets all of them.
 
 use quorate_ranking::{Ranking, Score};
 use quorate_testkit::{assert_coverage, seeds};
@@ -25,7 +26,10 @@ fn change(ranking: &mut Ranking, rng: &mut Rng) {
 }
 
 fn content(ranking: &Ranking) -> Rows {
-    ranking.iter(0..ranking.len()).map(|(member, score)| (member.to_vec(), score.get().to_bits())).collect()
+    ranking
+        .iter(0..ranking.len())
+        .map(|(member, score)| (member.to_vec(), score.get().to_bits()))
+        .collect()
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Properties of the structure beyond correct results: memory, full nodes, whole-node removal, scans, equal replicas.
+//! Properties of the structure beyond correct results: memory, full nodes, whole-node removal,
+//! scans, equal replicas.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -117,7 +118,8 @@ fn the_same_operations_leave_the_same_nodes_and_a_batch_is_its_parts() {
     let mut single = Ranking::new();
     let mut batched = Ranking::new();
     let mut other = Ranking::new();
-    let old: Vec<Option<Score>> = items.iter().map(|(member, score)| single.insert(member, *score)).collect();
+    let old: Vec<Option<Score>> =
+        items.iter().map(|(member, score)| single.insert(member, *score)).collect();
     let mut results = Vec::new();
     items.chunks(37).for_each(|chunk| batched.insert_batch(chunk, &mut results));
     assert_eq!(old, results);
@@ -138,7 +140,8 @@ fn a_tall_tree_keeps_its_counts_through_batches_and_range_removals() {
     let mut old = Vec::new();
     ranking.insert_batch(&items, &mut old);
     assert!(old.iter().all(Option::is_none));
-    let mut order: Vec<(Score, &[u8])> = items.iter().map(|(member, score)| (*score, *member)).collect();
+    let mut order: Vec<(Score, &[u8])> =
+        items.iter().map(|(member, score)| (*score, *member)).collect();
     order.sort_unstable();
     let members: Vec<&[u8]> = order.iter().step_by(997).map(|(_, member)| *member).collect();
     let mut ranks = Vec::new();
@@ -192,7 +195,8 @@ fn small_rankings_are_small() {
 #[test]
 fn what_is_not_sorted_is_refused_and_named() {
     let build = |items: &[(&[u8], u64)]| {
-        Ranking::from_sorted(0, items.iter().map(|(member, value)| (*member, score(*value)))).map(|r| r.len())
+        Ranking::from_sorted(0, items.iter().map(|(member, value)| (*member, score(*value))))
+            .map(|r| r.len())
     };
     assert_eq!(build(&[(b"a", 1), (b"b", 1), (b"a0", 2)]), Ok(3));
     assert_eq!(build(&[(b"a", 1), (b"b", 2), (b"c", 1)]), Err(NotSorted::OutOfOrder { at: 2 }));
@@ -219,8 +223,9 @@ fn a_scan_sees_every_member_that_stays() {
             break;
         }
         // Meanwhile, the ranking grows, scores change, and every third member is removed.
-        for number in
-            (steps..steps + 1).take_while(|step| *step < 200).flat_map(|step| step * 100..step * 100 + 100)
+        for number in (steps..steps + 1)
+            .take_while(|step| *step < 200)
+            .flat_map(|step| step * 100..step * 100 + 100)
         {
             ranking.insert(&name(3000 + number), score(1));
             ranking.insert(&name(number % 3000 / 3 * 3), score(number));

@@ -1,7 +1,9 @@
-//! Applies effects: on the leader during the evaluation of a command, on the other replicas from the log.
+//! Applies effects: on the leader during the evaluation of a command, on the other replicas from
+//! the log.
 //!
-//! Applying cannot fail, because everything that an effect needs existed when it was created, and the log keeps the
-//! order. If an effect finds a value of another type, the states differ. This is a bug and stops the node.
+//! Applying cannot fail, because everything that an effect needs existed when it was created, and
+//! the log keeps the order. If an effect finds a value of another type, the states differ. This is
+//! a bug and stops the node.
 
 use crate::change::{change_value, fresh};
 use crate::database::Database;
@@ -11,7 +13,11 @@ use crate::undo_log::UndoLog;
 use crate::value::{Body, Editor, Form, Large, set, sorted_set, string};
 
 /// Applies an effect to the databases that it concerns.
-pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut UndoLog) -> Applied {
+pub(crate) fn apply(
+    databases: &mut [Database],
+    effect: &Effect,
+    undo_log: &mut UndoLog,
+) -> Applied {
     let from = usize::from(effect.database);
     match &effect.change {
         Change::Copy { key, to_database, to } => {
@@ -21,7 +27,9 @@ pub(crate) fn apply(databases: &mut [Database], effect: &Effect, undo_log: &mut 
         }
         Change::Move { key, to_database } => {
             let moved = databases[from].lift(key, undo_log);
-            moved.map_or(Applied::NOTHING, |body| databases[usize::from(*to_database)].put(body, undo_log))
+            moved.map_or(Applied::NOTHING, |body| {
+                databases[usize::from(*to_database)].put(body, undo_log)
+            })
         }
         change => apply_within(&mut databases[from], change, undo_log),
     }
@@ -46,7 +54,9 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
         Change::Persist { key } => {
             let expires = |position: &Position| database.expiry_ms(*position).is_some();
             let position = database.find(key).filter(expires);
-            Applied::flag(position.map(|position| database.set_expiry(position, None, undo_log)).is_some())
+            Applied::flag(
+                position.map(|position| database.set_expiry(position, None, undo_log)).is_some(),
+            )
         }
         Change::Rename { key, to } => database
             .lift(key, undo_log)
@@ -78,7 +88,12 @@ fn apply_within(database: &mut Database, change: &Change, undo_log: &mut UndoLog
         }
         change => {
             let key = change.key().expect("only a flush has no key");
-            database.change(key, || fresh(key, change), undo_log, |editor| change_value(editor, change))
+            database.change(
+                key,
+                || fresh(key, change),
+                undo_log,
+                |editor| change_value(editor, change),
+            )
         }
     }
 }

@@ -29,8 +29,8 @@ pub(crate) fn at_least(text: &[u8], least: i64, failure: Failure) -> Result<usiz
     value.and_then(|value| usize::try_from(value).ok()).ok_or(failure)
 }
 
-/// Converts an index, which counts from the end if negative, to a position among `len` elements. The result can be out
-/// of range.
+/// Converts an index, which counts from the end if negative, to a position among `len` elements.
+/// The result can be out of range.
 pub(crate) fn resolve_index(index: i64, len: usize) -> i64 {
     let len = i64::try_from(len).unwrap_or(i64::MAX);
     if index < 0 { index.saturating_add(len) } else { index }
@@ -45,8 +45,8 @@ pub(crate) fn range(start: i64, end: i64, len: usize) -> (usize, usize) {
     if start > end { (0, 0) } else { (start as usize, (end - start + 1) as usize) }
 }
 
-/// The part of `text` that C would print: up to the first zero byte, at most `len_max` bytes. Errors repeat arguments
-/// in this way.
+/// The part of `text` that C would print: up to the first zero byte, at most `len_max` bytes.
+/// Errors repeat arguments in this way.
 pub(crate) fn printed(text: &[u8], len_max: usize) -> &[u8] {
     let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
     &text[..end.min(len_max)]

@@ -1,13 +1,16 @@
 //! Shrinks the caches of a node that has reached its memory limit.
 //!
-//! **Problem.** The limit of a cache counts its data, and the limit of a node counts the whole process. The node can be
-//! full first. Evicting until the process is smaller would empty the caches, because the allocator keeps freed memory.
+//! **Problem.** The limit of a cache counts its data, and the limit of a node counts the whole
+//! process. The node can be full first. Evicting until the process is smaller would empty the
+//! caches, because the allocator keeps freed memory.
 //!
-//! **Idea.** Freed memory is used again. So the data may stay as large as it was when the process reached the limit,
-//! and shrinks only if the process continues to grow. Other keyspaces take what they need of this budget. The caches
-//! get the rest: all of them are limited to the same share of their declared size.
+//! **Idea.** Freed memory is used again. So the data may stay as large as it was when the process
+//! reached the limit, and shrinks only if the process continues to grow. Other keyspaces take what
+//! they need of this budget. The caches get the rest: all of them are limited to the same share of
+//! their declared size.
 
-/// If the process grows by some fraction beyond its limit, the budget shrinks by this many times that fraction.
+/// If the process grows by some fraction beyond its limit, the budget shrinks by this many times
+/// that fraction.
 const SHRINK_FACTOR: u64 = 3;
 /// The caches may always use the limit of the process, divided by this.
 const FLOOR_SHARE: u64 = 16;
@@ -22,8 +25,8 @@ pub struct ProcessMemory {
 }
 
 impl ProcessMemory {
-    /// The memory that all requests together can use briefly. They may exceed the limit by a sixth: the default limit
-    /// leaves twice as much of the machine.
+    /// The memory that all requests together can use briefly. They may exceed the limit by a sixth:
+    /// the default limit leaves twice as much of the machine.
     #[must_use]
     pub fn left_for_requests(self) -> u64 {
         (self.max.saturating_add(self.max / 6).saturating_sub(self.used)).max(REQUESTS_MIN_BYTES)
@@ -98,7 +101,8 @@ impl CacheBudget {
     }
 }
 
-/// The largest share with which the caches stay within `budget`. A cache that needs less leaves the rest to others.
+/// The largest share with which the caches stay within `budget`. A cache that needs less leaves the
+/// rest to others.
 fn divide(budget: u64, shards: &[ShardUsage]) -> CacheShare {
     let caches = || shards.iter().filter_map(|shard| Some((shard.len_bytes, shard.cache?)));
     let free = budget.saturating_sub(caches().map(|(len_bytes, _)| len_bytes).sum());
@@ -106,7 +110,9 @@ fn divide(budget: u64, shards: &[ShardUsage]) -> CacheShare {
     let growth = free / caches().count().max(1) as u64 + 1;
     let fits = |share: CacheShare| {
         let size = |(len_bytes, cache): (u64, CacheUsage)| {
-            share.of(cache.max_bytes).clamp(if cache.can_evict { 0 } else { len_bytes }, len_bytes + growth)
+            share
+                .of(cache.max_bytes)
+                .clamp(if cache.can_evict { 0 } else { len_bytes }, len_bytes + growth)
         };
         caches().map(size).sum::<u64>() <= budget
     };
@@ -137,7 +143,8 @@ mod tests {
         ShardUsage { len_bytes, cache: None }
     }
 
-    /// Each step has the size of a process with a limit of 1,000, its data, and the expected limit of each cache.
+    /// Each step has the size of a process with a limit of 1,000, its data, and the expected limit
+    /// of each cache.
     fn check(steps: &[(u64, &[ShardUsage], u64)]) {
         let mut budget = CacheBudget::default();
         for (step, (used, shards, expect)) in steps.iter().enumerate() {
@@ -179,8 +186,10 @@ mod tests {
 
     #[test]
     fn the_fullest_cache_shrinks_first() {
-        let stuck =
-            ShardUsage { len_bytes: 400, cache: Some(CacheUsage { max_bytes: DECLARED, can_evict: false }) };
+        let stuck = ShardUsage {
+            len_bytes: 400,
+            cache: Some(CacheUsage { max_bytes: DECLARED, can_evict: false }),
+        };
         check(&[
             (1_010, &[cache(596), cache(10)], 589),
             (1_010, &[cache(303), cache(303)], 300),

@@ -11,7 +11,8 @@ pub struct RemoteCall {
     pub(crate) rehearsal: Option<Rehearsal>,
 }
 
-/// How a command was evaluated tentatively. With the same value, time and seed, it does the same again.
+/// How a command was evaluated tentatively. With the same value, time and seed, it does the same
+/// again.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Rehearsal {
     pub at_ms: i64,

@@ -39,7 +39,9 @@ pub(crate) fn change_value(editor: &mut Editor<'_>, change: &Change) -> Applied 
         (Value::List(list), change) => change_list(list.len(), editor, change),
         (Value::SortedSet(_), change) => change_sorted_set(editor, change),
         (Value::Stream(_), Change::Stream { change, .. }) => {
-            let (Large::Stream(stream), recorder) = editor.large() else { unreachable!("it is a stream") };
+            let (Large::Stream(stream), recorder) = editor.large() else {
+                unreachable!("it is a stream")
+            };
             stream.change(change, || recorder.new_incarnation()).map_or(
                 Applied::NOTHING,
                 |(count, before)| {
@@ -50,7 +52,9 @@ pub(crate) fn change_value(editor: &mut Editor<'_>, change: &Change) -> Applied 
                 },
             )
         }
-        (value, change) => unreachable!("{change:?} was made for another kind than {}", value.kind()),
+        (value, change) => {
+            unreachable!("{change:?} was made for another kind than {}", value.kind())
+        }
     }
 }
 
@@ -61,7 +65,8 @@ fn count(names: &[Bytes], mut change: impl FnMut(&Bytes) -> bool) -> Applied {
 
 fn change_hash(editor: &mut Editor<'_>, change: &Change) -> Applied {
     let mut put = |pairs: &[(Bytes, Bytes)], expiry| {
-        let count = pairs.iter().filter(|(name, value)| hash::put(editor, name, value, expiry)).count();
+        let count =
+            pairs.iter().filter(|(name, value)| hash::put(editor, name, value, expiry)).count();
         Applied { changed: !pairs.is_empty(), count }
     };
     match change {
@@ -99,7 +104,8 @@ fn change_list(len: usize, editor: &mut Editor<'_>, change: &Change) -> Applied 
     Applied::count(len.abs_diff(list.len()))
 }
 
-/// `count` is the number of members that were added or removed. A changed score also counts as a change.
+/// `count` is the number of members that were added or removed. A changed score also counts as a
+/// change.
 fn change_sorted_set(editor: &mut Editor<'_>, change: &Change) -> Applied {
     match (editor.value(), change) {
         (_, Change::PutScore { member, score, .. }) => {

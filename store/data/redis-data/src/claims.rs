@@ -1,6 +1,7 @@
 //! The missing values that clients are computing (single flight).
 //!
-//! A claim only saves work, so it is not in the log. If the leader loses one, a second client computes the value.
+//! A claim only saves work, so it is not in the log. If the leader loses one, a second client
+//! computes the value.
 
 use crate::entry::UnixMs;
 use bytes::Bytes;
@@ -43,11 +44,18 @@ impl Claims {
 
     /// Gives the caller the claim, unless another client has one.
     ///
-    /// A claim ends with the timeout of its owner, or with that of a later caller. So a user who may only read cannot
-    /// delay others for longer than they allow.
-    pub(crate) fn take(&mut self, database: u16, key: &Bytes, timeout_ms: u64, now: UnixMs) -> bool {
+    /// A claim ends with the timeout of its owner, or with that of a later caller. So a user who
+    /// may only read cannot delay others for longer than they allow.
+    pub(crate) fn take(
+        &mut self,
+        database: u16,
+        key: &Bytes,
+        timeout_ms: u64,
+        now: UnixMs,
+    ) -> bool {
         let earlier = self.by_key.get(&(database, key.clone()));
-        if earlier.is_some_and(|claim| claim.is_younger_than(claim.timeout_ms.min(timeout_ms), now)) {
+        if earlier.is_some_and(|claim| claim.is_younger_than(claim.timeout_ms.min(timeout_ms), now))
+        {
             return false;
         }
         self.release(database, key);
@@ -74,7 +82,8 @@ impl Claims {
     pub(crate) fn trim(&mut self, now: UnixMs) {
         while let Some((_, oldest)) = self.by_number.first_key_value() {
             let claim = self.by_key[oldest];
-            if self.memory_bytes <= MEMORY_MAX_BYTES && claim.is_younger_than(claim.timeout_ms, now) {
+            if self.memory_bytes <= MEMORY_MAX_BYTES && claim.is_younger_than(claim.timeout_ms, now)
+            {
                 return;
             }
             let (database, key) = oldest.clone();

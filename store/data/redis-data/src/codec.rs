@@ -1,5 +1,5 @@
-//! The encoding of effects in the log. The layout never changes after its release. New layouts get a new number or
-//! version, and numbers are never reused.
+//! The encoding of effects in the log. The layout never changes after its release. New layouts get
+//! a new number or version, and numbers are never reused.
 //!
 //! ```text
 //! entry       =  version u8 = 1 | count | effect*
@@ -67,7 +67,8 @@ pub fn encode_effects(effects: &[Effect], out: &mut Vec<u8>) {
     EncodedEffects::default().encode_with(effects, out);
 }
 
-/// The first effects of an entry. Once they are encoded, they no longer keep the buffers of their requests.
+/// The first effects of an entry. Once they are encoded, they no longer keep the buffers of their
+/// requests.
 #[derive(Default, Debug)]
 pub struct EncodedEffects {
     bytes: Vec<u8>,
@@ -107,7 +108,11 @@ impl EncodedEffects {
 /// # Errors
 /// [`DecodeError`] for anything else.
 pub fn decode_effects(input: &mut Reader) -> Result<Vec<Effect>, DecodeError> {
-    if input.u8()? == VERSION { input.read() } else { Err(DecodeError::Invalid { field: "version" }) }
+    if input.u8()? == VERSION {
+        input.read()
+    } else {
+        Err(DecodeError::Invalid { field: "version" })
+    }
 }
 
 impl Codec for Effect {
@@ -138,8 +143,8 @@ fn invalid_field(change: &Change) -> Option<&'static str> {
             (indices.is_sorted_by(|previous, next| previous < next), "indices")
         }
         Change::PutSortedSet { scores, .. } => {
-            let are_sorted =
-                scores.is_sorted_by(|(member, score), (next, higher)| (score, member) < (higher, next));
+            let are_sorted = scores
+                .is_sorted_by(|(member, score), (next, higher)| (score, member) < (higher, next));
             (are_sorted && !scores.is_empty(), "scores")
         }
         _ => (true, ""),

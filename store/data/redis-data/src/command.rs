@@ -1,6 +1,7 @@
 //! A client's command that exists and has a valid number of arguments.
 //!
-//! Other errors are found during the evaluation, because Redis' order of checks decides which error a client gets.
+//! Other errors are found during the evaluation, because Redis' order of checks decides which error
+//! a client gets.
 
 use crate::argument::{is, printed};
 use crate::call::{Rehearsal, RemoteCall};
@@ -46,10 +47,11 @@ pub(crate) enum Mode {
     Silent = 2,
     /// A router continues it if its leaderboard has shards.
     Redirectable = 3,
-    /// It is the first one of a transaction that a connection has made of several. The encoding has other flags in
-    /// the two bits below its value.
+    /// It is the first one of a transaction that a connection has made of several. The encoding has
+    /// other flags in the two bits below its value.
     Merged = 16,
-    /// A blocking command that takes nothing. It replies with `true` when a key of this shard could serve it.
+    /// A blocking command that takes nothing. It replies with `true` when a key of this shard could
+    /// serve it.
     Probe = 17,
 }
 
@@ -108,7 +110,11 @@ impl Command {
     /// # Errors
     /// The error reply, if the number of arguments is wrong.
     #[inline]
-    pub fn new(spec: &'static Spec, arguments: Vec<Bytes>, database: u16) -> Result<Command, Reply> {
+    pub fn new(
+        spec: &'static Spec,
+        arguments: Vec<Bytes>,
+        database: u16,
+    ) -> Result<Command, Reply> {
         if !spec.takes(arguments.len()) {
             return Err(Failure::wrong_count(spec.name).into());
         }
@@ -129,21 +135,22 @@ impl Command {
         Command { arguments, rights: self.rights.clone(), rehearsal: None, ..*self }
     }
 
-    /// If it runs a script, the commands in it that may add data are refused. Unlike other commands, a script must run
-    /// nevertheless: it may delete data or release a lock.
+    /// If it runs a script, the commands in it that may add data are refused. Unlike other
+    /// commands, a script must run nevertheless: it may delete data or release a lock.
     pub fn note_resource_limit(&mut self, resource_limit: ResourceLimit) {
         self.resource_limit = (self.spec.group == Group::Script).then_some(resource_limit);
     }
 
-    /// If its key is a leaderboard with shards, it gets a reply for [`Spread::of`](crate::Spread::of), not an error.
-    /// The caller must not pass that reply to a client.
+    /// If its key is a leaderboard with shards, it gets a reply for
+    /// [`Spread::of`](crate::Spread::of), not an error. The caller must not pass that reply to a
+    /// client.
     pub fn accept_redirect(&mut self) {
         self.mode = Mode::Redirectable;
     }
 
-    /// Marks the first command of a transaction whose parts can also be sent separately. It is refused, with nothing
-    /// done,
-    /// if it is costly, concerns a blocked client, or meets several shards. See ADR 53.
+    /// Marks the first command of a transaction whose parts can also be sent separately. It is
+    /// refused, with nothing done, if it is costly, concerns a blocked client, or meets several
+    /// shards. See ADR 53.
     pub fn begin_merged(&mut self) {
         self.mode = Mode::Merged;
     }
@@ -193,7 +200,8 @@ impl Command {
         &self.arguments
     }
 
-    /// Whether it reads keys whose names depend on data, as `SORT` does with `BY` and `GET`. A script may use any keys.
+    /// Whether it reads keys whose names depend on data, as `SORT` does with `BY` and `GET`. A
+    /// script may use any keys.
     #[must_use]
     #[inline]
     pub fn reads_computed_keys(&self) -> bool {
@@ -206,12 +214,13 @@ impl Command {
         self.reads_computed_keys() && reads_other_slots(&self.arguments)
     }
 
-    /// Whether it is no script, but can use keys in other slots than those that it names. A renamed leaderboard can
-    /// have its players anywhere.
+    /// Whether it is no script, but can use keys in other slots than those that it names. A renamed
+    /// leaderboard can have its players anywhere.
     #[must_use]
     pub fn may_reach_other_slots(&self) -> bool {
         let may_be_spread = || !has_tag(&self.arguments[1]) && !has_tag(&self.arguments[2]);
-        self.reads_computed_keys() || matches!(self.spec.name, "rename" | "renamenx") && may_be_spread()
+        self.reads_computed_keys()
+            || matches!(self.spec.name, "rename" | "renamenx") && may_be_spread()
     }
 
     /// Whether it has its reply from [`Dataset::rehearse`](crate::Dataset::rehearse).
@@ -264,11 +273,15 @@ impl Command {
         )
     }
 
-    /// Like [`Spec::only_reads`], but also true for the subcommands that only show scripts and functions.
+    /// Like [`Spec::only_reads`], but also true for the subcommands that only show scripts and
+    /// functions.
     #[must_use]
     pub fn only_reads(&self) -> bool {
-        let shows =
-            || ["dump", "exists", "list", "show", "stats"].iter().any(|name| is(&self.arguments[1], name));
+        let shows = || {
+            ["dump", "exists", "list", "show", "stats"]
+                .iter()
+                .any(|name| is(&self.arguments[1], name))
+        };
         self.spec.only_reads()
             || matches!(self.spec.run, Run::Script(Script::Cache | Script::Libraries)) && shows()
     }
@@ -284,13 +297,16 @@ impl Command {
     pub fn script_text(&self) -> Option<&Bytes> {
         match (self.spec.run, &self.arguments[1..]) {
             (Run::Script(Script::Text { .. }), [text, ..]) => Some(text),
-            (Run::Script(Script::Cache), [subcommand, text]) if is(subcommand, "load") => Some(text),
+            (Run::Script(Script::Cache), [subcommand, text]) if is(subcommand, "load") => {
+                Some(text)
+            }
             _ => None,
         }
     }
 
-    /// If this is `EVALSHA` of the script `name`, it becomes `EVAL` of the `text` that a router has found. Without a
-    /// text, no shard stops for the script again. Returns whether it has become `EVAL`.
+    /// If this is `EVALSHA` of the script `name`, it becomes `EVAL` of the `text` that a router has
+    /// found. Without a text, no shard stops for the script again. Returns whether it has become
+    /// `EVAL`.
     pub fn resolve_script(&mut self, name: &[u8], text: Option<&Bytes>) -> bool {
         let Run::Script(Script::Name { only_reads }) = self.spec.run else { return false };
         if self.arguments[1] != name {
@@ -324,7 +340,12 @@ impl Command {
     pub fn other_database(&self) -> Option<i64> {
         let number = match self.spec.name {
             "move" => self.arguments.get(2),
-            "copy" => self.arguments.windows(2).skip(3).rfind(|pair| is(&pair[0], "db")).map(|pair| &pair[1]),
+            "copy" => self
+                .arguments
+                .windows(2)
+                .skip(3)
+                .rfind(|pair| is(&pair[0], "db"))
+                .map(|pair| &pair[1]),
             _ => None,
         };
         parse_integer(number?)
@@ -333,7 +354,8 @@ impl Command {
     /// Its keys with their databases, including the key that it creates in another database.
     pub fn database_keys(&self) -> impl Iterator<Item = (u16, Bytes)> {
         let other = self.other_database().and_then(|number| u16::try_from(number).ok());
-        let target = other.filter(|number| *number < DATABASES_DEFAULT).zip(self.keys().last().cloned());
+        let target =
+            other.filter(|number| *number < DATABASES_DEFAULT).zip(self.keys().last().cloned());
         self.keys().map(|key| (self.database, key.clone())).chain(target)
     }
 

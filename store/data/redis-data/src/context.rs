@@ -1,7 +1,7 @@
 //! The state for the implementation of commands: [`View`] to read, [`Edit`] to change.
 //!
-//! A change is applied immediately, and recorded for the log if it changed anything. So later commands see it, and the
-//! leader's state always corresponds to the recorded effects.
+//! A change is applied immediately, and recorded for the log if it changed anything. So later
+//! commands see it, and the leader's state always corresponds to the recorded effects.
 
 use crate::database::Database;
 use crate::dataset::Dataset;
@@ -66,7 +66,9 @@ impl<'a> View<'a> {
     pub(crate) fn peek(&self, key: &[u8]) -> Option<Entry<'a>> {
         self.dataset.scope().note_use(self.database, key);
         let entry = self.dataset.live(self.database, key, self.now);
-        if let Some(Content::Packed(_, content)) = entry.map(|entry| entry.record.body.open().content) {
+        if let Some(Content::Packed(_, content)) =
+            entry.map(|entry| entry.record.body.open().content)
+        {
             // Searching a packed value, or changing it, reads all of it.
             self.budget().note_steps((content.len() / STEP_LEN_BYTES) as u64);
         }
@@ -107,7 +109,10 @@ impl<'a> View<'a> {
 
     /// The stream under `key`.
     pub(crate) fn stream(&self, key: &[u8]) -> Result<Option<&'a Stream>, Failure> {
-        self.of_kind(key, |value| if let Value::Stream(stream) = value { Some(stream) } else { None })
+        self.of_kind(
+            key,
+            |value| if let Value::Stream(stream) = value { Some(stream) } else { None },
+        )
     }
 
     /// The value of `key`, which must have the type that `of` accepts.
@@ -148,9 +153,9 @@ impl<'a> Edit<'a> {
         let Edit { database, now, seed, arguments, .. } = *self;
         let count = self.effects.len();
         let effects = &mut *self.effects;
-        let result = self
-            .dataset
-            .atomically(|dataset| work(&mut Edit { dataset, database, now, seed, arguments, effects }));
+        let result = self.dataset.atomically(|dataset| {
+            work(&mut Edit { dataset, database, now, seed, arguments, effects })
+        });
         if result.is_err() {
             self.effects.truncate(count);
         }
@@ -183,7 +188,8 @@ impl<'a> Edit<'a> {
         applied
     }
 
-    /// Removes `key` or its fields if they have expired, so that a change does not use its old value.
+    /// Removes `key` or its fields if they have expired, so that a change does not use its old
+    /// value.
     pub(crate) fn expire(&mut self, database: u16, key: &Bytes) {
         if let Some(change) = self.dataset.database(database).overdue(key, self.now) {
             self.make_in(database, change);

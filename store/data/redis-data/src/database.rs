@@ -1,8 +1,9 @@
 //! A numbered database: keys with their values, expiry and versions.
 //!
-//! Deleted keys leave nothing behind, but a client that watches a missing key must notice if it was created and
-//! deleted. So missing keys share a table of counters, selected by the hash of their name. A watcher may see the change
-//! of another key, and then tries again, but it never misses one.
+//! Deleted keys leave nothing behind, but a client that watches a missing key must notice if it was
+//! created and deleted. So missing keys share a table of counters, selected by the hash of their
+//! name. A watcher may see the change of another key, and then tries again, but it never misses
+//! one.
 //!
 //! **Invariant:** every change is recorded in the undo log.
 
@@ -59,28 +60,43 @@ impl Database {
     }
 
     /// As [`Keys::walk`].
-    pub(crate) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(Entry<'a>)) -> u64 {
+    pub(crate) fn walk<'a>(
+        &'a self,
+        cursor: u64,
+        count: usize,
+        mut each: impl FnMut(Entry<'a>),
+    ) -> u64 {
         self.keys.walk(cursor, count, |record| each(record.entry()))
     }
 
     /// The keys with an expiry, the earliest first.
     pub(crate) fn by_expiry(&self) -> impl Iterator<Item = (i64, Entry<'_>)> {
-        self.keys.deadlines().iter().map(|(at_ms, position)| (at_ms, self.keys.at(position).entry()))
+        self.keys
+            .deadlines()
+            .iter()
+            .map(|(at_ms, position)| (at_ms, self.keys.at(position).entry()))
     }
 
     /// The hashes that have a field with an expiry, the earliest first.
     pub(crate) fn by_field_expiry(&self) -> impl Iterator<Item = (i64, Entry<'_>)> {
-        self.keys.field_deadlines().iter().map(|(at_ms, position)| (at_ms, self.keys.at(position).entry()))
+        self.keys
+            .field_deadlines()
+            .iter()
+            .map(|(at_ms, position)| (at_ms, self.keys.at(position).entry()))
     }
 
-    /// The change that removes the key if it has expired, or else its expired fields. This is cheap if nothing in the
-    /// database is due.
+    /// The change that removes the key if it has expired, or else its expired fields. This is cheap
+    /// if nothing in the database is due.
     pub(crate) fn overdue(&self, key: &Bytes, now: UnixMs) -> Option<Change> {
         self.next_deadline_ms().filter(|at_ms| now.0 > *at_ms)?;
         match self.get(key)? {
             entry if entry.is_due(now) => Some(Change::Expire { key: key.clone() }),
             Entry { value: Value::Hash(hash), .. } if now.0 > hash.first_expiry_ms()? => {
-                Some(Change::ExpireFields { key: key.clone(), now_ms: now.0, count_max: u32::MAX as usize })
+                Some(Change::ExpireFields {
+                    key: key.clone(),
+                    now_ms: now.0,
+                    count_max: u32::MAX as usize,
+                })
             }
             _ => None,
         }
@@ -98,7 +114,8 @@ impl Database {
         let number = entry.record.version;
         match entry.at_time(now).map(|entry| entry.value) {
             None => Version { number: absent.max(number), is_there: false },
-            // A field that expires is a change, even before it is removed. No version reaches the highest bits.
+            // A field that expires is a change, even before it is removed. No version reaches the
+            // highest bits.
             Some(Value::Hash(hash)) => {
                 Version { number: number ^ (hash.expired() as u64).reverse_bits(), is_there: true }
             }
@@ -106,8 +123,8 @@ impl Database {
         }
     }
 
-    /// Changes a part of the value of `key` with `work`. If the key does not exist, it gets the value `fresh` first;
-    /// without one, nothing happens. An empty collection is deleted.
+    /// Changes a part of the value of `key` with `work`. If the key does not exist, it gets the
+    /// value `fresh` first; without one, nothing happens. An empty collection is deleted.
     pub(crate) fn change(
         &mut self,
         key: &[u8],
@@ -120,7 +137,8 @@ impl Database {
             Ok(position) => position,
             Err(absent) => {
                 let Some(mut body) = fresh() else { return Applied::NOTHING };
-                let applied = undo_log.silently(|recorder| work(&mut Editor::new(&mut body, recorder)));
+                let applied =
+                    undo_log.silently(|recorder| work(&mut Editor::new(&mut body, recorder)));
                 if !body.value().is_empty() {
                     self.add(absent, body, undo_log);
                 }
@@ -171,7 +189,12 @@ impl Database {
     }
 
     /// Sets or removes the expiry of the key at `position`.
-    pub(crate) fn set_expiry(&mut self, position: Position, at_ms: Option<i64>, undo_log: &mut UndoLog) {
+    pub(crate) fn set_expiry(
+        &mut self,
+        position: Position,
+        at_ms: Option<i64>,
+        undo_log: &mut UndoLog,
+    ) {
         let (version, old_ms) = self.keys.change(position, |record| {
             (replace(&mut record.version, undo_log.version()), record.body.set_expiry(at_ms))
         });
@@ -197,11 +220,13 @@ impl Database {
         let position = self.find(key)?;
         let record = self.keys.take(position);
         let version = self.count_absent(key, undo_log.version());
-        undo_log.step(self.number, position, version, || Before::Lifted(key.into(), record.version));
+        undo_log
+            .step(self.number, position, version, || Before::Lifted(key.into(), record.version));
         Some(record.body)
     }
 
-    /// Watchers of missing keys see this version or a newer one. Returns the one that they saw before.
+    /// Watchers of missing keys see this version or a newer one. Returns the one that they saw
+    /// before.
     fn count_absent(&mut self, key: &[u8], version: u64) -> u64 {
         if self.absent.is_empty() {
             self.absent = vec![0; ABSENT_COUNTERS];
@@ -217,9 +242,11 @@ impl Database {
             return 0;
         }
         let kept: Vec<Body> = self.keys.service_keys().map(|record| record.body.clone()).collect();
-        let gone = replace(&mut self.keys, Keys::new(undo_log.incarnations.begin(), undo_log.hash_seed));
+        let gone =
+            replace(&mut self.keys, Keys::new(undo_log.incarnations.begin(), undo_log.hash_seed));
         let absent = replace(&mut self.absent, vec![undo_log.version(); ABSENT_COUNTERS]);
-        undo_log.step(self.number, Position::default(), 0, || Before::Keys(Box::new((gone, absent))));
+        undo_log
+            .step(self.number, Position::default(), 0, || Before::Keys(Box::new((gone, absent))));
         for body in kept {
             self.put_copy(body, undo_log);
         }
@@ -234,15 +261,19 @@ impl Database {
         self.put(body, undo_log)
     }
 
-    /// Undoes the last step. Returns the value that this step had added. If it came from another key, the next call
-    /// restores it there.
+    /// Undoes the last step. Returns the value that this step had added. If it came from another
+    /// key, the next call restores it there.
     pub(crate) fn restore(&mut self, step: Step, lifted: Option<Body>) -> Option<Body> {
         let Step { position, version, before, .. } = step;
         match before {
             Before::Absent => return Some(self.keys.take(position).body),
-            Before::Value(old) => return Some(self.revert(position, version, |body| replace(body, old))),
+            Before::Value(old) => {
+                return Some(self.revert(position, version, |body| replace(body, old)));
+            }
             Before::Part(before) => self.revert(position, version, |body| body.restore(before)),
-            Before::Expiry(at_ms) => drop(self.revert(position, version, |body| body.set_expiry(at_ms))),
+            Before::Expiry(at_ms) => {
+                drop(self.revert(position, version, |body| body.set_expiry(at_ms)))
+            }
             Before::Present(record) => {
                 self.absent[counter(record.body.name())] = version;
                 self.keys.put_back(position, record.body, record.version, record.usage);
@@ -258,7 +289,12 @@ impl Database {
     }
 
     /// Gives the key at `position` an earlier version, and changes it with `work`.
-    fn revert<T>(&mut self, position: Position, version: u64, work: impl FnOnce(&mut Body) -> T) -> T {
+    fn revert<T>(
+        &mut self,
+        position: Position,
+        version: u64,
+        work: impl FnOnce(&mut Body) -> T,
+    ) -> T {
         self.keys.change(position, |record| {
             record.version = version;
             work(&mut record.body)

@@ -1,7 +1,8 @@
 //! The data of a keyspace, together with what this replica needs to evaluate commands on it.
 //!
-//! Each field of [`Dataset`] is a component that keeps its own invariants. This file connects them. `inspect` only
-//! reads the state. `evaluate`, `prepare` and `dry_run` change it only through effects.
+//! Each field of [`Dataset`] is a component that keeps its own invariants. This file connects them.
+//! `inspect` only reads the state. `evaluate`, `prepare` and `dry_run` change it only through
+//! effects.
 
 use crate::cache_budget::ProcessMemory;
 use crate::database::Database;
@@ -31,13 +32,15 @@ use quorate_types::bug;
 use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
-/// About how much memory an effect needs until it is committed, without its content: in lists and in the undo log.
+/// About how much memory an effect needs until it is committed, without its content: in lists and
+/// in the undo log.
 pub(crate) const EFFECT_LEN_BYTES: usize = 256;
 
 /// All data of a replicated keyspace.
 ///
-/// Replicas that applied the same effects are equal, whichever of them evaluated the commands. There is no clock
-/// inside. Readers pass in the time, and do not see keys that have expired by then. But only an effect removes a key.
+/// Replicas that applied the same effects are equal, whichever of them evaluated the commands.
+/// There is no clock inside. Readers pass in the time, and do not see keys that have expired by
+/// then. But only an effect removes a key.
 #[derive(Clone, Debug)]
 pub struct Dataset {
     /// The only field that is replicated and stored.
@@ -96,11 +99,11 @@ impl Dataset {
         }
     }
 
-    /// Loads the state from `tables`; an empty one if there are no rows. It has `databases` databases, or as many as
-    /// stored, if those are more.
+    /// Loads the state from `tables`; an empty one if there are no rows. It has `databases`
+    /// databases, or as many as stored, if those are more.
     ///
-    /// Small collections have the same order as before. The order of keys, and of large hashes and sets, may differ
-    /// from other replicas.
+    /// Small collections have the same order as before. The order of keys, and of large hashes and
+    /// sets, may differ from other replicas.
     ///
     /// # Errors
     /// [`TableError`] if the rows cannot be read, or are damaged.
@@ -108,7 +111,10 @@ impl Dataset {
     /// # Panics
     /// If it would have no database.
     pub fn load(tables: &dyn Read, databases: u16) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter::WHOLE, None)?, databases)))
+        Ok(Dataset::of(ReplicatedState::new(
+            rows::load(tables, KeyFilter::WHOLE, None)?,
+            databases,
+        )))
     }
 
     /// As [`Dataset::load`], but with this seed instead of the stored one.
@@ -139,28 +145,33 @@ impl Dataset {
     /// # Errors
     /// As [`Dataset::load`].
     pub fn load_chunk(tables: &dyn Read, number: u64, chunks: u64) -> Result<Dataset, TableError> {
-        Ok(Dataset::of(ReplicatedState::new(rows::load(tables, KeyFilter { number, chunks }, None)?, 1)))
+        Ok(Dataset::of(ReplicatedState::new(
+            rows::load(tables, KeyFilter { number, chunks }, None)?,
+            1,
+        )))
     }
 
-    /// Adds the rows of everything that has changed since the last call to `batch`. They correspond to the current
-    /// state. Commit them together with the index of the last applied log entry, once that entry is committed, and
-    /// before the next call.
+    /// Adds the rows of everything that has changed since the last call to `batch`. They correspond
+    /// to the current state. Commit them together with the index of the last applied log entry,
+    /// once that entry is committed, and before the next call.
     ///
-    /// Also rewrites some old rows to free their pages, if that needs at most `spare_bytes` on the disk. Returns
-    /// whether another call would continue with that, even if nothing changes.
+    /// Also rewrites some old rows to free their pages, if that needs at most `spare_bytes` on the
+    /// disk. Returns whether another call would continue with that, even if nothing changes.
     pub fn stage(&mut self, batch: &mut Batch, spare_bytes: u64) -> bool {
         self.state.stage(batch, spare_bytes)
     }
 
-    /// Whether [`Dataset::stage`] may include the effects since `committed`, although they can still be undone. If they
-    /// are, commit that batch together with the next one, which corrects it.
+    /// Whether [`Dataset::stage`] may include the effects since `committed`, although they can
+    /// still be undone. If they are, commit that batch together with the next one, which corrects
+    /// it.
     #[must_use]
     pub fn can_stage_beyond(&self, committed: Savepoint) -> bool {
         self.state.can_stage_beyond(committed.state)
     }
 
-    /// Lets the next [`Dataset::stage`] free old pages, even if `spare_bytes` are too few to rewrite all rows. Call it
-    /// right before that, with the tables that have all earlier batches. It reads nothing if the disk has enough space.
+    /// Lets the next [`Dataset::stage`] free old pages, even if `spare_bytes` are too few to
+    /// rewrite all rows. Call it right before that, with the tables that have all earlier batches.
+    /// It reads nothing if the disk has enough space.
     ///
     /// # Errors
     /// [`TableError`] if a page cannot be read or is damaged. Then no page is freed.
@@ -168,9 +179,10 @@ impl Dataset {
         self.state.sweep(tables, spare_bytes)
     }
 
-    /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts. The
-    /// time does not depend on their number. Both halves need the [pages](Dataset::page_numbers) so far, until they
-    /// have written their rows again. It cannot be undone, and neither can anything before it.
+    /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions
+    /// and scripts. The time does not depend on their number. Both halves need the
+    /// [pages](Dataset::page_numbers) so far, until they have written their rows again. It cannot
+    /// be undone, and neither can anything before it.
     #[must_use]
     pub fn split_off(&mut self, at: u8) -> Dataset {
         Dataset::of(self.state.split_off(at))
@@ -203,11 +215,13 @@ impl Dataset {
     /// Applies an effect.
     ///
     /// # Panics
-    /// If the state differs from the one that the effect was created for, or the database does not exist.
+    /// If the state differs from the one that the effect was created for, or the database does not
+    /// exist.
     pub fn apply(&mut self, effect: &Effect) -> Applied {
         // The last database has the transactions, which stay here.
         let is_exported = self.export.is_some() && effect.database <= self.script_database();
-        let applied = if is_exported { self.apply_and_export(effect) } else { self.state.apply(effect) };
+        let applied =
+            if is_exported { self.apply_and_export(effect) } else { self.state.apply(effect) };
         self.dispose();
         applied
     }
@@ -255,7 +269,8 @@ impl Dataset {
         self.export = export;
     }
 
-    /// Starts to record what effects replace. This needs memory until the caller [forgets](Dataset::forget) it.
+    /// Starts to record what effects replace. This needs memory until the caller
+    /// [forgets](Dataset::forget) it.
     pub fn record(&mut self) {
         self.state.record(true);
     }
@@ -272,7 +287,11 @@ impl Dataset {
     #[must_use]
     pub fn savepoint(&self) -> Savepoint {
         let entry_len_bytes = self.write_limits.entry_len_bytes();
-        Savepoint { state: self.state.position(), messages: self.published.count(), entry_len_bytes }
+        Savepoint {
+            state: self.state.position(),
+            messages: self.published.count(),
+            entry_len_bytes,
+        }
     }
 
     /// Forgets everything before `upto`, because it is committed.
@@ -334,7 +353,10 @@ impl Dataset {
     }
 
     /// As [`Dataset::tentatively`], but the limit of a cache does not apply.
-    pub(crate) fn tentatively_without_eviction<T>(&mut self, work: impl FnOnce(&mut Dataset) -> T) -> T {
+    pub(crate) fn tentatively_without_eviction<T>(
+        &mut self,
+        work: impl FnOnce(&mut Dataset) -> T,
+    ) -> T {
         let eviction = self.write_limits.replace_eviction(None);
         let done = self.tentatively(work);
         self.write_limits.replace_eviction(eviction);
@@ -367,13 +389,16 @@ impl Dataset {
     /// Whether the data exceeds the limit and keys can be evicted.
     #[must_use]
     pub fn must_evict(&self) -> bool {
-        self.eviction().is_some_and(|limit| limit.is_exceeded(&self.state) && limit.can_evict(&self.state))
+        self.eviction()
+            .is_some_and(|limit| limit.is_exceeded(&self.state) && limit.can_evict(&self.state))
     }
 
-    /// Whether the data exceeds the limit and no key can be evicted. Commands that may add data must be refused.
+    /// Whether the data exceeds the limit and no key can be evicted. Commands that may add data
+    /// must be refused.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.eviction().is_some_and(|limit| limit.is_exceeded(&self.state) && !limit.can_evict(&self.state))
+        self.eviction()
+            .is_some_and(|limit| limit.is_exceeded(&self.state) && !limit.can_evict(&self.state))
     }
 
     /// Sets the memory meter. Without it, only [`Dataset::set_eviction`] limits the data.
@@ -392,28 +417,30 @@ impl Dataset {
         self.budget.set_limit(limit);
     }
 
-    /// Limits the [steps](Dataset::steps) of all further requests together, for a thread that has other work. `None`
-    /// ends that limit.
+    /// Limits the [steps](Dataset::steps) of all further requests together, for a thread that has
+    /// other work. `None` ends that limit.
     #[inline]
     pub fn set_allowance(&mut self, steps: Option<u64>) {
         self.budget.set_allowance(steps);
     }
 
-    /// Whether the allowance may have stopped a command. Then its reply is wrong: undo its request, and execute it
-    /// again without an allowance.
+    /// Whether the allowance may have stopped a command. Then its reply is wrong: undo its request,
+    /// and execute it again without an allowance.
     #[must_use]
     #[inline]
     pub fn is_over_allowance(&self) -> bool {
         self.budget.is_over_allowance()
     }
 
-    /// The work of all requests so far, in the steps of [`RequestLimit`]. A step also stands for 32 bytes of memory.
+    /// The work of all requests so far, in the steps of [`RequestLimit`]. A step also stands for 32
+    /// bytes of memory.
     #[must_use]
     pub fn steps(&self) -> u64 {
         self.budget.steps()
     }
 
-    /// Counts the time of the scripts of a request that has ended. No budget has charged their instructions.
+    /// Counts the time of the scripts of a request that has ended. No budget has charged their
+    /// instructions.
     pub fn note_script_time(&self, took: std::time::Duration) {
         const STEP_NS: u128 = 10;
         self.budget.note_steps((took.as_nanos() / STEP_NS) as u64);
@@ -444,8 +471,9 @@ impl Dataset {
 
     /// Ends the request that began with [`RequestBudget::begin`].
     pub(crate) fn end_request(&self) {
-        self.budget
-            .end(|| if self.slots().is_some() { self.write_limits.grown_bytes(&self.state) } else { 0 });
+        self.budget.end(|| {
+            if self.slots().is_some() { self.write_limits.grown_bytes(&self.state) } else { 0 }
+        });
     }
 
     /// The effects from now on become one entry of the log. Commands that exceed its size fail.
@@ -471,16 +499,24 @@ impl Dataset {
         self.budget.note(EFFECT_LEN_BYTES + len_bytes + 2 * ELEMENT_LEN_BYTES * count);
     }
 
-    /// Whether there is memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
+    /// Whether there is memory for `more` bytes of data, and for `copied` bytes that are copied to
+    /// write them.
     #[must_use]
     pub(crate) fn reserve(&mut self, more: usize, copied: usize) -> bool {
         let meter = self.budget.meter().map(|meter| &**meter);
         let is_shard = self.slots().is_some();
-        self.write_limits.reserve(&self.state, meter, more, copied, self.budget.reserved_bytes(), is_shard)
+        self.write_limits.reserve(
+            &self.state,
+            meter,
+            more,
+            copied,
+            self.budget.reserved_bytes(),
+            is_shard,
+        )
     }
 
-    /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is used to interpret
-    /// absolute times from clients, and is not part of the state.
+    /// Sets how far the wall clock is ahead of the time that commands are evaluated with. It is
+    /// used to interpret absolute times from clients, and is not part of the state.
     pub fn set_wall_clock_ahead(&mut self, ahead_ms: i64) {
         self.clock.set_ahead(ahead_ms);
     }
@@ -509,8 +545,8 @@ impl Dataset {
         self.scope.slots()
     }
 
-    /// What scripts have lacked since the last call, if this is a shard. Then they were not executed, and the caller
-    /// must undo the other commands of their transaction.
+    /// What scripts have lacked since the last call, if this is a shard. Then they were not
+    /// executed, and the caller must undo the other commands of their transaction.
     pub fn take_missing(&mut self) -> Option<Refusal> {
         self.scope.take_missing()
     }
@@ -542,12 +578,17 @@ impl Dataset {
         self.state.meet_lock();
     }
 
-    /// Whether a script has accessed a locked key since the last call. Then its effects must be undone.
+    /// Whether a script has accessed a locked key since the last call. Then its effects must be
+    /// undone.
     pub fn take_met_lock(&mut self) -> bool {
         self.state.take_met_lock()
     }
 
-    pub(crate) fn remember_expiries<'a>(&mut self, database: u16, keys: impl Iterator<Item = &'a Bytes>) {
+    pub(crate) fn remember_expiries<'a>(
+        &mut self,
+        database: u16,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) {
         self.taken_expiries.remember(database, self.state.database(database), keys);
     }
 
@@ -555,7 +596,8 @@ impl Dataset {
         self.taken_expiries.get(database, key)
     }
 
-    /// Sets the subscribers of the messages that commands publish. Without them, nothing is published.
+    /// Sets the subscribers of the messages that commands publish. Without them, nothing is
+    /// published.
     pub fn set_interest(&mut self, interest: Option<Arc<dyn SubscriberInterest>>) {
         self.published.set_interest(interest);
     }
@@ -577,7 +619,8 @@ impl Dataset {
         self.published.interest()
     }
 
-    /// Takes the messages since the last call. They may be sent once all effects since then are committed.
+    /// Takes the messages since the last call. They may be sent once all effects since then are
+    /// committed.
     pub fn take_published(&mut self) -> Vec<Message> {
         self.published.take()
     }
@@ -587,7 +630,12 @@ impl Dataset {
     }
 
     /// Adds a message, and returns how many clients will get it.
-    pub(crate) fn publish(&mut self, kind: crate::pubsub::Kind, channel: Bytes, payload: Bytes) -> usize {
+    pub(crate) fn publish(
+        &mut self,
+        kind: crate::pubsub::Kind,
+        channel: Bytes,
+        payload: Bytes,
+    ) -> usize {
         self.budget.note(ELEMENT_LEN_BYTES + channel.len() + payload.len());
         self.published.add(kind, channel, payload)
     }

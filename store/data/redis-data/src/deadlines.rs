@@ -1,7 +1,7 @@
 //! Keys in the order in which something in them expires.
 //!
-//! Each bucket has its own index, so that it can move to another shard as a whole. **Invariant:** `firsts` has the
-//! earliest deadline of each bucket that has one, and `counted` is up to date.
+//! Each bucket has its own index, so that it can move to another shard as a whole. **Invariant:**
+//! `firsts` has the earliest deadline of each bucket that has one, and `counted` is up to date.
 
 use crate::entry::Position;
 use std::cell::Cell;
@@ -12,7 +12,8 @@ use std::ops::Bound;
 /// The memory of a deadline: ten bytes in nodes that are about half full.
 pub(crate) const DEADLINE_BYTES: usize = 24;
 
-/// A time and the place of a key in its bucket. The time has 48 bits: those more than 4,000 years from 1970 are equal.
+/// A time and the place of a key in its bucket. The time has 48 bits: those more than 4,000 years
+/// from 1970 are equal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 #[repr(Rust, packed(2))]
 struct Deadline {
@@ -65,12 +66,15 @@ impl Deadlines {
         }
         let bucket = &mut self.buckets[number];
         let first = bucket.first().copied();
-        let old = old_ms.map(|at_ms| Deadline::new(at_ms, position)).filter(|old| bucket.remove(old));
-        let new = new_ms.map(|at_ms| Deadline::new(at_ms, position)).filter(|new| bucket.insert(*new));
+        let old =
+            old_ms.map(|at_ms| Deadline::new(at_ms, position)).filter(|old| bucket.remove(old));
+        let new =
+            new_ms.map(|at_ms| Deadline::new(at_ms, position)).filter(|new| bucket.insert(*new));
         self.len = self.len + usize::from(new.is_some()) - usize::from(old.is_some());
         if let Some((end, count)) = self.counted.get_mut() {
-            let counts =
-                |deadline: Option<Deadline>| usize::from(deadline.is_some_and(|deadline| deadline < *end));
+            let counts = |deadline: Option<Deadline>| {
+                usize::from(deadline.is_some_and(|deadline| deadline < *end))
+            };
             *count = *count + counts(new) - counts(old);
         }
         if bucket.first() != first.as_ref() {
@@ -81,7 +85,8 @@ impl Deadlines {
 
     /// Removes the buckets from `at` on, and returns them.
     pub(crate) fn split_off(&mut self, at: u8) -> Deadlines {
-        let take = |(number, bucket)| if number < at { BTreeSet::new() } else { std::mem::take(bucket) };
+        let take =
+            |(number, bucket)| if number < at { BTreeSet::new() } else { std::mem::take(bucket) };
         let buckets: Vec<_> = (0..=u8::MAX).zip(&mut self.buckets).map(take).collect();
         let (kept, firsts) = self.firsts.iter().partition(|(_, bucket)| *bucket < at);
         let len = buckets.iter().map(BTreeSet::len).sum();
@@ -102,16 +107,18 @@ impl Deadlines {
         })
     }
 
-    /// The number of deadlines before `now_ms`, and how many it has visited: those between that time and the one of the
-    /// last call. Without a leader, expired keys stay for as long as a replica is away.
+    /// The number of deadlines before `now_ms`, and how many it has visited: those between that
+    /// time and the one of the last call. Without a leader, expired keys stay for as long as a
+    /// replica is away.
     pub(crate) fn count_before(&self, now_ms: i64) -> (usize, usize) {
         let start_of = |at_ms| Deadline::new(at_ms, Position { bucket: 0, index: 0 });
         let end = start_of(now_ms);
         let (last_end, count) = self.counted.get().unwrap_or((start_of(i64::MIN), 0));
         let between = end.min(last_end)..end.max(last_end);
         let buckets = self.firsts.iter().take_while(|(first, _)| *first < between.end);
-        let visited =
-            buckets.flat_map(|(_, bucket)| self.buckets[usize::from(*bucket)].range(between.clone())).count();
+        let visited = buckets
+            .flat_map(|(_, bucket)| self.buckets[usize::from(*bucket)].range(between.clone()))
+            .count();
         let count = if end < last_end { count - visited } else { count + visited };
         self.counted.set(Some((end, count)));
         (count, visited)
@@ -125,13 +132,16 @@ impl Deadlines {
         let mut last: Option<(Deadline, u8)> = None;
         std::iter::from_fn(move || {
             if let Some((deadline, bucket)) = last {
-                let mut later =
-                    self.buckets[usize::from(bucket)].range((Bound::Excluded(deadline), Bound::Unbounded));
+                let mut later = self.buckets[usize::from(bucket)]
+                    .range((Bound::Excluded(deadline), Bound::Unbounded));
                 begun.extend(later.next().map(|next| Reverse((*next, bucket))));
             }
-            let first = firsts.next_if(|first| begun.peek().is_none_or(|Reverse(next)| first < next));
+            let first =
+                firsts.next_if(|first| begun.peek().is_none_or(|Reverse(next)| first < next));
             last = first.or_else(|| begun.pop().map(|Reverse(next)| next));
-            last.map(|(deadline, bucket)| (deadline.at_ms(), Position { bucket, index: deadline.index }))
+            last.map(|(deadline, bucket)| {
+                (deadline.at_ms(), Position { bucket, index: deadline.index })
+            })
         })
     }
 
@@ -144,8 +154,13 @@ impl Deadlines {
         let mut expected: Vec<_> =
             expected.iter().map(|&(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
         expected.sort_unstable();
-        let found: Vec<_> = self.iter().map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
-        assert_eq!((found, self.len), (expected.clone(), expected.len()), "deadlines are those of the keys");
+        let found: Vec<_> =
+            self.iter().map(|(at_ms, at)| (Deadline::new(at_ms, at), at.bucket)).collect();
+        assert_eq!(
+            (found, self.len),
+            (expected.clone(), expected.len()),
+            "deadlines are those of the keys"
+        );
     }
 }
 

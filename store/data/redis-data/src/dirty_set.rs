@@ -1,12 +1,14 @@
 //! Tracks which items of a table differ from their stored rows, and which rows are obsolete.
 //!
-//! Rows are written from time to time, and only if something has changed. They are written in generations: while a new
-//! one begins, rows of the previous one are gradually written again, until it is no longer needed. For each item, two
-//! bits contain the state of its row. Names of deleted rows are in a separate list. Tracking costs almost nothing, and
-//! its memory is bounded: an item that is added and removed between two writes leaves nothing.
+//! Rows are written from time to time, and only if something has changed. They are written in
+//! generations: while a new one begins, rows of the previous one are gradually written again, until
+//! it is no longer needed. For each item, two bits contain the state of its row. Names of deleted
+//! rows are in a separate list. Tracking costs almost nothing, and its memory is bounded: an item
+//! that is added and removed between two writes leaves nothing.
 //!
-//! **Invariant:** an item without a row or with an outdated one is marked as changed. A row without an item is in
-//! `gone`. `left` items have their row in the generation before the newest, and are at `next` or after it.
+//! **Invariant:** an item without a row or with an outdated one is marked as changed. A row without
+//! an item is in `gone`. `left` items have their row in the generation before the newest, and are
+//! at `next` or after it.
 
 /// Items in each 64-bit word.
 const PLACES: usize = 32;
@@ -17,7 +19,8 @@ const NEW: u64 = 0b01;
 /// An item that differs from its row, or may differ.
 const OTHER: u64 = 0b11;
 
-/// The state of an item with a current row in this generation. It differs between consecutive generations.
+/// The state of an item with a current row in this generation. It differs between consecutive
+/// generations.
 fn kept(generation: u64) -> u64 {
     if generation.is_multiple_of(2) { 0b10 } else { 0b00 }
 }
@@ -139,8 +142,12 @@ impl DirtySet {
     /// Starts a generation, if it is new, for a table of `len` items.
     pub(crate) fn turn(&mut self, len: usize, generation: u64) {
         if self.generation != generation {
-            assert_eq!(self.left, 0, "a generation begins when nothing before the last one is needed");
-            let changed: usize = self.words.iter().map(|word| (word & CHANGED).count_ones() as usize).sum();
+            assert_eq!(
+                self.left, 0,
+                "a generation begins when nothing before the last one is needed"
+            );
+            let changed: usize =
+                self.words.iter().map(|word| (word & CHANGED).count_ones() as usize).sum();
             self.generation = generation;
             self.left = len - changed;
             self.next = 0;
@@ -175,8 +182,8 @@ impl DirtySet {
         }
     }
 
-    /// Calls `each` with the positions of rows to write in this generation. They count as written, unless it returns
-    /// that the item has parts that are left.
+    /// Calls `each` with the positions of rows to write in this generation. They count as written,
+    /// unless it returns that the item has parts that are left.
     pub(crate) fn save(&mut self, mut each: impl FnMut(usize) -> bool) {
         let old = kept(self.generation + 1);
         let kept = kept(self.generation);
@@ -198,7 +205,8 @@ impl DirtySet {
 
     /// Panics if an invariant is violated.
     pub(crate) fn check_invariants(&self, len: usize) {
-        let left: Vec<usize> = (0..len).filter(|position| self.is_left(self.get(*position))).collect();
+        let left: Vec<usize> =
+            (0..len).filter(|position| self.is_left(self.get(*position))).collect();
         assert_eq!(left.len(), self.left, "what is left is counted");
         assert!(left.first().is_none_or(|first| *first >= self.next), "and will be found");
     }

@@ -1,11 +1,11 @@
 //! Evaluates commands with the values of several shards of a keyspace, without changing anything.
 //!
-//! **Problem:** a shard has only its own keys, but `RENAME` or a script can need those of other shards, too. **Idea:**
-//! the caller has read all values. For a moment, they replace what this shard has. The result says what the commands
-//! would change.
+//! **Problem:** a shard has only its own keys, but `RENAME` or a script can need those of other
+//! shards, too. **Idea:** the caller has read all values. For a moment, they replace what this
+//! shard has. The result says what the commands would change.
 //!
-//! **Invariant:** each shard has a clock of its own. So expiries are sent as the remaining time, and an expiry that the
-//! commands do not change is not sent.
+//! **Invariant:** each shard has a clock of its own. So expiries are sent as the remaining time,
+//! and an expiry that the commands do not change is not sent.
 
 use crate::command::Command;
 use crate::commands::leaderboard::is_leaderboard;
@@ -48,7 +48,8 @@ fn changed_keys(effects: &[Effect]) -> BTreeSet<Key> {
             Change::Move { key, to_database } => {
                 changed.extend([(*database, key.clone()), (*to_database, key.clone())]);
             }
-            change => changed.extend(change.keys().map(|key| (*database, key.cloned().unwrap_or_default()))),
+            change => changed
+                .extend(change.keys().map(|key| (*database, key.cloned().unwrap_or_default()))),
         }
     }
     changed
@@ -67,16 +68,18 @@ fn known_keys(input: &DryRunInput) -> DryRunKeys {
 }
 
 fn lacking(keys: DryRunKeys, clock: FrozenClock) -> Refusal {
-    let guessed =
-        keys.large.into_values().filter(|calls| calls.made.iter().any(|call| call.rehearsal.is_none()));
+    let guessed = keys
+        .large
+        .into_values()
+        .filter(|calls| calls.made.iter().any(|call| call.rehearsal.is_none()));
     let calls = guessed.flat_map(|calls| calls.made).collect();
     let keys = keys.lacking.into_inner().into_iter().collect();
     Refusal::Incomplete(Box::new(Lacking { keys, calls, clock }))
 }
 
 impl Dataset {
-    /// For each key, a command that brings it into its current state. It leaves out values from `value_max_bytes` on,
-    /// and those with which the sum would exceed `len_max_bytes`.
+    /// For each key, a command that brings it into its current state. It leaves out values from
+    /// `value_max_bytes` on, and those with which the sum would exceed `len_max_bytes`.
     ///
     /// # Errors
     /// If a value needs more memory than a request may use.
@@ -95,7 +98,8 @@ impl Dataset {
             let value = self.live(*database, key, now).map(|entry| entry.value);
             let len_bytes = value.map_or(0, Value::memory_bytes);
             // Commands on a leaderboard use other keys, which no rehearsal watches.
-            if len_bytes <= len_max_bytes && (len_bytes < value_max_bytes || value.is_none_or(is_leaderboard))
+            if len_bytes <= len_max_bytes
+                && (len_bytes < value_max_bytes || value.is_none_or(is_leaderboard))
             {
                 len_max_bytes -= len_bytes;
                 values.push(self.read_value(now, *database, key)?);
@@ -116,9 +120,10 @@ impl Dataset {
         let left_ms = entry.expires_at_ms.map_or(-1, |at_ms| at_ms.saturating_sub(now.0));
         let mut restore = restore(database, key.clone(), dumped, left_ms);
         if let Some(at_ms) = entry.expires_at_ms {
-            restore
-                .arguments
-                .extend(["DEADLINE".into(), at_ms.saturating_add(self.ahead_ms()).to_string().into()]);
+            restore.arguments.extend([
+                "DEADLINE".into(),
+                at_ms.saturating_add(self.ahead_ms()).to_string().into(),
+            ]);
         }
         if let Value::Stream(stream) = entry.value {
             restore.arguments.extend(receipt_options(stream, now));
@@ -141,9 +146,10 @@ impl Dataset {
     ) -> Result<DryRun, Refusal> {
         let clock = input.clock.unwrap_or_else(|| self.clock().freeze(now));
         let next_us = self.clock().replace_next(clock.time_us);
-        // The values belong to other shards, which check their own limits when they get the changes.
-        let result =
-            self.tentatively_without_eviction(|dataset| dataset.run_with(input, clock, len_max_bytes));
+        // The values belong to other shards, which check their own limits when they get the
+        // changes.
+        let result = self
+            .tentatively_without_eviction(|dataset| dataset.run_with(input, clock, len_max_bytes));
         self.clock().replace_next(next_us);
         let len_bytes = result.as_ref().map_or_else(Refusal::len_bytes, DryRun::len_bytes);
         if len_bytes <= len_max_bytes { result } else { Err(Refusal::Error(too_large())) }
@@ -156,10 +162,16 @@ impl Dataset {
         len_max_bytes: usize,
     ) -> Result<DryRun, Refusal> {
         let now = UnixMs(clock.now_ms);
-        let of = |commands: &[Command]| Transaction { watched: Vec::new(), commands: commands.to_vec() };
-        let restored =
-            self.evaluate_transaction(now, input.seed, &of(&input.values)).outcome.of_transaction()?;
-        restored.into_iter().find(Reply::is_error).map_or(Ok(()), |error| Err(Refusal::Error(error)))?;
+        let of =
+            |commands: &[Command]| Transaction { watched: Vec::new(), commands: commands.to_vec() };
+        let restored = self
+            .evaluate_transaction(now, input.seed, &of(&input.values))
+            .outcome
+            .of_transaction()?;
+        restored
+            .into_iter()
+            .find(Reply::is_error)
+            .map_or(Ok(()), |error| Err(Refusal::Error(error)))?;
         self.begin_entry();
         let published = self.published().count();
         let keys = known_keys(input);
@@ -168,8 +180,10 @@ impl Dataset {
 
         *self.scope_mut().dry_run() = Some(Box::new(keys));
         let evaluated = self.evaluate_short(now, input.seed, &of(&input.commands), len_max_bytes);
-        let changed =
-            evaluated.as_ref().map(|evaluated| changed_keys(&evaluated.effects)).unwrap_or_default();
+        let changed = evaluated
+            .as_ref()
+            .map(|evaluated| changed_keys(&evaluated.effects))
+            .unwrap_or_default();
         let of_clients = changed.iter().filter(|(database, _)| *database < self.databases());
         of_clients.for_each(|(database, key)| self.scope().note_use(*database, key));
         let has_guessed = self.scope().is_guessing();
@@ -178,12 +192,13 @@ impl Dataset {
         if has_guessed {
             return Err(lacking(keys, clock));
         }
-        let replies = evaluated.ok_or_else(|| Refusal::Error(too_large()))?.outcome.of_transaction()?;
+        let replies =
+            evaluated.ok_or_else(|| Refusal::Error(too_large()))?.outcome.of_transaction()?;
 
         // These come first, because a large value may have been replaced after them.
         let calls = keys.large.into_values().flat_map(|calls| calls.made);
-        let writes =
-            calls.filter(|call| call.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.has_effects));
+        let writes = calls
+            .filter(|call| call.rehearsal.as_ref().is_some_and(|rehearsal| rehearsal.has_effects));
         let mut changes: Vec<Command> = writes.filter_map(Command::of_call).collect();
         let mut len_bytes = 0;
         for key in keys.copied.iter().filter(|key| self.is_written(key, &changed)) {
@@ -201,10 +216,12 @@ impl Dataset {
         Ok(DryRun { replies, changes, messages: self.published().since(published).to_vec() })
     }
 
-    /// Readers of a leaderboard wait only for a lock on its name. So the name is written with any change.
+    /// Readers of a leaderboard wait only for a lock on its name. So the name is written with any
+    /// change.
     fn is_written(&self, key: &Key, changed: &BTreeSet<Key>) -> bool {
         changed.contains(key)
-            || !changed.is_empty() && self.get(key.0, &key.1).is_some_and(|held| is_leaderboard(held.value))
+            || !changed.is_empty()
+                && self.get(key.0, &key.1).is_some_and(|held| is_leaderboard(held.value))
     }
 
     fn expiry(&self, (database, key): &(u16, Bytes)) -> Option<i64> {

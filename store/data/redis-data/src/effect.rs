@@ -1,9 +1,10 @@
 //! Effects: the content of the log. They are the results of commands, not the commands themselves.
 //!
-//! A command can depend on the time, on random numbers and on all previous commands. Its effects depend only on the
-//! state. So replicas need no clock and no random numbers, and an older or newer version changes its state in the same
-//! way. Where possible, an effect sets its target to a given content, so that applying it twice has no further effect.
-//! The exceptions shift a list: `Push`, `Pop`, `Insert`, `RemoveAt` and `Keep`.
+//! A command can depend on the time, on random numbers and on all previous commands. Its effects
+//! depend only on the state. So replicas need no clock and no random numbers, and an older or newer
+//! version changes its state in the same way. Where possible, an effect sets its target to a given
+//! content, so that applying it twice has no further effect. The exceptions shift a list: `Push`,
+//! `Pop`, `Insert`, `RemoveAt` and `Keep`.
 
 pub use crate::value::Expiry;
 use crate::value::{End, GroupChange, StreamChange, StringEncoding};
@@ -225,10 +226,16 @@ impl Effect {
             | Change::PutScore { key, .. }
             | Change::PutScores { key, .. }
             | Change::PutSortedSet { key, .. }
-            | Change::Stream { key, change: StreamChange::Add { .. } } => Some((self.database, key)),
+            | Change::Stream { key, change: StreamChange::Add { .. } } => {
+                Some((self.database, key))
+            }
             Change::Stream {
                 key,
-                change: StreamChange::Group { change: GroupChange::SetPosition(_) | GroupChange::Remove, .. },
+                change:
+                    StreamChange::Group {
+                        change: GroupChange::SetPosition(_) | GroupChange::Remove,
+                        ..
+                    },
             } => Some((self.database, key)),
             Change::Rename { to, .. } => Some((self.database, to)),
             Change::Copy { to_database, to, .. } => Some((*to_database, to)),

@@ -1,9 +1,9 @@
-//! Commands that take a few elements from a collection, with keys in several shards: `LMOVE`, `RPOPLPUSH`, `SMOVE`,
-//! `LMPOP` and `ZMPOP`.
+//! Commands that take a few elements from a collection, with keys in several shards: `LMOVE`,
+//! `RPOPLPUSH`, `SMOVE`, `LMPOP` and `ZMPOP`.
 //!
-//! **Problem:** a dry run copies whole values, so a long queue could not be drained. **Idea:** a few small reads decide
-//! what such a command does. Its effect is then a command for each key. The cost does not depend on the size of the
-//! collections.
+//! **Problem:** a dry run copies whole values, so a long queue could not be drained. **Idea:** a
+//! few small reads decide what such a command does. Its effect is then a command for each key. The
+//! cost does not depend on the size of the collections.
 
 use crate::command::Command;
 use crate::commands::pop::timeout;
@@ -68,7 +68,9 @@ impl ElementMove {
         let keys = command.keys().count();
         let kind = match (command.spec().name, command.arguments()) {
             ("rpoplpush", _) => Kind::List { from: End::Right, to: End::Left },
-            ("lmove", [.., from, to]) => Kind::List { from: End::parse(from)?, to: End::parse(to)? },
+            ("lmove", [.., from, to]) => {
+                Kind::List { from: End::parse(from)?, to: End::parse(to)? }
+            }
             ("brpoplpush", [.., seconds]) if timeout(seconds).is_ok() => {
                 Kind::List { from: End::Right, to: End::Left }
             }
@@ -99,11 +101,14 @@ impl ElementMove {
                 self.build("SCARD", [target]),
                 self.build("SISMEMBER", [source, &arguments[3]]),
             ],
-            Kind::Pop { .. } => self.command.keys().map(|key| self.build("EXISTS", [key])).collect(),
+            Kind::Pop { .. } => {
+                self.command.keys().map(|key| self.build("EXISTS", [key])).collect()
+            }
         }
     }
 
-    /// Decides with the replies to [`ElementMove::reads`]. Like Redis, it ignores the target if the source is missing.
+    /// Decides with the replies to [`ElementMove::reads`]. Like Redis, it ignores the target if the
+    /// source is missing.
     #[must_use]
     pub fn decide(&self, replies: &[Reply]) -> MoveDecision {
         let arguments = self.command.arguments();
@@ -120,14 +125,17 @@ impl ElementMove {
                 self.build(to.choose("LPUSH", "RPUSH"), [target, element]),
             ]),
             (Kind::List { .. }, other, _) => MoveDecision::Reply(other.clone()),
-            (Kind::Set, ..) if replies[2] == Reply::Integer(0) => MoveDecision::Reply(Reply::Integer(0)),
+            (Kind::Set, ..) if replies[2] == Reply::Integer(0) => {
+                MoveDecision::Reply(Reply::Integer(0))
+            }
             (Kind::Set, ..) => MoveDecision::Write(vec![
                 self.build("SREM", [source, &arguments[3]]),
                 self.build("SADD", [target, &arguments[3]]),
             ]),
             (Kind::Pop { keys }, ..) => {
                 // If no key exists, the first one checks the options.
-                let first = replies.iter().position(|exists| *exists != Reply::Integer(0)).unwrap_or(0);
+                let first =
+                    replies.iter().position(|exists| *exists != Reply::Integer(0)).unwrap_or(0);
                 let one = Bytes::from("1");
                 let options = &arguments[2 + keys..];
                 let own = [&one, &arguments[2 + first]].into_iter().chain(options);
@@ -136,8 +144,13 @@ impl ElementMove {
         }
     }
 
-    fn build<'a>(&self, name: &'static str, arguments: impl IntoIterator<Item = &'a Bytes>) -> Command {
+    fn build<'a>(
+        &self,
+        name: &'static str,
+        arguments: impl IntoIterator<Item = &'a Bytes>,
+    ) -> Command {
         let words = std::iter::once(name.into()).chain(arguments.into_iter().cloned()).collect();
-        Command::parse(words, self.command.database()).expect("the command exists, and has these arguments")
+        Command::parse(words, self.command.database())
+            .expect("the command exists, and has these arguments")
     }
 }

@@ -1,7 +1,8 @@
 //! Commands are evaluated once, on the leader. The other replicas apply the resulting effects.
 //!
-//! The evaluation changes the state immediately, before the effects are in any log, so that commands do not wait for
-//! each other. ADR 0012 describes who may see this state, and what happens if the leadership is lost.
+//! The evaluation changes the state immediately, before the effects are in any log, so that
+//! commands do not wait for each other. ADR 0012 describes who may see this state, and what happens
+//! if the leadership is lost.
 
 use crate::command::{Command, Mode, ResourceLimit};
 use crate::commands::leaderboard;
@@ -30,7 +31,8 @@ const UNKNOWN_STEPS: usize = usize::MAX;
 pub enum Outcome {
     /// The reply for the client.
     Reply(Reply),
-    /// Nothing was taken. The client blocks until one of its keys has elements (see [`crate::Waiting`]).
+    /// Nothing was taken. The client blocks until one of its keys has elements (see
+    /// [`crate::Waiting`]).
     WouldBlock {
         /// The timeout; `None` means forever.
         timeout_ms: Option<u64>,
@@ -75,7 +77,8 @@ pub struct Transaction {
 }
 
 impl Dataset {
-    /// Whether a read of the keys that `command` names may find something that has expired and is not removed yet.
+    /// Whether a read of the keys that `command` names may find something that has expired and is
+    /// not removed yet.
     #[must_use]
     pub fn may_find_expired(&self, command: &Command, now: UnixMs) -> bool {
         let database = self.database(command.database);
@@ -85,7 +88,10 @@ impl Dataset {
         // The scores of a leaderboard are in other keys.
         let has_scores = matches!(command.spec.group, Group::Leaderboard | Group::SortedSet);
         let is_leaderboard = |key| {
-            has_scores && database.get(key).is_some_and(|entry| !matches!(entry.value, Value::SortedSet(_)))
+            has_scores
+                && database
+                    .get(key)
+                    .is_some_and(|entry| !matches!(entry.value, Value::SortedSet(_)))
         };
         command.keys().any(|key| database.overdue(key, now).is_some() || is_leaderboard(key))
     }
@@ -96,7 +102,9 @@ impl Dataset {
     /// If the command can write, or its database does not exist.
     #[must_use]
     pub fn read(&self, now: UnixMs, seed: u64, command: &Command) -> Reply {
-        let Run::Read(read) = command.spec.run else { panic!("`{}` does not only read", command.spec.name) };
+        let Run::Read(read) = command.spec.run else {
+            panic!("`{}` does not only read", command.spec.name)
+        };
         if !self.scope().is_limited() {
             self.note_size(now, command);
         } else if let Some(refusal) = self.size_refusal(command) {
@@ -108,7 +116,8 @@ impl Dataset {
         let view = View { dataset: self, database, now, seed, arguments, counts: true };
         self.budget().begin();
         self.state().uses().ignore_reads(!command.touches);
-        let response = self.charge_arguments(command).and_then(|()| respond(&view, command.spec, read));
+        let response =
+            self.charge_arguments(command).and_then(|()| respond(&view, command.spec, read));
         self.state().uses().ignore_reads(false);
         self.end_request();
         response.unwrap_or_else(|failure| command.reply_to(failure))
@@ -123,7 +132,9 @@ impl Dataset {
         if !self.must_measure(commands) {
             return self.evaluate_unmeasured(now, seed, command);
         }
-        match self.measured(commands, |dataset| Some(dataset.evaluate_unmeasured(now, seed, command))) {
+        match self
+            .measured(commands, |dataset| Some(dataset.evaluate_unmeasured(now, seed, command)))
+        {
             Ok(evaluated) => evaluated.expect("a command has an outcome"),
             Err(limit) => Evaluated::without_effects(limit.refusal()),
         }
@@ -142,16 +153,23 @@ impl Dataset {
         Evaluated { outcome, effects }
     }
 
-    /// Evaluates the commands in order, without blocking. If a watched key has changed, nothing is done and the reply
-    /// is null. If the commands exceed their budget together, nothing is done and the reply is an error.
+    /// Evaluates the commands in order, without blocking. If a watched key has changed, nothing is
+    /// done and the reply is null. If the commands exceed their budget together, nothing is done
+    /// and the reply is an error.
     ///
     /// # Panics
     /// If a command's database does not exist.
-    pub fn evaluate_transaction(&mut self, now: UnixMs, seed: u64, transaction: &Transaction) -> Evaluated {
+    pub fn evaluate_transaction(
+        &mut self,
+        now: UnixMs,
+        seed: u64,
+        transaction: &Transaction,
+    ) -> Evaluated {
         self.evaluate_short(now, seed, transaction, usize::MAX).expect("no replies are that long")
     }
 
-    /// The same with a limit for the size of the replies. `None` if they exceed it; nothing is done then.
+    /// The same with a limit for the size of the replies. `None` if they exceed it; nothing is done
+    /// then.
     ///
     /// # Panics
     /// As [`Dataset::evaluate_transaction`].
@@ -162,13 +180,15 @@ impl Dataset {
         transaction: &Transaction,
         len_max_bytes: usize,
     ) -> Option<Evaluated> {
-        let is_as_seen =
-            |(database, key, seen): &(u16, Bytes, Version)| self.version(*database, key, now) == *seen;
+        let is_as_seen = |(database, key, seen): &(u16, Bytes, Version)| {
+            self.version(*database, key, now) == *seen
+        };
         if !transaction.watched.iter().all(is_as_seen) {
             return Some(Evaluated::without_effects(Reply::NullArray));
         }
         let commands = &transaction.commands;
-        let evaluate = |dataset: &mut Dataset| dataset.evaluate_together(now, seed, commands, len_max_bytes);
+        let evaluate =
+            |dataset: &mut Dataset| dataset.evaluate_together(now, seed, commands, len_max_bytes);
         if !self.must_measure(commands) {
             return evaluate(self);
         }
@@ -186,11 +206,14 @@ impl Dataset {
         self.budget().begin();
         let result = self.atomically(|dataset| dataset.run_all(now, seed, commands, len_max_bytes));
         self.end_request();
-        result.map_or_else(|failure| failure.map(|failure| Evaluated::without_effects(failure.into())), Some)
+        result.map_or_else(
+            |failure| failure.map(|failure| Evaluated::without_effects(failure.into())),
+            Some,
+        )
     }
 
-    /// The error that [`Dataset::evaluate_transaction`] would return for these commands because of their budget.
-    /// Changes nothing.
+    /// The error that [`Dataset::evaluate_transaction`] would return for these commands because of
+    /// their budget. Changes nothing.
     ///
     /// # Panics
     /// If a command's database does not exist.
@@ -209,7 +232,8 @@ impl Dataset {
         undone.err().flatten()
     }
 
-    /// Runs the commands of a transaction. They fail without a reason if their replies exceed `len_max_bytes`.
+    /// Runs the commands of a transaction. They fail without a reason if their replies exceed
+    /// `len_max_bytes`.
     fn run_all(
         &mut self,
         now: UnixMs,
@@ -233,7 +257,8 @@ impl Dataset {
             self.budget().check()?;
             self.budget().end_command(start, reply.memory_bytes());
             len_bytes += reply.len_bytes();
-            if len_bytes > len_max_bytes || is_merged && is_costly(self.steps() - steps, len_bytes) {
+            if len_bytes > len_max_bytes || is_merged && is_costly(self.steps() - steps, len_bytes)
+            {
                 return Err(None);
             }
             replies.push(reply);
@@ -268,25 +293,28 @@ impl Dataset {
         }
     }
 
-    /// Publishes notifications about effects that were just applied: those of a command, or of expired
-    /// and evicted keys.
+    /// Publishes notifications about effects that were just applied: those of a command, or of
+    /// expired and evicted keys.
     pub fn notify(&mut self, command: Option<&Command>, effects: &[Effect]) {
         notify(self, command, effects);
     }
 
-    /// Removes a key or its fields if they have expired, unless it is locked. Returns the effect, which was applied.
+    /// Removes a key or its fields if they have expired, unless it is locked. Returns the effect,
+    /// which was applied.
     ///
     /// # Panics
     /// If the database does not exist.
     pub fn expire(&mut self, now: UnixMs, database: u16, key: &Bytes) -> Option<Effect> {
-        let change = self.database(database).overdue(key, now).filter(|_| self.state().is_free(key))?;
+        let change =
+            self.database(database).overdue(key, now).filter(|_| self.state().is_free(key))?;
         let effect = Effect { database, change };
         self.apply(&effect);
         self.notify(None, std::slice::from_ref(&effect));
         Some(effect)
     }
 
-    /// Puts back what `command` took, if `reply` was its reply. Returns 1, or 0 if there was nothing to put back.
+    /// Puts back what `command` took, if `reply` was its reply. Returns 1, or 0 if there was
+    /// nothing to put back.
     ///
     /// # Panics
     /// If the command's database does not exist.
@@ -294,15 +322,16 @@ impl Dataset {
         let mut effects = Vec::new();
         let database = command.database;
         let arguments = &command.arguments[..];
-        let mut edit = Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
+        let mut edit =
+            Edit { dataset: self, database, now, seed: 0, arguments, effects: &mut effects };
         edit.budget().begin();
         let is_done = requeue(&mut edit, command, reply);
         self.end_request();
         Evaluated { outcome: Outcome::Reply(Reply::flag(is_done)), effects }
     }
 
-    /// Evicts up to `limit` keys until the data is within its limit. Locked keys stay, so it may end earlier. Returns
-    /// the effects, which were applied.
+    /// Evicts up to `limit` keys until the data is within its limit. Locked keys stay, so it may
+    /// end earlier. Returns the effects, which were applied.
     pub fn evict(&mut self, now: UnixMs, seed: u64, limit: usize) -> Vec<Effect> {
         let mut rng = Rng::new(seed);
         let mut effects = Vec::new();
@@ -311,12 +340,21 @@ impl Dataset {
             let eviction = self.eviction().filter(|_| self.must_evict());
             let chosen = eviction.and_then(|eviction| eviction.choose(self.state(), &mut rng));
             let Some((database, key)) = chosen else { break };
-            let mut edit =
-                Edit { dataset: self, database, now, seed: 0, arguments: &[], effects: &mut effects };
+            let mut edit = Edit {
+                dataset: self,
+                database,
+                now,
+                seed: 0,
+                arguments: &[],
+                effects: &mut effects,
+            };
             // A leaderboard is evicted together with its scores.
             let mut keys = leaderboard::scores_of(&edit.view(), &key);
             keys.push(key);
-            if keys.iter().any(|key| edit.dataset.state().prepared_transactions().lock(key).is_some()) {
+            if keys
+                .iter()
+                .any(|key| edit.dataset.state().prepared_transactions().lock(key).is_some())
+            {
                 break;
             }
             keys.into_iter().for_each(|key| _ = edit.make(Change::Delete { key }));
@@ -324,9 +362,11 @@ impl Dataset {
         effects
     }
 
-    /// Notes if this is a shard that lacks the script of `EVALSHA`, and the router has not searched for it yet.
+    /// Notes if this is a shard that lacks the script of `EVALSHA`, and the router has not searched
+    /// for it yet.
     fn check_script(&mut self, command: &Command) {
-        if self.scope().is_limited() && command.mode != Mode::Searched && self.lacks_script(command) {
+        if self.scope().is_limited() && command.mode != Mode::Searched && self.lacks_script(command)
+        {
             self.scope_mut().note_missing(Refusal::MissingScript(command.arguments[1].clone()));
         }
     }
@@ -379,7 +419,8 @@ impl Dataset {
             }
             Run::Write(write) => run_write(&mut edit, command, write).map(BlockingResult::Done),
             Run::Script(Script::Function { only_reads }) => {
-                // An undo does not restore the variables of its library, so it must not be tried first.
+                // An undo does not restore the variables of its library, so it must not be tried
+                // first.
                 edit.budget().expect(UNKNOWN_STEPS)?;
                 functions::call(&mut edit, only_reads, resource_limit, command.rights.as_ref())
                     .map(BlockingResult::Done)
@@ -432,12 +473,15 @@ fn respond(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> CommandResult) -
     if may_be_leaderboard(spec, &response) { leaderboard::read(view, spec, read) } else { response }
 }
 
-/// Whether a sorted set command found another type. So commands that find a sorted set do not pay for leaderboards.
+/// Whether a sorted set command found another type. So commands that find a sorted set do not pay
+/// for leaderboards.
 fn may_be_leaderboard(spec: &Spec, response: &CommandResult) -> bool {
-    spec.group == Group::SortedSet && response.as_ref().is_err_and(|failure| *failure == Failure::WRONG_TYPE)
+    spec.group == Group::SortedSet
+        && response.as_ref().is_err_and(|failure| *failure == Failure::WRONG_TYPE)
 }
 
-/// Whether commands with this much work, and replies of this size, must let other requests run: a few milliseconds.
+/// Whether commands with this much work, and replies of this size, must let other requests run: a
+/// few milliseconds.
 #[must_use]
 pub fn is_costly(steps: u64, replies_len_bytes: usize) -> bool {
     const COSTLY_STEPS: u64 = 250_000;

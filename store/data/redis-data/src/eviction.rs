@@ -1,8 +1,8 @@
 //! Evicts keys, so that the data of a cache stays within its limit.
 //!
-//! The policies are those of Redis (`maxmemory-policy`). The leader chooses the keys, and the log contains their
-//! deletion. As in Redis, it looks at a few random keys and evicts the best of them, which is much cheaper than an
-//! exact order of all keys, and nearly as good.
+//! The policies are those of Redis (`maxmemory-policy`). The leader chooses the keys, and the log
+//! contains their deletion. As in Redis, it looks at a few random keys and evicts the best of them,
+//! which is much cheaper than an exact order of all keys, and nearly as good.
 //!
 //! **Invariant:** no [service key](is_service_key) is evicted.
 
@@ -20,12 +20,13 @@ use quorate_types::Rng;
 const SAMPLES: usize = 10;
 /// How many random keys are tried to find them, if only keys with an expiry count.
 const TRIES: usize = 4 * SAMPLES;
-/// How many of the keys that expire next are tried. The counters of rate limits can be millions of them.
+/// How many of the keys that expire next are tried. The counters of rate limits can be millions of
+/// them.
 const EXPIRING_TRIES: usize = 64;
 
 impl Eviction {
-    /// Scripts, functions and open transactions do not count. They cannot be evicted, so they could block a small
-    /// cache.
+    /// Scripts, functions and open transactions do not count. They cannot be evicted, so they could
+    /// block a small cache.
     pub(crate) fn is_exceeded(self, state: &ReplicatedState) -> bool {
         let sizes = state.selectable().iter().map(|database| database.keys().memory_bytes() as u64);
         sizes.sum::<u64>() > self.max_memory_bytes
@@ -40,10 +41,11 @@ impl Eviction {
         })
     }
 
-    /// Whether the service keys leave half of a cache to its data. Anybody who chooses the names of counters could
-    /// otherwise fill it with keys that neither an eviction nor a flush removes.
+    /// Whether the service keys leave half of a cache to its data. Anybody who chooses the names of
+    /// counters could otherwise fill it with keys that neither an eviction nor a flush removes.
     pub(crate) fn has_room_for_service_key(self, state: &ReplicatedState) -> bool {
-        let sizes = state.selectable().iter().map(|database| database.keys().service().memory_bytes as u64);
+        let sizes =
+            state.selectable().iter().map(|database| database.keys().service().memory_bytes as u64);
         self.policy == NoEviction || sizes.sum::<u64>() < self.max_memory_bytes / 2
     }
 
@@ -69,7 +71,8 @@ impl Eviction {
             _ => 0,
         };
         let best = candidates.into_iter().min_by_key(worth);
-        // There may be few keys with an expiry among many others. Then the one that expires next is evicted.
+        // There may be few keys with an expiry among many others. Then the one that expires next is
+        // evicted.
         let best = best.or_else(|| self.next_to_expire(state));
         let best = best.or_else(|| self.among_service_keys(state, rng));
         best.map(|(number, entry)| (number, Bytes::copy_from_slice(entry.name)))
@@ -92,16 +95,22 @@ impl Eviction {
         first_keys.min_by_key(|(at_ms, ..)| *at_ms).map(|(_, number, entry)| (number, entry))
     }
 
-    /// Any key, if service keys hide it from the samples. The search begins at a random key, so that successive ones do
-    /// not pass the same service keys.
-    fn among_service_keys<'a>(self, state: &'a ReplicatedState, rng: &mut Rng) -> Option<(u16, Entry<'a>)> {
-        let has_service_keys = state.selectable().iter().any(|database| database.keys().service().len > 0);
+    /// Any key, if service keys hide it from the samples. The search begins at a random key, so
+    /// that successive ones do not pass the same service keys.
+    fn among_service_keys<'a>(
+        self,
+        state: &'a ReplicatedState,
+        rng: &mut Rng,
+    ) -> Option<(u16, Entry<'a>)> {
+        let has_service_keys =
+            state.selectable().iter().any(|database| database.keys().service().len > 0);
         if !has_service_keys || state.prepared_transactions().lock_all() {
             return None;
         }
         (0..).zip(state.selectable()).find_map(|(number, database)| {
             let start = rng.below(database.len().max(1) as u64) as usize;
-            let mut entries = (start..database.len()).chain(0..start).filter_map(|index| database.at(index));
+            let mut entries =
+                (start..database.len()).chain(0..start).filter_map(|index| database.at(index));
             Some((number, entries.find(|entry| self.may_evict(state, entry))?))
         })
     }

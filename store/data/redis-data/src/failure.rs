@@ -17,7 +17,8 @@ pub(crate) enum Failure {
 const SPREAD: &str = "SPREAD the players of this leaderboard are in several shards: write with LB.ADD and LB.REM, read \
                       with LB commands, ZSCORE, ZREVRANK or ZREVRANGE, and use neither MULTI nor scripts (docs/reference/limits.md)";
 
-/// Errors with the code `ERR` that other crates must recognize. They compare whole replies with these.
+/// Errors with the code `ERR` that other crates must recognize. They compare whole replies with
+/// these.
 pub mod known {
     pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
     pub const FIELD_NOT_INTEGER: &str = "ERR hash value is not an integer";
@@ -32,7 +33,8 @@ impl Failure {
     pub(crate) const NOT_INTEGER: Failure = Failure::fixed(known::NOT_INTEGER);
     pub(crate) const NOT_FLOAT: Failure = Failure::fixed("ERR value is not a valid float");
     pub(crate) const NO_SUCH_KEY: Failure = Failure::fixed("ERR no such key");
-    pub(crate) const NOT_POSITIVE: Failure = Failure::fixed("ERR value is out of range, must be positive");
+    pub(crate) const NOT_POSITIVE: Failure =
+        Failure::fixed("ERR value is out of range, must be positive");
     pub(crate) const OUT_OF_RANGE: Failure = Failure::fixed("ERR value is out of range");
     pub(crate) const LONG_MIN: Failure = Failure::fixed(
         "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
@@ -41,12 +43,16 @@ impl Failure {
         Failure::fixed("ERR value is out of range, value must between -2147483648 and 2147483647");
     pub(crate) const TOO_LONG: Failure =
         Failure::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
-    pub(crate) const OVERFLOW: Failure = Failure::fixed("ERR increment or decrement would overflow");
-    pub(crate) const INFINITE: Failure = Failure::fixed("ERR increment would produce NaN or Infinity");
-    pub(crate) const NO_ROOM_FOR_COUNTER: Failure =
-        Failure::fixed("OOM the keys that begin with quorate: fill half of this cache: raise its maxmemory");
+    pub(crate) const OVERFLOW: Failure =
+        Failure::fixed("ERR increment or decrement would overflow");
+    pub(crate) const INFINITE: Failure =
+        Failure::fixed("ERR increment would produce NaN or Infinity");
+    pub(crate) const NO_ROOM_FOR_COUNTER: Failure = Failure::fixed(
+        "OOM the keys that begin with quorate: fill half of this cache: raise its maxmemory",
+    );
     pub(crate) const NO_DATABASE: Failure = Failure::fixed("ERR DB index is out of range");
-    pub(crate) const SAME_OBJECT: Failure = Failure::fixed("ERR source and destination objects are the same");
+    pub(crate) const SAME_OBJECT: Failure =
+        Failure::fixed("ERR source and destination objects are the same");
 
     pub(crate) const fn fixed(text: &'static str) -> Failure {
         Failure::Text(Cow::Borrowed(text.as_bytes()))

@@ -1,7 +1,8 @@
 //! `FUNCTION` and `FCALL`.
 //!
-//! The text of each library is a string in a database that clients cannot select. So libraries are replicated, stored
-//! and undone like all data, and survive `FLUSHALL`. The leader loads them into its interpreter when they have changed.
+//! The text of each library is a string in a database that clients cannot select. So libraries are
+//! replicated, stored and undone like all data, and survive `FLUSHALL`. The leader loads them into
+//! its interpreter when they have changed.
 
 use crate::argument::{integer, is, printed};
 use crate::command::ResourceLimit;
@@ -33,7 +34,8 @@ pub(crate) fn call(
     rights: Option<&Arc<Rights>>,
 ) -> CommandResult {
     let name = edit.argument(1);
-    let info = edit.dataset.libraries().find(name).ok_or(Failure::fixed("ERR Function not found"))?;
+    let info =
+        edit.dataset.libraries().find(name).ok_or(Failure::fixed("ERR Function not found"))?;
     let rules = Rules {
         only_reads: must_only_read || info.only_reads(),
         resource_limit: resource_limit.filter(|_| !info.allows_growth()),
@@ -41,10 +43,13 @@ pub(crate) fn call(
     };
     let only_reads = info.only_reads();
     let rest = &edit.arguments[3..];
-    let keys = integer(edit.argument(2)).map_err(|_| Failure::fixed("ERR Bad number of keys provided"))?;
+    let keys =
+        integer(edit.argument(2)).map_err(|_| Failure::fixed("ERR Bad number of keys provided"))?;
     let (keys, arguments) = script::split_keys(keys, rest)?;
     if must_only_read && !only_reads {
-        return Err(Failure::fixed("ERR Can not execute a script with write flag using *_ro command."));
+        return Err(Failure::fixed(
+            "ERR Can not execute a script with write flag using *_ro command.",
+        ));
     }
     if let Some(resource_limit) = rules.resource_limit.filter(|_| !only_reads) {
         return Ok(resource_limit.refusal());
@@ -52,7 +57,8 @@ pub(crate) fn call(
     script::charge_copies(edit)?;
     let mut seeds = edit.view().rng();
     let call = ScriptArguments { keys, arguments, seed: seeds.next_u64() };
-    let ran = script::run(edit, seeds, rules, |interpreter, host| interpreter.call(name, &call, host));
+    let ran =
+        script::run(edit, seeds, rules, |interpreter, host| interpreter.call(name, &call, host));
     Ok(ran.unwrap_or_else(|refusal| refusal))
 }
 
@@ -73,7 +79,9 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
     ];
     let Some((name, counts)) = known.into_iter().find(|(name, _)| is(arg, name)) else {
         let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
-        return Err(Failure::made([b"ERR unknown subcommand '", shown, b"'. Try FUNCTION HELP."].concat()));
+        return Err(Failure::made(
+            [b"ERR unknown subcommand '", shown, b"'. Try FUNCTION HELP."].concat(),
+        ));
     };
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("function|{name}")));
@@ -88,7 +96,8 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
         edit.budget().spend(script::INTERPRETER_STEPS + COMPILE_STEPS * len_bytes)?;
     }
     if matches!(name, "dump" | "restore") {
-        edit.budget().allocate(edit.dataset.library_codes().iter().map(|code| 2 * code.len()).sum())?;
+        edit.budget()
+            .allocate(edit.dataset.library_codes().iter().map(|code| 2 * code.len()).sum())?;
     }
     let parts = |library: &Library| 1 + library.functions().len();
     if matches!(name, "list" | "stats") {
@@ -104,7 +113,9 @@ pub(crate) fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>)
             let is_gone = edit.make_in(library, Change::Delete { key: rest[0].clone() }).changed;
             if is_gone { Ok(Reply::OK) } else { Err(Failure::fixed(known::NO_LIBRARY)) }
         }
-        "flush" if rest.len() <= 1 && rest.iter().all(|mode| is(mode, "async") || is(mode, "sync")) => {
+        "flush"
+            if rest.len() <= 1 && rest.iter().all(|mode| is(mode, "async") || is(mode, "sync")) =>
+        {
             flush(edit);
             Ok(Reply::OK)
         }
@@ -149,7 +160,8 @@ fn load(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
 fn put(edit: &mut Edit<'_>, name: &str, code: &Bytes) {
     let key = Bytes::copy_from_slice(name.as_bytes());
     let value = Bytes::copy_from_slice(code);
-    let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
+    let change =
+        Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
     edit.make_in(edit.dataset.library_database(), change);
 }
 
@@ -179,10 +191,13 @@ fn restore(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
         }
         _ => return Err(wrong_use(edit)),
     };
-    let codes = crate::rdb::functions(&arguments[0], ENTRY_LEN_MAX_BYTES).map_err(|error| match error {
-        crate::rdb::ReadError::Damaged { .. } => Failure::fixed("ERR given type is not a function"),
-        _ => Failure::fixed("ERR DUMP payload version or checksum are wrong"),
-    })?;
+    let codes =
+        crate::rdb::functions(&arguments[0], ENTRY_LEN_MAX_BYTES).map_err(|error| match error {
+            crate::rdb::ReadError::Damaged { .. } => {
+                Failure::fixed("ERR given type is not a function")
+            }
+            _ => Failure::fixed("ERR DUMP payload version or checksum are wrong"),
+        })?;
     // All of them are loaded elsewhere first, so that nothing changes if one is refused.
     let mut libraries = edit.dataset.libraries().clone();
     if !flushes {
@@ -218,20 +233,23 @@ fn list(edit: &mut Edit<'_>, arguments: &[Bytes]) -> CommandResult {
         if is(arg, "withcode") && !has_code {
             has_code = true;
         } else if is(arg, "libraryname") && pattern.is_none() {
-            pattern = Some(args.next().ok_or(Failure::fixed("ERR library name argument was not given"))?);
+            pattern =
+                Some(args.next().ok_or(Failure::fixed("ERR library name argument was not given"))?);
         } else {
             return Err(Failure::made([b"ERR Unknown argument ", &arg[..]].concat()));
         }
     }
-    let is_wanted =
-        |library: &&Library| pattern.is_none_or(|pattern| glob_matches(pattern, library.name.as_bytes()));
+    let is_wanted = |library: &&Library| {
+        pattern.is_none_or(|pattern| glob_matches(pattern, library.name.as_bytes()))
+    };
     let libraries = edit.dataset.libraries().all().filter(is_wanted);
     Ok(Reply::Array(libraries.map(|library| described(library, has_code)).collect()))
 }
 
 fn described(library: &Library, has_code: bool) -> Reply {
     let function = |info: &FunctionInfo| {
-        let flags = info.flags.iter().map(|flag| Reply::Status(Bytes::from_static(flag.as_bytes())));
+        let flags =
+            info.flags.iter().map(|flag| Reply::Status(Bytes::from_static(flag.as_bytes())));
         Reply::Map(vec![
             (Reply::text("name"), Reply::Bulk(info.name.clone().into())),
             (Reply::text("description"), info.description.clone().into()),

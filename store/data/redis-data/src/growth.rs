@@ -1,17 +1,19 @@
 //! Measures what a request has added, and undoes it if that exceeds a limit.
 //!
-//! **Problem:** Redis marks the commands that may add data, but others can, too: `RENAME` to a long name, or
-//! `XREADGROUP` with a new consumer. **Idea:** compare the size of the data before and after each request.
+//! **Problem:** Redis marks the commands that may add data, but others can, too: `RENAME` to a long
+//! name, or `XREADGROUP` with a new consumer. **Idea:** compare the size of the data before and
+//! after each request.
 //!
-//! **Invariant:** a refused request has changed nothing. Deletes and expiries are never refused. Only the leader
-//! measures, before anything is logged, so all replicas have the same data.
+//! **Invariant:** a refused request has changed nothing. Deletes and expiries are never refused.
+//! Only the leader measures, before anything is logged, so all replicas have the same data.
 
 use crate::command::{Command, ResourceLimit};
 use crate::dataset::Dataset;
 use crate::effect::{Change, Effect};
 use crate::evaluate::Evaluated;
 
-/// Commands that Redis executes when it is full may exceed a limit by this share. Workers need them to empty a queue.
+/// Commands that Redis executes when it is full may exceed a limit by this share. Workers need them
+/// to empty a queue.
 const RESERVE_SHARE: u64 = 16;
 const RESERVE_MIN_BYTES: u64 = 256 << 10;
 /// This size of scripts and functions does not count, so that they cannot block a small keyspace.
@@ -43,7 +45,9 @@ impl Dataset {
         is_node_full
             || self.eviction().is_some_and(|limit| {
                 !limit.policy.takes_any()
-                    || commands.iter().any(|command| command.spec.group == crate::spec::Group::Script)
+                    || commands
+                        .iter()
+                        .any(|command| command.spec.group == crate::spec::Group::Script)
             })
     }
 
@@ -60,10 +64,12 @@ impl Dataset {
         let (max_bytes, limit) = self.ceiling(commands);
         self.atomically(|dataset| {
             let evaluated = evaluate(dataset);
-            let may_add =
-                evaluated.as_ref().is_some_and(|evaluated| !evaluated.effects.iter().all(only_frees));
-            let exceeds =
-                may_add && dataset.counted_bytes() > max_bytes && dataset.memory_bytes() > total_before;
+            let may_add = evaluated
+                .as_ref()
+                .is_some_and(|evaluated| !evaluated.effects.iter().all(only_frees));
+            let exceeds = may_add
+                && dataset.counted_bytes() > max_bytes
+                && dataset.memory_bytes() > total_before;
             if exceeds { Err(limit) } else { Ok(evaluated) }
         })
     }
@@ -79,7 +85,8 @@ impl Dataset {
             Some(limit) if limit.policy.takes_any() => 0,
             Some(_) => keys.memory_bytes() - keys.expiring_bytes(),
         };
-        let key_bytes: usize = state.selectable().iter().map(|database| lasting_bytes(database.keys())).sum();
+        let key_bytes: usize =
+            state.selectable().iter().map(|database| lasting_bytes(database.keys())).sum();
         code_bytes.saturating_sub(FREE_CODE_BYTES) + key_bytes as u64
     }
 
@@ -87,7 +94,8 @@ impl Dataset {
     fn ceiling(&mut self, commands: &[Command]) -> (u64, ResourceLimit) {
         let declared = self.eviction().map_or(u64::MAX, |limit| limit.max_memory_bytes);
         let adds_data = commands.iter().any(|command| command.spec.may_take_memory());
-        let of_keyspace = (if adds_data { declared } else { with_reserve(declared) }, ResourceLimit::Memory);
+        let of_keyspace =
+            (if adds_data { declared } else { with_reserve(declared) }, ResourceLimit::Memory);
         let Some(limit) = commands.iter().find_map(|command| command.resource_limit) else {
             return of_keyspace;
         };

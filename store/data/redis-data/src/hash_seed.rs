@@ -1,11 +1,12 @@
 //! The secret that the hashes of names depend on.
 //!
-//! **Problem:** whoever chooses the keys or members of an application can choose thousands with one hash. Each lookup
-//! then compares all of them. **Idea:** without the seed, nobody knows which names collide.
+//! **Problem:** whoever chooses the keys or members of an application can choose thousands with one
+//! hash. Each lookup then compares all of them. **Idea:** without the seed, nobody knows which
+//! names collide.
 //!
-//! **Invariant:** only cursors and the order of scans depend on the seed. Replicas have the same one, so that a scan
-//! can continue on another node. Source: Crosby and Wallach, *Denial of Service via Algorithmic Complexity Attacks*
-//! (2003).
+//! **Invariant:** only cursors and the order of scans depend on the seed. Replicas have the same
+//! one, so that a scan can continue on another node. Source: Crosby and Wallach, *Denial of Service
+//! via Algorithmic Complexity Attacks* (2003).
 
 use sha1::{Digest, Sha1};
 use std::hash::{BuildHasher, Hasher};
@@ -16,7 +17,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub struct HashSeed(pub u64);
 
 impl HashSeed {
-    /// Derives it from the secret of the cluster. The seed of one keyspace reveals nothing about another one.
+    /// Derives it from the secret of the cluster. The seed of one keyspace reveals nothing about
+    /// another one.
     #[must_use]
     pub fn of_keyspace(secret: u64, keyspace: quorate_types::GroupId) -> HashSeed {
         HashSeed(key_digest(&secret.to_le_bytes(), keyspace.0.into()) as u64)

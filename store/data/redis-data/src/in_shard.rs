@@ -1,10 +1,13 @@
-//! How a command runs in a keyspace that can split, so that its reply does not depend on the number of shards.
+//! How a command runs in a keyspace that can split, so that its reply does not depend on the number
+//! of shards.
 //!
-//! **Problem:** a dry run needs keys of other shards, but a queue can be too large to copy for each script. **Idea:** a
-//! large value stays in its shard, which *rehearses* the commands on it: it evaluates them, and undoes them. The next
-//! dry run gets their replies. Until then, it guesses, so that one run finds many keys and commands.
+//! **Problem:** a dry run needs keys of other shards, but a queue can be too large to copy for each
+//! script. **Idea:** a large value stays in its shard, which *rehearses* the commands on it: it
+//! evaluates them, and undoes them. The next dry run gets their replies. Until then, it guesses, so
+//! that one run finds many keys and commands.
 //!
-//! **Invariant:** a run with a guess does not count. A rehearsed command takes effect only with the same reply.
+//! **Invariant:** a run with a guess does not count. A rehearsed command takes effect only with the
+//! same reply.
 //!
 //! Source: ADR 59.
 
@@ -24,8 +27,8 @@ use quorate_types::{Rng, bug};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The maximum size of the values that one command combines across hash slots. They travel in one message, and the
-/// shard that evaluates the command does nothing else meanwhile.
+/// The maximum size of the values that one command combines across hash slots. They travel in one
+/// message, and the shard that evaluates the command does nothing else meanwhile.
 pub const WHOLE_VALUES_MAX_BYTES: usize = 16 << 20;
 
 /// The error for values above [`WHOLE_VALUES_MAX_BYTES`].
@@ -66,7 +69,9 @@ fn replaced_key(command: &Command) -> Option<&Bytes> {
         "copy" | "sort" if command.other_database().is_none() && !command.reads_computed_keys() => {
             command.keys().nth(1)
         }
-        name if name.ends_with("store") || name == "bitop" => command.keys().nth(1).and(command.first_key()),
+        name if name.ends_with("store") || name == "bitop" => {
+            command.keys().nth(1).and(command.first_key())
+        }
         _ => None,
     };
     key.filter(|key| command.keys().filter(|other| other == key).count() == 1)
@@ -102,7 +107,10 @@ fn joined(earlier: Reply, next: Reply) -> Reply {
 impl Dataset {
     /// The error if a command would have to copy too much, once a split has separated its keys.
     pub(crate) fn size_refusal(&self, command: &Command) -> Option<Reply> {
-        command.keys().nth(1).filter(|_| !command.runs_script() && Division::of(command).is_none())?;
+        command
+            .keys()
+            .nth(1)
+            .filter(|_| !command.runs_script() && Division::of(command).is_none())?;
         let first = command.first_key().map(|key| slot(key));
         command.keys().find(|key| Some(slot(key)) != first)?;
         let replaced = replaced_key(command);
@@ -135,7 +143,8 @@ impl Dataset {
         effects: &mut Vec<Effect>,
     ) -> BlockingResult {
         if let Some(rehearsal) = &command.rehearsal {
-            let reply = reply_of(self.run_here(UnixMs(rehearsal.at_ms), rehearsal.seed, command, effects));
+            let reply =
+                reply_of(self.run_here(UnixMs(rehearsal.at_ms), rehearsal.seed, command, effects));
             if reply != rehearsal.reply {
                 self.scope_mut().note_missing(if reply.is_error() {
                     Refusal::Error(reply.clone())
@@ -170,10 +179,12 @@ impl Dataset {
             if !self.scope().contains(key) {
                 continue;
             }
-            match self
-                .tentatively(|dataset| dataset.run_here(now, 0, &command.only_for(key), &mut Vec::new()))
-            {
-                BlockingResult::Done(error @ Reply::Error(_)) => return BlockingResult::Done(error),
+            match self.tentatively(|dataset| {
+                dataset.run_here(now, 0, &command.only_for(key), &mut Vec::new())
+            }) {
+                BlockingResult::Done(error @ Reply::Error(_)) => {
+                    return BlockingResult::Done(error);
+                }
                 BlockingResult::Done(_) => return BlockingResult::Done(Reply::Bool(true)),
                 BlockingResult::Empty { .. } => {}
             }
@@ -192,8 +203,9 @@ impl Dataset {
         let large = command.database_keys().find(|key| self.scope().is_large(key))?;
         if command.database_keys().all(|key| key == large) {
             // An undo can change the order from which `SPOP` draws. A call carries no rights.
-            let needs_value =
-                command.reads_computed_keys() || command.spec.name == "spop" || command.rights.is_some();
+            let needs_value = command.reads_computed_keys()
+                || command.spec.name == "spop"
+                || command.rights.is_some();
             return (!needs_value).then(|| self.call(now, seed, command));
         }
         let replaced = replaced_key(command).map(|key| (command.database, key.clone()));
@@ -204,7 +216,8 @@ impl Dataset {
         match Division::of(command)? {
             Division::EachKey(width) => {
                 let (name, rest) = command.arguments.split_at(1);
-                let parts = rest.chunks(width).map(|group| command.with_arguments([name, group].concat()));
+                let parts =
+                    rest.chunks(width).map(|group| command.with_arguments([name, group].concat()));
                 parts.map(|part| run(&part)).reduce(joined)
             }
             Division::FirstKey => {
@@ -214,8 +227,10 @@ impl Dataset {
             Division::Streams => {
                 let first_id = command.arguments.len() - command.keys().count();
                 let options = &command.arguments[..first_id - command.keys().count()];
-                let streams = command.keys().cloned().zip(command.arguments[first_id..].iter().cloned());
-                let parts = streams.map(|(key, id)| command.with_arguments([options, &[key, id]].concat()));
+                let streams =
+                    command.keys().cloned().zip(command.arguments[first_id..].iter().cloned());
+                let parts =
+                    streams.map(|(key, id)| command.with_arguments([options, &[key, id]].concat()));
                 let reply = parts.map(|part| run(&part)).reduce(joined)?;
                 // After an error, the other streams must not have delivered anything.
                 (!reply.is_error() || command.spec.only_reads() || self.scope().is_guessing())
@@ -225,14 +240,16 @@ impl Dataset {
                 let found: Vec<Reply> = element.reads().iter().map(&mut run).collect();
                 match element.decide(&found) {
                     MoveDecision::Reply(reply) => Some(reply),
-                    MoveDecision::Write(changes) => changes.iter().map(run).reduce(|first, _| first),
+                    MoveDecision::Write(changes) => {
+                        changes.iter().map(run).reduce(|first, _| first)
+                    }
                 }
             }
         }
     }
 
-    /// Runs a command that only needs to know whether a large key exists. If it replaces the value, this run has the
-    /// new one.
+    /// Runs a command that only needs to know whether a large key exists. If it replaces the value,
+    /// this run has the new one.
     fn replace_large(
         &mut self,
         now: UnixMs,
@@ -269,7 +286,8 @@ impl Dataset {
         let keys = self.scope_mut().dry_run().as_mut().expect("only a dry run has large keys");
         keys.is_in_call = false;
         let calls = keys.large.get_mut(&command.database_key()).expect("the caller has found it");
-        let known = calls.expected.pop_front().filter(|expected| expected.arguments == command.arguments);
+        let known =
+            calls.expected.pop_front().filter(|expected| expected.arguments == command.arguments);
         let reply = known.as_ref().and_then(|known| Some(known.rehearsal.as_ref()?.reply.clone()));
         calls.made.push(known.unwrap_or_else(|| command.to_call()));
         if reply.is_none() {
@@ -283,7 +301,8 @@ impl Dataset {
     /// Evaluates commands with one key each, and undoes them. Returns them with their replies.
     ///
     /// # Errors
-    /// If they exceed the budget of a request, or one that was rehearsed before has another reply now.
+    /// If they exceed the budget of a request, or one that was rehearsed before has another reply
+    /// now.
     ///
     /// # Panics
     /// If a command's database does not exist, or recording is off.
@@ -323,7 +342,8 @@ impl Dataset {
                     let mut effects = Vec::new();
                     let reply = reply_of(self.run(UnixMs(at_ms), seed, command, &mut effects));
                     let has_effects = !effects.is_empty() && !reply.is_error();
-                    earlier.unwrap_or_else(|| Arc::new(Rehearsal { at_ms, seed, reply, has_effects }))
+                    earlier
+                        .unwrap_or_else(|| Arc::new(Rehearsal { at_ms, seed, reply, has_effects }))
                 }
             };
             self.budget().check().map_err(|failure| Refusal::Error(failure.into()))?;

@@ -1,4 +1,5 @@
-//! Reads the state of a dataset without a command: for metrics, backups, watches and the removal of expired keys.
+//! Reads the state of a dataset without a command: for metrics, backups, watches and the removal of
+//! expired keys.
 
 use crate::database::Database;
 use crate::dataset::Dataset;
@@ -93,7 +94,11 @@ impl Dataset {
     /// The part of that which [`Dataset::split_off`] would remove.
     #[must_use]
     pub fn memory_bytes_from(&self, at: u8) -> u64 {
-        self.state().selectable().iter().map(|database| database.keys().memory_bytes_from(at) as u64).sum()
+        self.state()
+            .selectable()
+            .iter()
+            .map(|database| database.keys().memory_bytes_from(at) as u64)
+            .sum()
     }
 
     /// The size of the strings that [`Dataset::stage`] would copy.
@@ -120,8 +125,9 @@ impl Dataset {
         self.database(database).version(key, now)
     }
 
-    /// Up to `limit` effects that remove expired keys and fields, the oldest of each database first. Locked keys stay.
-    /// Only the leader may propose them, after applying them like all its effects.
+    /// Up to `limit` effects that remove expired keys and fields, the oldest of each database
+    /// first. Locked keys stay. Only the leader may propose them, after applying them like all its
+    /// effects.
     #[must_use]
     pub fn due(&self, now: UnixMs, limit: usize) -> Vec<Effect> {
         if self.state().prepared_transactions().lock_all() {
@@ -133,14 +139,25 @@ impl Dataset {
         };
         let mut effects = Vec::new();
         for (number, database) in self.state().with_expiries() {
-            let keys = database.by_expiry().take_while(is_due).filter_map(free).take(limit - effects.len());
-            effects.extend(keys.map(|key| Effect { database: number, change: Change::Expire { key } }));
-            let hashes =
-                database.by_field_expiry().take_while(is_due).filter(|(_, entry)| !entry.is_due(now));
+            let keys = database
+                .by_expiry()
+                .take_while(is_due)
+                .filter_map(free)
+                .take(limit - effects.len());
+            effects.extend(
+                keys.map(|key| Effect { database: number, change: Change::Expire { key } }),
+            );
+            let hashes = database
+                .by_field_expiry()
+                .take_while(is_due)
+                .filter(|(_, entry)| !entry.is_due(now));
             let hashes: Vec<_> = hashes.filter_map(free).take(limit - effects.len()).collect();
             let count_max = FIELDS_PER_KEY.saturating_mul(limit / hashes.len().max(1));
-            let changes =
-                hashes.into_iter().map(|key| Change::ExpireFields { key, now_ms: now.0, count_max });
+            let changes = hashes.into_iter().map(|key| Change::ExpireFields {
+                key,
+                now_ms: now.0,
+                count_max,
+            });
             effects.extend(changes.map(|change| Effect { database: number, change }));
         }
         effects
@@ -175,7 +192,8 @@ impl Dataset {
         of_keys.into_iter().chain(self.state().next_field_expiry_ms()).min().map(UnixMs)
     }
 
-    /// A hash of everything that replicas must agree on. It is updated with each change, so reading it is cheap.
+    /// A hash of everything that replicas must agree on. It is updated with each change, so reading
+    /// it is cheap.
     #[must_use]
     pub fn state_hash(&self) -> StateHash {
         self.state().hash()

@@ -1,5 +1,5 @@
-//! The scripts and functions that this replica has compiled. They are not part of the state: both are loaded from their
-//! databases.
+//! The scripts and functions that this replica has compiled. They are not part of the state: both
+//! are loaded from their databases.
 //!
 //! **Invariant:** nobody calls a function of a library that is no longer in the database.
 
@@ -41,7 +41,12 @@ impl Interpreter {
     }
 
     /// Calls a function of the loaded libraries.
-    pub(crate) fn call(&mut self, function: &[u8], call: &ScriptArguments<'_>, host: Box<dyn Host>) -> Ran {
+    pub(crate) fn call(
+        &mut self,
+        function: &[u8],
+        call: &ScriptArguments<'_>,
+        host: Box<dyn Host>,
+    ) -> Ran {
         self.libraries.call(function, call, host)
     }
 

@@ -1,10 +1,12 @@
 //! Keys with their values, their order of expiry, and a hash over everything.
 //!
-//! The keys are in 256 *buckets* of 64 slots, each with its own table. So no table is large, and a range of slots can
-//! be separated without reading its keys. Every change of a key goes through this type, even when it is undone.
+//! The keys are in 256 *buckets* of 64 slots, each with its own table. So no table is large, and a
+//! range of slots can be separated without reading its keys. Every change of a key goes through
+//! this type, even when it is undone.
 //!
-//! **Invariant:** `deadlines` and `field_deadlines` contain exactly the keys with an expiry, and with a field that has
-//! one. `hash` is equal to the hash of all rows, and `memory_bytes` to the sum over all keys.
+//! **Invariant:** `deadlines` and `field_deadlines` contain exactly the keys with an expiry, and
+//! with a field that has one. `hash` is equal to the hash of all rows, and `memory_bytes` to the
+//! sum over all keys.
 
 use crate::deadlines::{DEADLINE_BYTES, Deadlines};
 use crate::entry::{Position, Record, UnixMs};
@@ -34,7 +36,8 @@ pub(crate) struct Keys {
     lens: Vec<u32>,
     len: usize,
     service: ServiceTotals,
-    /// The same for each bucket that has any. Most datasets have none, so it is not a part of [`Bucket`].
+    /// The same for each bucket that has any. Most datasets have none, so it is not a part of
+    /// [`Bucket`].
     service_by_bucket: BTreeMap<u8, ServiceTotals>,
     deadlines: Deadlines,
     field_deadlines: Deadlines,
@@ -81,8 +84,8 @@ impl ServiceTotals {
     }
 }
 
-/// Whether a key holds the state of a service. A flush or an eviction would make the service repeat its work, or reset
-/// a limit. So both skip the key.
+/// Whether a key holds the state of a service. A flush or an eviction would make the service repeat
+/// its work, or reset a limit. So both skip the key.
 #[must_use]
 pub fn is_service_key(name: &[u8]) -> bool {
     name.starts_with(SERVICE_KEY_PREFIX.as_bytes())
@@ -95,7 +98,8 @@ pub(crate) struct Absent(u8, name_table::Absent);
 /// What a key adds to the sums and indexes. The default is that of no key.
 #[derive(Clone, Copy, Default)]
 struct Share {
-    /// What replicas compare: the digest of the name, the digest and form of the value, and the expiry.
+    /// What replicas compare: the digest of the name, the digest and form of the value, and the
+    /// expiry.
     row: Option<[u8; 32]>,
     memory_bytes: usize,
     /// The part of a string that must be written. Collections do not count.
@@ -107,7 +111,10 @@ struct Share {
 /// The expiry of a key, and the earliest of its fields.
 #[inline]
 fn expiries_ms(Opened { expires_at_ms, content, .. }: Opened<'_>) -> [Option<i64>; 2] {
-    [expires_at_ms, if let Value::Hash(hash) = content.value() { hash.first_expiry_ms() } else { None }]
+    [
+        expires_at_ms,
+        if let Value::Hash(hash) = content.value() { hash.first_expiry_ms() } else { None },
+    ]
 }
 
 /// How much memory a key needs: its allocations, its place in the table, and its deadlines.
@@ -220,7 +227,12 @@ impl Keys {
             self.lens = vec![0; BUCKETS];
         }
         let empty = || {
-            Box::new(Bucket { table: NameTable::new(self.seed), hash: 0, memory_bytes: 0, expiring_bytes: 0 })
+            Box::new(Bucket {
+                table: NameTable::new(self.seed),
+                hash: 0,
+                memory_bytes: 0,
+                expiring_bytes: 0,
+            })
         };
         self.buckets[usize::from(bucket)].get_or_insert_with(empty)
     }
@@ -251,13 +263,17 @@ impl Keys {
         let found = self
             .table(bucket)
             .map_or_else(|| Err(name_table::Absent::of(self.seed, name)), |table| table.find(name));
-        found.map(|index| Position { bucket, index: index as u32 }).map_err(|absent| Absent(bucket, absent))
+        found
+            .map(|index| Position { bucket, index: index as u32 })
+            .map_err(|absent| Absent(bucket, absent))
     }
 
-    /// Gets these keys into the cache. Each loop is so short that the processor runs its reads at the same time.
+    /// Gets these keys into the cache. Each loop is so short that the processor runs its reads at
+    /// the same time.
     pub(crate) fn read_ahead<const N: usize>(&self, names: &[Option<&[u8]>; N]) {
-        let tables =
-            names.map(|name| Some((self.table(bucket_of(name?))?, name_table::Absent::of(self.seed, name?))));
+        let tables = names.map(|name| {
+            Some((self.table(bucket_of(name?))?, name_table::Absent::of(self.seed, name?)))
+        });
         black_box(tables.iter().flatten().fold(0, |sum, (table, name)| sum ^ table.touch(*name)));
         let records = tables.map(|found| found.and_then(|(table, name)| table.guess(name)));
         black_box(records.iter().flatten().fold(0, |sum, record| sum ^ record.hash));
@@ -267,7 +283,9 @@ impl Keys {
     /// The key at `position`, which must exist.
     #[inline]
     pub(crate) fn at(&self, position: Position) -> &Record {
-        self.table(position.bucket).expect("there is a key at this place").at(position.index as usize)
+        self.table(position.bucket)
+            .expect("there is a key at this place")
+            .at(position.index as usize)
     }
 
     /// The key with this number, in arbitrary order.
@@ -288,10 +306,17 @@ impl Keys {
     }
 
     /// As [`NameTable::walk`]. A cursor is a bucket, and a cursor in it.
-    pub(crate) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(&'a Record)) -> u64 {
+    pub(crate) fn walk<'a>(
+        &'a self,
+        cursor: u64,
+        count: usize,
+        mut each: impl FnMut(&'a Record),
+    ) -> u64 {
         let first = (cursor >> CURSOR_BUCKET_SHIFT) as u8;
         let mut seen = 0;
-        for (bucket, table) in self.tables().filter(|(bucket, table)| *bucket >= first && table.len() > 0) {
+        for (bucket, table) in
+            self.tables().filter(|(bucket, table)| *bucket >= first && table.len() > 0)
+        {
             let start = u64::from(bucket) << CURSOR_BUCKET_SHIFT;
             let from = if bucket == first { cursor as u32 } else { 0 };
             if seen >= count.max(1) {
@@ -344,7 +369,11 @@ impl Keys {
     }
 
     /// Changes the key at `position` with `work`, which must keep its name.
-    pub(crate) fn change<T>(&mut self, position: Position, work: impl FnOnce(&mut Record) -> T) -> T {
+    pub(crate) fn change<T>(
+        &mut self,
+        position: Position,
+        work: impl FnOnce(&mut Record) -> T,
+    ) -> T {
         let was_changed = self.is_changed(position);
         let record = self.table_mut(position.bucket).at_mut(position.index as usize);
         let old = Share::of(&record.body);
@@ -365,15 +394,20 @@ impl Keys {
         usage: Usage,
     ) -> Position {
         let record = Record { body, version, usage, hash: absent.hash() };
-        let position = Position { bucket, index: self.table_mut(bucket).push(absent, record) as u32 };
+        let position =
+            Position { bucket, index: self.table_mut(bucket).push(absent, record) as u32 };
         self.begin(position);
         position
     }
 
     /// As [`NameTable::put_back`].
     pub(crate) fn put_back(&mut self, position: Position, body: Body, version: u64, usage: Usage) {
-        let record =
-            Record { hash: name_table::Absent::of(self.seed, body.name()).hash(), body, version, usage };
+        let record = Record {
+            hash: name_table::Absent::of(self.seed, body.name()).hash(),
+            body,
+            version,
+            usage,
+        };
         let table = self.table_mut(position.bucket);
         let last = Position { index: table.len() as u32, ..position };
         table.put_back(position.index as usize, record);
@@ -450,7 +484,11 @@ impl Keys {
         for table in self.tables_mut() {
             table.carry(generation, capacity, |record, capacity| {
                 *capacity = capacity.saturating_sub(record.body.open().content.weight());
-                record.body.parts_mut().into_iter().for_each(|parts| parts.carry(generation, capacity));
+                record
+                    .body
+                    .parts_mut()
+                    .into_iter()
+                    .for_each(|parts| parts.carry(generation, capacity));
             });
         }
     }
@@ -460,7 +498,8 @@ impl Keys {
         self.tables().map(|(_, table)| table.left()).sum()
     }
 
-    /// Includes the key at `position` in the next [`Keys::save`], if its row is in the previous generation.
+    /// Includes the key at `position` in the next [`Keys::save`], if its row is in the previous
+    /// generation.
     pub(crate) fn carry_key(&mut self, position: Position) {
         let table = self.table_mut(position.bucket);
         let index = position.index as usize;
@@ -469,9 +508,14 @@ impl Keys {
         }
     }
 
-    /// Includes parts of the value at `position` in the next [`Keys::save`], as long as `capacity` lasts. Returns how
-    /// many are left in the previous generation.
-    pub(crate) fn carry_parts(&mut self, position: Position, generation: u64, capacity: &mut usize) -> usize {
+    /// Includes parts of the value at `position` in the next [`Keys::save`], as long as `capacity`
+    /// lasts. Returns how many are left in the previous generation.
+    pub(crate) fn carry_parts(
+        &mut self,
+        position: Position,
+        generation: u64,
+        capacity: &mut usize,
+    ) -> usize {
         let table = self.table_mut(position.bucket);
         let index = position.index as usize;
         if !table.is_left(index) && !table.is_changed(index) {
@@ -497,7 +541,9 @@ impl Keys {
             table.for_each_changed(|record| _ = black_box(record.body.touch()));
             table.save(generation, |record| each(&mut record.body));
         }
-        self.buckets.iter_mut().for_each(|bucket| drop(bucket.take_if(|bucket| bucket.table.len() == 0)));
+        self.buckets
+            .iter_mut()
+            .for_each(|bucket| drop(bucket.take_if(|bucket| bucket.table.len() == 0)));
     }
 
     /// As [`NameTable::settle`].
@@ -525,14 +571,15 @@ impl Keys {
         self.deadlines.first_ms().into_iter().chain(self.field_deadlines.first_ms()).min()
     }
 
-    /// For each hash with a field that is due, whether it is gone at `now` only because all of its fields are.
+    /// For each hash with a field that is due, whether it is gone at `now` only because all of its
+    /// fields are.
     pub(crate) fn are_emptied(&self, now: UnixMs) -> impl Iterator<Item = bool> {
         let hashes = self.field_deadlines.before(now.0).map(|position| self.at(position).entry());
         hashes.map(move |entry| !entry.is_due(now) && entry.is_expired(now))
     }
 
-    /// Also adds the incarnations of the database and its values to `alive`. The simulator calls this after each step,
-    /// so it passes over the buckets only once.
+    /// Also adds the incarnations of the database and its values to `alive`. The simulator calls
+    /// this after each step, so it passes over the buckets only once.
     pub(crate) fn check_invariants(&self, alive: &mut Vec<Incarnation>) {
         alive.push(self.incarnation);
         let mut hash = StateHash::default();
@@ -555,7 +602,11 @@ impl Keys {
                 service.replace(ServiceTotals::default(), ServiceTotals::of(&share));
                 assert_eq!(bucket_of(record.name()), bucket, "a key is in the bucket of its slot");
                 assert!(!content.value().is_empty(), "an empty collection goes with its key");
-                assert_eq!(content.count_digest(), content.digest(), "the digest is that of {name:?}");
+                assert_eq!(
+                    content.count_digest(),
+                    content.digest(),
+                    "the digest is that of {name:?}"
+                );
                 if let Some(parts) = content.parts() {
                     alive.push(parts.incarnation());
                 }
@@ -568,11 +619,19 @@ impl Keys {
                 }
             }
         }
-        assert_eq!((hash, memory_bytes, len), (self.hash, self.memory_bytes, self.len), "sums over the keys");
+        assert_eq!(
+            (hash, memory_bytes, len),
+            (self.hash, self.memory_bytes, self.len),
+            "sums over the keys"
+        );
         assert_eq!(expiring_bytes, self.expiring_bytes, "the sum over the keys with an expiry");
         assert_eq!(service, self.service, "all service keys are counted");
         if service.len > 0 {
-            assert_eq!(self.service_keys().count(), service.len, "each bucket knows its service keys");
+            assert_eq!(
+                self.service_keys().count(),
+                service.len,
+                "each bucket knows its service keys"
+            );
         }
         self.deadlines.check(&deadlines);
         self.field_deadlines.check(&field_deadlines);

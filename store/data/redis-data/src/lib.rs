@@ -1,22 +1,24 @@
 //! The data behind Redis commands.
 //!
-//! A [`Dataset`] contains numbered databases with strings, hashes, sets, lists and sorted sets. The leader of a
-//! replicated keyspace [evaluates](Dataset::evaluate) each [`Command`]. The result is a list of [`Effect`]s, which the
-//! log contains and every replica [applies](Dataset::apply). Replies are the same as in Redis 8.8, byte for byte where
-//! Redis is deterministic. `docs/reference/redis.md` lists the commands and deviations. ADR 0012 describes who can
-//! see data before it is committed.
+//! A [`Dataset`] contains numbered databases with strings, hashes, sets, lists and sorted sets. The
+//! leader of a replicated keyspace [evaluates](Dataset::evaluate) each [`Command`]. The result is a
+//! list of [`Effect`]s, which the log contains and every replica [applies](Dataset::apply). Replies
+//! are the same as in Redis 8.8, byte for byte where Redis is deterministic.
+//! `docs/reference/redis.md` lists the commands and deviations. ADR 0012 describes who can see data
+//! before it is committed.
 //!
 //! Effects that were evaluated but never committed are [undone](Dataset::retract). Changes are
-//! [written](Dataset::stage) to tables from time to time, and [loaded](Dataset::load) at startup. Replicas compare
-//! [`Dataset::state_hash`].
+//! [written](Dataset::stage) to tables from time to time, and [loaded](Dataset::load) at startup.
+//! Replicas compare [`Dataset::state_hash`].
 //!
-//! `lua` runs scripts, [`pubsub`] delivers messages to subscribers, and [`rdb`] reads and writes Redis' dump files.
+//! `lua` runs scripts, [`pubsub`] delivers messages to subscribers, and [`rdb`] reads and writes
+//! Redis' dump files.
 //!
-//! **Invariant:** replicas that applied the same effects are equal. Time and random numbers are only arguments of the
-//! evaluation.
+//! **Invariant:** replicas that applied the same effects are equal. Time and random numbers are
+//! only arguments of the evaluation.
 //!
-//! **Invariant:** a rejected command changes nothing. Its only possible effects remove expired keys, or store its
-//! script.
+//! **Invariant:** a rejected command changes nothing. Its only possible effects remove expired
+//! keys, or store its script.
 
 #![forbid(unsafe_code)]
 
@@ -126,8 +128,8 @@ pub use rights::{Rights, Span};
 pub use rows::{COVERAGE_POINTS, TABLES};
 pub use scope::Unshardable;
 pub use shard_request::{
-    BarrierRequest, CrossShardTransaction, Decision, DryRun, DryRunInput, LockId, SESSION_LOST, ShardRequest,
-    ShardResponse, Step, Vote,
+    BarrierRequest, CrossShardTransaction, Decision, DryRun, DryRunInput, LockId, SESSION_LOST,
+    ShardRequest, ShardResponse, Step, Vote,
 };
 pub use slot::{SLOTS, bucket, has_tag, slot, slots_of};
 pub use spec::{Group, Spec};

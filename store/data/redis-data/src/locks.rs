@@ -1,9 +1,9 @@
 //! A shard's prepared transactions, their locks, and its commit decisions.
 //!
-//! **Problem:** a shard must be able to commit a transaction that it has prepared, whatever fails. **Idea:** each
-//! prepared transaction is a record in a database that clients cannot select. So is each decision that other shards
-//! have not carried out yet. Both are replicated, stored, compared and undone like all data. **Invariant:** the locked
-//! keys are those of the prepared transactions.
+//! **Problem:** a shard must be able to commit a transaction that it has prepared, whatever fails.
+//! **Idea:** each prepared transaction is a record in a database that clients cannot select. So is
+//! each decision that other shards have not carried out yet. Both are replicated, stored, compared
+//! and undone like all data. **Invariant:** the locked keys are those of the prepared transactions.
 //!
 //! ```text
 //! key                   =  1 prepared transaction, 2 decision | coordinating shard | term | number
@@ -117,7 +117,9 @@ impl PreparedTransactions {
     fn add(&mut self, key: &Bytes, value: &Bytes) {
         let mut value = Reader::new(value.clone());
         let id = match decode_whole(key.clone()).expect(VALID) {
-            Record::Decision(id) => return drop(self.decisions.insert(id, value.read().expect(VALID))),
+            Record::Decision(id) => {
+                return drop(self.decisions.insert(id, value.read().expect(VALID)));
+            }
             Record::Prepared(id) => id,
         };
         let Locks { mut has_all, keys } = value.read().expect(VALID);

@@ -1,9 +1,9 @@
 //! A table of values by name, for the keys of a database and for large hashes and sets.
 //!
-//! Such a table must find a name quickly, return random items, and support scans while it changes. Cursors must be
-//! valid on every replica, also on one that was loaded from rows. So the items are in a vector, where each has a
-//! *place* that can be chosen at random. An index in the order of the names' hashes finds them, and defines the order
-//! of scans.
+//! Such a table must find a name quickly, return random items, and support scans while it changes.
+//! Cursors must be valid on every replica, also on one that was loaded from rows. So the items are
+//! in a vector, where each has a *place* that can be chosen at random. An index in the order of the
+//! names' hashes finds them, and defines the order of scans.
 //!
 //! **Invariant:** the places are `0..len()`, and the index contains each of them once.
 
@@ -62,7 +62,12 @@ impl<T: Named> NameTable<T> {
     pub(crate) const BASE_BYTES: usize = 256;
 
     pub(crate) fn new(seed: HashSeed) -> NameTable<T> {
-        NameTable { seed, items: Vec::new(), index: Index::default(), dirty_set: DirtySet::default() }
+        NameTable {
+            seed,
+            items: Vec::new(),
+            index: Index::default(),
+            dirty_set: DirtySet::default(),
+        }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -122,7 +127,8 @@ impl<T: Named> NameTable<T> {
         self.items.iter().inspect(|_| note_read())
     }
 
-    /// Appends an item to the vector, which grows by up to a quarter. Doubling would leave up to half of it unused.
+    /// Appends an item to the vector, which grows by up to a quarter. Doubling would leave up to
+    /// half of it unused.
     fn append(&mut self, item: T) -> usize {
         let last = self.items.len();
         if last == self.items.capacity() {
@@ -132,7 +138,8 @@ impl<T: Named> NameTable<T> {
         last
     }
 
-    /// Adds an item whose name [`NameTable::find`] did not find. Returns its place, which is the last one.
+    /// Adds an item whose name [`NameTable::find`] did not find. Returns its place, which is the
+    /// last one.
     ///
     /// # Panics
     /// If there are 2^32 names already.
@@ -146,7 +153,11 @@ impl<T: Named> NameTable<T> {
     /// Removes the item at a place. The last item moves there.
     pub(crate) fn take(&mut self, at: usize) -> T {
         let last = self.items.len() - 1;
-        self.index.remove(wide(self.items[at].hash(self.seed)), slot(at), hashes(self.seed, &self.items));
+        self.index.remove(
+            wide(self.items[at].hash(self.seed)),
+            slot(at),
+            hashes(self.seed, &self.items),
+        );
         if at != last {
             self.index.replace(wide(self.items[last].hash(self.seed)), slot(last), slot(at));
         }
@@ -174,7 +185,12 @@ impl<T: Named> NameTable<T> {
     }
 
     /// The same as [`Index::scan`], for items. A cursor is the hash of a name.
-    pub(crate) fn walk<'a>(&'a self, cursor: u32, count: usize, mut each: impl FnMut(&'a T)) -> u32 {
+    pub(crate) fn walk<'a>(
+        &'a self,
+        cursor: u32,
+        count: usize,
+        mut each: impl FnMut(&'a T),
+    ) -> u32 {
         let item = |slot| &self.items[position_of(slot)];
         let name_of = |slot| (wide(item(slot).hash(self.seed)), item(slot).name());
         let cursor = u64::from(cursor) << CURSOR_SHIFT;
@@ -196,8 +212,9 @@ impl<T: Named> NameTable<T> {
         self.dirty_set.left()
     }
 
-    /// Includes items whose row is in the previous generation in the next [`NameTable::save`], as long as `capacity`
-    /// lasts. Each item reduces it. `each` can do the same for the parts of an item.
+    /// Includes items whose row is in the previous generation in the next [`NameTable::save`], as
+    /// long as `capacity` lasts. Each item reduces it. `each` can do the same for the parts of an
+    /// item.
     pub(crate) fn carry(
         &mut self,
         generation: u64,
@@ -223,8 +240,8 @@ impl<T: Named> NameTable<T> {
         self.dirty_set.take_gone()
     }
 
-    /// Calls `each` for the items that differ from their rows. They count as written in this generation, which is the
-    /// last or the next one, unless `each` returns that parts are left.
+    /// Calls `each` for the items that differ from their rows. They count as written in this
+    /// generation, which is the last or the next one, unless `each` returns that parts are left.
     pub(crate) fn save(&mut self, generation: u64, mut each: impl FnMut(&mut T) -> bool) {
         self.dirty_set.turn(self.items.len(), generation);
         self.dirty_set.save(|position| each(&mut self.items[position]));
@@ -241,7 +258,8 @@ impl<T: Named> NameTable<T> {
     }
 }
 
-/// A capacity that leaves nothing of its allocation unused: the allocator has four sizes between two powers of two.
+/// A capacity that leaves nothing of its allocation unused: the allocator has four sizes between
+/// two powers of two.
 fn capacity_for(len: usize) -> usize {
     len.next_multiple_of(len.next_power_of_two().div_ceil(8))
 }

@@ -1,7 +1,7 @@
 //! Notifications about changed keys, with the names of Redis (`notify-keyspace-events`).
 //!
-//! An event follows from a command and its effects: the same effect is called `set` after `GETSET`, and `incrby` after
-//! `DECR`.
+//! An event follows from a command and its effects: the same effect is called `set` after `GETSET`,
+//! and `incrby` after `DECR`.
 
 use crate::argument::is;
 use crate::command::Command;
@@ -31,25 +31,33 @@ fn event(command: Option<&Command>, change: &Change) -> Option<Event> {
             _ => (b'h', "hset"),
         },
         Change::RemoveFields { .. } => (b'h', "hdel"),
-        Change::SetFieldExpiry { at_ms, .. } => (b'h', if at_ms.is_some() { "hexpire" } else { "hpersist" }),
+        Change::SetFieldExpiry { at_ms, .. } => {
+            (b'h', if at_ms.is_some() { "hexpire" } else { "hpersist" })
+        }
         Change::ExpireFields { .. } => (b'h', "hexpired"),
         Change::AddMembers { .. } => (b's', "sadd"),
         Change::RemoveMembers { .. } => (b's', if name == "spop" { name } else { "srem" }),
         Change::Push { .. } if name == "sort" => (b'l', "sortstore"),
         Change::Push { end, .. } => (b'l', if *end == End::Left { "lpush" } else { "rpush" }),
-        Change::Pop { .. } | Change::RemoveAt { .. } if matches!(name, "ltrim" | "lrem") => (b'l', name),
+        Change::Pop { .. } | Change::RemoveAt { .. } if matches!(name, "ltrim" | "lrem") => {
+            (b'l', name)
+        }
         Change::Pop { end, .. } => (b'l', if *end == End::Left { "lpop" } else { "rpop" }),
         Change::SetAt { .. } => (b'l', "lset"),
         Change::Insert { .. } => (b'l', "linsert"),
         Change::RemoveAt { .. } => (b'l', "lrem"),
         Change::Keep { .. } => (b'l', "ltrim"),
         Change::PutScore { .. } | Change::PutScores { .. } => (b'z', score_event(command)),
-        Change::RemoveScores { .. } | Change::RemoveBetween { .. } => (b'z', removal_event(command)),
+        Change::RemoveScores { .. } | Change::RemoveBetween { .. } => {
+            (b'z', removal_event(command))
+        }
         Change::PutSet { .. } => (b's', name),
         Change::PutSortedSet { .. } if name.starts_with("georadius") => (b'z', "georadiusstore"),
         Change::PutSortedSet { .. } => (b'z', name),
         Change::Stream { change, .. } => (b't', stream_event(command, change)?),
-        Change::Rename { .. } | Change::Copy { .. } | Change::Move { .. } | Change::Flush => return None,
+        Change::Rename { .. } | Change::Copy { .. } | Change::Move { .. } | Change::Flush => {
+            return None;
+        }
     })
 }
 
@@ -66,8 +74,9 @@ fn text_event(command: &'static str) -> &'static str {
 fn score_event(command: Option<&Command>) -> &'static str {
     let has_increment = |command: &Command| {
         let options = command.arguments.iter().skip(2);
-        let mut options = options
-            .take_while(|arg| ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|option| is(arg, option)));
+        let mut options = options.take_while(|arg| {
+            ["nx", "xx", "gt", "lt", "ch", "incr"].iter().any(|option| is(arg, option))
+        });
         command.spec.name == "zincrby" || options.any(|option| is(option, "incr"))
     };
     if command.is_some_and(has_increment) { "zincr" } else { "zadd" }
@@ -101,7 +110,8 @@ fn removal_event(command: Option<&Command>) -> &'static str {
         "bzpopmax" => "zpopmax",
         "zmpop" | "bzmpop" if command.arguments.iter().any(|arg| is(arg, "max")) => "zpopmax",
         "zmpop" | "bzmpop" => "zpopmin",
-        name @ ("zpopmin" | "zpopmax" | "zremrangebylex" | "zremrangebyrank" | "zremrangebyscore") => name,
+        name @ ("zpopmin" | "zpopmax" | "zremrangebylex" | "zremrangebyrank"
+        | "zremrangebyscore") => name,
         _ => "zrem",
     }
 }
@@ -153,7 +163,9 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
                 add((b'g', "move_to"), *to_database, key);
             }
             _ => {
-                let (Some(key), Some(event)) = (change.key(), event(command, change)) else { continue };
+                let (Some(key), Some(event)) = (change.key(), event(command, change)) else {
+                    continue;
+                };
                 add(event, *database, key);
                 if let Change::PutString { expiry: Expiry::At(_), .. } = change {
                     add((b'g', "expire"), *database, key);
@@ -167,7 +179,9 @@ pub(crate) fn notify(dataset: &mut Dataset, command: Option<&Command>, effects: 
             }
         }
     }
-    for ((_, name), database, key) in events.into_iter().filter(|((class, _), ..)| wanted.has(*class)) {
+    for ((_, name), database, key) in
+        events.into_iter().filter(|((class, _), ..)| wanted.has(*class))
+    {
         let name = Bytes::from_static(name.as_bytes());
         let mut publish = |about: &str, subject: &[u8], payload: Bytes| {
             let channel = [format!("__{about}@{database}__:").as_bytes(), subject].concat().into();

@@ -8,7 +8,8 @@ use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 use quorate_types::coverage_point::CoveragePoint;
 use std::ops::Range;
 
-/// The tables for even and odd generations. They are separate so that the tables can drop a generation completely.
+/// The tables for even and odd generations. They are separate so that the tables can drop a
+/// generation completely.
 pub const TABLES: [TableId; 2] = [TableId(24), TableId(25)];
 
 pub(crate) const GENERATION_COMPLETE: CoveragePoint =
@@ -18,20 +19,20 @@ pub(crate) const GENERATION_COMPLETE: CoveragePoint =
 const PAGE_LEN_BYTES: usize = 64 << 10;
 /// This number of bytes can always be obsolete.
 const OLD_MAX_BYTES: u64 = 4 << 10;
-/// A disk is tight with less free space than this, or than a quarter of the pages. Then a generation begins as soon as
-/// the pages divided by [`TIGHT_SHARE`] are obsolete.
+/// A disk is tight with less free space than this, or than a quarter of the pages. Then a
+/// generation begins as soon as the pages divided by [`TIGHT_SHARE`] are obsolete.
 const TIGHT_SPARE_BYTES: u64 = 256 << 20;
 const TIGHT_SHARE: u64 = 8;
-/// How many rows of the previous generation are written again with each call, plus one for each row that changed in the
-/// last call. Their number is limited to about a millisecond of work, unless as many have changed. Long rows count as
-/// several.
+/// How many rows of the previous generation are written again with each call, plus one for each row
+/// that changed in the last call. Their number is limited to about a millisecond of work, unless as
+/// many have changed. Long rows count as several.
 const CARRIED_MIN: usize = 1_024;
 const CARRIED_FOR_EACH: usize = 2;
 const CARRIED_MAX: usize = 16_384;
 /// Without changes, no client waits, so a call writes this many.
 const CARRIED_WHEN_IDLE: usize = 8_192;
-/// How many obsolete pages are removed with each call, plus some for each written page, so that none are left in the
-/// end.
+/// How many obsolete pages are removed with each call, plus some for each written page, so that
+/// none are left in the end.
 const REMOVED_MIN: u64 = 256;
 const REMOVED_FOR_EACH: u64 = 2;
 /// The maximum length of a key's value if its parts have their own rows.
@@ -51,9 +52,11 @@ pub(crate) struct Pages {
     /// The size of the newest generation, and its size when it became complete.
     len_bytes: u64,
     complete_len_bytes: u64,
-    /// The memory of the data when the newest generation became complete, or at the first call after loading.
+    /// The memory of the data when the newest generation became complete, or at the first call
+    /// after loading.
     complete_memory_bytes: Option<u64>,
-    /// The memory of the data when the newest generation began. `None` after rows were added to a complete one.
+    /// The memory of the data when the newest generation began. `None` after rows were added to a
+    /// complete one.
     began_with_memory_bytes: Option<u64>,
     /// The number of changed rows in the last call.
     rows: usize,
@@ -61,7 +64,8 @@ pub(crate) struct Pages {
     staged_from: u64,
     /// The size of an incomplete generation when it was loaded. All its rows must be written again.
     loaded_len_bytes: u64,
-    /// How many of the oldest pages the next call removes, and whether the page after them must stay.
+    /// How many of the oldest pages the next call removes, and whether the page after them must
+    /// stay.
     swept: (u64, bool),
     /// The pages before this one are from before a split, and also have keys of other shards.
     shared_before: u64,
@@ -129,8 +133,8 @@ impl Pages {
         self.needs_older
     }
 
-    /// The size of all current pages, including rows that are replaced. The older generation is about as large as when
-    /// it was complete.
+    /// The size of all current pages, including rows that are replaced. The older generation is
+    /// about as large as when it was complete.
     pub(crate) fn len_bytes(&self) -> u64 {
         self.len_bytes + if self.needs_older { self.complete_len_bytes } else { 0 }
     }
@@ -144,17 +148,21 @@ impl Pages {
         of_newest.chain((oldest..self.first).rev().map(move |number| (older, number)))
     }
 
-    /// About the size of a new generation, if the data needs `memory_bytes` now. It is less after deletes.
+    /// About the size of a new generation, if the data needs `memory_bytes` now. It is less after
+    /// deletes.
     fn live_len_bytes(&self, memory_bytes: u64) -> u64 {
         let before = self.complete_memory_bytes.unwrap_or(memory_bytes).max(1);
-        let scaled = u128::from(self.complete_len_bytes) * u128::from(memory_bytes) / u128::from(before);
+        let scaled =
+            u128::from(self.complete_len_bytes) * u128::from(memory_bytes) / u128::from(before);
         u64::try_from(scaled).unwrap_or(u64::MAX).min(memory_bytes)
     }
 
-    /// Whether a generation should begin: half of the pages are obsolete, or they are much larger than the memory.
+    /// Whether a generation should begin: half of the pages are obsolete, or they are much larger
+    /// than the memory.
     fn is_due(&self, Sizes { memory_bytes, spare_bytes }: Sizes) -> bool {
         let live = self.live_len_bytes(memory_bytes);
-        let mut limit = (2 * live.min(self.complete_len_bytes)).min(memory_bytes + memory_bytes / 2);
+        let mut limit =
+            (2 * live.min(self.complete_len_bytes)).min(memory_bytes + memory_bytes / 2);
         if spare_bytes < TIGHT_SPARE_BYTES.max(self.len_bytes / 4) {
             limit = live + self.len_bytes / TIGHT_SHARE;
         }
@@ -170,7 +178,8 @@ impl Pages {
         self.needs_older && self.live_len_bytes(memory_bytes).saturating_sub(written) <= spare_bytes
     }
 
-    /// The tables and numbers of the older pages, the oldest first, if they must be freed one by one.
+    /// The tables and numbers of the older pages, the oldest first, if they must be freed one by
+    /// one.
     pub(crate) fn to_sweep(&self, sizes: Sizes) -> impl Iterator<Item = (TableId, u64)> + use<> {
         let end = if self.needs_older && !self.may_carry(sizes) { self.first } else { self.oldest };
         let older = table(self.generation + 1);
@@ -206,9 +215,15 @@ impl Pages {
         }
     }
 
-    /// Ends a call after all changes and `carried` old rows were written. If the newest generation `is_complete`,
-    /// removes some of the older pages.
-    pub(crate) fn end(&mut self, is_complete: bool, carried: usize, memory_bytes: u64, batch: &mut Batch) {
+    /// Ends a call after all changes and `carried` old rows were written. If the newest generation
+    /// `is_complete`, removes some of the older pages.
+    pub(crate) fn end(
+        &mut self,
+        is_complete: bool,
+        carried: usize,
+        memory_bytes: u64,
+        batch: &mut Batch,
+    ) {
         self.rows = self.rows.saturating_sub(carried);
         if !self.needs_older && self.next > self.staged_from {
             self.began_with_memory_bytes = None;
@@ -231,8 +246,14 @@ impl Pages {
 
     /// Appends the information that is needed to read the pages.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
-        let numbers =
-            [self.generation, self.oldest, self.first, self.next, self.len_bytes, self.complete_len_bytes];
+        let numbers = [
+            self.generation,
+            self.oldest,
+            self.first,
+            self.next,
+            self.len_bytes,
+            self.complete_len_bytes,
+        ];
         numbers.into_iter().for_each(|number| out.put_varint(number));
         out.put_bool(self.needs_older);
         (self.shared_before, self.buckets).encode(out);
@@ -322,7 +343,12 @@ impl<'a> Writer<'a> {
     }
 
     /// Adds a key. `put` encodes its value.
-    pub(crate) fn put_key(&mut self, incarnation: Incarnation, key: &[u8], put: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn put_key(
+        &mut self,
+        incarnation: Incarnation,
+        key: &[u8],
+        put: impl FnOnce(&mut Vec<u8>),
+    ) {
         self.end_if_full(0);
         let start = self.page.len();
         let mut value = std::mem::take(&mut self.value);
@@ -342,7 +368,12 @@ impl<'a> Writer<'a> {
         if self.end_if_full(self.key.len()) {
             self.page.extend_from_slice(&self.key);
         }
-        self.put(if value.is_some() { Kind::Part } else { Kind::PartGone }, incarnation, name, value);
+        self.put(
+            if value.is_some() { Kind::Part } else { Kind::PartGone },
+            incarnation,
+            name,
+            value,
+        );
     }
 
     fn end_if_full(&mut self, more: usize) -> bool {

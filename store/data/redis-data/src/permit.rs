@@ -1,11 +1,12 @@
 //! Which commands the [`Rights`] of a user allow.
 //!
-//! A front end checks each command. A script carries the rights of its user to the leader, which checks the commands
-//! of the script with the same function.
+//! A front end checks each command. A script carries the rights of its user to the leader, which
+//! checks the commands of the script with the same function.
 //!
-//! A command that writes also returns existing data, so it needs both rights. One without keys concerns whole
-//! databases, and needs them for all keys. So does one that reads keys whose names depend on data. Channels have the
-//! rights of keys with the same names, unless the user has rules for them.
+//! A command that writes also returns existing data, so it needs both rights. One without keys
+//! concerns whole databases, and needs them for all keys. So does one that reads keys whose names
+//! depend on data. Channels have the rights of keys with the same names, unless the user has rules
+//! for them.
 
 use crate::argument::is;
 use crate::command::Command;
@@ -17,7 +18,8 @@ use quorate_resp::Reply;
 
 /// Channels with this prefix report changed keys: `__keyspace@0__:KEY` and `__keyevent@0__:EVENT`.
 const NOTIFICATIONS: &[u8] = b"__key";
-/// A script carries at most this many spans for each right. Beyond that, only those that contain its declared keys.
+/// A script carries at most this many spans for each right. Beyond that, only those that contain
+/// its declared keys.
 const CARRIED_SPANS_MAX: usize = 64;
 
 /// Why a user may not run a command.
@@ -42,15 +44,16 @@ impl Spans {
         if self.0.len() <= CARRIED_SPANS_MAX {
             return self.clone();
         }
-        let position = |key: &Bytes| self.0.partition_point(|(first, _)| first <= key).checked_sub(1);
+        let position =
+            |key: &Bytes| self.0.partition_point(|(first, _)| first <= key).checked_sub(1);
         let used: std::collections::BTreeSet<usize> = command.keys().filter_map(position).collect();
         Spans(used.into_iter().map(|at| self.0[at].clone()).collect())
     }
 }
 
 impl Rights {
-    /// Checks whether the user may run a command. A script must also be [restricted](Rights::restrict), and a list
-    /// of keys must be [filtered](Rights::filter).
+    /// Checks whether the user may run a command. A script must also be
+    /// [restricted](Rights::restrict), and a list of keys must be [filtered](Rights::filter).
     ///
     /// # Errors
     /// The reason, if not.
@@ -80,12 +83,15 @@ impl Rights {
         let name = command.spec.name.as_bytes();
         // Only commands with subcommands have no flags.
         match command.arguments.get(1).filter(|_| command.spec.flags == 0) {
-            Some(subcommand) => self.may_run(&[name, b"|", &subcommand.to_ascii_lowercase()].concat()),
+            Some(subcommand) => {
+                self.may_run(&[name, b"|", &subcommand.to_ascii_lowercase()].concat())
+            }
             None => self.may_run(name),
         }
     }
 
-    /// The scores of a new leaderboard are in keys that start with `NAME@`, and are deleted with it.
+    /// The scores of a new leaderboard are in keys that start with `NAME@`, and are deleted with
+    /// it.
     fn may_declare(&self, command: &Command) -> bool {
         !declares_leaderboard(command.spec.name, &command.arguments)
             || command.keys().all(|name| self.has_scores(name))
@@ -108,14 +114,16 @@ impl Rights {
                 address: self.address.clone(),
             };
             command.rights = Some(rights.into());
-        } else if command.may_need_rights() && command.keys().last().is_some_and(|key| !self.has_scores(key))
+        } else if command.may_need_rights()
+            && command.keys().last().is_some_and(|key| !self.has_scores(key))
         {
             // Only the leader knows whether the value is a leaderboard.
             command.rights = Some(Rights::default().into());
         }
     }
 
-    /// Removes the keys that the user may not read from the reply of a command that [lists keys](Command::lists_keys).
+    /// Removes the keys that the user may not read from the reply of a command that [lists
+    /// keys](Command::lists_keys).
     pub fn filter(&self, reply: &mut Reply) {
         let Reply::Array(items) = reply else { return };
         match &mut items[..] {
@@ -130,16 +138,19 @@ impl Rights {
         self.read.contains_prefix(prefix)
     }
 
-    /// Whether the user may receive the messages of a topic. A pattern needs the right for all names that start like
-    /// it.
+    /// Whether the user may receive the messages of a topic. A pattern needs the right for all
+    /// names that start like it.
     #[must_use]
     pub fn may_subscribe(&self, topic: &Topic) -> bool {
         let is_pattern = topic.kind == Kind::Pattern;
-        let literal = topic.name.iter().take_while(|byte| !is_pattern || !b"*?[\\".contains(byte)).count();
+        let literal =
+            topic.name.iter().take_while(|byte| !is_pattern || !b"*?[\\".contains(byte)).count();
         let mut name = &topic.name[..literal];
-        let shows_keys = name.starts_with(NOTIFICATIONS) || (is_pattern && NOTIFICATIONS.starts_with(name));
+        let shows_keys =
+            name.starts_with(NOTIFICATIONS) || (is_pattern && NOTIFICATIONS.starts_with(name));
         if let Some(channels) = &self.channels {
-            let is_listed = if is_pattern { channels.contains_prefix(name) } else { channels.contains(name) };
+            let is_listed =
+                if is_pattern { channels.contains_prefix(name) } else { channels.contains(name) };
             if !is_listed || !shows_keys {
                 return is_listed;
             }
@@ -152,13 +163,18 @@ impl Rights {
             });
             name = key.unwrap_or_default();
         }
-        if is_pattern || name.is_empty() { self.read.contains_prefix(name) } else { self.may_read(name) }
+        if is_pattern || name.is_empty() {
+            self.read.contains_prefix(name)
+        } else {
+            self.may_read(name)
+        }
     }
 }
 
 /// Whether it is what clients do before they run a script by its name.
 fn stores_script(command: &Command) -> bool {
-    command.spec.name == "script" && ["load", "exists"].iter().any(|name| is(&command.arguments[1], name))
+    command.spec.name == "script"
+        && ["load", "exists"].iter().any(|name| is(&command.arguments[1], name))
 }
 
 #[cfg(test)]
@@ -178,13 +194,17 @@ mod tests {
     #[test]
     fn a_command_needs_the_rights_for_its_keys() {
         let check = |line, expect| assert_eq!(rights().permit(&command(line)), expect, "{line}");
-        for line in ["SET app/a 1", "GET r", "EVAL x 1 r", "EVAL x 0", "SCRIPT LOAD x", "SCAN 0", "KEYS *"] {
+        for line in
+            ["SET app/a 1", "GET r", "EVAL x 1 r", "EVAL x 0", "SCRIPT LOAD x", "SCAN 0", "KEYS *"]
+        {
             check(line, Ok(()));
         }
         for line in ["SET r 1", "GET app0", "GET r2", "MGET r z", "EVAL x 1 z", "SORT app/a BY *"] {
             check(line, Err(Denial::Key));
         }
-        for line in ["FLUSHDB", "DBSIZE", "RANDOMKEY", "SCRIPT FLUSH", "SCRIPT KILL", "FUNCTION LIST"] {
+        for line in
+            ["FLUSHDB", "DBSIZE", "RANDOMKEY", "SCRIPT FLUSH", "SCRIPT KILL", "FUNCTION LIST"]
+        {
             check(line, Err(Denial::Command));
         }
         for line in ["EVAL x 0", "SCRIPT LOAD x", "SCAN 0"] {
@@ -194,19 +214,24 @@ mod tests {
 
     #[test]
     fn lists_show_only_readable_keys() {
-        let keys =
-            |names: &[&'static str]| Reply::Array(names.iter().map(|name| Reply::text(name)).collect());
+        let keys = |names: &[&'static str]| {
+            Reply::Array(names.iter().map(|name| Reply::text(name)).collect())
+        };
         let mut listed = keys(&["z", "app/a"]);
         let mut scanned = Reply::Array(vec![Reply::text("7"), keys(&["r", "s", ""])]);
         rights().filter(&mut listed);
         rights().filter(&mut scanned);
-        assert_eq!((listed, scanned), (keys(&["app/a"]), Reply::Array(vec![Reply::text("7"), keys(&["r"])])));
+        assert_eq!(
+            (listed, scanned),
+            (keys(&["app/a"]), Reply::Array(vec![Reply::text("7"), keys(&["r"])]))
+        );
     }
 
     #[test]
     fn a_script_of_a_user_with_many_permissions_carries_those_for_its_keys() {
-        let span =
-            |number| (Bytes::from(format!("k{number:03}/")), Some(Bytes::from(format!("k{number:03}0"))));
+        let span = |number| {
+            (Bytes::from(format!("k{number:03}/")), Some(Bytes::from(format!("k{number:03}0"))))
+        };
         let mut script = command("EVAL x 1 k007/a");
         Rights::new([0; 2].map(|_| (0..500).map(span).collect())).restrict(&mut script);
         assert_eq!(script.rights.as_deref(), Some(&Rights::new([0; 2].map(|_| vec![span(7)]))));

@@ -1,8 +1,9 @@
 //! Prefetches data for several commands or effects at once.
 //!
-//! Finding a member among millions and moving it takes about ten reads that miss every cache, each waiting for the
-//! previous one. The reads of different commands do not depend on each other. So before a few commands are evaluated,
-//! or a few effects applied, all data that they need is read at once. The results of these reads are not used.
+//! Finding a member among millions and moving it takes about ten reads that miss every cache, each
+//! waiting for the previous one. The reads of different commands do not depend on each other. So
+//! before a few commands are evaluated, or a few effects applied, all data that they need is read
+//! at once. The results of these reads are not used.
 
 use crate::command::Command;
 use crate::database::Database;
@@ -13,7 +14,8 @@ use crate::value::Value;
 use bytes::Bytes;
 use quorate_ranking::Score;
 
-/// How many commands or effects are prefetched at a time. Their data must still be in the cache when it is needed.
+/// How many commands or effects are prefetched at a time. Their data must still be in the cache
+/// when it is needed.
 pub const TOGETHER: usize = 16;
 
 /// Smaller sorted sets are in the cache anyway.
@@ -87,7 +89,9 @@ impl<'a> PrefetchedMember<'a> {
         let (key, member, next) = match (command.spec.name, &command.arguments[..]) {
             ("zadd", [_, key, .., score, member]) => (key, member, Next::Written(score)),
             ("zincrby", [_, key, amount, member]) => (key, member, Next::By(amount)),
-            ("zscore" | "zrank" | "zrevrank" | "zrem", [_, key, member]) => (key, member, Next::Same),
+            ("zscore" | "zrank" | "zrevrank" | "zrem", [_, key, member]) => {
+                (key, member, Next::Same)
+            }
             _ => return None,
         };
         Some(PrefetchedMember { database: command.database, key, member, next })
@@ -96,18 +100,26 @@ impl<'a> PrefetchedMember<'a> {
     fn by_effect(effect: &'a Effect) -> Option<PrefetchedMember<'a>> {
         let (key, member, next) = match &effect.change {
             Change::PutScore { key, member, score } => (key, member, Next::To(*score)),
-            Change::RemoveScores { key, members } if members.len() == 1 => (key, &members[0], Next::Same),
+            Change::RemoveScores { key, members } if members.len() == 1 => {
+                (key, &members[0], Next::Same)
+            }
             _ => return None,
         };
         Some(PrefetchedMember { database: effect.database, key, member, next })
     }
 }
 
-pub(crate) fn for_commands<'a>(databases: &[Database], commands: impl Iterator<Item = &'a Command>) {
+pub(crate) fn for_commands<'a>(
+    databases: &[Database],
+    commands: impl Iterator<Item = &'a Command>,
+) {
     let mut keys = PrefetchedKeys::default();
     // The first argument is nearly always a key, and a wrong guess does no harm.
     let commands = commands.inspect(|command| {
-        keys.add(command.database, command.arguments.get(if command.runs_script() { 3 } else { 1 }));
+        keys.add(
+            command.database,
+            command.arguments.get(if command.runs_script() { 3 } else { 1 }),
+        );
     });
     touch(databases, commands.filter_map(PrefetchedMember::by_command));
     keys.touch(databases);

@@ -17,7 +17,8 @@ use quorate_types::bug;
 use quorate_types::codec::{Codec, Reader, encode_list};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What a transaction with these effects must lock. Only databases before `databases` have keys of clients.
+/// What a transaction with these effects must lock. Only databases before `databases` have keys of
+/// clients.
 fn locks(transaction: &Transaction, effects: &[Effect], databases: u16) -> Locks {
     let mut watched = &transaction.watched[..];
     bug!(WATCHED_KEYS_UNLOCKED, watched = &[]);
@@ -28,7 +29,9 @@ fn locks(transaction: &Transaction, effects: &[Effect], databases: u16) -> Locks
     let written = effects.iter().filter(|effect| effect.database < databases);
     let written = written.filter_map(|effect| Some((effect.change.key()?, true)));
     let mut keys = BTreeMap::new();
-    for (key, is_written) in watched.iter().map(|(_, key, _)| (key, false)).chain(named).chain(written) {
+    for (key, is_written) in
+        watched.iter().map(|(_, key, _)| (key, false)).chain(named).chain(written)
+    {
         *keys.entry(key.clone()).or_default() |= is_written;
     }
     bug!(READ_KEYS_UNLOCKED, keys.retain(|_, is_written| *is_written));
@@ -55,16 +58,22 @@ impl Dataset {
 
     /// The decisions of this shard that others may not have carried out yet, with these shards.
     pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, &[usize])> {
-        self.state().prepared_transactions().decisions().iter().map(|(id, shards)| (*id, &shards[..]))
+        self.state()
+            .prepared_transactions()
+            .decisions()
+            .iter()
+            .map(|(id, shards)| (*id, &shards[..]))
     }
 
-    /// Whether this shard has decided to commit the transaction, and others may not have finished it.
+    /// Whether this shard has decided to commit the transaction, and others may not have finished
+    /// it.
     #[must_use]
     pub fn has_decided(&self, id: TransactionId) -> bool {
         self.state().prepared_transactions().decisions().contains_key(&id)
     }
 
-    /// Whether a command must wait until a prepared transaction is finished, because it uses a locked key.
+    /// Whether a command must wait until a prepared transaction is finished, because it uses a
+    /// locked key.
     #[must_use]
     pub fn is_blocked(&self, command: &Command, now: UnixMs) -> bool {
         if self.state().prepared_transactions().lock_nothing() {
@@ -73,7 +82,8 @@ impl Dataset {
         let mut keys = command.keys().peekable();
         let writes = !command.spec.only_reads();
         if keys.peek().is_none() {
-            // It deletes all keys, or it would miss those of a transaction that is acknowledged already.
+            // It deletes all keys, or it would miss those of a transaction that is acknowledged
+            // already.
             let reads_all = matches!(command.spec.name, "dbsize" | "keys" | "scan" | "randomkey");
             return matches!(command.spec.run, Run::Write(_))
                 || self.state().prepared_transactions().lock_all()
@@ -82,9 +92,9 @@ impl Dataset {
         keys.any(|key| self.is_locked(command.database, key, writes, now))
     }
 
-    /// Whether a prepared transaction blocks this access to the key. Writers wait for any lock, readers for a write
-    /// lock. A read that sees a key as expired must come after all reads that saw it alive. So once a locked key has
-    /// expired, readers wait, too.
+    /// Whether a prepared transaction blocks this access to the key. Writers wait for any lock,
+    /// readers for a write lock. A read that sees a key as expired must come after all reads that
+    /// saw it alive. So once a locked key has expired, readers wait, too.
     #[must_use]
     pub fn is_locked(&self, database: u16, key: &Bytes, writes: bool, now: UnixMs) -> bool {
         let lock = self.state().prepared_transactions().lock(key);
@@ -94,9 +104,9 @@ impl Dataset {
         })
     }
 
-    /// Evaluates the commands of a transaction that another shard decides. The only effect stores the prepared
-    /// transaction, which contains their effects and locks their keys. There is no effect if a watched key has changed.
-    /// `None` as in [`Dataset::evaluate_short`].
+    /// Evaluates the commands of a transaction that another shard decides. The only effect stores
+    /// the prepared transaction, which contains their effects and locks their keys. There is no
+    /// effect if a watched key has changed. `None` as in [`Dataset::evaluate_short`].
     ///
     /// # Panics
     /// If a command's database does not exist, or recording is off.
@@ -126,10 +136,11 @@ impl Dataset {
         Some(Evaluated { effects, ..evaluated })
     }
 
-    /// Commits or aborts a prepared transaction. Returns all effects, which were applied; none if there is no such
-    /// transaction.
+    /// Commits or aborts a prepared transaction. Returns all effects, which were applied; none if
+    /// there is no such transaction.
     pub fn finish(&mut self, id: TransactionId, commits: bool) -> Vec<Effect> {
-        let prepare = self.state().transactions().get(&Record::Prepared(id).key()).map(|entry| entry.value);
+        let prepare =
+            self.state().transactions().get(&Record::Prepared(id).key()).map(|entry| entry.value);
         let Some(Value::String(text)) = prepare else { return Vec::new() };
         let mut prepare = Reader::new(text.to_bytes());
         let mut effects = vec![self.remove_record(Record::Prepared(id))];
@@ -147,9 +158,9 @@ impl Dataset {
         effects
     }
 
-    /// Finishes all prepared transactions of a shard in a backup, so that it contains exactly the committed
-    /// transactions. `decided` collects the decisions. Call this for all shards at one moment, the last shard first,
-    /// because the last one decides.
+    /// Finishes all prepared transactions of a shard in a backup, so that it contains exactly the
+    /// committed transactions. `decided` collects the decisions. Call this for all shards at one
+    /// moment, the last shard first, because the last one decides.
     pub fn finish_all(&mut self, decided: &mut BTreeSet<TransactionId>) {
         decided.extend(self.state().prepared_transactions().decisions().keys());
         bug!(BACKUP_IGNORES_PREPARED, return);
@@ -174,8 +185,8 @@ impl Dataset {
         !self.state().prepared_transactions().lock_nothing()
     }
 
-    /// Records that this shard has decided to commit a transaction that these other shards have prepared. Returns the
-    /// effect, which was applied.
+    /// Records that this shard has decided to commit a transaction that these other shards have
+    /// prepared. Returns the effect, which was applied.
     pub fn decide(&mut self, id: TransactionId, shards: &[usize]) -> Effect {
         let mut value = Vec::new();
         encode_list(shards, &mut value);
@@ -205,8 +216,10 @@ impl Dataset {
     }
 
     fn remove_record(&mut self, record: Record) -> Effect {
-        let effect =
-            Effect { database: self.transaction_database(), change: Change::Delete { key: record.key() } };
+        let effect = Effect {
+            database: self.transaction_database(),
+            change: Change::Delete { key: record.key() },
+        };
         self.apply(&effect);
         effect
     }
@@ -221,8 +234,9 @@ mod tests {
 
     #[test]
     fn readers_wait_once_a_read_locked_key_has_expired() {
-        let command =
-            |line: &'static str| Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap();
+        let command = |line: &'static str| {
+            Command::parse(line.split(' ').map(Bytes::from).collect(), 0).unwrap()
+        };
         let waits = || {
             let mut dataset = Dataset::new(1);
             dataset.record();

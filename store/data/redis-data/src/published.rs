@@ -1,7 +1,8 @@
 //! Messages that commands publish: `PUBLISH` in scripts, and notifications about changed keys.
 //!
-//! Like replies, they may only leave once the effects of their commands are committed. So they wait here until the
-//! caller takes them, and disappear if the effects are undone. They are not part of the state.
+//! Like replies, they may only leave once the effects of their commands are committed. So they wait
+//! here until the caller takes them, and disappear if the effects are undone. They are not part of
+//! the state.
 
 use crate::pubsub::{Kind, Message, Notifications, SubscriberInterest};
 use bytes::Bytes;
@@ -50,7 +51,8 @@ impl Published {
 
     /// Removes all messages after the first `count`, except those that were taken.
     pub(crate) fn undo(&mut self, count: u64) {
-        self.messages.truncate(usize::try_from(count.saturating_sub(self.taken)).unwrap_or(usize::MAX));
+        self.messages
+            .truncate(usize::try_from(count.saturating_sub(self.taken)).unwrap_or(usize::MAX));
     }
 
     /// Takes the messages since the last call.

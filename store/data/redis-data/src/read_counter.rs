@@ -1,5 +1,5 @@
-//! Counts the stored elements that this thread reads, in builds with debug assertions. Tests compare the count with the
-//! steps that commands charge.
+//! Counts the stored elements that this thread reads, in builds with debug assertions. Tests
+//! compare the count with the steps that commands charge.
 
 use std::cell::Cell;
 
@@ -14,7 +14,8 @@ pub(crate) fn note_read() {
     }
 }
 
-/// How many keys, fields, members, elements and entries this thread has read. Always 0 without debug assertions.
+/// How many keys, fields, members, elements and entries this thread has read. Always 0 without
+/// debug assertions.
 #[must_use]
 pub fn elements_read() -> u64 {
     COUNT.get()

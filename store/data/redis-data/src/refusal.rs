@@ -13,14 +13,15 @@ pub(crate) const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL
 pub enum Refusal {
     /// A watched key has changed.
     Changed,
-    /// A script has used these databases and keys, which are not here. It can run again with their values.
+    /// A script has used these databases and keys, which are not here. It can run again with their
+    /// values.
     MissingKeys(Vec<(u16, Bytes)>),
     /// A dry run has guessed some replies.
     Incomplete(Box<Lacking>),
     /// This shard does not have the script with this SHA-1. Another one may have it.
     MissingScript(Bytes),
-    /// The range of a shard has another end than the request assumes. `returned` has the content of a request with
-    /// commands or a transaction, so that routers need not keep a copy of each one.
+    /// The range of a shard has another end than the request assumes. `returned` has the content of
+    /// a request with commands or a transaction, so that routers need not keep a copy of each one.
     Moved { range_end: u16, returned: Box<Step> },
     /// Any other reason, as the reply for the client.
     Error(Reply),
@@ -58,7 +59,9 @@ impl Refusal {
             Refusal::Changed => 0,
             Refusal::Incomplete(lacking) => {
                 let names = lacking.keys.iter().map(|(_, key)| key.len());
-                names.chain(lacking.calls.iter().flat_map(|call| &call.arguments).map(Bytes::len)).sum()
+                names
+                    .chain(lacking.calls.iter().flat_map(|call| &call.arguments).map(Bytes::len))
+                    .sum()
             }
             Refusal::MissingKeys(keys) => keys.iter().map(|(_, key)| key.len()).sum(),
             Refusal::MissingScript(name) => name.len(),

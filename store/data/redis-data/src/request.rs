@@ -1,7 +1,7 @@
 //! The requests of clients, and their responses.
 //!
-//! A front end handles connections, and a router finds the shards for a request. These types connect them. Commands
-//! that arrived together are one request, so that they share a log entry.
+//! A front end handles connections, and a router finds the shards for a request. These types
+//! connect them. Commands that arrived together are one request, so that they share a log entry.
 
 use crate::command::Command;
 use crate::entry::Version;
@@ -11,12 +11,13 @@ use quorate_resp::Reply;
 /// A request of a connection.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
-    /// Independent commands, in order. A command that [may block](Command::may_wait) must be alone, so that no
-    /// response waits for it.
+    /// Independent commands, in order. A command that [may block](Command::may_wait) must be alone,
+    /// so that no response waits for it.
     Commands(Vec<Command>),
     /// `WATCH`: databases and keys.
     Watch(Vec<(u16, Bytes)>),
-    /// `EXEC`: commands that are evaluated atomically, if no watched key has changed. They never block.
+    /// `EXEC`: commands that are evaluated atomically, if no watched key has changed. They never
+    /// block.
     Transaction {
         /// All [`Response::Watching`] responses since the last transaction.
         watched: Vec<Watched>,
@@ -24,15 +25,17 @@ pub enum Request {
         /// `EXEC.STRICT`: if a command fails, nothing is done, and its error is the only reply.
         is_strict: bool,
     },
-    /// Puts back what a [blocking command](Command::may_wait) took, because its client cannot get this reply.
+    /// Puts back what a [blocking command](Command::may_wait) took, because its client cannot get
+    /// this reply.
     Requeue { command: Command, reply: Reply },
 }
 
 /// The response to a request of a connection.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Response {
-    /// The reply to each command, or to a transaction. There are fewer replies than commands if those after a long
-    /// reply were [postponed](crate::Spec::may_be_costly); these were not executed.
+    /// The reply to each command, or to a transaction. There are fewer replies than commands if
+    /// those after a long reply were [postponed](crate::Spec::may_be_costly); these were not
+    /// executed.
     Replies(Vec<Reply>),
     /// The keys that are watched now.
     Watching(Vec<Watched>),
@@ -41,7 +44,8 @@ pub enum Response {
 /// A watched key and its version when the watch began.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Watched {
-    /// Identifies the leadership that counted `version`. Versions of different leaderships cannot be compared.
+    /// Identifies the leadership that counted `version`. Versions of different leaderships cannot
+    /// be compared.
     pub epoch: u64,
     pub database: u16,
     pub key: Bytes,
@@ -49,7 +53,8 @@ pub struct Watched {
 }
 
 impl Request {
-    /// The request to send if the client of `command` cannot get this response. `None` if nothing was taken.
+    /// The request to send if the client of `command` cannot get this response. `None` if nothing
+    /// was taken.
     #[must_use]
     pub fn requeue(command: Command, response: Response) -> Option<Request> {
         let Response::Replies(mut replies) = response else { return None };

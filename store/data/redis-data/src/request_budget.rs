@@ -1,12 +1,14 @@
 //! The memory and the work that one request may use.
 //!
-//! **Problem.** A request of a few bytes can repeat a large value thousands of times, or compare two large values with
-//! each other. A limit on the finished reply comes too late: the memory is used by then. **Idea.** A command charges
-//! memory and steps before it uses them. The commands of a transaction or a script share one budget. Large amounts are
-//! also reserved with the [`MemoryMeter`], which all requests of a node share.
+//! **Problem.** A request of a few bytes can repeat a large value thousands of times, or compare
+//! two large values with each other. A limit on the finished reply comes too late: the memory is
+//! used by then. **Idea.** A command charges memory and steps before it uses them. The commands of
+//! a transaction or a script share one budget. Large amounts are also reserved with the
+//! [`MemoryMeter`], which all requests of a node share.
 //!
-//! **Invariant.** A request that exceeds its budget gets an error and changes nothing. Only the evaluation charges,
-//! which happens before anything is logged. Replicas apply whatever the log contains.
+//! **Invariant.** A request that exceeds its budget gets an error and changes nothing. Only the
+//! evaluation charges, which happens before anything is logged. Replicas apply whatever the log
+//! contains.
 
 use crate::cache_budget::ProcessMemory;
 use crate::failure::Failure;
@@ -21,11 +23,13 @@ use std::sync::Arc;
 pub(crate) const STEP_LEN_BYTES: usize = 32;
 /// The steps to find a name in a table.
 pub(crate) const LOOKUP_STEPS: usize = 10;
-/// More removals exceed every allowance and turn, too. They must not use up the steps of their transaction.
+/// More removals exceed every allowance and turn, too. They must not use up the steps of their
+/// transaction.
 const REMOVALS_CHARGED_MAX: usize = 100_000;
 /// The work to change a part of a string, which includes the digest of the bytes around it.
 pub(crate) const EDIT_STEPS: usize = 50;
-/// The memory for an element of a reply or of an intermediate result, without content that is shared.
+/// The memory for an element of a reply or of an intermediate result, without content that is
+/// shared.
 pub(crate) const ELEMENT_LEN_BYTES: usize = 64;
 /// A request gets this much memory without a reservation from the meter.
 const UNMETERED_BYTES: usize = 128 << 10;
@@ -50,7 +54,8 @@ pub(crate) static NODE_FULL: Failure = Failure::fixed(
 /// The limits of one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RequestLimit {
-    /// Memory for replies, intermediate results, new data, and what is needed to log and undo changes.
+    /// Memory for replies, intermediate results, new data, and what is needed to log and undo
+    /// changes.
     pub memory_bytes: usize,
     /// Work. A step is about one instruction of a script, or ten nanoseconds.
     pub steps: u64,
@@ -136,14 +141,16 @@ impl RequestBudget {
         if fits { Ok(()) } else { Err(self.refuse(&TOO_MUCH_WORK)) }
     }
 
-    /// Charges the removal of elements. Only an allowance refuses that: a client can always make space.
+    /// Charges the removal of elements. Only an allowance refuses that: a client can always make
+    /// space.
     pub(crate) fn remove(&self, count: usize) -> Result<(), Failure> {
         let steps = LOOKUP_STEPS * count.min(REMOVALS_CHARGED_MAX);
         self.expect(steps).map(|()| self.note_steps(steps as u64))
     }
 
     fn renew_steps(&self) {
-        self.steps_end.set(self.steps.get().saturating_add(self.limit.steps).min(self.allowance_end));
+        self.steps_end
+            .set(self.steps.get().saturating_add(self.limit.steps).min(self.allowance_end));
     }
 
     /// Begins a request. It must [end](RequestBudget::end) before the next one begins.
@@ -155,8 +162,8 @@ impl RequestBudget {
         self.refusal.set(None);
     }
 
-    /// Ends the request, and releases its reservation: the meter can now measure what it still uses. `grown_bytes`
-    /// returns the growth of the data that other nodes do not know of yet.
+    /// Ends the request, and releases its reservation: the meter can now measure what it still
+    /// uses. `grown_bytes` returns the growth of the data that other nodes do not know of yet.
     pub(crate) fn end(&self, grown_bytes: impl FnOnce() -> u64) {
         let reserved_bytes = self.reserved_bytes();
         if let Some(meter) = self.meter.as_ref().filter(|_| reserved_bytes > 0) {
@@ -198,14 +205,17 @@ impl RequestBudget {
         self.spend(LOOKUP_STEPS + name.len() / STEP_LEN_BYTES).is_ok()
     }
 
-    /// As [`RequestBudget::may_look_up`], for a set that may be packed, and then is read from its start.
+    /// As [`RequestBudget::may_look_up`], for a set that may be packed, and then is read from its
+    /// start.
     pub(crate) fn may_search(&self, set: Set<'_>, member: &[u8]) -> bool {
         self.read(set.searched_bytes()).is_ok() && self.may_look_up(member)
     }
 
     /// Charges the work to sort `count` elements that have `len_bytes` together.
     pub(crate) fn sort(&self, count: usize, len_bytes: usize) -> Result<(), Failure> {
-        self.spend((2 * count + len_bytes / STEP_LEN_BYTES).saturating_mul(count.max(1).ilog2() as usize))
+        self.spend(
+            (2 * count + len_bytes / STEP_LEN_BYTES).saturating_mul(count.max(1).ilog2() as usize),
+        )
     }
 
     /// Charges memory for the current command, and the work to fill it.
@@ -259,11 +269,15 @@ impl RequestBudget {
         self.collect(self.charged(members))
     }
 
-    /// Passes on the members of a set while the request has the memory for those that were copied. Call
-    /// [`RequestBudget::check`] afterwards.
-    pub(crate) fn charged(&self, members: impl Iterator<Item = Bytes>) -> impl Iterator<Item = Bytes> {
-        members
-            .take_while(|member| member.len() > PACKED_LEN_MAX_BYTES || self.allocate(member.len()).is_ok())
+    /// Passes on the members of a set while the request has the memory for those that were copied.
+    /// Call [`RequestBudget::check`] afterwards.
+    pub(crate) fn charged(
+        &self,
+        members: impl Iterator<Item = Bytes>,
+    ) -> impl Iterator<Item = Bytes> {
+        members.take_while(|member| {
+            member.len() > PACKED_LEN_MAX_BYTES || self.allocate(member.len()).is_ok()
+        })
     }
 
     /// As [`RequestBudget::allocate`], for memory that stays in use after the command.
@@ -273,8 +287,8 @@ impl RequestBudget {
         Ok(())
     }
 
-    /// Counts lasting memory that cannot be refused, because a change has begun. The request's own size bounds it. The
-    /// next charge includes it.
+    /// Counts lasting memory that cannot be refused, because a change has begun. The request's own
+    /// size bounds it. The next charge includes it.
     pub(crate) fn note(&self, len_bytes: usize) {
         self.memory_bytes.set(self.memory_bytes.get() + len_bytes);
         self.lasting_bytes.set(self.lasting_bytes.get() + len_bytes);
@@ -286,7 +300,8 @@ impl RequestBudget {
         self.steps.set(self.steps.get().saturating_add(steps));
     }
 
-    /// Passes on the items while the request has the `steps` for each. Call [`RequestBudget::check`] afterwards.
+    /// Passes on the items while the request has the `steps` for each. Call
+    /// [`RequestBudget::check`] afterwards.
     pub(crate) fn metered<I: Iterator>(
         &self,
         items: I,
@@ -297,12 +312,13 @@ impl RequestBudget {
 
     /// Collects items whose number is not known before.
     pub(crate) fn collect<T>(&self, items: impl Iterator<Item = T>) -> Result<Vec<T>, Failure> {
-        let all = items.map(|item| self.allocate_elements(1).map(|()| item)).collect::<Result<_, _>>()?;
+        let all =
+            items.map(|item| self.allocate_elements(1).map(|()| item)).collect::<Result<_, _>>()?;
         self.check().map(|()| all)
     }
 
-    /// Whether `text` matches a pattern. False if the request has no steps left: call [`RequestBudget::check`]
-    /// afterwards.
+    /// Whether `text` matches a pattern. False if the request has no steps left: call
+    /// [`RequestBudget::check`] afterwards.
     pub(crate) fn matches(&self, pattern: &[u8], text: &[u8]) -> bool {
         let steps_max = self.steps_end.get().saturating_sub(self.steps.get());
         let (found, steps) = quorate_resp::glob_matches_within(pattern, text, steps_max);
@@ -315,7 +331,10 @@ impl RequestBudget {
 
     /// Whether a new measurement shows that the node has no memory for requests.
     pub(crate) fn is_node_full(&self) -> bool {
-        self.meter.as_ref().and_then(|meter| meter.measure()).is_some_and(ProcessMemory::is_full_for_requests)
+        self.meter
+            .as_ref()
+            .and_then(|meter| meter.measure())
+            .is_some_and(ProcessMemory::is_full_for_requests)
     }
 
     /// Fails if a charge of this request has failed.
@@ -339,18 +358,20 @@ impl RequestBudget {
         CommandStart { other_bytes, steps: self.steps.get(), steps_end: self.steps_end.get() }
     }
 
-    /// As [`RequestBudget::begin_command`]. The script limits the work of all its commands together.
+    /// As [`RequestBudget::begin_command`]. The script limits the work of all its commands
+    /// together.
     pub(crate) fn begin_script_command(&self) -> CommandStart {
         let start = self.begin_command();
         self.renew_steps();
         start
     }
 
-    /// Ends a command, whose intermediate results are freed. Its reply still needs up to `reply_bytes`. Returns its
-    /// steps.
+    /// Ends a command, whose intermediate results are freed. Its reply still needs up to
+    /// `reply_bytes`. Returns its steps.
     pub(crate) fn end_command(&self, start: CommandStart, reply_bytes: usize) -> u64 {
         let without_reply = start.other_bytes + self.lasting_bytes.get();
-        self.memory_bytes.set(self.memory_bytes.get().min(without_reply.saturating_add(reply_bytes)));
+        self.memory_bytes
+            .set(self.memory_bytes.get().min(without_reply.saturating_add(reply_bytes)));
         self.steps_end.set(start.steps_end);
         self.steps.get() - start.steps
     }
@@ -358,8 +379,10 @@ impl RequestBudget {
     #[cold]
     fn reserve(&self, all_bytes: usize) -> Result<(), Failure> {
         let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
-        let share_bytes = process.map_or(0, |process| process.max.saturating_sub(process.used) / FREE_SHARE);
-        let max_bytes = self.limit.memory_bytes.max(usize::try_from(share_bytes).unwrap_or(usize::MAX));
+        let share_bytes =
+            process.map_or(0, |process| process.max.saturating_sub(process.used) / FREE_SHARE);
+        let max_bytes =
+            self.limit.memory_bytes.max(usize::try_from(share_bytes).unwrap_or(usize::MAX));
         if all_bytes > max_bytes {
             return Err(self.refuse(&TOO_MUCH_MEMORY));
         }

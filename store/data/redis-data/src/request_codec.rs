@@ -17,7 +17,8 @@ use quorate_resp::{Double, Reply};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, encode_list};
 use quorate_types::layout;
 
-/// The maximum depth of nested replies: that of a script, and some levels around it, such as those of a transaction.
+/// The maximum depth of nested replies: that of a script, and some levels around it, such as those
+/// of a transaction.
 const DEPTH_MAX: usize = crate::lua::REPLY_DEPTH_MAX + 8;
 
 layout! {
@@ -130,12 +131,13 @@ const NO_TOUCH: u64 = HAS_RIGHTS << 1;
 /// Set if a rehearsal follows. The bit below belongs to the mode.
 const IS_REHEARSED: u64 = NO_TOUCH << 2;
 
-/// One number, then the arguments. The number has 16 bits for the database, 2 for the resource limit, 2 for the mode,
-/// and `HAS_RIGHTS`.
+/// One number, then the arguments. The number has 16 bits for the database, 2 for the resource
+/// limit, 2 for the mode, and `HAS_RIGHTS`.
 impl Codec for Command {
     fn encode(&self, out: &mut Vec<u8>) {
         let resource_limit = self.resource_limit.map_or(0, |resource_limit| resource_limit as u64);
-        let number = ((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database);
+        let number =
+            ((self.mode as u64) << 2 | resource_limit) << u16::BITS | u64::from(self.database);
         let number = if self.touches { number } else { number | NO_TOUCH };
         let number = if self.is_rehearsed() { number | IS_REHEARSED } else { number };
         out.put_varint(if self.rights.is_some() { number | HAS_RIGHTS } else { number });
@@ -269,8 +271,9 @@ fn reply(input: &mut Reader, depth: usize) -> Result<Reply, DecodeError> {
         return Err(DecodeError::Invalid { field: "reply's depth" });
     }
     let replies = |input: &mut Reader| input.list(|input| reply(input, depth + 1));
-    let pairs =
-        |input: &mut Reader| input.list(|input| Ok((reply(input, depth + 1)?, reply(input, depth + 1)?)));
+    let pairs = |input: &mut Reader| {
+        input.list(|input| Ok((reply(input, depth + 1)?, reply(input, depth + 1)?)))
+    };
     Ok(match input.u8()? {
         1 => Reply::Status(input.bytes()?),
         2 => Reply::Error(input.bytes()?),
@@ -295,8 +298,8 @@ fn reply(input: &mut Reader, depth: usize) -> Result<Reply, DecodeError> {
 #[cfg(test)]
 mod tests {
     use super::{
-        BarrierRequest, Command, CrossShardTransaction, Decision, DryRun, LockId, Mode, Refusal, Reply,
-        ShardRequest as Request, ShardResponse as Response, Step, Version, Vote, Watched,
+        BarrierRequest, Command, CrossShardTransaction, Decision, DryRun, LockId, Mode, Refusal,
+        Reply, ShardRequest as Request, ShardResponse as Response, Step, Version, Vote, Watched,
     };
     use crate::locks::TransactionId;
     use crate::pubsub::{Kind, Message};
@@ -325,12 +328,16 @@ mod tests {
     #[test]
     fn requests_round_trip() {
         let step = || Step { watched: watched(), commands: commands() };
-        let in_mode = |mode| commands().into_iter().map(|command| Command { mode, ..command }).collect();
+        let in_mode =
+            |mode| commands().into_iter().map(|command| Command { mode, ..command }).collect();
         for request in [
             Request::Commands(commands()),
             Request::Watch(vec![(0, Bytes::new()), (9, Bytes::from_static(b"k"))]),
             Request::Transaction { watched: watched(), commands: commands() },
-            Request::Requeue { command: commands().remove(0), reply: Reply::Array(vec![Reply::Integer(1)]) },
+            Request::Requeue {
+                command: commands().remove(0),
+                reply: Reply::Array(vec![Reply::Integer(1)]),
+            },
             Request::Session { seen: version(), request: Box::new(Request::Commands(commands())) },
             Request::ReadRows { backup: u64::MAX, chunk: 300 },
             Request::Coordinate(Box::new(CrossShardTransaction {
@@ -342,11 +349,19 @@ mod tests {
             Request::Prepare { id: id(), waits: true, step: Box::new(step()), lock: None },
             Request::Finish { id: id(), commits: true, cause: quorate_types::LogIndex(3) },
             Request::Query { id: id() },
-            Request::Lock { id: LockId(7), keys: vec![(9, Bytes::from_static(b"k"))], duration_ms: 300 },
+            Request::Lock {
+                id: LockId(7),
+                keys: vec![(9, Bytes::from_static(b"k"))],
+                duration_ms: 300,
+            },
             Request::Unlock { id: LockId(7) },
             Request::Barrier(BarrierRequest::Begin { backup: u64::MAX }),
             Request::Barrier(BarrierRequest::Resume { upto: LogIndex(300) }),
-            Request::Barrier(BarrierRequest::Read { barrier: LogIndex(300), reader: u64::MAX, chunk: 2 }),
+            Request::Barrier(BarrierRequest::Read {
+                barrier: LogIndex(300),
+                reader: u64::MAX,
+                chunk: 2,
+            }),
             Request::Barrier(BarrierRequest::End { backup: u64::MAX }),
             Request::Shrink(crate::CacheShare(300)),
             Request::DryRun(Box::new(crate::DryRunInput {
@@ -364,10 +379,16 @@ mod tests {
         ] {
             let bytes = request.encoded();
             let mut reader = Reader::new(Bytes::from(bytes.clone()));
-            assert_eq!(format!("{:?}", Request::decode(&mut reader).unwrap()), format!("{request:?}"));
+            assert_eq!(
+                format!("{:?}", Request::decode(&mut reader).unwrap()),
+                format!("{request:?}")
+            );
             assert_eq!(reader.remaining(), 0);
             for len in 0..bytes.len() {
-                assert!(Request::decode(&mut Reader::new(Bytes::copy_from_slice(&bytes[..len]))).is_err());
+                assert!(
+                    Request::decode(&mut Reader::new(Bytes::copy_from_slice(&bytes[..len])))
+                        .is_err()
+                );
             }
         }
     }
@@ -389,8 +410,10 @@ mod tests {
             Reply::Table(pair.clone()),
             Reply::Pairs(pair),
         ];
-        let session =
-            Response::Session { shown: version(), response: Box::new(Response::Replies(Vec::new())) };
+        let session = Response::Session {
+            shown: version(),
+            response: Box::new(Response::Replies(Vec::new())),
+        };
         let rows = Response::Rows { rows: Bytes::from_static(b"rows"), is_last: true };
         let message = Message {
             keyspace: quorate_types::GroupId(256),
@@ -445,7 +468,10 @@ mod tests {
     fn lists_are_refused_only_if_they_are_nested_deeper_than_a_script_can() {
         let is_decoded = |depth: usize| {
             let reply = (0..depth).fold(Reply::Null, |reply, _| Reply::Array(vec![reply]));
-            Response::decode(&mut Reader::new(Bytes::from(Response::Replies(vec![reply]).encoded()))).is_ok()
+            Response::decode(&mut Reader::new(Bytes::from(
+                Response::Replies(vec![reply]).encoded(),
+            )))
+            .is_ok()
         };
         assert!(
             is_decoded(crate::lua::REPLY_DEPTH_MAX + 1),

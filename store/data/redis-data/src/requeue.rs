@@ -1,15 +1,17 @@
 //! Puts back elements that a command took for a client that disconnected before it got the reply.
 //!
-//! **Problem.** `BLPOP` and similar commands may take elements for clients that no longer exist, and these elements
-//! would be lost. **Idea.** The command and its reply contain what was taken, and from which end. So a node that cannot
-//! deliver the reply requests that the leader undo the command. **Invariant.** Later changes remain: a member that
-//! exists again keeps its score, and a moved element returns only if it is still where it was moved.
+//! **Problem.** `BLPOP` and similar commands may take elements for clients that no longer exist,
+//! and these elements would be lost. **Idea.** The command and its reply contain what was taken,
+//! and from which end. So a node that cannot deliver the reply requests that the leader undo the
+//! command. **Invariant.** Later changes remain: a member that exists again keeps its score, and a
+//! moved element returns only if it is still where it was moved.
 //!
-//! Entries of a stream go back to their group, so that another consumer gets them. If the group has read on since then,
-//! they stay pending, and other consumers can claim them immediately.
+//! Entries of a stream go back to their group, so that another consumer gets them. If the group has
+//! read on since then, they stay pending, and other consumers can claim them immediately.
 //!
-//! A key that disappeared with its last element gets its old expiry back. The reply does not contain it, so the leader
-//! that took the element remembers it for a while. A new leader does not know it.
+//! A key that disappeared with its last element gets its old expiry back. The reply does not
+//! contain it, so the leader that took the element remembers it for a while. A new leader does not
+//! know it.
 
 use crate::command::Command;
 use crate::commands::{pop, stream};
@@ -22,7 +24,8 @@ use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;
 
-/// Puts back what `command` took, if `reply` was its reply. Returns whether there was anything to put back.
+/// Puts back what `command` took, if `reply` was its reply. Returns whether there was anything to
+/// put back.
 pub(crate) fn requeue(edit: &mut Edit<'_>, command: &Command, reply: &Reply) -> bool {
     command.keys().for_each(|key| edit.expire(command.database, key));
     // The key has another type now, so the elements cannot be put back.
@@ -36,7 +39,8 @@ pub(crate) fn requeue(edit: &mut Edit<'_>, command: &Command, reply: &Reply) -> 
     is_done.unwrap_or(false)
 }
 
-/// Adds elements to `key`. If that creates the key, it gets its old expiry. Returns whether anything changed.
+/// Adds elements to `key`. If that creates the key, it gets its old expiry. Returns whether
+/// anything changed.
 fn add(edit: &mut Edit<'_>, key: &Bytes, change: Change) -> bool {
     let is_new = !edit.view().exists(key);
     let has_changed = edit.make(change).changed;
@@ -54,8 +58,10 @@ fn push_back(edit: &mut Edit<'_>, name: &str, taken: &[Reply]) -> Result<bool, F
         "brpop" => End::Right,
         _ => pop::several_lists(&edit.arguments[2..])?.end,
     };
-    let taken = if let Reply::Array(taken) = taken { &taken[..] } else { std::slice::from_ref(taken) };
-    let text = |reply: &Reply| if let Reply::Bulk(text) = reply { Some(text.clone()) } else { None };
+    let taken =
+        if let Reply::Array(taken) = taken { &taken[..] } else { std::slice::from_ref(taken) };
+    let text =
+        |reply: &Reply| if let Reply::Bulk(text) = reply { Some(text.clone()) } else { None };
     let values: Vec<Bytes> = taken.iter().rev().filter_map(text).collect();
     edit.view().list(key)?;
     Ok(!values.is_empty() && add(edit, key, Change::Push { key: key.clone(), end, values }))

@@ -1,10 +1,10 @@
 //! Limits what a command may add to the log, and to the memory of every replica.
 //!
-//! **Problem.** `SETBIT key 4294967295 1` has 35 bytes and creates a string of 512 MiB. `COPY` and `SUNIONSTORE` create
-//! as much as there is. Every replica would need this memory, and again after each restart, because the log contains
-//! the command's effects. **Idea.** A command that creates more than its arguments contain reserves the memory first,
-//! and fails if there is not enough. **Invariant.** Only the evaluation checks this. Replicas apply whatever the log
-//! contains.
+//! **Problem.** `SETBIT key 4294967295 1` has 35 bytes and creates a string of 512 MiB. `COPY` and
+//! `SUNIONSTORE` create as much as there is. Every replica would need this memory, and again after
+//! each restart, because the log contains the command's effects. **Idea.** A command that creates
+//! more than its arguments contain reserves the memory first, and fails if there is not enough.
+//! **Invariant.** Only the evaluation checks this. Replicas apply whatever the log contains.
 
 use crate::command::ResourceLimit;
 use crate::context::Edit;
@@ -27,7 +27,8 @@ pub(crate) const ENTRY_FULL: Failure = Failure::fixed(
 static NO_MEMORY: Failure = Failure::fixed(ResourceLimit::Memory.reason());
 
 impl Dataset {
-    /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them.
+    /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write
+    /// them.
     ///
     /// # Errors
     /// If there is not enough. The request must end then.
@@ -38,7 +39,8 @@ impl Dataset {
 }
 
 impl Edit<'_> {
-    /// To be called before a change that creates `more` bytes which the client's request does not contain.
+    /// To be called before a change that creates `more` bytes which the client's request does not
+    /// contain.
     pub(crate) fn reserve(&mut self, more: usize) -> Result<(), Failure> {
         self.dataset.reserve_data(more, 0)
     }
@@ -53,13 +55,16 @@ impl Edit<'_> {
     }
 
     /// Fails if the current log entry cannot carry these elements.
-    pub(crate) fn check_logged<'b>(&self, elements: impl Iterator<Item = &'b Bytes>) -> Result<(), Failure> {
+    pub(crate) fn check_logged<'b>(
+        &self,
+        elements: impl Iterator<Item = &'b Bytes>,
+    ) -> Result<(), Failure> {
         let fits = elements.map(Bytes::len).sum::<usize>() <= self.dataset.entry_len_bytes();
         if fits { Ok(()) } else { Err(ENTRY_FULL) }
     }
 
-    /// The length of a string of `len` bytes after `count` bytes were written at `offset`. Reserves the memory for the
-    /// gap, and for the row.
+    /// The length of a string of `len` bytes after `count` bytes were written at `offset`. Reserves
+    /// the memory for the gap, and for the row.
     pub(crate) fn reserve_string(
         &mut self,
         key: &Bytes,
@@ -85,7 +90,8 @@ impl Edit<'_> {
         self.dataset.reserve_data(more, copied).map(|()| new_len)
     }
 
-    /// Fails if a command adds data, and the current log entry is full or an argument is longer than a value may be.
+    /// Fails if a command adds data, and the current log entry is full or an argument is longer
+    /// than a value may be.
     pub(crate) fn check_arguments(&self, spec: &Spec) -> Result<(), Failure> {
         if !spec.may_take_memory() {
             return Ok(());
@@ -94,7 +100,8 @@ impl Edit<'_> {
             return Err(ENTRY_FULL);
         }
         // The encoding of a value is a little longer than the value.
-        let len_max_bytes = if spec.name == "restore" { ENTRY_LEN_MAX_BYTES } else { VALUE_LEN_MAX_BYTES };
+        let len_max_bytes =
+            if spec.name == "restore" { ENTRY_LEN_MAX_BYTES } else { VALUE_LEN_MAX_BYTES };
         let is_short = |argument: &Bytes| argument.len() <= len_max_bytes;
         if self.arguments.iter().all(is_short) { Ok(()) } else { Err(Failure::TOO_LONG) }
     }
@@ -142,7 +149,10 @@ mod tests {
             format!("bitfield x set u8 {} 1", beyond * 8),
         ] {
             let error = error(&mut dataset, &command).expect("refused");
-            assert!(error.starts_with("ERR string exceeds maximum allowed size"), "{command}: {error}");
+            assert!(
+                error.starts_with("ERR string exceeds maximum allowed size"),
+                "{command}: {error}"
+            );
         }
         assert_eq!(dataset.sizes().next().unwrap().keys, 0);
         assert_eq!(error(&mut dataset, &format!("setrange x {} x", beyond - 1)), None);
@@ -152,7 +162,10 @@ mod tests {
     #[test]
     fn memory_is_measured_before_it_is_used() {
         let mut dataset = Dataset::new(1);
-        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 100 << 20, used: 70 << 20 }))));
+        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory {
+            max: 100 << 20,
+            used: 70 << 20,
+        }))));
         assert_eq!(error(&mut dataset, "setrange small 6000000 x"), None);
         let full = Some(crate::ResourceLimit::Memory.reason().to_owned());
         assert_eq!(error(&mut dataset, "setbit x 60000000 1"), full);
@@ -166,12 +179,17 @@ mod tests {
     #[test]
     fn small_commands_do_not_pass_between_the_measurements_of_a_full_node() {
         let mut dataset = Dataset::new(1);
-        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 100 << 20, used: 100 << 20 }))));
-        let passed = (0..100).filter(|key| error(&mut dataset, &format!("setrange {key} 30000 x")).is_none());
+        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory {
+            max: 100 << 20,
+            used: 100 << 20,
+        }))));
+        let passed = (0..100)
+            .filter(|key| error(&mut dataset, &format!("setrange {key} 30000 x")).is_none());
         assert_eq!(passed.count(), 4, "only those before the first measurement");
     }
 
-    /// Measures a process that never grows, like the leader of shards whose other replicas are behind.
+    /// Measures a process that never grows, like the leader of shards whose other replicas are
+    /// behind.
     #[derive(Debug, Default)]
     struct Growth(AtomicU64);
 
@@ -200,7 +218,8 @@ mod tests {
                 shard.set_slots(Some(0..=16383));
                 for key in 0..4_000_000 / len {
                     shard.begin_entry();
-                    created += error(&mut shard, &format!("setrange {key} {len} x")).map_or(len, |_| 0);
+                    created +=
+                        error(&mut shard, &format!("setrange {key} {len} x")).map_or(len, |_| 0);
                 }
             }
             assert!((8 << 20..16 << 20).contains(&created), "{created} bytes in strings of {len}");
@@ -217,7 +236,8 @@ mod tests {
                 policy: EvictionPolicy::AllkeysLru,
                 max_memory_bytes: 1 << 30,
             }));
-            let mut errors = (0..20).map(|key| error(&mut shard, &format!("setrange {key} 20000 x")));
+            let mut errors =
+                (0..20).map(|key| error(&mut shard, &format!("setrange {key} 20000 x")));
             assert_eq!(errors.all(|error| error.is_none()), is_accepted, "{grown_mib} MiB");
         }
     }
@@ -225,7 +245,10 @@ mod tests {
     #[test]
     fn a_cache_in_a_full_process_accepts_what_it_can_evict_later() {
         let mut dataset = Dataset::new(1);
-        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory { max: 80 << 20, used: 81 << 20 }))));
+        dataset.set_memory_meter(Some(Arc::new(Meter(ProcessMemory {
+            max: 80 << 20,
+            used: 81 << 20,
+        }))));
         let eviction = Eviction { policy: EvictionPolicy::AllkeysLru, max_memory_bytes: 70 << 20 };
         dataset.set_eviction(Some(eviction));
         assert_eq!(error(&mut dataset, "set old 1"), None);
@@ -241,8 +264,10 @@ mod tests {
     #[test]
     fn earlier_commands_do_not_count_against_a_small_cache() {
         let mut dataset = Dataset::new(1);
-        dataset
-            .set_eviction(Some(Eviction { policy: EvictionPolicy::AllkeysLru, max_memory_bytes: 500_000 }));
+        dataset.set_eviction(Some(Eviction {
+            policy: EvictionPolicy::AllkeysLru,
+            max_memory_bytes: 500_000,
+        }));
         for _ in 0..20 {
             assert_eq!(error(&mut dataset, "setrange a 100000 x"), None);
             assert_eq!(error(&mut dataset, "del a"), None);
@@ -257,7 +282,11 @@ mod tests {
             assert_eq!(error(&mut dataset, "setrange a 3000000 x"), None);
             assert!(error(&mut dataset, "setrange b 5000000 x").is_some());
             let second = error(&mut dataset, "setrange b 3000000 x");
-            assert_eq!(second.is_none(), policy != EvictionPolicy::NoEviction, "others can be evicted");
+            assert_eq!(
+                second.is_none(),
+                policy != EvictionPolicy::NoEviction,
+                "others can be evicted"
+            );
         }
     }
 
@@ -265,7 +294,8 @@ mod tests {
     fn commands_stop_when_the_log_entry_is_full() {
         let mut dataset = Dataset::new(1);
         for set in ["a", "b"] {
-            let members = (0..30u8).map(|number| [set.as_bytes(), &vec![number; 1 << 20]].concat().into());
+            let members =
+                (0..30u8).map(|number| [set.as_bytes(), &vec![number; 1 << 20]].concat().into());
             let args = [Bytes::from_static(b"sadd"), Bytes::from_static(set.as_bytes())];
             let command = Command::parse(args.into_iter().chain(members).collect(), 0).unwrap();
             dataset.evaluate(UnixMs(0), 1, &command);
@@ -273,7 +303,9 @@ mod tests {
         dataset.record();
         dataset.begin_entry();
         let before = dataset.savepoint();
-        assert!(error(&mut dataset, "sunionstore c a b").is_some_and(|error| error.contains("48 MiB")));
+        assert!(
+            error(&mut dataset, "sunionstore c a b").is_some_and(|error| error.contains("48 MiB"))
+        );
         assert_eq!(error(&mut dataset, "sunionstore c a"), None);
         assert!(error(&mut dataset, "sunionstore c b").is_some(), "both are in one entry");
         dataset.retract(before);

@@ -13,7 +13,8 @@ pub struct Rights {
     pub(crate) write: Spans,
     /// `None`: channels have the rights of keys with the same names.
     pub(crate) channels: Option<Spans>,
-    /// The commands that the user may not run, each between two spaces. A subcommand is written as `script|flush`.
+    /// The commands that the user may not run, each between two spaces. A subcommand is written as
+    /// `script|flush`.
     pub(crate) denied: Bytes,
     /// The name of the user and the address of its client, for the audit log.
     pub user: Bytes,
@@ -68,7 +69,8 @@ impl Spans {
 }
 
 impl Rights {
-    /// The rights to read and to write these keys. The spans of each list are sorted, and neither overlap nor touch.
+    /// The rights to read and to write these keys. The spans of each list are sorted, and neither
+    /// overlap nor touch.
     #[must_use]
     pub fn new([read, write]: [Vec<Span>; 2]) -> Rights {
         Rights { read: Spans(read), write: Spans(write), ..Rights::default() }
@@ -85,15 +87,18 @@ impl Rights {
         self.channels = Some(Spans::of(channels));
     }
 
-    /// Forbids these commands and subcommands, such as `script|flush`. Their names are in lowercase.
+    /// Forbids these commands and subcommands, such as `script|flush`. Their names are in
+    /// lowercase.
     pub fn deny(&mut self, names: &[&str]) {
-        self.denied = if names.is_empty() { Bytes::new() } else { format!(" {} ", names.join(" ")).into() };
+        self.denied =
+            if names.is_empty() { Bytes::new() } else { format!(" {} ", names.join(" ")).into() };
     }
 
     /// Whether the user may run the command or subcommand with this name, in lowercase.
     #[must_use]
     pub fn may_run(&self, name: &[u8]) -> bool {
-        self.denied.is_empty() || memchr::memmem::find(&self.denied, &[b" ", name, b" "].concat()).is_none()
+        self.denied.is_empty()
+            || memchr::memmem::find(&self.denied, &[b" ", name, b" "].concat()).is_none()
     }
 
     #[must_use]

@@ -19,7 +19,8 @@ pub(crate) struct KeyScope {
     unshardable: Cell<Option<Unshardable>>,
 }
 
-/// A command that has worked only because its keyspace has no shards. The newer one is the greater one.
+/// A command that has worked only because its keyspace has no shards. The newer one is the greater
+/// one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Unshardable {
     /// Milliseconds since 1970.
@@ -78,7 +79,9 @@ impl KeyScope {
     }
 
     pub(crate) fn is_large(&self, key: &Key) -> bool {
-        self.dry_run.as_ref().is_some_and(|keys| keys.large.contains_key(key) && !keys.copied.contains(key))
+        self.dry_run
+            .as_ref()
+            .is_some_and(|keys| keys.large.contains_key(key) && !keys.copied.contains(key))
     }
 
     /// Whether this is a dry run whose result cannot count.
@@ -98,7 +101,8 @@ impl KeyScope {
         self.dry_run.is_some()
     }
 
-    /// Notes what a script lacks. Later scripts of its transaction do not count, because they miss its changes.
+    /// Notes what a script lacks. Later scripts of its transaction do not count, because they miss
+    /// its changes.
     pub(crate) fn note_missing(&mut self, missing: Refusal) {
         self.missing.get_or_insert(missing);
     }

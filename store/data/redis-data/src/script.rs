@@ -1,9 +1,9 @@
 //! `EVAL`, `EVALSHA` and `SCRIPT`. `functions.rs` has the commands for libraries of functions, and
 //! `stored_scripts.rs` keeps the texts.
 //!
-//! A script runs once, on the leader. Its commands are evaluated like any others, and all their effects are logged
-//! together, so replicas need no interpreter. An error leaves the effects before it, as in Redis. If a script is
-//! stopped, all its effects are undone.
+//! A script runs once, on the leader. Its commands are evaluated like any others, and all their
+//! effects are logged together, so replicas need no interpreter. An error leaves the effects before
+//! it, as in Redis. If a script is stopped, all its effects are undone.
 
 use crate::argument::{integer, is, printed};
 use crate::command::{Command, ResourceLimit};
@@ -78,7 +78,8 @@ const NOT_FOR_SCRIPTS: [&str; 35] = [
     "watch",
 ];
 
-/// Commands that Redis has for scripts, too. They describe a node or a connection, but a script has neither.
+/// Commands that Redis has for scripts, too. They describe a node or a connection, but a script has
+/// neither.
 const ONLY_FOR_CLIENTS: [&str; 15] = [
     "asking",
     "command",
@@ -118,7 +119,8 @@ pub(crate) fn evaluate(
                 find(edit.dataset, named)
             };
             let ran = script.and_then(|script| {
-                let reply = run_one(edit, &script, keys, arguments, only_reads, resource_limit, rights)?;
+                let reply =
+                    run_one(edit, &script, keys, arguments, only_reads, resource_limit, rights)?;
                 if has_text {
                     store(edit, script.digest(), named, Source::Eval, resource_limit.is_some());
                 }
@@ -155,7 +157,9 @@ fn run_one(
     rights: Option<&Arc<Rights>>,
 ) -> Result<Reply, Reply> {
     if must_only_read && !script.may_only_read() {
-        return Ok(Reply::error("ERR Can not execute a script with write flag using *_ro command."));
+        return Ok(Reply::error(
+            "ERR Can not execute a script with write flag using *_ro command.",
+        ));
     }
     if let Some(resource_limit) = resource_limit.filter(|_| !script.may_start_when_full()) {
         return Ok(resource_limit.refusal());
@@ -182,14 +186,16 @@ pub(crate) fn split_keys(count: i64, all: &[Bytes]) -> Result<(&[Bytes], &[Bytes
     if count > all.len() as i64 {
         return Err(Failure::fixed("ERR Number of keys can't be greater than number of args"));
     }
-    let count = usize::try_from(count).map_err(|_| Failure::fixed("ERR Number of keys can't be negative"))?;
+    let count = usize::try_from(count)
+        .map_err(|_| Failure::fixed("ERR Number of keys can't be negative"))?;
     Ok(all.split_at(count))
 }
 
 /// Runs a script with `work`.
 ///
 /// # Errors
-/// The reply, if the script was stopped or needs keys of other shards. All its changes are undone then.
+/// The reply, if the script was stopped or needs keys of other shards. All its changes are undone
+/// then.
 pub(crate) fn run(
     edit: &mut Edit<'_>,
     seeds: Rng,
@@ -235,7 +241,8 @@ pub(crate) fn run(
 /// Restrictions for the commands of a script.
 pub(crate) struct Rules {
     pub(crate) only_reads: bool,
-    /// Why they may not add data. This ends with the first write, so that no script is stopped halfway.
+    /// Why they may not add data. This ends with the first write, so that no script is stopped
+    /// halfway.
     pub(crate) resource_limit: Option<ResourceLimit>,
     /// Those of the user. `None`: everything.
     pub(crate) rights: Option<Arc<Rights>>,
@@ -309,7 +316,11 @@ impl Host for Commands {
         let name = &arguments[0];
         let others = ["echo", "ping", "publish", "select", "spublish", "time"];
         table::find(name).is_some()
-            || others.iter().chain(&NOT_FOR_SCRIPTS).chain(&ONLY_FOR_CLIENTS).any(|other| is(name, other))
+            || others
+                .iter()
+                .chain(&NOT_FOR_SCRIPTS)
+                .chain(&ONLY_FOR_CLIENTS)
+                .any(|other| is(name, other))
     }
 }
 
@@ -323,7 +334,9 @@ impl Commands {
             return reply;
         };
         let is_allowed = spec.flags & NOSCRIPT == 0 && spec.group != Group::Script;
-        let Ok(mut command) = Command::new(spec, arguments, self.database) else { return wrong_count() };
+        let Ok(mut command) = Command::new(spec, arguments, self.database) else {
+            return wrong_count();
+        };
         if !is_allowed {
             return not_allowed();
         }
@@ -378,10 +391,12 @@ impl Commands {
     /// The error if the user may not run this command in a script.
     fn denial(&self, command: &Command) -> Option<&'static str> {
         let is_denied = self.rules.rights.as_ref()?.permit(command).is_err();
-        is_denied.then_some("NOPERM the user has no permissions for a key or a command in this script")
+        is_denied
+            .then_some("NOPERM the user has no permissions for a key or a command in this script")
     }
 
-    /// Reports each kind of flush in a user's script. The front end, which records other flushes, cannot see it.
+    /// Reports each kind of flush in a user's script. The front end, which records other flushes,
+    /// cannot see it.
     fn report_flush(&mut self, name: &'static str) {
         if let Some((rights, interest)) = self.rules.rights.as_ref().zip(self.dataset.interest())
             && matches!(name, "flushall" | "flushdb")
@@ -397,8 +412,9 @@ impl Commands {
         let scope = self.dataset.scope();
         // A dry run continues, to find more of them.
         if scope.is_partial() && !scope.is_dry_run() && self.missing.is_empty() {
-            let missing =
-                command.keys().filter(|key| !scope.contains(key) || command.may_reach_other_slots());
+            let missing = command
+                .keys()
+                .filter(|key| !scope.contains(key) || command.may_reach_other_slots());
             self.missing.extend(missing.map(|key| (command.database, key.clone())));
         }
         (!self.missing.is_empty()).then(missing_keys)
@@ -406,7 +422,9 @@ impl Commands {
 
     /// Shows a command to clients that use `MONITOR`.
     fn show(&self, arguments: &[Bytes]) {
-        if let Some(monitors) = self.dataset.interest().and_then(|interest| interest.script_monitors()) {
+        if let Some(monitors) =
+            self.dataset.interest().and_then(|interest| interest.script_monitors())
+        {
             monitors.show(self.database, arguments);
         }
     }
@@ -432,19 +450,30 @@ impl Commands {
             },
             (b"publish" | b"spublish", [_, _]) if self.rules.only_reads => only_reads(),
             (b"publish" | b"spublish", [channel, _])
-                if self.rules.rights.as_ref().is_some_and(|rights| !rights.may_publish(channel)) =>
+                if self
+                    .rules
+                    .rights
+                    .as_ref()
+                    .is_some_and(|rights| !rights.may_publish(channel)) =>
             {
                 Reply::error("NOPERM the user has no permissions for a channel in this script")
             }
-            (b"publish" | b"spublish", [channel, _]) if *channel == SENTINEL_CHANNEL => CHANNEL_RESERVED,
+            (b"publish" | b"spublish", [channel, _]) if *channel == SENTINEL_CHANNEL => {
+                CHANNEL_RESERVED
+            }
             (name @ (b"publish" | b"spublish"), [channel, payload]) => {
-                let kind = if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
+                let kind =
+                    if name == b"publish" { Channel::Channel } else { Channel::ShardChannel };
                 match self.dataset.budget().allocate(channel.len() + payload.len()) {
-                    Ok(()) => Reply::count(self.dataset.publish(kind, channel.clone(), payload.clone())),
+                    Ok(()) => {
+                        Reply::count(self.dataset.publish(kind, channel.clone(), payload.clone()))
+                    }
                     Err(failure) => failure.into(),
                 }
             }
-            (b"ping" | b"echo" | b"time" | b"select" | b"publish" | b"spublish", _) => wrong_count(),
+            (b"ping" | b"echo" | b"time" | b"select" | b"publish" | b"spublish", _) => {
+                wrong_count()
+            }
             _ if NOT_FOR_SCRIPTS.iter().any(|other| is(&arguments[0], other)) => not_allowed(),
             _ if ONLY_FOR_CLIENTS.iter().any(|other| is(&arguments[0], other)) => Reply::error(
                 "ERR This command describes a node or a connection, and is not available for scripts",
@@ -460,7 +489,9 @@ fn all_shards(scope: &KeyScope, command: &Command) -> Option<Reply> {
         let name = &command.arguments[1];
         let options = &command.arguments[2..];
         if Spread::declared(name, options, scope.is_limited()).is_some() {
-            return Some(Reply::error("ERR a leaderboard with SHARDS must be created outside of scripts"));
+            return Some(Reply::error(
+                "ERR a leaderboard with SHARDS must be created outside of scripts",
+            ));
         }
     }
     (scope.is_limited() && command.keys().next().is_none()).then(|| {
@@ -503,7 +534,9 @@ fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> Command
     ];
     let Some((name, counts)) = known.into_iter().find(|(name, _)| is(arg, name)) else {
         let shown = printed(arg, REPEATED_LEN_MAX_BYTES);
-        return Err(Failure::made([b"ERR unknown subcommand '", shown, b"'. Try SCRIPT HELP."].concat()));
+        return Err(Failure::made(
+            [b"ERR unknown subcommand '", shown, b"'. Try SCRIPT HELP."].concat(),
+        ));
     };
     if !counts.contains(&rest.len()) {
         return Err(Failure::wrong_count(&format!("script|{name}")));
@@ -514,8 +547,10 @@ fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> Command
             rest.iter().map(|name| Reply::flag(edit.dataset.find_script(name).is_some())).collect(),
         )),
         "show" => {
-            let text =
-                edit.dataset.find_script(&rest[0]).and_then(|digest| edit.dataset.script_text(&digest));
+            let text = edit
+                .dataset
+                .find_script(&rest[0])
+                .and_then(|digest| edit.dataset.script_text(&digest));
             text.map(Reply::Bulk).ok_or(NO_SCRIPT)
         }
         "flush" if rest.iter().all(|mode| is(mode, "async") || is(mode, "sync")) => {
@@ -533,9 +568,15 @@ fn manage(edit: &mut Edit<'_>, resource_limit: Option<ResourceLimit>) -> Command
 }
 
 /// `SCRIPT LOAD`.
-fn load(edit: &mut Edit<'_>, text: &Bytes, resource_limit: Option<ResourceLimit>) -> Result<Reply, Reply> {
+fn load(
+    edit: &mut Edit<'_>,
+    text: &Bytes,
+    resource_limit: Option<ResourceLimit>,
+) -> Result<Reply, Reply> {
     if text.len() > TEXTS_LEN_MAX_BYTES {
-        return Err(Reply::error("ERR the script is too long to be stored (8 MiB): run it with EVAL"));
+        return Err(Reply::error(
+            "ERR the script is too long to be stored (8 MiB): run it with EVAL",
+        ));
     }
     let script = compile(edit.dataset, digest_of(text), text)?;
     // Before a dry run, the script was stored already.

@@ -1,4 +1,5 @@
-//! The requests that a shard gets from routers and from other shards, and its responses. Clients never send these.
+//! The requests that a shard gets from routers and from other shards, and its responses. Clients
+//! never send these.
 
 use crate::cache_budget::CacheShare;
 use crate::command::Command;
@@ -14,7 +15,8 @@ use quorate_resp::Reply;
 use quorate_types::{LogIndex, ShardSet, VersionVector};
 use std::collections::BTreeMap;
 
-/// The reply to a [session](ShardRequest::Session) that has seen updates which no replica has any more.
+/// The reply to a [session](ShardRequest::Session) that has seen updates which no replica has any
+/// more.
 pub const SESSION_LOST: Reply = Reply::Error(Bytes::from_static(
     b"SESSIONLOST this session has seen writes that were lost with a node, so their shard did not execute the command: \
       read the data again; the session continues without these writes",
@@ -25,37 +27,42 @@ const NUMBERS_LEN_BYTES: usize = 16;
 
 /// A request to one shard. All its keys are in this shard, unless it says otherwise.
 ///
-/// Each variant names its response. [`ShardRequest::refusal`] makes the response to a request that is not executed.
+/// Each variant names its response. [`ShardRequest::refusal`] makes the response to a request that
+/// is not executed.
 #[derive(Clone, PartialEq, Debug)]
 pub enum ShardRequest {
     /// Independent commands, in order: `Replies`, or `Stopped`.
     Commands(Vec<Command>),
     /// Databases and keys: `Watching`.
     Watch(Vec<(u16, Bytes)>),
-    /// Commands that are evaluated atomically, if no watched key has changed: `Replies` with one array.
+    /// Commands that are evaluated atomically, if no watched key has changed: `Replies` with one
+    /// array.
     Transaction { watched: Vec<Watched>, commands: Vec<Command> },
-    /// Puts back what a blocking command took: `Replies` with an integer, or with `reply` if nothing was done.
+    /// Puts back what a blocking command took: `Replies` with an integer, or with `reply` if
+    /// nothing was done.
     Requeue { command: Command, reply: Reply },
 
-    /// Like `Watch`, but first waits until nobody else writes or locks these keys. Then other writers wait, until
-    /// `Unlock` or for this time. Only this leader knows the lock.
+    /// Like `Watch`, but first waits until nobody else writes or locks these keys. Then other
+    /// writers wait, until `Unlock` or for this time. Only this leader knows the lock.
     Lock { id: LockId, keys: Vec<(u16, Bytes)>, duration_ms: u64 },
     /// Releases a lock: `Done`.
     Unlock { id: LockId },
-    /// Reads whole values, if no watched key has changed: `Values`. It leaves out those from `value_max_bytes` on, and
-    /// those with which the sum would exceed `len_max_bytes`.
+    /// Reads whole values, if no watched key has changed: `Values`. It leaves out those from
+    /// `value_max_bytes` on, and those with which the sum would exceed `len_max_bytes`.
     ReadValues {
         watched: Vec<Watched>,
         keys: Vec<(u16, Bytes)>,
         value_max_bytes: usize,
         len_max_bytes: usize,
     },
-    /// Evaluates commands and undoes them, if no watched key has changed: `Values`, with the rehearsed commands.
+    /// Evaluates commands and undoes them, if no watched key has changed: `Values`, with the
+    /// rehearsed commands.
     Rehearse { watched: Vec<Watched>, commands: Vec<Command> },
     /// Evaluates commands with the `Values` of any shards, without changing a key: `DryRun`.
     DryRun(Box<DryRunInput>),
 
-    /// Commits a transaction in several shards. This shard is the last of them, and coordinates: `Committed`.
+    /// Commits a transaction in several shards. This shard is the last of them, and coordinates:
+    /// `Committed`.
     Coordinate(Box<CrossShardTransaction>),
     /// Prepares the step of this shard: `Vote`. Unless it `waits`, it does not wait for locks.
     Prepare { id: TransactionId, waits: bool, step: Box<Step>, lock: Option<LockId> },
@@ -70,11 +77,11 @@ pub enum ShardRequest {
     /// A replica of a cache has memory only for this share of the declared size: `Done`.
     Shrink(CacheShare),
 
-    /// A request of a session, in a keyspace without a leader: `Session`. The replica first waits until it has the
-    /// updates that the session has seen, as far as they still exist.
+    /// A request of a session, in a keyspace without a leader: `Session`. The replica first waits
+    /// until it has the updates that the session has seen, as far as they still exist.
     Session { seen: VersionVector, request: Box<ShardRequest> },
-    /// Reads a chunk of a replica's data, in a keyspace without a leader: `Rows`, or `RowsGone`. All chunks of a
-    /// `backup` are from one state, and `chunk` counts from 0.
+    /// Reads a chunk of a replica's data, in a keyspace without a leader: `Rows`, or `RowsGone`.
+    /// All chunks of a `backup` are from one state, and `chunk` counts from 0.
     ReadRows { backup: u64, chunk: u64 },
     /// A step of a job: `Transfer`.
     Transfer(Box<TransferRequest>),
@@ -97,7 +104,8 @@ pub struct CrossShardTransaction {
     pub lock: Option<LockId>,
 }
 
-/// The work of one shard in a cross-shard transaction. If a command has no keys, it locks the whole shard.
+/// The work of one shard in a cross-shard transaction. If a command has no keys, it locks the whole
+/// shard.
 #[derive(Clone, PartialEq, Default, Debug)]
 pub struct Step {
     pub watched: Vec<Watched>,
@@ -107,13 +115,14 @@ pub struct Step {
 /// A request to one shard of a keyspace with leaders, about a backup of all shards at one moment.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BarrierRequest {
-    /// Logs a *barrier* entry: all replicas keep their rows as they are now. Then the shard executes nothing for a
-    /// moment: `Done`. `backup` is random.
+    /// Logs a *barrier* entry: all replicas keep their rows as they are now. Then the shard
+    /// executes nothing for a moment: `Done`. `backup` is random.
     Begin { backup: u64 },
-    /// Ends the pause: `Barrier`, with its log index if that is at most `upto` and nothing has been written since.
+    /// Ends the pause: `Barrier`, with its log index if that is at most `upto` and nothing has been
+    /// written since.
     Resume { upto: LogIndex },
-    /// Reads a chunk of the rows at the barrier with this log index: `Rows`, or `RowsGone`. `reader` is new for each
-    /// attempt, and `chunk` counts from 0.
+    /// Reads a chunk of the rows at the barrier with this log index: `Rows`, or `RowsGone`.
+    /// `reader` is new for each attempt, and `chunk` counts from 0.
     Read { barrier: LogIndex, reader: u64, chunk: u64 },
     /// Drops the rows of all barriers of this backup: `Done`.
     End { backup: u64 },
@@ -122,9 +131,11 @@ pub enum BarrierRequest {
 /// The response to a [`ShardRequest`].
 #[derive(Clone, PartialEq, Debug)]
 pub enum ShardResponse {
-    /// There are fewer replies than commands if those after a long reply were [postponed](crate::Spec::may_be_costly).
+    /// There are fewer replies than commands if those after a long reply were
+    /// [postponed](crate::Spec::may_be_costly).
     Replies(Vec<Reply>),
-    /// The replies to the first commands. The next one was refused, and the others were not executed.
+    /// The replies to the first commands. The next one was refused, and the others were not
+    /// executed.
     Stopped {
         replies: Vec<Reply>,
         refusal: Refusal,
@@ -226,7 +237,8 @@ fn commands_len_bytes(commands: &[Command]) -> usize {
 /// The size of commands, with the replies that they carry.
 fn rehearsed_len_bytes(commands: &[Command]) -> usize {
     let rehearsals = commands.iter().filter_map(|command| command.rehearsal.as_ref());
-    commands_len_bytes(commands) + rehearsals.map(|rehearsal| rehearsal.reply.len_bytes()).sum::<usize>()
+    commands_len_bytes(commands)
+        + rehearsals.map(|rehearsal| rehearsal.reply.len_bytes()).sum::<usize>()
 }
 
 fn watched_len_bytes(watched: &[Watched]) -> usize {
@@ -234,10 +246,13 @@ fn watched_len_bytes(watched: &[Watched]) -> usize {
 }
 
 impl ShardRequest {
-    /// The request to send if the client of a blocking command cannot get this response. `None` if nothing was taken.
+    /// The request to send if the client of a blocking command cannot get this response. `None` if
+    /// nothing was taken.
     #[must_use]
     pub fn requeue(&self, response: &ShardResponse) -> Option<ShardRequest> {
-        let (command, ShardResponse::Replies(replies)) = (self.waiting()?, response) else { return None };
+        let (command, ShardResponse::Replies(replies)) = (self.waiting()?, response) else {
+            return None;
+        };
         let reply = replies.last().filter(|reply| command.has_taken(reply))?;
         Some(ShardRequest::Requeue { command: command.clone(), reply: reply.clone() })
     }
@@ -248,13 +263,15 @@ impl ShardRequest {
         match self {
             ShardRequest::Commands(commands) => ShardResponse::Replies(vec![error; commands.len()]),
             ShardRequest::Requeue { .. } => ShardResponse::Replies(vec![error]),
-            ShardRequest::Prepare { .. } => ShardResponse::Vote(Vote::Rejected(Refusal::Error(error))),
+            ShardRequest::Prepare { .. } => {
+                ShardResponse::Vote(Vote::Rejected(Refusal::Error(error)))
+            }
             _ => ShardResponse::Refused(Refusal::Error(error)),
         }
     }
 
-    /// Whether a shard refuses it if its range is not the one that the sender assumes. The others end something that
-    /// has begun in this shard.
+    /// Whether a shard refuses it if its range is not the one that the sender assumes. The others
+    /// end something that has begun in this shard.
     #[must_use]
     pub fn depends_on_range(&self) -> bool {
         !matches!(
@@ -269,8 +286,10 @@ impl ShardRequest {
     /// The response of a shard whose range has another end than the sender assumes.
     #[must_use]
     pub fn moved(self, range_end: u16) -> ShardResponse {
-        let moved =
-            |watched, commands| Refusal::Moved { range_end, returned: Box::new(Step { watched, commands }) };
+        let moved = |watched, commands| Refusal::Moved {
+            range_end,
+            returned: Box::new(Step { watched, commands }),
+        };
         match self {
             ShardRequest::Commands(commands) => ShardResponse::Refused(moved(Vec::new(), commands)),
             ShardRequest::Transaction { watched, commands } => {
@@ -298,7 +317,9 @@ impl ShardRequest {
             ShardRequest::ReadValues { watched, .. } => 2 * watched_len_bytes(watched),
             ShardRequest::DryRun(input) => input.len_bytes(),
             ShardRequest::Rehearse { commands, .. } => rehearsed_len_bytes(commands),
-            ShardRequest::Coordinate(transaction) => transaction.steps.values().map(Step::len_bytes).sum(),
+            ShardRequest::Coordinate(transaction) => {
+                transaction.steps.values().map(Step::len_bytes).sum()
+            }
             ShardRequest::Prepare { step, .. } => step.len_bytes(),
             ShardRequest::Session { request, .. } => request.len_bytes(),
             ShardRequest::Transfer(request) => request.len_bytes(),
@@ -319,7 +340,8 @@ impl ShardRequest {
         commands.first().filter(|command| commands.len() == 1 && command.may_wait())
     }
 
-    /// The commands that it executes for a client. `None` if it only ends earlier work, or belongs to the cluster.
+    /// The commands that it executes for a client. `None` if it only ends earlier work, or belongs
+    /// to the cluster.
     #[must_use]
     pub fn client_commands(&self) -> Option<Box<dyn Iterator<Item = &Command> + '_>> {
         Some(match self {
@@ -351,7 +373,9 @@ impl ShardRequest {
     #[must_use]
     pub fn runs_scripts(&self) -> bool {
         let commands = match self {
-            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => commands,
+            ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+                commands
+            }
             ShardRequest::DryRun(input) => &input.commands,
             _ => return false,
         };
@@ -388,8 +412,8 @@ impl ShardRequest {
         }
     }
 
-    /// Whether every replica can execute it. A script or a blocking command that changes nothing still needs the
-    /// leader.
+    /// Whether every replica can execute it. A script or a blocking command that changes nothing
+    /// still needs the leader.
     #[must_use]
     pub fn is_read(&self) -> bool {
         match self {
@@ -405,8 +429,9 @@ impl ShardRequest {
 }
 
 impl ShardResponse {
-    /// Whether a blocking command has waited until its deadline without a result. Its sender may send it again. Every
-    /// other reply is final, also the other null, with which `CACHE.BGET` tells its client to compute a value.
+    /// Whether a blocking command has waited until its deadline without a result. Its sender may
+    /// send it again. Every other reply is final, also the other null, with which `CACHE.BGET`
+    /// tells its client to compute a value.
     #[must_use]
     pub fn is_end_of_wait(&self) -> bool {
         matches!(self, ShardResponse::Replies(replies) if matches!(replies[..], [Reply::NullArray]))
@@ -417,7 +442,9 @@ impl ShardResponse {
     pub fn len_bytes(&self) -> usize {
         let sum = |replies: &[Reply]| replies.iter().map(Reply::len_bytes).sum::<usize>();
         match self {
-            ShardResponse::Replies(replies) | ShardResponse::Vote(Vote::Prepared(replies)) => sum(replies),
+            ShardResponse::Replies(replies) | ShardResponse::Vote(Vote::Prepared(replies)) => {
+                sum(replies)
+            }
             ShardResponse::Stopped { replies, refusal } => sum(replies) + refusal.len_bytes(),
             ShardResponse::Refused(refusal) | ShardResponse::Vote(Vote::Rejected(refusal)) => {
                 refusal.len_bytes()
@@ -452,7 +479,8 @@ impl ShardResponse {
 
 impl DryRun {
     pub(crate) fn len_bytes(&self) -> usize {
-        let messages = self.messages.iter().map(|message| message.channel.len() + message.payload.len());
+        let messages =
+            self.messages.iter().map(|message| message.channel.len() + message.payload.len());
         self.replies.iter().map(Reply::len_bytes).chain(messages).sum::<usize>()
             + rehearsed_len_bytes(&self.changes)
     }

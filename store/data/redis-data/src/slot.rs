@@ -10,8 +10,8 @@ use std::sync::LazyLock;
 /// The number of slots.
 pub const SLOTS: u16 = 16384;
 
-/// The slot of a key. If there is text between the first `{` and the next `}`, only this text counts, so that clients
-/// can put keys into the same slot.
+/// The slot of a key. If there is text between the first `{` and the next `}`, only this text
+/// counts, so that clients can put keys into the same slot.
 ///
 /// Source: Redis Cluster's specification, "Key distribution model".
 #[must_use]
@@ -33,8 +33,8 @@ pub fn slots_of(buckets: Range<u16>) -> RangeInclusive<u16> {
 
 /// The maximum number of [`spread_names`].
 pub(crate) const PLACES: u16 = 128;
-/// Successive names are this many slot ranges apart, so that successive shards, and all that a node leads, get few of
-/// them.
+/// Successive names are this many slot ranges apart, so that successive shards, and all that a node
+/// leads, get few of them.
 const STEP: u16 = 17;
 
 /// For each of [`PLACES`] equal ranges of slots, the smallest number with a slot in it.
@@ -49,11 +49,12 @@ static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
     tags.into_values().collect()
 });
 
-/// Names that begin with this prefix, in slots that are far from each other. Data is found with them, so they must
-/// never change.
+/// Names that begin with this prefix, in slots that are far from each other. Data is found with
+/// them, so they must never change.
 pub(crate) fn spread_names(prefix: &[u8], count: u16) -> impl Iterator<Item = Bytes> {
     let place = |name: u16| usize::from(name * STEP % PLACES);
-    (0..count).map(move |name| [prefix, format!("{{{}}}", TAGS[place(name)]).as_bytes()].concat().into())
+    (0..count)
+        .map(move |name| [prefix, format!("{{{}}}", TAGS[place(name)]).as_bytes()].concat().into())
 }
 
 /// Whether the key's slot depends only on text in braces.
@@ -89,7 +90,8 @@ mod tests {
     #[test]
     fn keys_are_where_redis_has_them() {
         assert_eq!(crc16(b"123456789"), 0x31c3, "the sum's well-known check");
-        let slots = ["foo", "{foo}bar", "a{foo}{bar}", "", "{}foo", "a{b"].map(|key| slot(key.as_bytes()));
+        let slots =
+            ["foo", "{foo}bar", "a{foo}{bar}", "", "{}foo", "a{b"].map(|key| slot(key.as_bytes()));
         assert_eq!(slots, [12182, 12182, 12182, 0, 9500, 13340]);
     }
 }

@@ -53,7 +53,8 @@ pub(crate) mod flag {
     pub(crate) const STALE: u16 = 1 << 7;
     pub(crate) const SKIP_MONITOR: u16 = 1 << 8;
     pub(crate) const NO_MANDATORY_KEYS: u16 = 1 << 9;
-    /// Not shown: its cost follows from the size of its arguments, although Redis does not call it fast.
+    /// Not shown: its cost follows from the size of its arguments, although Redis does not call it
+    /// fast.
     pub(crate) const CHEAP: u16 = 1 << 14;
     /// Not shown: it can need much work or memory, although Redis calls it fast.
     pub(crate) const COSTLY: u16 = 1 << 15;
@@ -155,8 +156,8 @@ impl Spec {
         (0..).zip(FLAG_NAMES).filter(|(bit, _)| self.flags >> bit & 1 == 1).map(|(_, name)| name)
     }
 
-    /// The positions of the first and last key, and the distance between keys, as in `COMMAND`. Zeros if this does not
-    /// apply.
+    /// The positions of the first and last key, and the distance between keys, as in `COMMAND`.
+    /// Zeros if this does not apply.
     #[must_use]
     pub fn key_range(&self) -> (i8, i8, i8) {
         match self.keys {
@@ -178,21 +179,22 @@ impl Spec {
         self.is_read() || self.flags & flag::READONLY != 0
     }
 
-    /// Whether it is rejected if there is no memory for more data. A script runs, and its commands are rejected
-    /// ([`crate::Command::note_resource_limit`]).
+    /// Whether it is rejected if there is no memory for more data. A script runs, and its commands
+    /// are rejected ([`crate::Command::note_resource_limit`]).
     #[must_use]
     pub fn may_take_memory(&self) -> bool {
         self.flags & flag::DENYOOM != 0
     }
 
-    /// Whether it can need much more memory or work than its arguments suggest. If the commands before it in a pipeline
-    /// were costly, it is postponed.
+    /// Whether it can need much more memory or work than its arguments suggest. If the commands
+    /// before it in a pipeline were costly, it is postponed.
     #[must_use]
     pub fn may_be_costly(&self) -> bool {
         self.flags & (flag::FAST | flag::CHEAP) == 0 || self.flags & flag::COSTLY != 0
     }
 
-    /// Whether it may block. Some options decide that, so see also [`Command::may_wait`](crate::Command::may_wait).
+    /// Whether it may block. Some options decide that, so see also
+    /// [`Command::may_wait`](crate::Command::may_wait).
     #[must_use]
     pub fn may_wait(&self) -> bool {
         matches!(self.run, Run::Wait(_))
@@ -218,7 +220,8 @@ impl Spec {
         let (first, end, step) = match self.keys {
             Keys::None => (0, 0, 1),
             Keys::Every { first, last, step } => {
-                let end = if last < 0 { count as i64 + i64::from(last) } else { i64::from(last) } + 1;
+                let end =
+                    if last < 0 { count as i64 + i64::from(last) } else { i64::from(last) } + 1;
                 (first as usize, (end.max(0) as usize).min(count), step as usize)
             }
             Keys::Counted(at) => counted(usize::from(at), 1),
@@ -232,7 +235,10 @@ impl Spec {
         };
         let stored = matches!(self.keys, Keys::FirstAndStored).then(|| stored(arguments)).flatten();
         let target = arguments.get(1).filter(|_| matches!(self.keys, Keys::FirstAndCounted));
-        target.into_iter().chain((first..end).step_by(step).map(|index| &arguments[index])).chain(stored)
+        target
+            .into_iter()
+            .chain((first..end).step_by(step).map(|index| &arguments[index]))
+            .chain(stored)
     }
 }
 

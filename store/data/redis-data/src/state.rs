@@ -1,8 +1,8 @@
 //! The stored data: numbered databases, with their undo log, their locks and their pages.
 //!
-//! **Problem:** the undo log and the locks must follow every change of a database. **Idea:** one type owns them all,
-//! and lends databases only for reading. **Invariant:** keys and values change only when an effect is applied or
-//! undone.
+//! **Problem:** the undo log and the locks must follow every change of a database. **Idea:** one
+//! type owns them all, and lends databases only for reading. **Invariant:** keys and values change
+//! only when an effect is applied or undone.
 
 use crate::apply::apply;
 use crate::database::{Database, HIDDEN_DATABASES};
@@ -29,13 +29,13 @@ pub(crate) struct Position {
 /// The default has no database, and allocates nothing.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct ReplicatedState {
-    /// By number. Clients cannot select the last three: those of the function libraries, of the scripts, and of the
-    /// cross-shard transactions.
+    /// By number. Clients cannot select the last three: those of the function libraries, of the
+    /// scripts, and of the cross-shard transactions.
     databases: Tracked<Vec<Database>>,
     /// One for all databases, because an effect can move a key between them.
     undo_log: UndoLog,
-    /// An index of the prepared transactions in their database, so that a command finds its locks without decoding
-    /// them.
+    /// An index of the prepared transactions in their database, so that a command finds its locks
+    /// without decoding them.
     prepared_transactions: PreparedTransactions,
     /// Where the rows are stored.
     pages: Pages,
@@ -49,7 +49,8 @@ impl ReplicatedState {
     ) -> ReplicatedState {
         assert!(databases > 0, "a dataset has a database");
         let missing = (usize::from(databases) + HIDDEN_DATABASES).saturating_sub(keys.len());
-        let more: Vec<_> = (0..missing).map(|_| Keys::new(incarnations.begin(), hash_seed)).collect();
+        let more: Vec<_> =
+            (0..missing).map(|_| Keys::new(incarnations.begin(), hash_seed)).collect();
         let all = (0..).zip(keys.into_iter().chain(more));
         let databases: Vec<_> = all.map(|(number, keys)| Database::new(number, keys)).collect();
         let prepared_transactions = PreparedTransactions::of(&databases[databases.len() - 1]);
@@ -137,7 +138,8 @@ impl ReplicatedState {
             return None;
         }
         let next = self.with_expiries().filter_map(|(number, database)| {
-            let (at_ms, entry) = database.by_expiry().find(|(_, entry)| self.is_free(entry.name))?;
+            let (at_ms, entry) =
+                database.by_expiry().find(|(_, entry)| self.is_free(entry.name))?;
             Some((at_ms, number, entry.name))
         });
         next.min()
@@ -149,14 +151,19 @@ impl ReplicatedState {
             return None;
         }
         let first = |(_, database): (u16, &Database)| {
-            database.by_field_expiry().find(|(_, entry)| self.is_free(entry.name)).map(|(at_ms, _)| at_ms)
+            database
+                .by_field_expiry()
+                .find(|(_, entry)| self.is_free(entry.name))
+                .map(|(at_ms, _)| at_ms)
         };
         self.with_expiries().filter_map(first).min()
     }
 
     pub(crate) fn hash(&self) -> StateHash {
         let mut hash = StateHash::default();
-        for (number, database) in (0u16..).zip(self.all()).filter(|(_, database)| database.len() > 0) {
+        for (number, database) in
+            (0u16..).zip(self.all()).filter(|(_, database)| database.len() > 0)
+        {
             let of_keys = database.keys().hash().0.to_le_bytes();
             hash.add(&RowHash::new().part(&number.to_le_bytes()).part(&of_keys));
         }
@@ -190,30 +197,37 @@ impl ReplicatedState {
         )
     }
 
-    /// An undo marks what it restores as changed, but not the parts of a stream or of a whole collection. It also
-    /// reuses incarnations.
+    /// An undo marks what it restores as changed, but not the parts of a stream or of a whole
+    /// collection. It also reuses incarnations.
     pub(crate) fn can_stage_beyond(&self, committed: Position) -> bool {
-        !self.undo_log.has_collections() && committed.next_incarnation == self.undo_log.incarnations.next()
+        !self.undo_log.has_collections()
+            && committed.next_incarnation == self.undo_log.incarnations.next()
     }
 
     pub(crate) fn pages(&self) -> &Pages {
         &self.pages
     }
 
-    /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions and scripts.
+    /// Removes the keys in the buckets from `at` on, and returns them with copies of the functions
+    /// and scripts.
     pub(crate) fn split_off(&mut self, at: u8) -> ReplicatedState {
         let pages = self.pages.split_off(at, self.memory_bytes());
         let selectable = self.selectable().len();
         let mut undo_log = self.undo_log.continued();
-        // Transactions stay here. With another incarnation, their rows in shared pages do not count.
+        // Transactions stay here. With another incarnation, their rows in shared pages do not
+        // count.
         let hidden = [
             self.library().keys().clone(),
             self.scripts().keys().clone(),
             Keys::new(undo_log.incarnations.begin(), undo_log.hash_seed),
         ];
-        let moved = self.databases[..selectable].iter_mut().map(|database| database.keys_mut().split_off(at));
-        let databases =
-            (0..).zip(moved.chain(hidden)).map(|(number, keys)| Database::new(number, keys)).collect();
+        let moved = self.databases[..selectable]
+            .iter_mut()
+            .map(|database| database.keys_mut().split_off(at));
+        let databases = (0..)
+            .zip(moved.chain(hidden))
+            .map(|(number, keys)| Database::new(number, keys))
+            .collect();
         ReplicatedState {
             databases: Tracked::new(databases),
             undo_log,
@@ -300,10 +314,12 @@ mod tests {
         state.record(true);
         let before = state.position();
         let hash = state.hash();
-        let key = Record::Prepared(TransactionId { coordinator: 0, term: Term(1), number: 1 }).key();
+        let key =
+            Record::Prepared(TransactionId { coordinator: 0, term: Term(1), number: 1 }).key();
         // A prepared transaction that writes the key `a`.
         let value = Bytes::from_static(&[0, 1, 1, b'a', 1]);
-        let change = Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
+        let change =
+            Change::PutString { key, value, encoding: StringEncoding::Auto, expiry: Expiry::Never };
         state.apply(&Effect { database: 3, change });
         assert!(state.prepared_transactions().lock(b"a").is_some());
         state.retract(before);

@@ -1,12 +1,14 @@
 //! The texts of the scripts that clients have sent.
 //!
-//! **Problem.** Clients send a script once, and then only its digest. A transaction that gets `NOSCRIPT` has executed
-//! its other commands nevertheless. So a script must not get lost with a leader. **Idea.** Each text is a string in a
-//! database that clients cannot select. It is replicated, stored and undone like all data, and survives `FLUSHALL`.
+//! **Problem.** Clients send a script once, and then only its digest. A transaction that gets
+//! `NOSCRIPT` has executed its other commands nevertheless. So a script must not get lost with a
+//! leader. **Idea.** Each text is a string in a database that clients cannot select. It is
+//! replicated, stored and undone like all data, and survives `FLUSHALL`.
 //!
-//! **Invariant.** The scripts of `EVAL` and those of `SCRIPT LOAD` have separate limits. So an application that sends
-//! a new text with each `EVAL` evicts no script that another one has loaded. The leader chooses the scripts that it
-//! has not used for the longest time, and the log contains their deletion.
+//! **Invariant.** The scripts of `EVAL` and those of `SCRIPT LOAD` have separate limits. So an
+//! application that sends a new text with each `EVAL` evicts no script that another one has loaded.
+//! The leader chooses the scripts that it has not used for the longest time, and the log contains
+//! their deletion.
 //!
 //! ```text
 //! key    =  SHA-1 digest
@@ -27,7 +29,8 @@ use quorate_resp::Reply;
 
 /// The maximum size of all scripts from one source.
 pub(crate) const TEXTS_LEN_MAX_BYTES: usize = 8 << 20;
-/// They may grow to this size even on a full node. Some clients need `SCRIPT LOAD` to release a lock.
+/// They may grow to this size even on a full node. Some clients need `SCRIPT LOAD` to release a
+/// lock.
 const TEXTS_LEN_MIN_BYTES: usize = 256 << 10;
 /// A compiled script needs about this many times the memory of its text.
 const COMPILED_FACTOR: usize = 4;
@@ -63,8 +66,8 @@ impl Dataset {
         self.library_database() + 1
     }
 
-    /// The digest and the text of each script of `SCRIPT LOAD`. Backups have only these: those of `EVAL` differ between
-    /// shards, and could displace them.
+    /// The digest and the text of each script of `SCRIPT LOAD`. Backups have only these: those of
+    /// `EVAL` differ between shards, and could displace them.
     pub fn loaded_scripts(&self) -> impl Iterator<Item = (&[u8], Bytes)> {
         self.state().scripts().iter().filter_map(|entry| {
             let stored = value(entry).filter(|stored| stored[0] == Source::Load as u8)?;
@@ -72,15 +75,17 @@ impl Dataset {
         })
     }
 
-    /// Whether the command is `EVALSHA` or `EVALSHA_RO` of a script that this dataset does not have.
+    /// Whether the command is `EVALSHA` or `EVALSHA_RO` of a script that this dataset does not
+    /// have.
     #[must_use]
     pub fn lacks_script(&self, command: &Command) -> bool {
         matches!(command.spec.run, Run::Script(Script::Name { .. }))
             && self.find_script(&command.arguments[1]).is_none()
     }
 
-    /// Stores the scripts of `EVAL` and `SCRIPT LOAD` among these commands, without running them. Returns the effects,
-    /// which were applied. A [dry run](Dataset::dry_run) needs this, because it changes nothing.
+    /// Stores the scripts of `EVAL` and `SCRIPT LOAD` among these commands, without running them.
+    /// Returns the effects, which were applied. A [dry run](Dataset::dry_run) needs this, because
+    /// it changes nothing.
     pub fn store_scripts(&mut self, now: UnixMs, commands: &[Command]) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.budget().begin();
@@ -90,8 +95,14 @@ impl Dataset {
             let is_full = command.resource_limit.is_some() || self.is_full();
             let digest = digest_of(text);
             if compile(self, digest, text).is_ok() {
-                let mut edit =
-                    Edit { dataset: self, database: 0, now, seed: 0, arguments: &[], effects: &mut effects };
+                let mut edit = Edit {
+                    dataset: self,
+                    database: 0,
+                    now,
+                    seed: 0,
+                    arguments: &[],
+                    effects: &mut effects,
+                };
                 store(&mut edit, &digest, text, source, is_full);
             }
         }
@@ -113,8 +124,13 @@ impl Dataset {
     }
 }
 
-/// The compiled form of a script, which is a local cache. If the node has no memory for more, it loses the others.
-pub(crate) fn compile(dataset: &mut Dataset, digest: Digest, text: &Bytes) -> Result<Compiled, Reply> {
+/// The compiled form of a script, which is a local cache. If the node has no memory for more, it
+/// loses the others.
+pub(crate) fn compile(
+    dataset: &mut Dataset,
+    digest: Digest,
+    text: &Bytes,
+) -> Result<Compiled, Reply> {
     if let Some(script) = dataset.interpreter().scripts.find(digest) {
         return Ok(script);
     }
@@ -128,8 +144,9 @@ pub(crate) fn compile(dataset: &mut Dataset, digest: Digest, text: &Bytes) -> Re
     dataset.interpreter().scripts.load(digest, text)
 }
 
-/// Stores a script that compiles, and evicts others if it needs their space. `is_full` says that the memory or the disk
-/// is full. Returns false if the script is too long; then nothing has changed.
+/// Stores a script that compiles, and evicts others if it needs their space. `is_full` says that
+/// the memory or the disk is full. Returns false if the script is too long; then nothing has
+/// changed.
 pub(crate) fn store(
     edit: &mut Edit<'_>,
     digest: &Digest,

@@ -1,19 +1,21 @@
 //! The table of all commands.
 //!
-//! Arity, flags and positions of keys are the same as in `COMMAND INFO` of Redis 8.8; a test compares them. `OBJECT`
-//! and `MEMORY` are exceptions: in Redis, each of their subcommands has an entry.
+//! Arity, flags and positions of keys are the same as in `COMMAND INFO` of Redis 8.8; a test
+//! compares them. `OBJECT` and `MEMORY` are exceptions: in Redis, each of their subcommands has an
+//! entry.
 
 use crate::commands::hash_expiry::{self, Time};
 use crate::commands::sorted_set::algebra::Operation::{Diff, Inter, Union};
 use crate::commands::sorted_set::range::RangeKind;
 use crate::commands::sorted_set::{algebra as zalgebra, pop as zpop, range as zrange};
 use crate::commands::{
-    algebra, bits, cache, compare, draw, dump, expiry, geo, hash, hyper_log_log, key, lcs, leaderboard, list,
-    object, pop, scan, set, sort, sorted_set, stream, string, string_edit, throttle,
+    algebra, bits, cache, compare, draw, dump, expiry, geo, hash, hyper_log_log, key, lcs,
+    leaderboard, list, object, pop, scan, set, sort, sorted_set, stream, string, string_edit,
+    throttle,
 };
 use crate::spec::flag::{
-    BLOCKING, CHEAP, COSTLY, DENYOOM, FAST, MOVABLEKEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY, SKIP_MONITOR,
-    STALE, WRITE,
+    BLOCKING, CHEAP, COSTLY, DENYOOM, FAST, MOVABLEKEYS, NO_MANDATORY_KEYS, NOSCRIPT, READONLY,
+    SKIP_MONITOR, STALE, WRITE,
 };
 use crate::spec::{Group, Keys, Run, Script, Spec};
 use crate::value::End::{Left, Right};
@@ -27,7 +29,14 @@ const NAME_LEN_MAX_BYTES: usize = 20;
 /// The flags of commands that run scripts.
 const SCRIPT: u16 = MOVABLEKEYS | NO_MANDATORY_KEYS | NOSCRIPT | SKIP_MONITOR | STALE;
 
-const fn row(name: &'static str, arity: i8, group: Group, flags: u16, keys: Keys, run: Run) -> Spec {
+const fn row(
+    name: &'static str,
+    arity: i8,
+    group: Group,
+    flags: u16,
+    keys: Keys,
+    run: Run,
+) -> Spec {
     Spec { name, arity, group, flags, keys, run }
 }
 
@@ -297,7 +306,10 @@ mod tests {
         assert!(COMMANDS.is_sorted_by_key(|spec| spec.name));
         for spec in &COMMANDS {
             assert!(spec.name.len() <= NAME_LEN_MAX_BYTES);
-            assert!(find(spec.name.to_uppercase().as_bytes()).is_some_and(|found| found.name == spec.name));
+            assert!(
+                find(spec.name.to_uppercase().as_bytes())
+                    .is_some_and(|found| found.name == spec.name)
+            );
         }
         assert!(find(b"").is_none() && find(b"gett").is_none() && find(&[b'a'; 99]).is_none());
     }

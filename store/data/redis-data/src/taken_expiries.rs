@@ -1,6 +1,7 @@
 //! The expiry that keys had when a blocking command last took something from them.
 //!
-//! If the element must be put back, the key may have disappeared with it. Keys can be long, so this stores their hash.
+//! If the element must be put back, the key may have disappeared with it. Keys can be long, so this
+//! stores their hash.
 
 use crate::database::Database;
 use bytes::Bytes;
@@ -17,7 +18,8 @@ pub(crate) struct TakenExpiries {
 }
 
 impl TakenExpiries {
-    /// Remembers the expiry of each existing key of a blocking command, which may take its last element.
+    /// Remembers the expiry of each existing key of a blocking command, which may take its last
+    /// element.
     pub(crate) fn remember<'a>(
         &mut self,
         number: u16,

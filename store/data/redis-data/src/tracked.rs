@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::ops::{Deref, DerefMut};
 
-/// Every mutable access counts as a change, so no caller can forget to record one. A new value counts as changed.
+/// Every mutable access counts as a change, so no caller can forget to record one. A new value
+/// counts as changed.
 #[derive(Clone, Default, Debug)]
 pub(crate) struct Tracked<T> {
     value: T,

@@ -1,10 +1,11 @@
 //! Records what changes replace, as long as they may have to be undone.
 //!
-//! A change moves the old data into the undo log, so that recording a large hash costs no more than a string. Steps are
-//! undone in reverse order. Each one then finds the state that it created, so it can refer to keys by their positions.
+//! A change moves the old data into the undo log, so that recording a large hash costs no more than
+//! a string. Steps are undone in reverse order. Each one then finds the state that it created, so
+//! it can refer to keys by their positions.
 //!
-//! **Invariant:** undoing all steps since a point restores the state at that point, with orders, encodings and
-//! versions.
+//! **Invariant:** undoing all steps since a point restores the state at that point, with orders,
+//! encodings and versions.
 
 use crate::entry::{Position, Record};
 use crate::hash_seed::HashSeed;
@@ -19,7 +20,8 @@ use std::collections::VecDeque;
 pub(crate) struct Step {
     pub(crate) database: u16,
     pub(crate) position: Position,
-    /// The version that watchers saw before: that of the key, or that of missing keys if it was deleted.
+    /// The version that watchers saw before: that of the key, or that of missing keys if it was
+    /// deleted.
     pub(crate) version: u64,
     pub(crate) before: Before,
 }
@@ -52,7 +54,8 @@ const STEPS_KEPT: usize = 16 << 10;
 const GARBAGE_MAX: usize = 1_024;
 
 impl Before {
-    /// The memory of the whole value or database that it keeps, unless that is one short allocation.
+    /// The memory of the whole value or database that it keeps, unless that is one short
+    /// allocation.
     fn kept_bytes(&self) -> Option<usize> {
         match self {
             Before::Keys(_) => Some(usize::MAX),
@@ -91,10 +94,12 @@ pub(crate) struct UndoLog {
     steps: Option<VecDeque<Step>>,
     /// The number of forgotten steps.
     forgotten: u64,
-    /// Short values of steps that were just forgotten. The next changes free them, on the thread that allocates: a
-    /// commit arrives on another one, which would take their memory out of that thread's cache.
+    /// Short values of steps that were just forgotten. The next changes free them, on the thread
+    /// that allocates: a commit arrives on another one, which would take their memory out of that
+    /// thread's cache.
     garbage: VecDeque<Step>,
-    /// Large data that no undo needs. Freeing millions of elements takes too long for a request to wait.
+    /// Large data that no undo needs. Freeing millions of elements takes too long for a request to
+    /// wait.
     pub(crate) discarded: Vec<Before>,
     /// The number of steps up to the last one with large data.
     upto_large: u64,
@@ -190,7 +195,8 @@ impl UndoLog {
         }
     }
 
-    /// Runs `work` on a new value without recording, because the value is recorded as a whole when it is added.
+    /// Runs `work` on a new value without recording, because the value is recorded as a whole when
+    /// it is added.
     pub(crate) fn silently<T>(&mut self, work: impl FnOnce(&mut ValueUndoLog<'_>) -> T) -> T {
         let steps = self.steps.take();
         let done = work(&mut ValueUndoLog {
@@ -221,12 +227,18 @@ impl UndoLog {
         let Some(steps) = &mut self.steps else { return };
         let count = upto.saturating_sub(self.forgotten).min(steps.len() as u64);
         if self.upto_large > self.forgotten {
-            let slow = steps.range_mut(..count as usize).filter(|step| step.before.is_slow_to_free());
-            self.discarded.extend(slow.map(|step| std::mem::replace(&mut step.before, Before::Absent)));
+            let slow =
+                steps.range_mut(..count as usize).filter(|step| step.before.is_slow_to_free());
+            self.discarded
+                .extend(slow.map(|step| std::mem::replace(&mut step.before, Before::Absent)));
         }
-        let kept = if self.upto_allocated > self.forgotten { 0 } else { GARBAGE_MAX - self.garbage.len() };
+        let kept =
+            if self.upto_allocated > self.forgotten { 0 } else { GARBAGE_MAX - self.garbage.len() };
         self.garbage.extend(
-            steps.drain(..count as usize).take(kept).filter(|step| matches!(step.before, Before::Value(_))),
+            steps
+                .drain(..count as usize)
+                .take(kept)
+                .filter(|step| matches!(step.before, Before::Value(_))),
         );
         if steps.capacity() > STEPS_KEPT && steps.len() < steps.capacity() / 4 {
             steps.shrink_to(STEPS_KEPT);

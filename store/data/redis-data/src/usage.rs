@@ -1,8 +1,8 @@
 //! How recently, or how often, keys were used. Eviction policies compare this.
 //!
-//! Each replica records its own uses, and reads count too. So this is not part of the state, and is lost with the node.
-//! As in Redis, it takes a few bytes per key: either the time of the last use, or a counter that grows with the
-//! logarithm of the number of uses and decreases with time.
+//! Each replica records its own uses, and reads count too. So this is not part of the state, and is
+//! lost with the node. As in Redis, it takes a few bytes per key: either the time of the last use,
+//! or a counter that grows with the logarithm of the number of uses and decreases with time.
 
 use quorate_types::Rng;
 use std::cell::Cell;
@@ -27,7 +27,8 @@ pub(crate) enum Measure {
     Frequency,
 }
 
-/// How many keys commands that only read have found, how many were missing, and how many have expired.
+/// How many keys commands that only read have found, how many were missing, and how many have
+/// expired.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Lookups {
     pub hits: u64,
@@ -113,12 +114,14 @@ impl Uses {
                 self.seed.set(rng.next_u64());
                 let steps = u64::from(counter.saturating_sub(FREQUENCY_NEW));
                 let grows = usage.0.get() > 0 && rng.below(steps * FREQUENCY_FACTOR + 1) == 0;
-                u32::from(minutes(now_ms)) << 8 | u32::from(counter.saturating_add(u8::from(grows)).max(1))
+                u32::from(minutes(now_ms)) << 8
+                    | u32::from(counter.saturating_add(u8::from(grows)).max(1))
             }
         });
     }
 
-    /// How long ago the key was used, in milliseconds. A key that was not used since the start counts as used then.
+    /// How long ago the key was used, in milliseconds. A key that was not used since the start
+    /// counts as used then.
     pub(crate) fn idle_ms(&self, usage: &Usage) -> u64 {
         let last = match usage.0.get() {
             0 => ticks(self.since_ms.get().unwrap_or(self.now_ms.get())),
@@ -156,8 +159,9 @@ mod tests {
         let key = Usage::default();
         uses.begin(START_MS, 0);
         uses.begin(START_MS + 10_000, 0);
-        let about =
-            |expect: u64| assert!(uses.idle_ms(&key).abs_diff(expect) <= 64, "{}", uses.idle_ms(&key));
+        let about = |expect: u64| {
+            assert!(uses.idle_ms(&key).abs_diff(expect) <= 64, "{}", uses.idle_ms(&key))
+        };
         about(10_000);
         uses.note(&key);
         about(0);
@@ -177,7 +181,11 @@ mod tests {
         let [new, some, many] = [0, 100, 100_000].map(used);
         let frequencies = || [&new, &some, &many].map(|key| uses.frequency(key));
         let [one, hundred, all] = frequencies();
-        assert!(one == 5 && (8..14).contains(&hundred) && (120..170).contains(&all), "{:?}", frequencies());
+        assert!(
+            one == 5 && (8..14).contains(&hundred) && (120..170).contains(&all),
+            "{:?}",
+            frequencies()
+        );
         uses.begin(START_MS + 7 * 60_000, 7);
         assert_eq!(frequencies(), [0, hundred - 7, all - 7]);
         uses.begin(START_MS + 1_000 * 60_000, 7);

@@ -1,13 +1,15 @@
-//! Clients that wait for elements of lists, members of sorted sets, entries of streams or cached values.
+//! Clients that wait for elements of lists, members of sorted sets, entries of streams or cached
+//! values.
 //!
-//! A command that found nothing (`Outcome::WouldBlock`) waits here, only on the leader. It is not in the log; if the
-//! leader is lost, the command is sent again. When a list gets elements, the client that has waited longest is served,
-//! then the next one, until the list is empty. The same applies to sorted sets. Clients that wait for the other type
-//! get nothing. Entries of a stream and cached values stay, so each client that waits for them is served. If serving a
-//! client adds elements elsewhere, other clients may be served in turn, in the order of these changes.
+//! A command that found nothing (`Outcome::WouldBlock`) waits here, only on the leader. It is not
+//! in the log; if the leader is lost, the command is sent again. When a list gets elements, the
+//! client that has waited longest is served, then the next one, until the list is empty. The same
+//! applies to sorted sets. Clients that wait for the other type get nothing. Entries of a stream
+//! and cached values stay, so each client that waits for them is served. If serving a client adds
+//! elements elsewhere, other clients may be served in turn, in the order of these changes.
 //!
-//! **Invariant:** a client waits for at most one command. It is in the queue of each of the command's keys, for the
-//! expected type.
+//! **Invariant:** a client waits for at most one command. It is in the queue of each of the
+//! command's keys, for the expected type.
 
 use crate::argument::{behind_option, stream_keys};
 use crate::claims::Claims;
@@ -50,16 +52,17 @@ pub struct Waiting {
     claims: Claims,
 }
 
-/// Where clients queue: a database and a key, the type that they expect, and the group of the stream's consumers to
-/// which they belong.
+/// Where clients queue: a database and a key, the type that they expect, and the group of the
+/// stream's consumers to which they belong.
 type QueueKey = (u16, Bytes, Group, Option<Bytes>);
 
 /// The result for a client that waited.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Served {
     pub client: u64,
-    /// Its reply, and the effects that must be in the log first. [`Outcome::WouldBlock`] if its cached value is there,
-    /// but the replies to the others have used the memory for now: the caller must evaluate its command again.
+    /// Its reply, and the effects that must be in the log first. [`Outcome::WouldBlock`] if its
+    /// cached value is there, but the replies to the others have used the memory for now: the
+    /// caller must evaluate its command again.
     pub evaluated: Evaluated,
 }
 
@@ -73,7 +76,8 @@ impl Command {
 
     /// The keys whose elements the command takes. For a move, this is only the first one.
     pub fn awaited_keys(&self) -> impl Iterator<Item = &Bytes> {
-        let count = if matches!(self.spec.keys, Keys::Every { last: 2, .. }) { 1 } else { usize::MAX };
+        let count =
+            if matches!(self.spec.keys, Keys::Every { last: 2, .. }) { 1 } else { usize::MAX };
         self.keys().take(count)
     }
 
@@ -83,13 +87,20 @@ impl Command {
         let arguments = &self.arguments;
         let one = || std::iter::once(key.clone());
         let narrowed = match self.spec.keys {
-            Keys::Every { last: -2, .. } => {
-                arguments[..1].iter().cloned().chain(one()).chain(arguments.last().cloned()).collect()
-            }
+            Keys::Every { last: -2, .. } => arguments[..1]
+                .iter()
+                .cloned()
+                .chain(one())
+                .chain(arguments.last().cloned())
+                .collect(),
             Keys::Counted(at) => {
                 let (head, rest) = arguments.split_at(usize::from(at));
                 let options = rest[1 + self.keys().count()..].iter().cloned();
-                head.iter().cloned().chain([Bytes::from_static(b"1"), key.clone()]).chain(options).collect()
+                head.iter()
+                    .cloned()
+                    .chain([Bytes::from_static(b"1"), key.clone()])
+                    .chain(options)
+                    .collect()
             }
             Keys::Streams => only_stream(arguments, key),
             _ => arguments.clone(),
@@ -106,7 +117,8 @@ impl Command {
         )
     }
 
-    /// A command that blocks as this one does on the keys of its shard, but takes nothing. Its reply is `true`.
+    /// A command that blocks as this one does on the keys of its shard, but takes nothing. Its
+    /// reply is `true`.
     #[must_use]
     pub fn probe(&self) -> Command {
         Command { mode: Mode::Probe, ..self.clone() }
@@ -138,8 +150,8 @@ impl Command {
         self.read_from_end().into_iter().map(read).collect()
     }
 
-    /// Replaces each `$` with the id of the last entry, so that it can be executed later as if it had been executed
-    /// now.
+    /// Replaces each `$` with the id of the last entry, so that it can be executed later as if it
+    /// had been executed now.
     pub fn read_after(&mut self, last_entries: &[Reply]) {
         for ((_, id), found) in self.read_from_end().into_iter().zip(last_entries) {
             // If the key has another type, executing the command says so.
@@ -168,15 +180,16 @@ impl Command {
         self
     }
 
-    /// The timeout in milliseconds; `None` means forever. It is meaningless if the command does not block or its
-    /// timeout is invalid, which its reply then says.
+    /// The timeout in milliseconds; `None` means forever. It is meaningless if the command does not
+    /// block or its timeout is invalid, which its reply then says.
     #[must_use]
     pub fn timeout_ms(&self) -> Option<u64> {
         if matches!(self.spec.keys, Keys::Streams) {
             return ReadArguments::parse(&self.arguments).ok()?.block?;
         }
         // After the name if keys are counted, otherwise at the end.
-        let at = if matches!(self.spec.keys, Keys::Counted(_)) { 1 } else { self.arguments.len() - 1 };
+        let at =
+            if matches!(self.spec.keys, Keys::Counted(_)) { 1 } else { self.arguments.len() - 1 };
         self.arguments.get(at).and_then(|text| timeout(text).ok().flatten())
     }
 }
@@ -210,7 +223,8 @@ impl Waiting {
 
     /// Removes all waiting clients. The claims stay, because their owners do not wait.
     pub fn clear(&mut self) {
-        *self = Waiting { claims: std::mem::take(&mut self.claims), ..Waiting::new(self.clients_max) };
+        *self =
+            Waiting { claims: std::mem::take(&mut self.claims), ..Waiting::new(self.clients_max) };
     }
 
     /// Whether [`Waiting::serve`] has nothing to do, whatever the effects are.
@@ -219,15 +233,17 @@ impl Waiting {
         self.waiters.is_empty() && self.claims.is_empty()
     }
 
-    /// Whether the client whose `command` blocks must compute a missing value, instead of waiting for it. Its reply is
-    /// then null. Later clients wait until the key is written, or until a timeout.
+    /// Whether the client whose `command` blocks must compute a missing value, instead of waiting
+    /// for it. Its reply is then null. Later clients wait until the key is written, or until a
+    /// timeout.
     pub fn claim(&mut self, now: UnixMs, command: &Command) -> bool {
         let timeout_ms = command.timeout_ms().filter(|_| command.spec.group == Group::Cache);
-        timeout_ms.is_some_and(|ms| self.claims.take(command.database, &command.arguments[1], ms, now))
+        timeout_ms
+            .is_some_and(|ms| self.claims.take(command.database, &command.arguments[1], ms, now))
     }
 
-    /// Adds a client whose `command` blocks, with the data for which it does. False if there are too many, or this
-    /// client already waits.
+    /// Adds a client whose `command` blocks, with the data for which it does. False if there are
+    /// too many, or this client already waits.
     ///
     /// # Panics
     /// If the command never blocks.
@@ -251,7 +267,8 @@ impl Waiting {
         true
     }
 
-    /// Removes a client, because of a timeout or because it has disconnected. False if it did not wait.
+    /// Removes a client, because of a timeout or because it has disconnected. False if it did not
+    /// wait.
     pub fn leave(&mut self, client: u64) -> bool {
         let Some(arrival) = self.by_client.remove(&client) else { return false };
         let Waiter { command, .. } =
@@ -269,8 +286,8 @@ impl Waiting {
         true
     }
 
-    /// Serves the clients that get elements from `effects`, which were just applied to `dataset`. Returns them in
-    /// order, each with its own effects.
+    /// Serves the clients that get elements from `effects`, which were just applied to `dataset`.
+    /// Returns them in order, each with its own effects.
     pub fn serve(
         &mut self,
         dataset: &mut Dataset,
@@ -294,15 +311,20 @@ impl Waiting {
                     if command.is_probe() && wakeups.next().is_none() {
                         continue;
                     }
-                    // Each reader gets a copy of the new entries or value. Together, the copies are limited like the
-                    // replies to one request. Many small ones also need a new measurement.
+                    // Each reader gets a copy of the new entries or value. Together, the copies are
+                    // limited like the replies to one request. Many small ones also need a new
+                    // measurement.
                     let copies = matches!(queue_key, (.., Group::Stream | Group::Cache, None));
                     let is_full = copies && dataset.check_replies(copies_bytes).is_err()
-                        || dataset.steps() - steps > UNMEASURED_STEPS && dataset.budget().is_node_full();
+                        || dataset.steps() - steps > UNMEASURED_STEPS
+                            && dataset.budget().is_node_full();
                     if is_full && queue_key.2 == Group::Cache {
                         let outcome = Outcome::WouldBlock { timeout_ms: command.timeout_ms() };
                         self.leave(client);
-                        served.push(Served { client, evaluated: Evaluated { outcome, effects: Vec::new() } });
+                        served.push(Served {
+                            client,
+                            evaluated: Evaluated { outcome, effects: Vec::new() },
+                        });
                         continue;
                     }
                     let evaluated = if is_full {
@@ -310,7 +332,8 @@ impl Waiting {
                     } else if queue_key.3.is_some() {
                         read_as_consumer(dataset, now, seeds.next_u64(), &command.only_for(&key))
                     } else if !copies && command.keys().all(|key| dataset.state().is_free(key)) {
-                        // As in Redis, an earlier key of the command comes first, also with an error.
+                        // As in Redis, an earlier key of the command comes first, also with an
+                        // error.
                         dataset.evaluate(now, seeds.next_u64(), command)
                     } else {
                         dataset.evaluate(now, seeds.next_u64(), &command.only_for(&key))
@@ -333,8 +356,14 @@ impl Waiting {
         served
     }
 
-    /// The keys whose waiters may be served after `effects`. Ends the claims for those that were written.
-    fn ready_keys(&mut self, dataset: &Dataset, now: UnixMs, effects: &[Effect]) -> VecDeque<(u16, Bytes)> {
+    /// The keys whose waiters may be served after `effects`. Ends the claims for those that were
+    /// written.
+    fn ready_keys(
+        &mut self,
+        dataset: &Dataset,
+        now: UnixMs,
+        effects: &[Effect],
+    ) -> VecDeque<(u16, Bytes)> {
         let grown = effects.iter().filter_map(Effect::grown);
         let mut ready: VecDeque<_> = grown.map(|(database, key)| (database, key.clone())).collect();
         if self.cache_waiters == 0 && self.claims.is_empty() {
@@ -354,7 +383,8 @@ impl Waiting {
         ready
     }
 
-    /// Whether these commands are [merged](Command::begin_merged), and a client may have to be served between them.
+    /// Whether these commands are [merged](Command::begin_merged), and a client may have to be
+    /// served between them.
     #[must_use]
     pub fn must_divide(&self, commands: &[Command]) -> bool {
         let is_awaited = |command: &Command| {
@@ -367,36 +397,51 @@ impl Waiting {
     fn queues_at(&self, database: u16, key: Option<&Bytes>) -> Vec<QueueKey> {
         let first = (database, key.cloned().unwrap_or_default(), Group::Generic, None);
         let queues = self.by_queue.range(first..).map(|(queue_key, _)| queue_key);
-        let is_here =
-            |queue_key: &&QueueKey| queue_key.0 == database && key.is_none_or(|key| *key == queue_key.1);
+        let is_here = |queue_key: &&QueueKey| {
+            queue_key.0 == database && key.is_none_or(|key| *key == queue_key.1)
+        };
         queues.take_while(is_here).cloned().collect()
     }
 
     /// Ends the waiting of clients that read as part of a group, if its stream is gone.
-    fn end_groups(&mut self, dataset: &mut Dataset, now: UnixMs, effects: &[Effect]) -> Vec<Served> {
+    fn end_groups(
+        &mut self,
+        dataset: &mut Dataset,
+        now: UnixMs,
+        effects: &[Effect],
+    ) -> Vec<Served> {
         let ended = effects.iter().filter_map(Effect::ended);
         let queues = ended.flat_map(|(database, key)| self.queues_at(database, key));
         let is_ended = |(database, key, _, readers): &QueueKey| {
             let value = dataset.live(*database, key, now).map(|entry| entry.value);
             readers.is_some() && !matches!(value, Some(Value::Stream(_)))
         };
-        let waiting =
-            |queue_key: QueueKey| self.by_queue[&queue_key].iter().map(move |at| (*at, queue_key.1.clone()));
+        let waiting = |queue_key: QueueKey| {
+            self.by_queue[&queue_key].iter().map(move |at| (*at, queue_key.1.clone()))
+        };
         let arrivals: BTreeMap<u64, Bytes> = queues.filter(is_ended).flat_map(waiting).collect();
         let end = |(arrival, key)| {
             let Waiter { client, command } = &self.waiters[&arrival];
             // The command finds the reason itself.
-            let served =
-                Served { client: *client, evaluated: dataset.evaluate(now, 0, &command.only_for(&key)) };
+            let served = Served {
+                client: *client,
+                evaluated: dataset.evaluate(now, 0, &command.only_for(&key)),
+            };
             self.leave(served.client);
             served
         };
         arrivals.into_iter().map(end).collect()
     }
 
-    /// The client that has waited longest in this queue, among those that came after `arrival`. None if the key is
-    /// missing, or has another type.
-    fn next_at(&self, queue_key: &QueueKey, arrival: u64, dataset: &Dataset, now: UnixMs) -> Option<u64> {
+    /// The client that has waited longest in this queue, among those that came after `arrival`.
+    /// None if the key is missing, or has another type.
+    fn next_at(
+        &self,
+        queue_key: &QueueKey,
+        arrival: u64,
+        dataset: &Dataset,
+        now: UnixMs,
+    ) -> Option<u64> {
         let can_serve = matches!(
             (dataset.live(queue_key.0, &queue_key.1, now)?.value, queue_key.2),
             (Value::List(_), Group::List)
@@ -410,8 +455,8 @@ impl Waiting {
     }
 }
 
-/// One item for each probe that this key may end. The others would only compete for its elements. If a woken client
-/// takes nothing, they find the element when their routers probe again.
+/// One item for each probe that this key may end. The others would only compete for its elements.
+/// If a woken client takes nothing, they find the element when their routers probe again.
 fn wakeups(dataset: &Dataset, (database, key, ..): &QueueKey) -> std::ops::RangeInclusive<usize> {
     0..=match dataset.get(*database, key).map(|held| held.value) {
         Some(Value::List(list)) => list.len(),
@@ -420,7 +465,8 @@ fn wakeups(dataset: &Dataset, (database, key, ..): &QueueKey) -> std::ops::Range
     }
 }
 
-/// Evaluates `XREADGROUP` again. If it keeps waiting, nothing is logged, so its attempt must leave no trace.
+/// Evaluates `XREADGROUP` again. If it keeps waiting, nothing is logged, so its attempt must leave
+/// no trace.
 fn read_as_consumer(dataset: &mut Dataset, now: UnixMs, seed: u64, command: &Command) -> Evaluated {
     let served = dataset.atomically(|dataset| match dataset.evaluate(now, seed, command) {
         Evaluated { outcome: outcome @ Outcome::WouldBlock { .. }, .. } => Err(outcome),
@@ -462,7 +508,9 @@ mod tests {
     fn served(dataset: &mut Dataset, waiting: &mut Waiting, line: &str) -> Vec<(u64, String)> {
         let effects = dataset.evaluate(NOW, 0, &command(line)).effects;
         let reply_of = |Served { client, evaluated }| {
-            let Outcome::Reply(reply) = evaluated.outcome else { panic!("a served client has its reply") };
+            let Outcome::Reply(reply) = evaluated.outcome else {
+                panic!("a served client has its reply")
+            };
             let mut out = Vec::new();
             reply.write(quorate_resp::Protocol::Resp2, &mut out);
             (client, String::from_utf8(out).unwrap().replace("\r\n", " "))
@@ -485,9 +533,13 @@ mod tests {
         let mut dataset = Dataset::new(1);
         let mut waiting = Waiting::new(99);
         dataset.set_memory_meter(Some(std::sync::Arc::new(TenMegabytes)));
-        (0..20).for_each(|client| blocked(&mut dataset, &mut waiting, client, "XREAD BLOCK 0 STREAMS a 0"));
-        let replies = served(&mut dataset, &mut waiting, &format!("XADD a * f {}", "x".repeat(1 << 20)));
-        let refused = replies.iter().filter(|(_, reply)| reply.starts_with("-OOM nothing was done"));
+        (0..20).for_each(|client| {
+            blocked(&mut dataset, &mut waiting, client, "XREAD BLOCK 0 STREAMS a 0")
+        });
+        let replies =
+            served(&mut dataset, &mut waiting, &format!("XADD a * f {}", "x".repeat(1 << 20)));
+        let refused =
+            replies.iter().filter(|(_, reply)| reply.starts_with("-OOM nothing was done"));
         assert_eq!((replies.len(), refused.count()), (20, 16));
     }
 
@@ -543,10 +595,15 @@ mod tests {
         blocked(&mut dataset, &mut waiting, 1, "BLPOP a 0");
         blocked(&mut dataset, &mut waiting, 2, "BZPOPMAX b a 0");
         blocked(&mut dataset, &mut waiting, 3, "BZMPOP 0 2 a b MIN COUNT 5");
-        let expect =
-            [(2, "*3 $1 a $1 z $1 3 ".to_owned()), (3, "*2 $1 a *2 *2 $1 x $1 1 *2 $1 y $1 2 ".to_owned())];
+        let expect = [
+            (2, "*3 $1 a $1 z $1 3 ".to_owned()),
+            (3, "*2 $1 a *2 *2 $1 x $1 1 *2 $1 y $1 2 ".to_owned()),
+        ];
         assert_eq!(served(&mut dataset, &mut waiting, "ZADD a 1 x 2 y 3 z"), expect);
-        assert_eq!(served(&mut dataset, &mut waiting, "RPUSH a x"), [(1, "*2 $1 a $1 x ".to_owned())]);
+        assert_eq!(
+            served(&mut dataset, &mut waiting, "RPUSH a x"),
+            [(1, "*2 $1 a $1 x ".to_owned())]
+        );
     }
 
     #[test]
@@ -558,7 +615,10 @@ mod tests {
         blocked(&mut dataset, &mut waiting, 2, "XREAD BLOCK 0 STREAMS s 2");
         blocked(&mut dataset, &mut waiting, 3, "XREAD COUNT 1 BLOCK 0 STREAMS s 1-1");
         let reply = "*1 *2 $1 s *1 *2 $3 1-2 *2 $1 c $1 d ".to_owned();
-        assert_eq!(served(&mut dataset, &mut waiting, "XADD s 1-2 c d"), [(1, reply.clone()), (3, reply)]);
+        assert_eq!(
+            served(&mut dataset, &mut waiting, "XADD s 1-2 c d"),
+            [(1, reply.clone()), (3, reply)]
+        );
         assert_eq!(waiting.len(), 1);
         assert_eq!(served(&mut dataset, &mut waiting, "XADD s 3-0 c d").len(), 1);
     }
@@ -570,7 +630,8 @@ mod tests {
             dataset.evaluate(NOW, 0, &command(line));
         }
         let mut read = command("XREAD BLOCK 0 STREAMS s missing s text $ $ 1-1 $");
-        let found: Vec<_> = read.last_entries().iter().map(|read| dataset.read(NOW, 0, read)).collect();
+        let found: Vec<_> =
+            read.last_entries().iter().map(|read| dataset.read(NOW, 0, read)).collect();
         read.read_after(&found);
         assert_eq!(read, command("XREAD BLOCK 0 STREAMS s missing s text 1-2 0-0 1-1 $"));
         assert!(command("BLPOP $ $ 0").last_entries().is_empty());
@@ -600,7 +661,8 @@ mod tests {
             let mut waiting = Waiting::new(9);
             // With this cost, a new caller would compute the value early.
             let line = "CACHE.BGET a 1000000 5";
-            let computing = [1, 2, 3].map(|client| computes(&mut dataset, &mut waiting, client, line));
+            let computing =
+                [1, 2, 3].map(|client| computes(&mut dataset, &mut waiting, client, line));
             assert_eq!(computing, [true, false, false]);
 
             assert_eq!(served(&mut dataset, &mut waiting, "SET other v"), []);
@@ -617,10 +679,12 @@ mod tests {
         dataset.set_memory_meter(Some(std::sync::Arc::new(TenMegabytes)));
         (0..20).for_each(|client| blocked(&mut dataset, &mut waiting, client, "CACHE.BGET a 1 5"));
 
-        let effects = dataset.evaluate(NOW, 0, &command(&format!("SET a {}", "x".repeat(1 << 20)))).effects;
+        let effects =
+            dataset.evaluate(NOW, 0, &command(&format!("SET a {}", "x".repeat(1 << 20)))).effects;
         let served = waiting.serve(&mut dataset, NOW, 0, &effects);
-        let later =
-            served.iter().filter(|served| matches!(served.evaluated.outcome, Outcome::WouldBlock { .. }));
+        let later = served
+            .iter()
+            .filter(|served| matches!(served.evaluated.outcome, Outcome::WouldBlock { .. }));
         assert_eq!((served.len(), later.count()), (20, 16));
     }
 
@@ -647,6 +711,9 @@ mod tests {
         assert!(!waiting.wait(&dataset, 3, command("BLPOP a 0")));
         assert!(waiting.leave(1) && !waiting.leave(1));
         assert!(!waiting.wait(&dataset, 2, command("BLPOP a 0")));
-        assert_eq!(served(&mut dataset, &mut waiting, "RPUSH a x"), [(2, "*2 $1 a $1 x ".to_owned())]);
+        assert_eq!(
+            served(&mut dataset, &mut waiting, "RPUSH a x"),
+            [(2, "*2 $1 a $1 x ".to_owned())]
+        );
     }
 }

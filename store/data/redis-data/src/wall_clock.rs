@@ -13,7 +13,8 @@ pub(crate) struct WallClock {
     unread_us: i64,
 }
 
-/// The time of all dry runs of one attempt. Otherwise, a script that writes the time would never repeat its commands.
+/// The time of all dry runs of one attempt. Otherwise, a script that writes the time would never
+/// repeat its commands.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FrozenClock {
     pub(crate) now_ms: i64,
@@ -43,8 +44,9 @@ impl WallClock {
         self.ahead_ms
     }
 
-    /// The time for a script, in microseconds. Scripts that are executed together would all read the same one. But they
-    /// use it to make ids, and members of sorted sets. So each of them reads a later one.
+    /// The time for a script, in microseconds. Scripts that are executed together would all read
+    /// the same one. But they use it to make ids, and members of sorted sets. So each of them reads
+    /// a later one.
     pub(crate) fn read_us(&mut self, now: UnixMs) -> i64 {
         let now_us = now.0.saturating_add(self.ahead_ms).saturating_mul(1000);
         // If the clock was set back, the time for scripts is set back, too.
@@ -66,6 +68,10 @@ mod tests {
         let now_us = 1_700_000_000_000_000;
         assert_eq!([now; 3].map(|now| clock.read_us(now)), [now_us, now_us + 1, now_us + 2]);
         clock.set_ahead(-TIME_LEAD_MAX_US / 1000);
-        assert_eq!(clock.read_us(now), now_us - TIME_LEAD_MAX_US, "a clock that was set back is followed");
+        assert_eq!(
+            clock.read_us(now),
+            now_us - TIME_LEAD_MAX_US,
+            "a clock that was set back is followed"
+        );
     }
 }

@@ -5,8 +5,8 @@ use crate::eviction_policy::Eviction;
 use crate::state::ReplicatedState;
 use std::fmt;
 
-/// The longest string that commands create, and the longest element, field or member. Members send each other messages
-/// of up to 64 MiB, and a write needs several times its size for a moment.
+/// The longest string that commands create, and the longest element, field or member. Members send
+/// each other messages of up to 64 MiB, and a write needs several times its size for a moment.
 pub const VALUE_LEN_MAX_BYTES: usize = 32 << 20;
 /// The maximum size of all changes that are logged together.
 pub const ENTRY_LEN_MAX_BYTES: usize = 48 << 20;
@@ -30,12 +30,14 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
         self.measure()
     }
 
-    /// Notes that a request is about to use this much more memory. Returns all reservations, including this one.
+    /// Notes that a request is about to use this much more memory. Returns all reservations,
+    /// including this one.
     fn reserve(&self, len_bytes: u64) -> Reservations {
         Reservations { running: len_bytes, grown: 0 }
     }
 
-    /// Ends the reservations of a request, which has made the data of a shard grow by `grown_bytes`.
+    /// Ends the reservations of a request, which has made the data of a shard grow by
+    /// `grown_bytes`.
     fn release(&self, _len_bytes: u64, _grown_bytes: u64) {}
 
     /// Frees large data that was deleted. Another thread may do that.
@@ -51,12 +53,14 @@ pub trait MemoryMeter: fmt::Debug + Send + Sync {
 const MEASURED_BYTES: u64 = 128 << 10;
 /// A row is copied into a page, and from there into a file.
 const ROW_COPIES: usize = 2;
-/// One log entry of a cache may exceed the limit of the process by the limit divided by this. The next one evicts keys.
+/// One log entry of a cache may exceed the limit of the process by the limit divided by this. The
+/// next one evicts keys.
 const OVERDRAFT_SHARE: u64 = 8;
 /// Small commands may always add this much to the shards of a cache, until measurements show it.
 const CACHE_GROWTH_MIN_BYTES: u64 = 32 << 20;
-/// Data that other shards add on this node counts this many times. Each of the three replicas of a shard leads other
-/// shards, and may add as much at the same moment. All of that is copied to write its rows.
+/// Data that other shards add on this node counts this many times. Each of the three replicas of a
+/// shard leads other shards, and may add as much at the same moment. All of that is copied to write
+/// its rows.
 const SHARDS_FACTOR: u64 = 3 * (1 + ROW_COPIES as u64);
 
 /// The remaining capacity for commands on this replica. Not part of the state.
@@ -66,7 +70,8 @@ pub(crate) struct WriteLimits {
     eviction: Option<Eviction>,
     /// The memory reserved since the last measurement.
     unmeasured_bytes: u64,
-    /// The largest size of the data so far. The process keeps the memory of deleted data, and uses it again.
+    /// The largest size of the data so far. The process keeps the memory of deleted data, and uses
+    /// it again.
     most_bytes: u64,
     /// The size of the data when commands began to say that their node is full.
     pub(crate) full_at_bytes: Option<u64>,
@@ -99,11 +104,12 @@ impl WriteLimits {
         self.eviction
     }
 
-    /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write them. Usually this
-    /// only counts. Returns whether there is enough. A refusal is not forgotten: the next call measures again.
+    /// Reserves memory for `more` bytes of data, and for `copied` bytes that are copied to write
+    /// them. Usually this only counts. Returns whether there is enough. A refusal is not forgotten:
+    /// the next call measures again.
     ///
-    /// `reserved_bytes` is what the current request has reserved with the meter. `is_shard` says whether other shards
-    /// of the keyspace may grow at the same time.
+    /// `reserved_bytes` is what the current request has reserved with the meter. `is_shard` says
+    /// whether other shards of the keyspace may grow at the same time.
     pub(crate) fn reserve(
         &mut self,
         state: &ReplicatedState,
@@ -140,11 +146,13 @@ impl WriteLimits {
         let overdraft = max / OVERDRAFT_SHARE;
         // Evictions keep up with small writes, unless they arrive very fast.
         let is_paced = more < MEASURED_BYTES && recent <= overdraft.max(CACHE_GROWTH_MIN_BYTES);
-        let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64 <= free
+        let fits = unmeasured + copies + others + (ROW_COPIES * state.unwritten_len_bytes()) as u64
+            <= free
             || evicts && added + more + copies + if is_paced { 0 } else { others } <= overdraft;
         if fits {
             self.unmeasured_bytes = 0;
-            // A request with a reservation reports its growth when it ends. Smaller ones are reported together.
+            // A request with a reservation reports its growth when it ends. Smaller ones are
+            // reported together.
             if is_shard && reserved_bytes == 0 {
                 meter.release(0, unmeasured);
             }

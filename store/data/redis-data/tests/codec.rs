@@ -1,4 +1,5 @@
-//! The encoding of effects in the log: it round-trips, rejects noise, and never changes the meaning of released bytes.
+//! The encoding of effects in the log: it round-trips, rejects noise, and never changes the meaning
+//! of released bytes.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -6,7 +7,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_ranking::Score;
 use quorate_redis_data::value::{
-    End, GroupChange, GroupPosition, Receipt, StreamChange, StreamCounters, StreamId, StringEncoding,
+    End, GroupChange, GroupPosition, Receipt, StreamChange, StreamCounters, StreamId,
+    StringEncoding,
 };
 use quorate_redis_data::{Change, Effect, Expiry, decode_effects, encode_effects};
 use quorate_types::codec::{DecodeError, Reader};
@@ -49,7 +51,12 @@ fn every_kind() -> Vec<Change> {
         Change::Copy { key: key(), to_database: 3, to: b("l") },
         Change::Move { key: key(), to_database: 15 },
         Change::Flush,
-        Change::PutString { key: key(), value: b("v"), encoding: StringEncoding::Auto, expiry: Expiry::Kept },
+        Change::PutString {
+            key: key(),
+            value: b("v"),
+            encoding: StringEncoding::Auto,
+            expiry: Expiry::Kept,
+        },
         Change::PutString {
             key: key(),
             value: b("1.5"),
@@ -78,7 +85,10 @@ fn every_kind() -> Vec<Change> {
         Change::PutScore { key: key(), member: b("m"), score: score(1000.0) },
         Change::PutScores { key: key(), scores: vec![(b("m"), score(0.1)), (b(""), score(-0.0))] },
         Change::RemoveScores { key: key(), members: all() },
-        Change::RemoveBetween { key: key(), ends: Box::new([(b("z"), score(-2.5)), (b("a"), score(3.0))]) },
+        Change::RemoveBetween {
+            key: key(),
+            ends: Box::new([(b("z"), score(-2.5)), (b("a"), score(3.0))]),
+        },
         Change::PutSortedSet {
             key: key(),
             scores: vec![(b("z"), score(f64::NEG_INFINITY)), (b("a"), score(1e300))],
@@ -86,7 +96,11 @@ fn every_kind() -> Vec<Change> {
         stream(StreamChange::Add { id: id(300), pairs: vec![b("f"), b("v"), b("g"), b("")] }),
         stream(StreamChange::Trim { upto: id(300) }),
         stream(StreamChange::Delete { ids: vec![id(0), id(u64::MAX)] }),
-        stream(StreamChange::SetCounters(StreamCounters { last: id(7), last_deleted: id(3), added: 300 })),
+        stream(StreamChange::SetCounters(StreamCounters {
+            last: id(7),
+            last_deleted: id(3),
+            added: 300,
+        })),
         group(GroupChange::SetPosition(GroupPosition { last: id(7), read: Some(0) })),
         group(GroupChange::Remove),
         group(GroupChange::Deliver {
@@ -112,12 +126,14 @@ fn fixture(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fixtures").join(name)
 }
 
-/// The files stand for existing logs: a change here needs a new version. Later additions have files of their own, so
-/// that no older file changes. `UPDATE=1` creates a missing file, and changes none.
+/// The files stand for existing logs: a change here needs a new version. Later additions have files
+/// of their own, so that no older file changes. `UPDATE=1` creates a missing file, and changes
+/// none.
 #[test]
 fn version_1_is_what_it_was() {
     let numbered = (0u16..).zip(every_kind());
-    let effects: Vec<_> = numbered.map(|(number, change)| Effect { database: number * 50, change }).collect();
+    let effects: Vec<_> =
+        numbered.map(|(number, change)| Effect { database: number * 50, change }).collect();
     let (first, others) = effects.split_at(24);
     let (sorted_sets, others) = others.split_at(5);
     let (streams, fields) = others.split_at(10);
@@ -171,61 +187,75 @@ fn bytes() -> impl Strategy<Value = Bytes> {
 
 /// Any kind, with any contents.
 fn change() -> impl Strategy<Value = Change> {
-    let parts = (bytes(), bytes(), prop::collection::vec(bytes(), 1..4), any::<i64>(), 0usize..1_000_000);
-    (prop::sample::select(every_kind()), parts).prop_map(|(kind, (key, other, all, number, size))| match kind
-    {
-        Change::Delete { .. } => Change::Delete { key },
-        Change::Expire { .. } => Change::Expire { key },
-        Change::ExpireAt { .. } => Change::ExpireAt { key, at_ms: number },
-        Change::Persist { .. } => Change::Persist { key },
-        Change::Rename { .. } => Change::Rename { key, to: other },
-        Change::Copy { to_database, .. } => Change::Copy { key, to_database, to: other },
-        Change::Move { to_database, .. } => Change::Move { key, to_database },
-        Change::Flush => Change::Flush,
-        Change::PutString { encoding, expiry: Expiry::At(_), .. } => {
-            Change::PutString { key, value: other, encoding, expiry: Expiry::At(number) }
-        }
-        Change::PutString { encoding, expiry, .. } => {
-            Change::PutString { key, value: other, encoding, expiry }
-        }
-        Change::Overwrite { .. } => Change::Overwrite { key, offset: size, bytes: other },
-        Change::PutFields { .. } => {
-            Change::PutFields { key, pairs: all.into_iter().map(|field| (field, other.clone())).collect() }
-        }
-        Change::RemoveFields { .. } => Change::RemoveFields { key, fields: all },
-        Change::WriteFields { pairs, .. } => Change::WriteFields { key, pairs, expiry: Expiry::At(number) },
-        Change::SetFieldExpiry { .. } => {
-            Change::SetFieldExpiry { key, fields: all, at_ms: (size % 2 == 0).then_some(number) }
-        }
-        Change::ExpireFields { .. } => Change::ExpireFields { key, now_ms: number, count_max: size },
-        Change::AddMembers { .. } => Change::AddMembers { key, members: all },
-        Change::RemoveMembers { .. } => Change::RemoveMembers { key, members: all },
-        Change::PutSet { .. } => Change::PutSet { key, members: all },
-        Change::Push { end, .. } => Change::Push { key, end, values: all },
-        Change::Pop { end, .. } => Change::Pop { key, end, count: size },
-        Change::SetAt { .. } => Change::SetAt { key, index: size, value: other },
-        Change::Insert { .. } => Change::Insert { key, index: size, value: other },
-        Change::RemoveAt { .. } => Change::RemoveAt { key, indices: (size..size + all.len()).collect() },
-        Change::Keep { .. } => Change::Keep { key, start: size, len: all.len() },
-        Change::PutScore { .. } => Change::PutScore { key, member: other, score: any_score(number) },
-        Change::PutScores { .. } => Change::PutScores {
-            key,
-            scores: all.into_iter().map(|member| (member, any_score(number))).collect(),
-        },
-        Change::RemoveScores { .. } => Change::RemoveScores { key, members: all },
-        Change::RemoveBetween { .. } => {
-            let last = all.into_iter().next().unwrap_or_default();
-            Change::RemoveBetween {
-                key,
-                ends: Box::new([(other, any_score(number)), (last, any_score(!number))]),
+    let parts =
+        (bytes(), bytes(), prop::collection::vec(bytes(), 1..4), any::<i64>(), 0usize..1_000_000);
+    (prop::sample::select(every_kind()), parts).prop_map(
+        |(kind, (key, other, all, number, size))| match kind {
+            Change::Delete { .. } => Change::Delete { key },
+            Change::Expire { .. } => Change::Expire { key },
+            Change::ExpireAt { .. } => Change::ExpireAt { key, at_ms: number },
+            Change::Persist { .. } => Change::Persist { key },
+            Change::Rename { .. } => Change::Rename { key, to: other },
+            Change::Copy { to_database, .. } => Change::Copy { key, to_database, to: other },
+            Change::Move { to_database, .. } => Change::Move { key, to_database },
+            Change::Flush => Change::Flush,
+            Change::PutString { encoding, expiry: Expiry::At(_), .. } => {
+                Change::PutString { key, value: other, encoding, expiry: Expiry::At(number) }
             }
-        }
-        Change::PutSortedSet { .. } => {
-            let scored = (0..).zip(all).map(|(place, member)| (member, score(f64::from(place))));
-            Change::PutSortedSet { key, scores: scored.collect() }
-        }
-        Change::Stream { change, .. } => Change::Stream { key, change },
-    })
+            Change::PutString { encoding, expiry, .. } => {
+                Change::PutString { key, value: other, encoding, expiry }
+            }
+            Change::Overwrite { .. } => Change::Overwrite { key, offset: size, bytes: other },
+            Change::PutFields { .. } => Change::PutFields {
+                key,
+                pairs: all.into_iter().map(|field| (field, other.clone())).collect(),
+            },
+            Change::RemoveFields { .. } => Change::RemoveFields { key, fields: all },
+            Change::WriteFields { pairs, .. } => {
+                Change::WriteFields { key, pairs, expiry: Expiry::At(number) }
+            }
+            Change::SetFieldExpiry { .. } => Change::SetFieldExpiry {
+                key,
+                fields: all,
+                at_ms: (size % 2 == 0).then_some(number),
+            },
+            Change::ExpireFields { .. } => {
+                Change::ExpireFields { key, now_ms: number, count_max: size }
+            }
+            Change::AddMembers { .. } => Change::AddMembers { key, members: all },
+            Change::RemoveMembers { .. } => Change::RemoveMembers { key, members: all },
+            Change::PutSet { .. } => Change::PutSet { key, members: all },
+            Change::Push { end, .. } => Change::Push { key, end, values: all },
+            Change::Pop { end, .. } => Change::Pop { key, end, count: size },
+            Change::SetAt { .. } => Change::SetAt { key, index: size, value: other },
+            Change::Insert { .. } => Change::Insert { key, index: size, value: other },
+            Change::RemoveAt { .. } => {
+                Change::RemoveAt { key, indices: (size..size + all.len()).collect() }
+            }
+            Change::Keep { .. } => Change::Keep { key, start: size, len: all.len() },
+            Change::PutScore { .. } => {
+                Change::PutScore { key, member: other, score: any_score(number) }
+            }
+            Change::PutScores { .. } => Change::PutScores {
+                key,
+                scores: all.into_iter().map(|member| (member, any_score(number))).collect(),
+            },
+            Change::RemoveScores { .. } => Change::RemoveScores { key, members: all },
+            Change::RemoveBetween { .. } => {
+                let last = all.into_iter().next().unwrap_or_default();
+                Change::RemoveBetween {
+                    key,
+                    ends: Box::new([(other, any_score(number)), (last, any_score(!number))]),
+                }
+            }
+            Change::PutSortedSet { .. } => {
+                let scored =
+                    (0..).zip(all).map(|(place, member)| (member, score(f64::from(place))));
+                Change::PutSortedSet { key, scores: scored.collect() }
+            }
+            Change::Stream { change, .. } => Change::Stream { key, change },
+        },
+    )
 }
 
 proptest! {

@@ -11,8 +11,11 @@ use quorate_testkit::seeds;
 use quorate_types::Rng;
 
 fn run(dataset: &mut Dataset, line: &str) -> Reply {
-    let command = Command::parse(line.split(' ').map(|word| word.to_owned().into()).collect(), 0).unwrap();
-    let Outcome::Reply(reply) = dataset.evaluate(UnixMs(0), 0, &command).outcome else { panic!("it blocks") };
+    let command =
+        Command::parse(line.split(' ').map(|word| word.to_owned().into()).collect(), 0).unwrap();
+    let Outcome::Reply(reply) = dataset.evaluate(UnixMs(0), 0, &command).outcome else {
+        panic!("it blocks")
+    };
     reply
 }
 
@@ -58,7 +61,10 @@ fn no_command_passes_a_quota_and_deletes_always_work() {
             (50..90).contains(&refused) && dataset.memory_bytes() < QUOTA_BYTES / 15 * 16,
             "{line}: {refused}"
         );
-        dataset.set_eviction(Some(Eviction { policy: EvictionPolicy::NoEviction, max_memory_bytes: 1 }));
+        dataset.set_eviction(Some(Eviction {
+            policy: EvictionPolicy::NoEviction,
+            max_memory_bytes: 1,
+        }));
         for line in ["EXPIRE set 100", "SREM set 99", "DEL set"] {
             assert_eq!(run(&mut dataset, line), Reply::Integer(1), "{line}");
         }
@@ -121,13 +127,15 @@ fn long_strings_and_lists_survive_undos_and_restarts() {
 fn the_values_that_are_left_after_deletes_move() {
     let mut dataset = Dataset::new(1);
     let addresses = |dataset: &Dataset| -> Vec<_> {
-        let text = |number| match dataset.get(0, format!("{}", 10 * number).as_bytes()).unwrap().value {
-            Value::String(text) => text.to_bytes(),
-            _ => panic!("it is a string"),
-        };
+        let text =
+            |number| match dataset.get(0, format!("{}", 10 * number).as_bytes()).unwrap().value {
+                Value::String(text) => text.to_bytes(),
+                _ => panic!("it is a string"),
+            };
         (0..500).map(text).collect()
     };
-    (0..5000).for_each(|number| drop(run(&mut dataset, &format!("SET {number} {}", "x".repeat(2000)))));
+    (0..5000)
+        .for_each(|number| drop(run(&mut dataset, &format!("SET {number} {}", "x".repeat(2000)))));
     settle(&mut dataset);
     let before = addresses(&dataset);
     (0..5000)
@@ -135,7 +143,11 @@ fn the_values_that_are_left_after_deletes_move() {
         .for_each(|number| drop(run(&mut dataset, &format!("DEL {number}"))));
     settle(&mut dataset);
     assert_eq!(
-        before.iter().zip(addresses(&dataset)).filter(|(old, new)| old.as_ptr() == new.as_ptr()).count(),
+        before
+            .iter()
+            .zip(addresses(&dataset))
+            .filter(|(old, new)| old.as_ptr() == new.as_ptr())
+            .count(),
         0
     );
 }
@@ -167,7 +179,10 @@ fn the_order_of_every_table_depends_on_the_seed_alone() {
 #[test]
 fn one_key_with_an_expiry_does_not_lift_the_limit_of_a_cache() {
     let mut dataset = Dataset::new(1);
-    dataset.set_eviction(Some(Eviction { policy: EvictionPolicy::VolatileLru, max_memory_bytes: 1 << 20 }));
+    dataset.set_eviction(Some(Eviction {
+        policy: EvictionPolicy::VolatileLru,
+        max_memory_bytes: 1 << 20,
+    }));
     run(&mut dataset, "SET other 1 EX 999");
     (0..50).for_each(|number| drop(run(&mut dataset, &format!("SET {number} 1"))));
     (0..50).for_each(|number| {

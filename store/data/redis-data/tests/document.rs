@@ -24,7 +24,8 @@ fn the_page_lists_the_table() {
         ("cached values", Group::Cache),
     ];
     for (title, group) in families {
-        let row = page.lines().find_map(|line| line.strip_prefix(&format!("| {title} | "))).unwrap();
+        let row =
+            page.lines().find_map(|line| line.strip_prefix(&format!("| {title} | "))).unwrap();
         let listed: BTreeSet<&str> = row.trim_end_matches(" |").split(' ').collect();
         let known = commands().iter().filter(|spec| spec.group == group).map(|spec| spec.name);
         assert_eq!(listed, known.collect(), "{title}");

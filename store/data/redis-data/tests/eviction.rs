@@ -78,12 +78,17 @@ fn keys_that_are_used_stay() {
     }
     let mut cache = used(EvictionPolicy::AllkeysRandom);
     cache.shrink(50);
-    assert!((200..300).contains(&cache.left(0..KEYS / 2)), "random keys do not depend on their use");
+    assert!(
+        (200..300).contains(&cache.left(0..KEYS / 2)),
+        "random keys do not depend on their use"
+    );
 }
 
 #[test]
 fn volatile_policies_spare_keys_without_an_expiry() {
-    for policy in EvictionPolicy::ALL.into_iter().filter(|policy| policy.name().starts_with("volatile")) {
+    for policy in
+        EvictionPolicy::ALL.into_iter().filter(|policy| policy.name().starts_with("volatile"))
+    {
         let mut cache = used(policy);
         for number in 10..KEYS {
             cache.run(&format!("PERSIST {number}"));
@@ -123,7 +128,9 @@ fn object_and_memory_show_what_policies_compare() {
     cache.run("TOUCH 900");
     assert_eq!(cache.run("OBJECT IDLETIME 900"), Reply::Integer(0));
     assert!(matches!(cache.run("OBJECT FREQ 7"), Reply::Error(_)));
-    let Reply::Integer(bytes) = cache.run("MEMORY USAGE 7 SAMPLES 0") else { panic!("there is a key") };
+    let Reply::Integer(bytes) = cache.run("MEMORY USAGE 7 SAMPLES 0") else {
+        panic!("there is a key")
+    };
     assert!((60..100).contains(&bytes), "{bytes}");
     assert_eq!(cache.run("MEMORY USAGE missing"), Reply::Null);
     let mut cache = used(EvictionPolicy::VolatileLfu);
@@ -164,11 +171,18 @@ fn reads_are_counted() {
 #[test]
 fn no_policy_evicts_a_service_key() {
     use EvictionPolicy::{
-        AllkeysLfu, AllkeysLru, AllkeysRandom, VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl,
+        AllkeysLfu, AllkeysLru, AllkeysRandom, VolatileLfu, VolatileLru, VolatileRandom,
+        VolatileTtl,
     };
-    for policy in
-        [AllkeysLfu, AllkeysLru, AllkeysRandom, VolatileLfu, VolatileLru, VolatileRandom, VolatileTtl]
-    {
+    for policy in [
+        AllkeysLfu,
+        AllkeysLru,
+        AllkeysRandom,
+        VolatileLfu,
+        VolatileLru,
+        VolatileRandom,
+        VolatileTtl,
+    ] {
         let mut cache = Cache::new(policy);
         // They are the oldest keys, expire first, and are far more than the others.
         for number in 0..KEYS {
@@ -197,12 +211,17 @@ fn service_keys_without_an_expiry_do_not_hide_keys_that_have_one() {
 #[test]
 fn counters_leave_half_of_a_cache_to_its_data() {
     let mut cache = Cache::new(EvictionPolicy::AllkeysLru);
-    cache
-        .leader
-        .set_eviction(Some(Eviction { policy: EvictionPolicy::AllkeysLru, max_memory_bytes: 20_000 }));
+    cache.leader.set_eviction(Some(Eviction {
+        policy: EvictionPolicy::AllkeysLru,
+        max_memory_bytes: 20_000,
+    }));
     let mut count = |number: usize| cache.run(&format!("CL.THROTTLE quorate:{number} 5 1 3600"));
     assert!((0..KEYS).any(|number| count(number).is_error()));
     assert!(!count(0).is_error(), "a counter that exists still counts");
-    assert!((10_000..11_000).contains(&cache.leader.memory_bytes()), "{}", cache.leader.memory_bytes());
+    assert!(
+        (10_000..11_000).contains(&cache.leader.memory_bytes()),
+        "{}",
+        cache.leader.memory_bytes()
+    );
     cache.leader.check_invariants();
 }

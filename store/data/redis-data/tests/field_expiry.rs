@@ -1,4 +1,5 @@
-//! Fields with an expiry behave like a map with times: on the leader, on a follower, after a restart and after an undo.
+//! Fields with an expiry behave like a map with times: on the leader, on a follower, after a
+//! restart and after an undo.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -14,12 +15,16 @@ use std::collections::BTreeMap;
 type Model = BTreeMap<String, (String, Option<i64>)>;
 
 fn command(line: &str) -> Command {
-    Command::parse(line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0).unwrap()
+    Command::parse(line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0)
+        .unwrap()
 }
 
 fn run(dataset: &mut Dataset, now_ms: i64, line: &str) -> Vec<Effect> {
     let evaluated = dataset.evaluate(UnixMs(now_ms), 1, &command(line));
-    assert!(!matches!(&evaluated.outcome, Outcome::Reply(Reply::Error(_))), "{line}: {evaluated:?}");
+    assert!(
+        !matches!(&evaluated.outcome, Outcome::Reply(Reply::Error(_))),
+        "{line}: {evaluated:?}"
+    );
     evaluated.effects
 }
 
@@ -32,13 +37,17 @@ fn check(dataset: &Dataset, now_ms: i64, model: &Model) {
         names.sort();
         names
     };
-    let expected = names(Reply::Array(model.keys().map(|name| Reply::Bulk(name.clone().into())).collect()));
+    let expected =
+        names(Reply::Array(model.keys().map(|name| Reply::Bulk(name.clone().into())).collect()));
     let Reply::Array(mut scanned) = read("HSCAN h 0 COUNT 1000 NOVALUES") else { panic!("a step") };
     for found in [read("HKEYS h"), read("HRANDFIELD h 1000"), scanned.pop().unwrap()] {
         assert_eq!(names(found), expected);
     }
     assert_eq!(read("HLEN h"), Reply::count(model.len()));
-    assert_eq!([read("EXISTS h"), read("DBSIZE")], [(); 2].map(|()| Reply::flag(!model.is_empty())));
+    assert_eq!(
+        [read("EXISTS h"), read("DBSIZE")],
+        [(); 2].map(|()| Reply::flag(!model.is_empty()))
+    );
     for (name, (value, at_ms)) in model {
         assert_eq!(read(&format!("HGET h {name}")), Reply::Bulk(value.clone().into()));
         let expiry = Reply::Array(vec![Reply::Integer(at_ms.unwrap_or(-1))]);
@@ -56,8 +65,13 @@ fn draw(rng: &mut Rng, now_ms: i64, names: u64, model: &mut Model) -> String {
     let expiring = |at_ms| old.clone().map(|(value, _)| (value, at_ms));
     let (line, new) = match rng.below(8) {
         0 => (format!("HSET h {name} {value}"), Some((value, None))),
-        1 | 2 => (format!("HSETEX h PXAT {at_ms} FIELDS 1 {name} {value}"), Some((value, Some(at_ms)))),
-        3 => (format!("HSETEX h KEEPTTL FIELDS 1 {name} {value}"), Some((value, old.and_then(|old| old.1)))),
+        1 | 2 => {
+            (format!("HSETEX h PXAT {at_ms} FIELDS 1 {name} {value}"), Some((value, Some(at_ms))))
+        }
+        3 => (
+            format!("HSETEX h KEEPTTL FIELDS 1 {name} {value}"),
+            Some((value, old.and_then(|old| old.1))),
+        ),
         4 => (format!("HPEXPIREAT h {at_ms} FIELDS 1 {name}"), expiring(Some(at_ms))),
         5 => (format!("HGETEX h PXAT {at_ms} FIELDS 1 {name}"), expiring(Some(at_ms))),
         6 => (format!("HPERSIST h FIELDS 1 {name}"), expiring(None)),
@@ -124,7 +138,8 @@ fn a_watcher_sees_a_field_expire_before_it_is_removed() {
 #[test]
 fn the_leader_removes_many_fields_in_bounded_steps() {
     let mut dataset = Dataset::new(1);
-    (0..1000).for_each(|name| drop(run(&mut dataset, 0, &format!("HSETEX h PX 10 FIELDS 1 {name} v"))));
+    (0..1000)
+        .for_each(|name| drop(run(&mut dataset, 0, &format!("HSETEX h PX 10 FIELDS 1 {name} v"))));
     let mut counts = Vec::new();
     while let Some(at) = dataset.next_removal() {
         assert_eq!((at, dataset.due(at, 10)), (UnixMs(10), Vec::new()));

@@ -50,12 +50,16 @@ impl Model {
     fn ranked(&self, is_lowest_best: bool, by_time: bool) -> Vec<(u8, i64)> {
         let mut all: Vec<_> =
             self.0.iter().map(|(player, (score, moment))| (*player, *score, *moment)).collect();
-        // If the highest score is best, the sorted set is read from its end, so names are in reverse order too. With
-        // ties by time, names only order scores that arrived at the same time.
+        // If the highest score is best, the sorted set is read from its end, so names are in
+        // reverse order too. With ties by time, names only order scores that arrived at the same
+        // time.
         all.sort_by_key(|(player, score, moment)| {
             let moment = if by_time { *moment } else { 0 };
-            let (score, player) =
-                if is_lowest_best { (*score, i16::from(*player)) } else { (-*score, -i16::from(*player)) };
+            let (score, player) = if is_lowest_best {
+                (*score, i16::from(*player))
+            } else {
+                (-*score, -i16::from(*player))
+            };
             (score, moment, player)
         });
         all.into_iter().map(|(player, score, _)| (player, score)).collect()

@@ -54,7 +54,9 @@ fn texts(reply: &Reply) -> Vec<String> {
 
 /// Members with their scores.
 fn scored<'a>(members: impl Iterator<Item = &'a (i64, String)>) -> Reply {
-    Reply::Pairs(members.map(|(score, member)| (bulk(member), Reply::Double(*score as f64))).collect())
+    Reply::Pairs(
+        members.map(|(score, member)| (bulk(member), Reply::Double(*score as f64))).collect(),
+    )
 }
 
 /// No pairs and no elements are the same on the wire.
@@ -310,8 +312,9 @@ proptest! {
         sut.dataset.check_invariants();
     }
 
-    /// A scan sees everything that exists from its start to its end, whatever is added or removed meanwhile. It can
-    /// continue on any replica, also on one that got its content in another order.
+    /// A scan sees everything that exists from its start to its end, whatever is added or removed
+    /// meanwhile. It can continue on any replica, also on one that got its content in another
+    /// order.
     #[test]
     fn a_walk_misses_nothing(
         size in 1..200usize,

@@ -83,7 +83,11 @@ impl Cluster {
     }
 
     /// Time passes, and messages arrive unless `is_lost`.
-    fn step(&mut self, connected: &dyn Fn(NodeId, NodeId) -> bool, mut is_lost: impl FnMut() -> bool) {
+    fn step(
+        &mut self,
+        connected: &dyn Fn(NodeId, NodeId) -> bool,
+        mut is_lost: impl FnMut() -> bool,
+    ) {
         self.now = self.now + STEP;
         for (from, to, message) in std::mem::take(&mut self.in_flight) {
             let mut bytes = Vec::new();
@@ -96,7 +100,8 @@ impl Cluster {
             }
         }
         for (id, broker) in &mut self.nodes {
-            let others = (1..=NODES).map(NodeId).filter(|other| other != id && connected(*id, *other));
+            let others =
+                (1..=NODES).map(NodeId).filter(|other| other != id && connected(*id, *other));
             broker.set_connected(self.now, &others.collect());
             let mut out = Vec::new();
             broker.tick(self.now, &mut out);
@@ -114,7 +119,8 @@ impl Cluster {
     fn check(&self) {
         for (kind, name) in TOPICS {
             let topic = topic(kind, name);
-            let expect = self.clients.values().filter(|(_, topics)| topics.contains(&topic)).count();
+            let expect =
+                self.clients.values().filter(|(_, topics)| topics.contains(&topic)).count();
             for (id, broker) in &self.nodes {
                 assert_eq!(broker.subscribers(&topic), expect, "{id} {topic:?}");
                 assert_eq!(
@@ -135,7 +141,8 @@ impl Cluster {
             for (client, topics) in self.clients.values() {
                 let received = std::mem::take(&mut *client.received.lock().unwrap());
                 let selects = |topic: &&Topic| {
-                    topic.kind == Kind::Pattern || (topic.kind == Kind::Channel && topic.name == "ab")
+                    topic.kind == Kind::Pattern
+                        || (topic.kind == Kind::Channel && topic.name == "ab")
                 };
                 assert_eq!(received.len(), topics.iter().filter(selects).count());
                 count -= received.len();
@@ -185,7 +192,8 @@ fn a_subscription_is_known_when_all_nodes_that_respond_have_it() {
     }
     assert!(is_known(&cluster) && cluster.nodes[&NodeId(3)].subscribers(&news) == 1);
     // Node 3 is connected but does not respond: the client waits for it only for a while.
-    let number = cluster.nodes.get_mut(&first).unwrap().subscribe(&client, &topic(Kind::Channel, "more"));
+    let number =
+        cluster.nodes.get_mut(&first).unwrap().subscribe(&client, &topic(Kind::Channel, "more"));
     let rounds = (0..100).take_while(|_| {
         cluster.in_flight.retain(|(from, _, _)| *from != NodeId(3));
         cluster.step(&|_, _| true, || false);
@@ -254,7 +262,11 @@ fn a_short_pause_does_not_end_a_long_one() {
     let mut cluster = Cluster::new();
     let start = cluster.now;
     for (node, left_ms, only_writes) in [(1, 60_000, false), (2, 100, true)] {
-        cluster.nodes.get_mut(&NodeId(node)).unwrap().set_pause(cluster.now, Pause { left_ms, only_writes });
+        cluster
+            .nodes
+            .get_mut(&NodeId(node))
+            .unwrap()
+            .set_pause(cluster.now, Pause { left_ms, only_writes });
         cluster.heal();
     }
     for (until, only_writes) in cluster.nodes.values().map(Broker::pause) {
@@ -262,7 +274,8 @@ fn a_short_pause_does_not_end_a_long_one() {
     }
 }
 
-/// Both orders of the nodes are tested: without an order of the changes, each node would keep its own one.
+/// Both orders of the nodes are tested: without an order of the changes, each node would keep its
+/// own one.
 #[test]
 fn nodes_agree_on_one_of_two_changes_at_the_same_time() {
     for (pausing, resuming) in [(1, 2), (2, 1)] {
@@ -290,7 +303,8 @@ fn a_long_list_is_sent_in_chunks() {
     for number in 0..3_000 {
         let name = format!("{number:0>100}").into();
         let broker = cluster.nodes.get_mut(&NodeId(1)).unwrap();
-        broker.subscribe(&client, &Topic { keyspace: Default::default(), kind: Kind::Channel, name });
+        broker
+            .subscribe(&client, &Topic { keyspace: Default::default(), kind: Kind::Channel, name });
     }
     cluster.heal();
     assert_eq!(cluster.nodes[&NodeId(2)].topics(Default::default(), Kind::Channel).count(), 3_000);

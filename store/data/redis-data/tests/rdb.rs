@@ -1,4 +1,5 @@
-//! Files of real servers can be read, written files can be read again, and damaged files cause an error.
+//! Files of real servers can be read, written files can be read again, and damaged files cause an
+//! error.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -15,10 +16,14 @@ fn value() -> impl Strategy<Value = Value> {
         bytes().prop_map(|text| (Kind::String, vec![Part::String(text)])),
         vec(bytes().prop_map(Part::Element), 1..80).prop_map(|parts| (Kind::List, parts)),
         vec(bytes().prop_map(Part::Element), 1..5).prop_map(|parts| (Kind::Set, parts)),
-        vec((bytes(), bytes()), 1..5)
-            .prop_map(|all| (Kind::Hash, all.into_iter().map(|(f, v)| Part::Field(f, v)).collect())),
-        vec((bytes(), score), 1..5)
-            .prop_map(|all| (Kind::SortedSet, all.into_iter().map(|(m, s)| Part::Scored(m, s)).collect())),
+        vec((bytes(), bytes()), 1..5).prop_map(|all| (
+            Kind::Hash,
+            all.into_iter().map(|(f, v)| Part::Field(f, v)).collect()
+        )),
+        vec((bytes(), score), 1..5).prop_map(|all| (
+            Kind::SortedSet,
+            all.into_iter().map(|(m, s)| Part::Scored(m, s)).collect()
+        )),
     ]
 }
 
@@ -41,14 +46,16 @@ fn read(file: &[u8]) -> Result<Vec<Item>, ReadError> {
 }
 
 fn fixture(name: &str) -> Vec<u8> {
-    std::fs::read(format!("{}/fixtures/dumps/{name}", env!("CARGO_MANIFEST_DIR"))).expect("it exists")
+    std::fs::read(format!("{}/fixtures/dumps/{name}", env!("CARGO_MANIFEST_DIR")))
+        .expect("it exists")
 }
 
 /// The commands for the items of one key.
 fn commands(items: &[Item], name: &str) -> Vec<String> {
     let mut commands = Commands::default();
     let mut lines = Vec::new();
-    let mut put = |args: &[&[u8]]| lines.push(String::from_utf8_lossy(&args.join(&b' ')).into_owned());
+    let mut put =
+        |args: &[&[u8]]| lines.push(String::from_utf8_lossy(&args.join(&b' ')).into_owned());
     let mut is_wanted = false;
     for item in items {
         if let Item::Key(key) = item {
@@ -102,7 +109,10 @@ fn files_of_current_servers_are_read() {
                 },
             ],
         );
-        assert_eq!(commands(&items, "once").len(), if server.starts_with("redis-8") { 2 } else { 0 });
+        assert_eq!(
+            commands(&items, "once").len(),
+            if server.starts_with("redis-8") { 2 } else { 0 }
+        );
         assert!((0..file.len()).all(|len| read(&file[..len]).is_err()), "{server}");
     }
 }
@@ -122,7 +132,9 @@ fn types_that_quorate_lacks_are_named() {
 
 #[test]
 fn the_magic_decides_what_a_number_means() {
-    let file = |header: &str, records: &[u8]| read(&[header.as_bytes(), records, b"\xff", &[0; 8]].concat());
+    let file = |header: &str, records: &[u8]| {
+        read(&[header.as_bytes(), records, b"\xff", &[0; 8]].concat())
+    };
     // Metadata of a module, before a string.
     let metadata = b"\xf3\x01name\x02\x05\x00\x00\x01k\x01v";
     assert_eq!(commands(&file("REDIS0013", metadata).unwrap(), "k"), ["SET k v"]);
@@ -147,7 +159,9 @@ fn a_large_hash_has_its_expiries_between_its_fields() {
         "HSET h 0512 v",
         "HPEXPIREAT h 7 FIELDS 512 0512",
     ];
-    assert!(lines.len() == 4 && lines.iter().zip(starts).all(|(line, start)| line.starts_with(start)));
+    assert!(
+        lines.len() == 4 && lines.iter().zip(starts).all(|(line, start)| line.starts_with(start))
+    );
 }
 
 #[test]
@@ -167,7 +181,8 @@ fn restore_gives_fields_their_expiries() {
         for (now_ms, expect) in [(0, 4_102_444_800_000), (4_102_444_800_001, -2)] {
             let mut dataset = Dataset::new(1);
             let mut run = |args: Vec<bytes::Bytes>| {
-                let outcome = dataset.evaluate(UnixMs(now_ms), 0, &Command::parse(args, 0).unwrap()).outcome;
+                let outcome =
+                    dataset.evaluate(UnixMs(now_ms), 0, &Command::parse(args, 0).unwrap()).outcome;
                 let Outcome::Reply(reply) = outcome else { panic!("nothing blocks") };
                 reply
             };
@@ -187,7 +202,8 @@ fn restore_names_a_type_that_quorate_lacks() {
     // An array with one integer, from Redis 8.8.
     let mut dumped = b"\x1c\x01\x00\x00\x01\x0c\0\0\0\0\0\0\0\x0e\x00".to_vec();
     dumped.extend(crc::Crc::<u64>::new(&crc::CRC_64_REDIS).checksum(&dumped).to_le_bytes());
-    let restore = Command::parse(vec!["RESTORE".into(), "k".into(), "0".into(), dumped.into()], 0).unwrap();
+    let restore =
+        Command::parse(vec!["RESTORE".into(), "k".into(), "0".into(), dumped.into()], 0).unwrap();
     let Outcome::Reply(reply) = Dataset::new(1).evaluate(UnixMs(0), 0, &restore).outcome else {
         panic!("nothing blocks")
     };
@@ -263,7 +279,8 @@ fn pending_entries_outlive_their_messages_in_a_dump() {
     let mut dataset = Dataset::new(1);
     let mut run = |line: &str, last: Option<bytes::Bytes>| {
         let args = line.split(' ').map(|word| word.to_owned().into()).chain(last).collect();
-        let Outcome::Reply(reply) = dataset.evaluate(UnixMs(9), 0, &Command::parse(args, 0).unwrap()).outcome
+        let Outcome::Reply(reply) =
+            dataset.evaluate(UnixMs(9), 0, &Command::parse(args, 0).unwrap()).outcome
         else {
             panic!("nothing blocks")
         };

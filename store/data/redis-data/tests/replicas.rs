@@ -1,10 +1,12 @@
-//! A replica that applies the effects has the same state as the one that evaluated the commands, for any time and seed.
+//! A replica that applies the effects has the same state as the one that evaluated the commands,
+//! for any time and seed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
 use bytes::Bytes;
 use quorate_redis_data::{
-    Change, Command, Dataset, Effect, Evaluated, Outcome, Transaction, UnixMs, decode_effects, encode_effects,
+    Change, Command, Dataset, Effect, Evaluated, Outcome, Transaction, UnixMs, decode_effects,
+    encode_effects,
 };
 use quorate_redis_oracle::{Step, sequence};
 use quorate_resp::Reply;
@@ -45,16 +47,25 @@ impl Group {
             },
             Step::Together(commands) => {
                 let commands = commands.iter().filter_map(parse).collect();
-                self.leader.evaluate_transaction(now, seed, &Transaction { watched: Vec::new(), commands })
+                self.leader.evaluate_transaction(
+                    now,
+                    seed,
+                    &Transaction { watched: Vec::new(), commands },
+                )
             }
         };
-        let has_done = !matches!(outcome, Outcome::Reply(Reply::Error(_)) | Outcome::WouldBlock { .. });
-        let is_expiry =
-            |effect: &Effect| matches!(effect.change, Change::Expire { .. } | Change::ExpireFields { .. });
+        let has_done =
+            !matches!(outcome, Outcome::Reply(Reply::Error(_)) | Outcome::WouldBlock { .. });
+        let is_expiry = |effect: &Effect| {
+            matches!(effect.change, Change::Expire { .. } | Change::ExpireFields { .. })
+        };
         // As in Redis, a script is stored even if it fails.
         let is_allowed =
             |effect: &Effect| is_expiry(effect) || effect.database == self.leader.script_database();
-        assert!(has_done || effects.iter().all(is_allowed), "{step:?} was refused and did {effects:?}");
+        assert!(
+            has_done || effects.iter().all(is_allowed),
+            "{step:?} was refused and did {effects:?}"
+        );
         self.replicate(&effects);
     }
 }
@@ -73,7 +84,11 @@ fn run(seed: u64) -> (Vec<u8>, StateHash) {
             group.replicate(&due);
         }
         group.leader.check_invariants();
-        assert_eq!(group.leader.state_hash(), group.follower.state_hash(), "seed {seed} at {step:?}");
+        assert_eq!(
+            group.leader.state_hash(),
+            group.follower.state_hash(),
+            "seed {seed} at {step:?}"
+        );
     }
     group.follower.check_invariants();
     (group.log, group.follower.state_hash())

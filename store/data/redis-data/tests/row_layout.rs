@@ -41,8 +41,8 @@ fn every_kind() -> Dataset {
 }
 
 fn sorted_sets() -> Dataset {
-    let scored =
-        (0..130).fold(String::new(), |text, number| format!("{text} {} m{number}", number * 37 % 50));
+    let scored = (0..130)
+        .fold(String::new(), |text, number| format!("{text} {} m{number}", number * 37 % 50));
     dataset(&[
         "ZADD small 1 a -2.5 b inf c".to_owned(),
         format!("ZADD large{scored}"),
@@ -87,8 +87,9 @@ type Row = (u8, Vec<u8>, Vec<u8>);
 fn rows(mut dataset: Dataset) -> Vec<Row> {
     let mut batch = Batch::new();
     dataset.stage(&mut batch, u64::MAX);
-    let row =
-        |change: quorate_table::Change| (change.table.0, change.key.to_vec(), change.value.unwrap().to_vec());
+    let row = |change: quorate_table::Change| {
+        (change.table.0, change.key.to_vec(), change.value.unwrap().to_vec())
+    };
     let mut rows: Vec<Row> = batch.into_iter().map(row).collect();
     rows.sort();
     rows
@@ -131,7 +132,8 @@ fn format_3_is_what_it_was() {
     check("rows-3-streams.txt", streams, 0xc902_1ec8_e86f_9fb4_45fa_5ff4_055f_f5ab);
 }
 
-/// Each page is truncated, changed in one bit, or removed. The result is an error, or a dataset that works.
+/// Each page is truncated, changed in one bit, or removed. The result is an error, or a dataset
+/// that works.
 #[test]
 fn damage_is_an_error_and_no_panic() {
     let refused: usize =
@@ -156,7 +158,8 @@ fn damage(rows: &[Row]) -> usize {
                 "XCLAIM long readers three 0 8 9",
                 "SCAN 0",
             ] {
-                let args = line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+                let args =
+                    line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
                 dataset.evaluate(UnixMs(0), 0, &Command::parse(args, 0).unwrap());
             }
             dataset.check_invariants();

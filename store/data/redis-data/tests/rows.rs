@@ -13,7 +13,9 @@ use std::ops::Bound;
 
 /// Rows in all tables.
 fn row_count(tables: &dyn Read) -> usize {
-    let count = |table| tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward).count();
+    let count = |table| {
+        tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward).count()
+    };
     TABLES.into_iter().map(count).sum()
 }
 
@@ -51,9 +53,16 @@ fn check_responses(one: &Dataset, other: &Dataset) {
                 format!("OBJECT ENCODING {key}"),
                 format!("PEXPIRETIME {key}"),
             ]);
-            queries.extend([format!("LRANGE {key} 0 -1"), format!("LINDEX {key} -40"), format!("GET {key}")]);
+            queries.extend([
+                format!("LRANGE {key} 0 -1"),
+                format!("LINDEX {key} -40"),
+                format!("GET {key}"),
+            ]);
             queries.extend([format!("SSCAN {key} 0 COUNT 20"), format!("HSCAN {key} 0 COUNT 20")]);
-            queries.extend([format!("ZSCAN {key} 0 COUNT 20"), format!("ZRANGE {key} 0 -1 WITHSCORES")]);
+            queries.extend([
+                format!("ZSCAN {key} 0 COUNT 20"),
+                format!("ZRANGE {key} 0 -1 WITHSCORES"),
+            ]);
             queries.extend([format!("XRANGE {key} - +"), format!("XINFO STREAM {key} FULL")]);
         }
     }
@@ -107,7 +116,11 @@ fn a_dataset_survives_a_restart() {
             effects.iter().for_each(|effect| assert!(follower.dataset.apply(effect).changed));
             follower.log.extend(effects);
             follower.turn(&mut rng);
-            assert_eq!(leader.state_hash(), follower.dataset.state_hash(), "seed {seed}: {command:?}");
+            assert_eq!(
+                leader.state_hash(),
+                follower.dataset.state_hash(),
+                "seed {seed}: {command:?}"
+            );
         }
         check_responses(&leader, &follower.dataset);
         check_nothing_is_left(follower.dataset, follower.tables);
@@ -134,10 +147,15 @@ fn small_values_keep_their_order() {
                 tables.commit(stage(&mut dataset)).unwrap();
                 let loaded = Dataset::load(&tables, 2).unwrap();
                 for key in ["a", "b", "c", "d", "e"] {
-                    for query in ["HGETALL", "SMEMBERS", "LRANGE", "HRANDFIELD", "GET", "PEXPIRETIME"] {
+                    for query in
+                        ["HGETALL", "SMEMBERS", "LRANGE", "HRANDFIELD", "GET", "PEXPIRETIME"]
+                    {
                         let mut args = vec![query.into(), key.into()];
                         args.extend(
-                            (query == "LRANGE").then(|| ["0".into(), "-1".into()]).into_iter().flatten(),
+                            (query == "LRANGE")
+                                .then(|| ["0".into(), "-1".into()])
+                                .into_iter()
+                                .flatten(),
                         );
                         let command = Command::parse(args, 0).unwrap();
                         let read = |dataset: &Dataset| dataset.read(UnixMs(0), seed, &command);
@@ -151,8 +169,8 @@ fn small_values_keep_their_order() {
     }
 }
 
-/// Collections with thousands of elements take several calls of `stage` to move into a new generation, while they
-/// change.
+/// Collections with thousands of elements take several calls of `stage` to move into a new
+/// generation, while they change.
 #[test]
 fn live_rows_are_carried_into_new_generations() {
     carry_while_all_changes(|_| u64::MAX);
@@ -197,23 +215,31 @@ fn carry_while_all_changes(spare_bytes: fn(&mut Rng) -> u64) {
                 dataset.check_invariants();
                 let loaded = Dataset::load(&tables, 2).unwrap();
                 loaded.check_invariants();
-                assert_eq!(loaded.state_hash(), dataset.state_hash(), "seed {seed}, moment {moment}");
+                assert_eq!(
+                    loaded.state_hash(),
+                    dataset.state_hash(),
+                    "seed {seed}, moment {moment}"
+                );
                 if rng.chance(1, 3) {
                     dataset = loaded;
                 }
             }
         }
-        let pages =
-            |table| tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward).next();
-        let numbers =
-            TABLES[1..].iter().filter_map(|table| pages(*table)).map(|page| page.unwrap().0.to_vec());
+        let pages = |table| {
+            tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward).next()
+        };
+        let numbers = TABLES[1..]
+            .iter()
+            .filter_map(|table| pages(*table))
+            .map(|page| page.unwrap().0.to_vec());
         turned += u64::from(numbers.min() > Some(vec![0; 8]));
         assert!(row_count(&tables) < 600, "{}", row_count(&tables));
     }
     assert_eq!(turned, seeds(4).count() as u64, "the first pages are gone");
 }
 
-/// A collection that is written all the time is never old itself, but its unchanged parts must still be rewritten.
+/// A collection that is written all the time is never old itself, but its unchanged parts must
+/// still be rewritten.
 #[test]
 #[ignore = "slow"]
 fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
@@ -222,7 +248,8 @@ fn a_generation_ends_though_a_large_collection_changes_all_the_time() {
     for start in (0..50_000).step_by(1_000) {
         let mut args = vec![b"ZADD".to_vec(), b"z".to_vec()];
         args.extend(
-            (start..start + 1_000).flat_map(|member: u32| [b"1".to_vec(), member.to_string().into_bytes()]),
+            (start..start + 1_000)
+                .flat_map(|member: u32| [b"1".to_vec(), member.to_string().into_bytes()]),
         );
         run(&mut dataset, &args.iter().map(Vec::as_slice).collect::<Vec<_>>());
     }
@@ -244,7 +271,11 @@ fn a_key_longer_than_a_page_keeps_its_parts() {
         let value = vec![b'a' + round % 20; 2_000];
         run(&mut dataset, &[b"HSET", &key, &[round % 7], &value, b"x", &value]);
         tables.commit(stage(&mut dataset)).unwrap();
-        assert_eq!(Dataset::load(&tables, 1).unwrap().state_hash(), dataset.state_hash(), "{round}");
+        assert_eq!(
+            Dataset::load(&tables, 1).unwrap().state_hash(),
+            dataset.state_hash(),
+            "{round}"
+        );
     }
 }
 
@@ -255,7 +286,10 @@ fn a_dataset_can_be_loaded_in_chunks() {
     for number in 0..200 {
         let name = number.to_string();
         run(&mut dataset, &[b"SET", name.as_bytes(), b"v"]);
-        run(&mut dataset, &[b"SADD", format!("s{}", number % 3).as_bytes(), &[b'x'; 100], name.as_bytes()]);
+        run(
+            &mut dataset,
+            &[b"SADD", format!("s{}", number % 3).as_bytes(), &[b'x'; 100], name.as_bytes()],
+        );
     }
     tables.commit(stage(&mut dataset)).unwrap();
     assert_eq!(Dataset::chunks(&tables).unwrap(), 1);
@@ -277,7 +311,8 @@ fn a_dataset_can_be_loaded_in_chunks() {
 }
 
 fn pages_len_bytes(tables: &MemoryTables) -> usize {
-    let rows = |table| tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
+    let rows =
+        |table| tables.range(table, (Bound::Unbounded, Bound::Unbounded), Direction::Forward);
     TABLES.into_iter().flat_map(rows).map(|row| row.unwrap().1.len()).sum()
 }
 
@@ -290,7 +325,8 @@ fn clean(dataset: &mut Dataset, tables: &mut MemoryTables, spare_bytes: u64) -> 
     has_work
 }
 
-/// Cleans as an idle node does, until nothing is left to free. It must never need more than `spare_bytes` for that.
+/// Cleans as an idle node does, until nothing is left to free. It must never need more than
+/// `spare_bytes` for that.
 fn settle(dataset: &mut Dataset, tables: &mut MemoryTables, spare_bytes: u64) {
     let mut has_work = clean(dataset, tables, spare_bytes);
     let limit = (pages_len_bytes(tables) as u64).saturating_add(spare_bytes);

@@ -1,4 +1,5 @@
-//! Hostile scripts: one test for each published fault of Lua in Redis, and for each other way out of the limits.
+//! Hostile scripts: one test for each published fault of Lua in Redis, and for each other way out
+//! of the limits.
 
 use crate::scripts::{evaluate, reply};
 use quorate_redis_data::{Dataset, STEPS_MAX, Supervisor};
@@ -36,7 +37,9 @@ impl Supervisor for PollLimit {
     }
 
     fn may_continue(&self) -> bool {
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok()
+        self.left
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            .is_ok()
     }
 
     fn is_overdue(&self) -> bool {
@@ -78,9 +81,13 @@ fn cve_2025_46817_the_range_of_unpack_does_not_overflow() {
         );
     }
     // C would truncate these to a wide range.
-    for range in
-        ["0/0, 2147483647", "2^32, 2147483647", "2^31, 2^31 - 1", "0, -2^31 - 1", "2^31 - 1, 2^31 - 1"]
-    {
+    for range in [
+        "0/0, 2147483647",
+        "2^32, 2147483647",
+        "2^31, 2^31 - 1",
+        "0, -2^31 - 1",
+        "2^31 - 1, 2^31 - 1",
+    ] {
         check(&format!("return {{unpack({{1, 2, 3}}, {range})}}"), OUT_OF_BOUNDS);
     }
     check(&format!("{GAPS} return unpack(t, -2e9)"), "too many results to unpack");
@@ -91,10 +98,14 @@ fn cve_2025_46817_the_range_of_unpack_does_not_overflow() {
     );
 }
 
-/// No wrapper can check an index of the language itself. This shows that the C compiler has not used the overflow.
+/// No wrapper can check an index of the language itself. This shows that the C compiler has not
+/// used the overflow.
 #[test]
 fn cve_2025_46817_the_smallest_index_does_not_overflow() {
-    check("local t = {1, 2, 3} t[-2^31] = 'found' return t[-2^31] .. tostring(({1})[-2^31])", "foundnil");
+    check(
+        "local t = {1, 2, 3} t[-2^31] = 'found' return t[-2^31] .. tostring(({1})[-2^31])",
+        "foundnil",
+    );
     check("local next = ipairs({}) return select('#', next({1, 2, 3}, 2^31 - 1))", "Integer(0)");
 }
 
@@ -141,9 +152,14 @@ fn cve_2014_5461_missing_arguments_of_a_vararg_function_fit_on_the_stack() {
 fn compiled_code_is_not_loaded() {
     let dump = "local code = string.dump(function() return 1 end)";
     check(&format!("{dump} return select(2, loadstring(code))"), "unexpected symbol");
-    check(&format!("{dump} return select(2, loadstring(code .. (' '):rep(3e4)))"), "unexpected symbol");
     check(
-        &format!("{dump} return select(2, load(function() local c = code code = nil return c end))"),
+        &format!("{dump} return select(2, loadstring(code .. (' '):rep(3e4)))"),
+        "unexpected symbol",
+    );
+    check(
+        &format!(
+            "{dump} return select(2, load(function() local c = code code = nil return c end))"
+        ),
         "unexpected symbol",
     );
     for len in [0, 30_000] {
@@ -170,7 +186,10 @@ fn cve_2022_24834_the_lengths_in_cjson_and_cmsgpack_do_not_overflow() {
     check("return cjson.encode(('\\0'):rep(113e5))", "resulting string too large");
     check("return cjson.encode('\\0\\31\\127')", r#""\u0000\u001f\u007f""#);
     for tag in ["\\219", "\\221", "\\223"] {
-        check(&format!("return cmsgpack.unpack('{tag}\\255\\255\\255\\255a')"), "Missing bytes in input");
+        check(
+            &format!("return cmsgpack.unpack('{tag}\\255\\255\\255\\255a')"),
+            "Missing bytes in input",
+        );
     }
     check("return cjson.encode(-2^63)", "-9.2233720368548e+18");
 }
@@ -215,9 +234,13 @@ fn cve_2022_24735_a_script_changes_nothing_that_others_see() {
 #[test]
 fn cve_2022_24736_a_script_cannot_replace_the_handler_of_errors() {
     check("__redis__err__handler = 1", "Attempt to modify a readonly table");
-    for error in
-        ["nil", "{}", "{err = {}}", "setmetatable({}, {__index = error, __tostring = error})", "error"]
-    {
+    for error in [
+        "nil",
+        "{}",
+        "{err = {}}",
+        "setmetatable({}, {__index = error, __tostring = error})",
+        "error",
+    ] {
         check(&format!("error({error})"), "ERR");
     }
 }
@@ -255,7 +278,10 @@ fn positions_in_lists_are_checked() {
             check(&format!("table.{}", call.replace("POSITION", position)), OUT_OF_BOUNDS);
         }
     }
-    check("table.insert({}, -2e9, 1)", "user_script:1: bad argument #2 to 'insert' (position out of bounds)");
+    check(
+        "table.insert({}, -2e9, 1)",
+        "user_script:1: bad argument #2 to 'insert' (position out of bounds)",
+    );
     check(&format!("{GAPS} table.insert(t, 1, 1)"), OUT_OF_BOUNDS);
     check(&format!("{GAPS} table.remove(t, 1)"), OUT_OF_BOUNDS);
     let usual = "local t = {'b'} table.insert(t, 1, 'a') table.insert(t, '3', 'c') table.insert(t, 1e9, 'x') \
@@ -265,7 +291,8 @@ fn positions_in_lists_are_checked() {
 
 #[test]
 fn loops_in_c_and_rust_can_be_killed() {
-    for call in ["foreachi(t, redis.debug)", "foreachi(t, coroutine.running)", "sort(t, rawequal)"] {
+    for call in ["foreachi(t, redis.debug)", "foreachi(t, coroutine.running)", "sort(t, rawequal)"]
+    {
         check_is_killed(&format!("{GAPS} table.{call}"));
     }
     let numbers = "local t = {('x'):rep(7000):byte(1, -1)}";
@@ -308,7 +335,8 @@ fn a_script_that_has_used_up_its_time_ran_too_long() {
 #[test]
 fn a_lack_of_memory_cannot_be_caught() {
     let in_lua = "local function fill() local text = 'x' while true do text = text .. text end end";
-    let in_rust = "local function fill() local t = {} for i = 1, 9 do t[i] = ('x'):rep(3e7 + i) end end";
+    let in_rust =
+        "local function fill() local t = {} for i = 1, 9 do t[i] = ('x'):rep(3e7 + i) end end";
     for fill in [in_lua, in_rust] {
         for catch in [
             "fill()",
@@ -325,8 +353,7 @@ fn a_lack_of_memory_cannot_be_caught() {
 #[test]
 fn memory_outside_of_the_heap_is_limited() {
     // Iterators share their text.
-    let iterators =
-        "local text, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = text:gmatch('x') end return t[99]()";
+    let iterators = "local text, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = text:gmatch('x') end return t[99]()";
     check(iterators, "x");
     // A dead coroutine keeps its error, whose traceback repeats a long name.
     let errors = "local name = ('f'):rep(5e4) \
@@ -349,7 +376,8 @@ fn memory_outside_of_the_heap_is_limited() {
 fn the_position_of_an_error_is_not_searched_among_all_tail_calls() {
     let script = "local function f(n) if n > 0 then return f(n - 1) end return rawset(_G, 1, 1) end f(COUNT)";
     check(&script.replace("COUNT", "9"), "on @user_script:1");
-    let far = reply(&evaluate(&mut Dataset::new(1), &["EVAL", &script.replace("COUNT", "1e3"), "0"]));
+    let far =
+        reply(&evaluate(&mut Dataset::new(1), &["EVAL", &script.replace("COUNT", "1e3"), "0"]));
     assert_eq!(far, "ERR Attempt to modify a readonly table");
 }
 
@@ -379,7 +407,8 @@ fn compiled_scripts_leave_memory_for_the_next_one() {
 fn libraries_can_have_more_functions_than_rust_can_hold_values() {
     let mut dataset = Dataset::new(1);
     for name in ["a", "b", "c", "d", "e", "f", "g", "h", "i"] {
-        let register = |i| format!("redis.register_function('{name}{i}', function() return {i} end)\n");
+        let register =
+            |i| format!("redis.register_function('{name}{i}', function() return {i} end)\n");
         let code = library(name, &(1..=1000).map(register).collect::<String>());
         assert_eq!(reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &code])), name);
     }
@@ -393,7 +422,9 @@ fn a_library_that_is_stopped_while_all_are_loaded_again_leaves_no_function_behin
     let code = |name| {
         library(
             name,
-            &format!("for _ = 1, 1e4 do end redis.register_function('{name}', function() return 7 end)"),
+            &format!(
+                "for _ = 1, 1e4 do end redis.register_function('{name}', function() return 7 end)"
+            ),
         )
     };
     for name in ["a", "b"] {
@@ -415,13 +446,16 @@ fn a_library_that_is_stopped_while_all_are_loaded_again_leaves_no_function_behin
 fn a_short_library_cannot_keep_much_memory() {
     let keeping = |name: &str, doublings: u32| {
         let fill = format!("local s = '{name}' for i = 1, {doublings} do s = s .. s end");
-        format!("#!lua name={name}\n{fill} redis.register_function('{name}', function() return #s end)")
+        format!(
+            "#!lua name={name}\n{fill} redis.register_function('{name}', function() return #s end)"
+        )
     };
     let mut dataset = Dataset::new(1);
     check_in(&mut dataset, &["FUNCTION", "LOAD", &keeping("a", 24)], TOO_LARGE);
     check_in(&mut dataset, &["FUNCTION", "LOAD", &keeping("a", 21)], TOO_LARGE);
-    let load =
-        |name: char| reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &keeping(&name.to_string(), 18)]));
+    let load = |name: char| {
+        reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &keeping(&name.to_string(), 18)]))
+    };
     let loaded = ('a'..='z').map(load).filter(|reply| !reply.contains(TOO_LARGE)).count();
     assert!((4..8).contains(&loaded), "{loaded} libraries of 256 KiB");
     check_in(&mut dataset, &["FCALL", "a", "0"], "262144");
@@ -434,13 +468,19 @@ fn a_short_library_cannot_load_for_long() {
     let counting = |count| {
         library(
             "a",
-            &format!("for _ = 1, {count} do end redis.register_function('a', function() return 7 end)"),
+            &format!(
+                "for _ = 1, {count} do end redis.register_function('a', function() return 7 end)"
+            ),
         )
     };
     check_in(&mut dataset, &["FUNCTION", "LOAD", &counting("1/0")], "FUNCTION LOAD timeout");
-    assert!(u64::MAX - supervisor.left.load(Ordering::Relaxed) < 10_000, "a poll follows 256 instructions");
+    assert!(
+        u64::MAX - supervisor.left.load(Ordering::Relaxed) < 10_000,
+        "a poll follows 256 instructions"
+    );
     assert_eq!(reply(&evaluate(&mut dataset, &["FUNCTION", "LOAD", &counting("1e6")])), "a");
-    let long = library("b", "redis.register_function('b', function() for _ = 1, 3e6 do end return 8 end)");
+    let long =
+        library("b", "redis.register_function('b', function() for _ = 1, 3e6 do end return 8 end)");
     evaluate(&mut dataset, &["FUNCTION", "LOAD", &long]);
     check_in(&mut dataset, &["FCALL", "b", "0"], "Integer(8)");
 }

@@ -1,8 +1,9 @@
 //! Commands as text, each with its result: the reply, then the effects for the log.
 //!
-//! An unindented line is a command as one would type it; `@` with a number sets the time in milliseconds; `#` starts a
-//! comment. The indented lines below it are its result; `UPDATE=1` rewrites them. Files without times are compared with
-//! Redis, too, where one is installed (`tests/redis`).
+//! An unindented line is a command as one would type it; `@` with a number sets the time in
+//! milliseconds; `#` starts a comment. The indented lines below it are its result; `UPDATE=1`
+//! rewrites them. Files without times are compared with Redis, too, where one is installed
+//! (`tests/redis`).
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic, and read files")]
 
@@ -13,7 +14,11 @@ use std::path::Path;
 fn shown(reply: &Reply) -> String {
     let all = |items: &[Reply]| items.iter().map(shown).collect::<Vec<_>>().join(" ");
     let pairs = |pairs: &[(Reply, Reply)]| {
-        pairs.iter().map(|(a, b)| format!("{}: {}", shown(a), shown(b))).collect::<Vec<_>>().join(" ")
+        pairs
+            .iter()
+            .map(|(a, b)| format!("{}: {}", shown(a), shown(b)))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).escape_debug().to_string();
     match reply {
@@ -42,20 +47,22 @@ fn run(input: &str) -> String {
         if let Some(time) = line.strip_prefix('@') {
             now = UnixMs(time.trim().parse().unwrap());
         } else if !line.is_empty() && !line.starts_with('#') {
-            let (response, effects) = match Command::parse(split_inline(line.as_bytes()).unwrap(), 0) {
-                Err(refusal) => (shown(&refusal), Vec::new()),
-                Ok(command) => {
-                    let evaluated = dataset.evaluate(now, 7, &command);
-                    let response = match evaluated.outcome {
-                        Outcome::Reply(reply) => shown(&reply.plain()),
-                        Outcome::WouldBlock { timeout_ms } => format!("waits {timeout_ms:?}"),
-                    };
-                    (response, evaluated.effects)
-                }
-            };
+            let (response, effects) =
+                match Command::parse(split_inline(line.as_bytes()).unwrap(), 0) {
+                    Err(refusal) => (shown(&refusal), Vec::new()),
+                    Ok(command) => {
+                        let evaluated = dataset.evaluate(now, 7, &command);
+                        let response = match evaluated.outcome {
+                            Outcome::Reply(reply) => shown(&reply.plain()),
+                            Outcome::WouldBlock { timeout_ms } => format!("waits {timeout_ms:?}"),
+                        };
+                        (response, evaluated.effects)
+                    }
+                };
             output += &format!("  {response}\n");
             // `scripts.rs` tests how scripts are stored.
-            let effects = effects.into_iter().filter(|effect| effect.database != dataset.script_database());
+            let effects =
+                effects.into_iter().filter(|effect| effect.database != dataset.script_database());
             for Effect { database, change } in effects {
                 let other = if database == 0 { String::new() } else { format!("{database}: ") };
                 output += &format!("    {other}{change:?}\n");

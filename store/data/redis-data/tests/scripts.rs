@@ -48,13 +48,17 @@ fn check_is_undone(script: &str, expect: &str) {
     dataset.set_supervisor(Some(supervisor));
     evaluate(&mut dataset, &["SET", "key", "before"]);
     let hash = dataset.state_hash();
-    let script = format!("redis.call('SET', 'key', 'after') redis.call('SET', 'other', 1) {script}");
+    let script =
+        format!("redis.call('SET', 'key', 'after') redis.call('SET', 'other', 1) {script}");
     let evaluated = evaluate(&mut dataset, &["EVAL", &script, "0"]);
     assert!(reply(&evaluated).contains(expect), "{evaluated:?}");
     assert_eq!(evaluated.effects, []);
     assert_eq!(dataset.state_hash(), hash);
     dataset.check_invariants();
-    assert_eq!(reply(&evaluate(&mut dataset, &["EVAL", "return redis.call('GET', 'key')", "0"])), "before");
+    assert_eq!(
+        reply(&evaluate(&mut dataset, &["EVAL", "return redis.call('GET', 'key')", "0"])),
+        "before"
+    );
 }
 
 #[test]
@@ -94,7 +98,10 @@ fn an_endless_script_is_undone() {
 #[test]
 #[ignore = "slow"]
 fn a_script_that_needs_too_much_memory_is_undone() {
-    check_is_undone("local text = ('x'):rep(1000) while true do text = text .. text end", "too much memory");
+    check_is_undone(
+        "local text = ('x'):rep(1000) while true do text = text .. text end",
+        "too much memory",
+    );
     // Short values are created without the limit.
     let tables = "local text = '\\220\\15\\160' .. ('\\144'):rep(4000) \
                   local function make() return cmsgpack.unpack(text) end";
@@ -161,7 +168,8 @@ fn no_depth_overflows_the_stack() {
             check(&nested("1e5"), "Cannot serialise, excessive nesting (3001)");
             check(&nested("2999"), "Integer(");
         }
-        let deepest = "cjson.decode_max_depth(3000) return #cjson.decode(('['):rep(3000) .. (']'):rep(3000))";
+        let deepest =
+            "cjson.decode_max_depth(3000) return #cjson.decode(('['):rep(3000) .. (']'):rep(3000))";
         check(deepest, "Integer(1)");
         check("local t = {} for _ = 1, 1e5 do t = {t} end return #cmsgpack.pack(t)", "Integer(17)");
         check("return cmsgpack.unpack(('\\145'):rep(1e5))", "Bad data format");
@@ -184,7 +192,8 @@ fn a_text_that_takes_too_long_to_compile_is_refused() {
 
 #[test]
 fn a_command_that_describes_a_node_is_refused() {
-    let actual = reply(&evaluate(&mut Dataset::new(1), &["EVAL", "return redis.call('INFO')", "0"]));
+    let actual =
+        reply(&evaluate(&mut Dataset::new(1), &["EVAL", "return redis.call('INFO')", "0"]));
     assert!(actual.starts_with("ERR This command describes a node"), "{actual}");
 }
 
@@ -229,7 +238,9 @@ fn memory_that_stays_in_use_is_not_collected_after_each_script() {
 fn an_undone_library_is_not_called() {
     let mut dataset = Dataset::new(1);
     let load = |dataset: &mut Dataset, version: u8| {
-        let code = format!("#!lua name=lib\nredis.register_function('f', function() return '{version}' end)");
+        let code = format!(
+            "#!lua name=lib\nredis.register_function('f', function() return '{version}' end)"
+        );
         assert_eq!(reply(&evaluate(dataset, &["FUNCTION", "LOAD", "REPLACE", &code])), "lib");
     };
     load(&mut dataset, 1);
@@ -246,7 +257,9 @@ fn a_function_name_is_free_once_its_library_is_deleted() {
     let mut dataset = Dataset::new(1);
     let mut call = |command: &[&str]| reply(&evaluate(&mut dataset, command));
     let code = |library| {
-        format!("#!lua name={library}\nredis.register_function('f', function() return '{library}' end)")
+        format!(
+            "#!lua name={library}\nredis.register_function('f', function() return '{library}' end)"
+        )
     };
     assert_eq!(call(&["FUNCTION", "LOAD", &code("a")]), "a");
     call(&["FUNCTION", "DELETE", "a"]);
@@ -268,11 +281,16 @@ fn the_oldest_scripts_are_forgotten_and_the_others_limit_nothing() {
         evaluate(&mut dataset, &["EVALSHA", &first, "0"]);
     }
     let exist = evaluate(&mut dataset, &["SCRIPT", "EXISTS", &first, &second]);
-    assert_eq!(exist.outcome, Outcome::Reply(Reply::Array(vec![Reply::Integer(1), Reply::Integer(0)])));
+    assert_eq!(
+        exist.outcome,
+        Outcome::Reply(Reply::Array(vec![Reply::Integer(1), Reply::Integer(0)]))
+    );
     assert!(reply(&evaluate(&mut dataset, &["EVALSHA", &second, "0"])).starts_with("NOSCRIPT"));
-    let many =
-        "local keys = {} for key = 1, 7950 do keys[key] = key end return redis.call('DEL', unpack(keys))";
-    assert_eq!(evaluate(&mut dataset, &["EVAL", many, "0"]).outcome, Outcome::Reply(Reply::Integer(0)));
+    let many = "local keys = {} for key = 1, 7950 do keys[key] = key end return redis.call('DEL', unpack(keys))";
+    assert_eq!(
+        evaluate(&mut dataset, &["EVAL", many, "0"]).outcome,
+        Outcome::Reply(Reply::Integer(0))
+    );
 }
 
 fn name(text: &str) -> String {
@@ -280,7 +298,8 @@ fn name(text: &str) -> String {
 }
 
 fn command(args: &[&str]) -> Command {
-    Command::parse(args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0).unwrap()
+    Command::parse(args.iter().map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect(), 0)
+        .unwrap()
 }
 
 fn has(dataset: &Dataset, name: &str) -> bool {
@@ -309,7 +328,10 @@ fn scripts_are_replicated_stored_and_hidden() {
     let mut restarted = Dataset::load(&tables, 1).unwrap();
     assert_eq!(restarted.state_hash(), leader.state_hash());
     for (text, expect) in texts.into_iter().zip(["a", "b", "c"]) {
-        assert_eq!(reply(&evaluate(&mut restarted, &["SCRIPT", "SHOW", &name(text).to_uppercase()])), text);
+        assert_eq!(
+            reply(&evaluate(&mut restarted, &["SCRIPT", "SHOW", &name(text).to_uppercase()])),
+            text
+        );
         for args in [["EVALSHA", &name(text), "0"], ["EVAL", text, "0"]] {
             let evaluated = evaluate(&mut restarted, &args);
             assert_eq!((reply(&evaluated).as_str(), &evaluated.effects[..]), (expect, &[][..]));
@@ -368,7 +390,8 @@ fn eval_evicts_only_scripts_of_eval() {
 #[test]
 fn scripts_stop_growing_on_a_full_node() {
     let mut dataset = Dataset::new(1);
-    let text = |number: usize, len_kib: usize| format!("return {number} --{}", "x".repeat(len_kib << 10));
+    let text =
+        |number: usize, len_kib: usize| format!("return {number} --{}", "x".repeat(len_kib << 10));
     let mut when_full = |args: &[&str]| {
         let mut command = command(args);
         command.note_resource_limit(ResourceLimit::Disk);
@@ -379,7 +402,9 @@ fn scripts_stop_growing_on_a_full_node() {
     assert_eq!(when_full(&["EVAL", &text(3, 300), "0"]), "Integer(3)");
     assert_eq!(names.each_ref().map(|name| has(&dataset, name)), [false, true, true]);
     assert!(dataset.memory_bytes() < 256 << 10);
-    assert!(reply(&evaluate(&mut dataset, &["SCRIPT", "LOAD", &text(4, 8 << 10)])).contains("too long"));
+    assert!(
+        reply(&evaluate(&mut dataset, &["SCRIPT", "LOAD", &text(4, 8 << 10)])).contains("too long")
+    );
 }
 
 /// Texts take another way to the interpreter if they are not UTF-8.
@@ -390,8 +415,10 @@ fn binary_texts_reach_a_script_unchanged() {
                   local map = cmsgpack.unpack(cmsgpack.pack({[list[1]] = list[2], [list[2]] = list[1]})) \
                   return {KEYS[1], map[ARGV[2]], map[ARGV[1]]}";
     let texts: [&[u8]; 3] = [b"\xffkey", b"\xc3\x00", "ä\0".as_bytes()];
-    let args = [b"EVAL", script.as_bytes(), b"1"].into_iter().chain(texts).map(Bytes::copy_from_slice);
-    let evaluated = Dataset::new(1).evaluate(UnixMs(0), 7, &Command::parse(args.collect(), 0).unwrap());
+    let args =
+        [b"EVAL", script.as_bytes(), b"1"].into_iter().chain(texts).map(Bytes::copy_from_slice);
+    let evaluated =
+        Dataset::new(1).evaluate(UnixMs(0), 7, &Command::parse(args.collect(), 0).unwrap());
     let expect = texts.map(|text| Reply::Bulk(Bytes::copy_from_slice(text))).to_vec();
     assert_eq!(evaluated.outcome, Outcome::Reply(Reply::Array(expect)));
 }

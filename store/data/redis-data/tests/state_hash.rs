@@ -11,8 +11,12 @@ fn hash(lines: &[String]) -> StateHash {
     for line in lines {
         let mut args = line.split(' ');
         let database = args.next().unwrap().parse().unwrap();
-        let command = Command::parse(args.map(|arg| arg.to_owned().into()).collect(), database).unwrap();
-        assert!(!dataset.evaluate(UnixMs(0), 0, &command).effects.is_empty(), "{line} changes nothing");
+        let command =
+            Command::parse(args.map(|arg| arg.to_owned().into()).collect(), database).unwrap();
+        assert!(
+            !dataset.evaluate(UnixMs(0), 0, &command).effects.is_empty(),
+            "{line} changes nothing"
+        );
     }
     dataset.check_invariants();
     dataset.state_hash()
@@ -24,8 +28,9 @@ fn lines(text: &str) -> Vec<String> {
 
 #[test]
 fn a_difference_shows() {
-    let differ =
-        |left: &str, right: &str| assert_ne!(hash(&lines(left)), hash(&lines(right)), "{left} | {right}");
+    let differ = |left: &str, right: &str| {
+        assert_ne!(hash(&lines(left)), hash(&lines(right)), "{left} | {right}")
+    };
     differ("", "0 SET a 1");
     differ("0 SET a 1", "1 SET a 1");
     differ("0 SET a 1", "0 SET b 1");
@@ -51,8 +56,9 @@ fn a_difference_shows() {
 
 #[test]
 fn another_way_to_the_same_state_does_not() {
-    let agree =
-        |left: &[String], right: &[String]| assert_eq!(hash(left), hash(right), "{left:?} | {right:?}");
+    let agree = |left: &[String], right: &[String]| {
+        assert_eq!(hash(left), hash(right), "{left:?} | {right:?}")
+    };
     let texts = |left: &str, right: &str| agree(&lines(left), &lines(right));
     texts("0 SET a 1; 0 SET b 2", "0 SET b 2; 0 SET c 1; 0 RENAME c a");
     texts("0 SET a 1", "0 SET a 1 PXAT 9; 0 PERSIST a");
@@ -60,7 +66,10 @@ fn another_way_to_the_same_state_does_not() {
     texts("0 HSET a f 1 g 2", "0 HSET a f 1 x 5 g 3; 0 HDEL a x; 0 HSET a g 2");
     texts("0 RPUSH a x y z", "0 RPUSH a y; 0 LPUSH a x; 0 RPUSH a w; 0 LSET a 2 z");
     texts("0 SET a 1", "0 SET b 1; 0 FLUSHDB; 0 SET a 1");
-    texts("0 ZADD a 1 x 3 y", "0 ZADD a 5 y; 0 ZINCRBY a 1 x; 0 ZADD a 9 z; 0 ZPOPMAX a; 0 ZADD a LT 3 y");
+    texts(
+        "0 ZADD a 1 x 3 y",
+        "0 ZADD a 5 y; 0 ZINCRBY a 1 x; 0 ZADD a 9 z; 0 ZPOPMAX a; 0 ZADD a LT 3 y",
+    );
     texts("0 ZADD a 0 x", "0 ZADD a -0 x");
     // Large values are in insertion order, and in another order after they were loaded from rows.
     let numbers = |numbers: &mut dyn Iterator<Item = usize>| -> String {

@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use quorate_redis_data::{
-    Command, Dataset, DryRunInput, Effect, Evaluated, Eviction, EvictionPolicy, Outcome, Transaction,
-    TransactionId, UnixMs, Version,
+    Command, Dataset, DryRunInput, Effect, Evaluated, Eviction, EvictionPolicy, Outcome,
+    Transaction, TransactionId, UnixMs, Version,
 };
 use quorate_resp::{Reply, split_inline};
 use quorate_table::{Batch, MemoryTables, Tables};
@@ -66,8 +66,11 @@ fn commands_see_one_another_and_errors_stop_nothing() {
 fn watched_keys_stop_a_transaction_if_they_changed() {
     let mut count = 0;
     for case in include_str!("watch.txt").lines().filter(|line| !line.starts_with('#')) {
-        let [before, between, verdict] = case.split('|').collect::<Vec<_>>()[..] else { panic!("{case}") };
-        let all = |text: &'static str| text.split(';').map(str::trim).filter(|line| !line.is_empty());
+        let [before, between, verdict] = case.split('|').collect::<Vec<_>>()[..] else {
+            panic!("{case}")
+        };
+        let all =
+            |text: &'static str| text.split(';').map(str::trim).filter(|line| !line.is_empty());
         check(
             &all(before).collect::<Vec<_>>(),
             &all(between).collect::<Vec<_>>(),
@@ -79,16 +82,24 @@ fn watched_keys_stop_a_transaction_if_they_changed() {
     assert!(count > 40);
 }
 
-/// Runs commands between `WATCH` at one time and `EXEC` at another, and checks whether the transaction is executed.
+/// Runs commands between `WATCH` at one time and `EXEC` at another, and checks whether the
+/// transaction is executed.
 fn check(before: &[&str], between: &[&str], times: (i64, i64), is_done: bool) {
     let mut dataset = Dataset::new(2);
     let parse = |line: &&str| command(line);
     before.iter().map(parse).for_each(|command| drop(dataset.evaluate(UnixMs(0), 0, &command)));
     let seen = dataset.version(0, b"k", UnixMs(times.0));
-    between.iter().map(parse).for_each(|command| drop(dataset.evaluate(UnixMs(times.0), 0, &command)));
+    between
+        .iter()
+        .map(parse)
+        .for_each(|command| drop(dataset.evaluate(UnixMs(times.0), 0, &command)));
     let request = transaction(&[("k", seen)], &["SET done 1"]);
     let Evaluated { outcome, effects } = dataset.evaluate_transaction(UnixMs(times.1), 0, &request);
-    assert_eq!(outcome == Outcome::Reply(Reply::NullArray), !is_done, "{before:?} {between:?} {times:?}");
+    assert_eq!(
+        outcome == Outcome::Reply(Reply::NullArray),
+        !is_done,
+        "{before:?} {between:?} {times:?}"
+    );
     assert_eq!(effects.is_empty(), !is_done);
 }
 
@@ -97,7 +108,8 @@ fn a_watched_key_may_go_by_itself() {
     // The key expired in between.
     check(&["SET k 1 PXAT 50"], &[], (0, 50), true);
     check(&["SET k 1 PXAT 50"], &[], (0, 51), false);
-    // It had already expired: for this watcher, the key never existed, whether or not it is removed.
+    // It had already expired: for this watcher, the key never existed, whether or not it is
+    // removed.
     check(&["SET k 1 PXAT 50"], &[], (51, 52), true);
     check(&["SET k 1 PXAT 50"], &["INCR k", "DEL k"], (51, 52), false);
     // It was created and expired in between.
@@ -185,8 +197,9 @@ fn a_prepared_transaction_locks_its_keys_until_it_is_finished() {
     assert!(dataset.finish(id, true).is_empty(), "only once");
     dataset.retract(before);
     assert!(!dataset.has_prepared());
-    let versions =
-        |dataset: &Dataset| [b"read".as_slice(), b"written"].map(|key| dataset.version(0, key, UnixMs(0)));
+    let versions = |dataset: &Dataset| {
+        [b"read".as_slice(), b"written"].map(|key| dataset.version(0, key, UnixMs(0)))
+    };
     let before = versions(&dataset);
     let (id, _) = prepare(&mut dataset);
     dataset.finish(id, false);
@@ -199,7 +212,9 @@ fn locked_keys_are_not_evicted() {
     for policy in [EvictionPolicy::AllkeysLru, EvictionPolicy::VolatileTtl] {
         let mut dataset = Dataset::new(1);
         dataset.record();
-        ["SET read 1 PXAT 50", "SET other 1 PXAT 60"].iter().for_each(|line| evaluate(&mut dataset, 0, line));
+        ["SET read 1 PXAT 50", "SET other 1 PXAT 60"]
+            .iter()
+            .for_each(|line| evaluate(&mut dataset, 0, line));
         let (id, _) = prepare(&mut dataset);
         dataset.set_eviction(Some(Eviction { policy, max_memory_bytes: 1 }));
         assert_eq!(dataset.evict(UnixMs(0), 1, 9).len(), 1, "{policy:?}");
@@ -230,7 +245,11 @@ fn a_backup_contains_prepared_transactions_that_are_decided() {
 #[test]
 fn functions_and_decisions_are_in_one_database() {
     let mut dataset = Dataset::new(1);
-    let load = ["FUNCTION", "LOAD", "#!lua name=lib\nredis.register_function('f', function() return 1 end)"];
+    let load = [
+        "FUNCTION",
+        "LOAD",
+        "#!lua name=lib\nredis.register_function('f', function() return 1 end)",
+    ];
     let load = load.map(|arg| Bytes::copy_from_slice(arg.as_bytes())).to_vec();
     dataset.evaluate(UnixMs(0), 0, &Command::parse(load, 0).unwrap());
     let id = TransactionId { coordinator: 0, term: Term(1), number: 9 };
@@ -244,7 +263,8 @@ fn functions_and_decisions_are_in_one_database() {
     assert!(!dataset.has_decided(id));
 }
 
-/// A transaction is undone and evaluated again if its script takes long, meets a lock, or needs keys of other shards.
+/// A transaction is undone and evaluated again if its script takes long, meets a lock, or needs
+/// keys of other shards.
 #[test]
 fn changes_that_are_undone_break_no_watch() {
     let changes: [&[&str]; 7] = [
@@ -261,8 +281,8 @@ fn changes_that_are_undone_break_no_watch() {
         evaluate(&mut dataset, 0, "SET text 1");
         evaluate(&mut dataset, 0, "RPUSH list a");
         dataset.record();
-        let watched =
-            ["text", "list", "missing"].map(|key| (key, dataset.version(0, key.as_bytes(), UnixMs(0))));
+        let watched = ["text", "list", "missing"]
+            .map(|key| (key, dataset.version(0, key.as_bytes(), UnixMs(0))));
         let before = dataset.savepoint();
         let transaction = transaction(&watched, lines);
         let first = dataset.evaluate_transaction(UnixMs(0), 0, &transaction);
@@ -293,7 +313,8 @@ fn a_stream_remembers_its_messages_in_other_shards() {
     assert_eq!(result.replies[0], Reply::Bulk("5-0".into()));
     result.changes.iter().for_each(|change| drop(target.evaluate(UnixMs(500_000), 0, change)));
     let mut reply = |now, line: &str| target.evaluate(UnixMs(now), 0, &command(line)).outcome;
-    for (now, message, id) in [(539_999, "old", "5-0"), (540_000, "old", "540000-0"), (540_000, "new", "7-0")]
+    for (now, message, id) in
+        [(539_999, "old", "5-0"), (540_000, "old", "540000-0"), (540_000, "new", "7-0")]
     {
         for key in ["s", "t"] {
             assert_eq!(
@@ -308,7 +329,8 @@ fn a_stream_remembers_its_messages_in_other_shards() {
 fn only_streams_are_restored_with_messages() {
     let mut dataset = Dataset::new(1);
     evaluate(&mut dataset, 0, "SET k v");
-    let values = dataset.read_values(UnixMs(0), &[(0, "k".into())], usize::MAX, usize::MAX).unwrap();
+    let values =
+        dataset.read_values(UnixMs(0), &[(0, "k".into())], usize::MAX, usize::MAX).unwrap();
     let arguments = [values[0].arguments(), &split_inline(b"IDMP p m 1-1 0").unwrap()].concat();
     let outcome = dataset.evaluate(UnixMs(0), 0, &Command::parse(arguments, 0).unwrap()).outcome;
     assert_eq!(outcome, Outcome::Reply(Reply::error("ERR syntax error")));

@@ -11,10 +11,17 @@ use quorate_types::Rng;
 /// Evaluates one step. Invalid commands are skipped.
 fn evaluate(dataset: &mut Dataset, step: &Step, now: UnixMs, seed: u64) -> Option<Evaluated> {
     match step {
-        Step::One(args) => Some(dataset.evaluate(now, seed, &Command::parse(args.clone(), 0).ok()?)),
+        Step::One(args) => {
+            Some(dataset.evaluate(now, seed, &Command::parse(args.clone(), 0).ok()?))
+        }
         Step::Together(all) => {
-            let commands = all.iter().filter_map(|args| Command::parse(args.clone(), 0).ok()).collect();
-            Some(dataset.evaluate_transaction(now, seed, &Transaction { watched: Vec::new(), commands }))
+            let commands =
+                all.iter().filter_map(|args| Command::parse(args.clone(), 0).ok()).collect();
+            Some(dataset.evaluate_transaction(
+                now,
+                seed,
+                &Transaction { watched: Vec::new(), commands },
+            ))
         }
     }
 }
@@ -32,8 +39,8 @@ impl Pair {
         Pair { dataset, savepoints: Vec::new() }
     }
 
-    /// Randomly sets a savepoint, forgets one, or rolls back. After a rollback, returns the copy that the dataset must
-    /// equal.
+    /// Randomly sets a savepoint, forgets one, or rolls back. After a rollback, returns the copy
+    /// that the dataset must equal.
     fn turn(&mut self, rng: &mut Rng) -> Option<Dataset> {
         match rng.below(12) {
             0..=3 => self.savepoints.push((self.dataset.savepoint(), self.dataset.clone())),
@@ -94,8 +101,16 @@ fn large_collections_come_back() {
             let now = UnixMs(moment);
             let actual = pair.dataset.evaluate(now, chance, &command);
             if let Some(copy) = &mut copy {
-                assert_eq!(actual, copy.evaluate(now, chance, &command), "seed {seed}: {command:?}");
-                assert_eq!(pair.dataset.state_hash(), copy.state_hash(), "seed {seed}: {command:?}");
+                assert_eq!(
+                    actual,
+                    copy.evaluate(now, chance, &command),
+                    "seed {seed}: {command:?}"
+                );
+                assert_eq!(
+                    pair.dataset.state_hash(),
+                    copy.state_hash(),
+                    "seed {seed}: {command:?}"
+                );
             }
             if let Some(other) = pair.turn(&mut rng) {
                 copy = Some(other);
@@ -112,7 +127,11 @@ fn what_is_forgotten_stays() {
     let mut dataset = Dataset::new(1);
     dataset.record();
     let start = dataset.savepoint();
-    dataset.evaluate(UnixMs(0), 0, &Command::parse(vec!["SET".into(), "a".into(), "b".into()], 0).unwrap());
+    dataset.evaluate(
+        UnixMs(0),
+        0,
+        &Command::parse(vec!["SET".into(), "a".into(), "b".into()], 0).unwrap(),
+    );
     let end = dataset.savepoint();
     dataset.forget(end);
     dataset.retract(start);
@@ -127,7 +146,11 @@ fn commands(seed: u64, rng: &mut Rng) -> Vec<Command> {
         Step::One(args) => vec![args],
         Step::Together(commands) => commands,
     };
-    sequence(seed).into_iter().flat_map(args).filter_map(|args| Command::parse(args, 0).ok()).collect()
+    sequence(seed)
+        .into_iter()
+        .flat_map(args)
+        .filter_map(|args| Command::parse(args, 0).ok())
+        .collect()
 }
 
 #[test]
@@ -187,8 +210,9 @@ fn an_allowance_changes_no_result_without_saying_so() {
 
 #[test]
 fn long_work_stops_before_it_exceeds_an_allowance() {
-    let parse =
-        |line: &str| Command::parse(line.split('|').map(|arg| arg.to_owned().into()).collect(), 0).unwrap();
+    let parse = |line: &str| {
+        Command::parse(line.split('|').map(|arg| arg.to_owned().into()).collect(), 0).unwrap()
+    };
     let mut dataset = Pair::new().dataset;
     for number in 1..2_000 {
         for line in ["RPUSH|l|N", "ZADD|z|N|N", "HSET|h|N|N", "XADD|x|N|f|N"] {
@@ -222,7 +246,8 @@ fn long_work_stops_before_it_exceeds_an_allowance() {
 #[test]
 fn a_function_is_not_tried_with_an_allowance() {
     let parse = |args: [&'static str; 3]| Command::parse(args.map(Into::into).into(), 0).unwrap();
-    let library = "#!lua name=l\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)";
+    let library =
+        "#!lua name=l\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n end)";
     let call = parse(["FCALL", "f", "0"]);
     let mut dataset = Pair::new().dataset;
     dataset.evaluate(UnixMs(1), 1, &parse(["FUNCTION", "LOAD", library]));

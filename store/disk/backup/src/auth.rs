@@ -1,13 +1,15 @@
 //! Converts users and roles from and to etcd's buckets.
 //!
-//! The secret that signs tokens is left out, so that nobody can forge tokens with a backup. A restored store generates
-//! a new secret at the first login.
+//! The secret that signs tokens is left out, so that nobody can forge tokens with a backup. A
+//! restored store generates a new secret at the first login.
 
 use crate::bolt::{Value, WriteError, Writer};
 use crate::layout;
 use crate::{Backup, BackupError};
 use prost::Message;
-use quorate_kv::{Access, Auth, ImportedAuth, ImportedUser, KeyRange, Permission, ROOT, Role, User};
+use quorate_kv::{
+    Access, Auth, ImportedAuth, ImportedUser, KeyRange, Permission, ROOT, Role, User,
+};
 use quorate_proto::authpb::{self, permission::Type};
 use quorate_types::Bytes;
 use std::io::{Seek, Write};
@@ -33,14 +35,16 @@ pub(crate) fn put<W: Write + Seek>(auth: &Auth, writer: &mut Writer<W>) -> Resul
 /// A role as etcd stores it, with the permissions that name a keyspace in a list of their own.
 #[must_use]
 pub fn role_message(name: &str, role: &Role) -> authpb::Role {
-    let mut message = authpb::Role { name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
+    let mut message =
+        authpb::Role { name: Bytes::copy_from_slice(name.as_bytes()), ..Default::default() };
     for Permission { keyspace, access, range } in role.permissions.iter().cloned() {
         let kind = match access {
             Access::Read => Type::Read,
             Access::Write => Type::Write,
             Access::ReadWrite | Access::Owner => Type::Readwrite,
         };
-        let perm = authpb::Permission { perm_type: kind.into(), key: range.key, range_end: range.end };
+        let perm =
+            authpb::Permission { perm_type: kind.into(), key: range.key, range_end: range.end };
         if keyspace.is_empty() {
             message.key_permission.push(perm);
         } else {
@@ -71,8 +75,9 @@ impl Backup {
             if key == layout::AUTH_ENABLED {
                 auth.enabled = value[..] == [1];
             } else if key == layout::AUTH_REVISION {
-                let revision =
-                    value[..].try_into().map_err(|_| self.foreign("the revision of users and roles"))?;
+                let revision = value[..]
+                    .try_into()
+                    .map_err(|_| self.foreign("the revision of users and roles"))?;
                 auth.revision = u64::from_be_bytes(revision);
             }
         }
@@ -103,7 +108,9 @@ impl Backup {
         let mut values = Vec::new();
         for entry in self.bucket(bucket)?.entries() {
             let entry = entry.map_err(|source| self.damaged(source))?;
-            let Value::Bytes(value) = entry.value else { return Err(self.foreign("users and roles")) };
+            let Value::Bytes(value) = entry.value else {
+                return Err(self.foreign("users and roles"));
+            };
             values.push((entry.key, Bytes::from(value)));
         }
         Ok(values)
@@ -120,7 +127,9 @@ pub fn keyspace_permission(given: authpb::KeyspacePermission) -> Option<Permissi
     let authpb::KeyspacePermission { keyspace, perm, owner } = given;
     match (keyspace.is_empty(), owner) {
         (true, _) => None,
-        (false, true) => Some(Permission { keyspace, access: Access::Owner, range: KeyRange::all() }),
+        (false, true) => {
+            Some(Permission { keyspace, access: Access::Owner, range: KeyRange::all() })
+        }
         (false, false) => Some(Permission { keyspace, ..permission(perm?)? }),
     }
 }

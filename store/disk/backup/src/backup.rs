@@ -57,15 +57,19 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Opens the file at `path`, or the database in the data directory there. A file must end with its checksum, unless
-    /// `skip_hash_check`.
+    /// Opens the file at `path`, or the database in the data directory there. A file must end with
+    /// its checksum, unless `skip_hash_check`.
     ///
     /// # Errors
     /// [`BackupError`].
     pub fn open(path: &Path, skip_hash_check: bool) -> Result<Self, BackupError> {
         let (path, origin) = if path.is_dir() {
-            let found = DATABASE_PATHS.iter().map(|below| path.join(below)).find(|path| path.is_file());
-            (found.ok_or_else(|| BackupError::NoDatabase { path: path.to_path_buf() })?, Origin::DataDir)
+            let found =
+                DATABASE_PATHS.iter().map(|below| path.join(below)).find(|path| path.is_file());
+            (
+                found.ok_or_else(|| BackupError::NoDatabase { path: path.to_path_buf() })?,
+                Origin::DataDir,
+            )
         } else if skip_hash_check {
             (path.to_path_buf(), Origin::Unchecked)
         } else {
@@ -86,7 +90,8 @@ impl Backup {
         self.origin
     }
 
-    /// The oldest revision that can be read; 0 if the store was never compacted. An unfinished compaction counts.
+    /// The oldest revision that can be read; 0 if the store was never compacted. An unfinished
+    /// compaction counts.
     ///
     /// # Errors
     /// [`BackupError`].
@@ -107,7 +112,8 @@ impl Backup {
     /// [`BackupError`].
     pub fn keyspace(&self) -> Result<Option<String>, BackupError> {
         let name = self.meta(layout::KEYSPACE)?;
-        name.map(|name| String::from_utf8(name).map_err(|_| self.foreign("a keyspace's name"))).transpose()
+        name.map(|name| String::from_utf8(name).map_err(|_| self.foreign("a keyspace's name")))
+            .transpose()
     }
 
     /// The newest revision.
@@ -119,7 +125,9 @@ impl Backup {
         let newest = match newest {
             None => Revision(1),
             Some(key) => {
-                layout::revision(&key).ok_or_else(|| self.foreign("the newest record's revision"))?.0
+                layout::revision(&key)
+                    .ok_or_else(|| self.foreign("the newest record's revision"))?
+                    .0
             }
         };
         Ok(newest.max(self.compacted()?).max(Revision(1)))

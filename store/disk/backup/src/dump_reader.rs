@@ -47,7 +47,11 @@ fn invalid(key: &Key, problem: &str) -> InvalidData {
 /// All methods fail with [`InvalidData`]. Do not continue then.
 impl DumpReader {
     /// `now` is the wall clock. Keys that have expired at `cutoff` are left out.
-    pub fn new(now: UnixMs, cutoff: UnixMs, only_database: Option<u16>) -> Result<DumpReader, InvalidData> {
+    pub fn new(
+        now: UnixMs,
+        cutoff: UnixMs,
+        only_database: Option<u16>,
+    ) -> Result<DumpReader, InvalidData> {
         Ok(DumpReader {
             file: ValueFile::new()?,
             part: Mirror::default(),
@@ -110,9 +114,12 @@ impl DumpReader {
             match &self.key {
                 Some((key, _)) => {
                     let executed = self.part.execute(key.database as u16, arguments, self.now);
-                    executed.map_err(|error| invalid(key, &format!("cannot be loaded: {error}")))?;
+                    executed
+                        .map_err(|error| invalid(key, &format!("cannot be loaded: {error}")))?;
                 }
-                None => self.part.execute(0, arguments, self.now).map_err(InvalidData::Functions)?,
+                None => {
+                    self.part.execute(0, arguments, self.now).map_err(InvalidData::Functions)?
+                }
             }
         }
         Ok(())
@@ -125,7 +132,8 @@ impl DumpReader {
         self.execute(commands)?;
         if let Some((key, true)) = self.key.take() {
             // Old servers have saved empty collections, and deadlines before 1970.
-            self.file.expired += u64::from(self.part.dataset.get(key.database as u16, &key.name).is_none());
+            self.file.expired +=
+                u64::from(self.part.dataset.get(key.database as u16, &key.name).is_none());
         }
         if self.part.dataset.memory_bytes() >= PART_LEN_BYTES { self.end_part() } else { Ok(()) }
     }

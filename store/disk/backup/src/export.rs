@@ -1,17 +1,21 @@
 //! Writes a view in etcd's format, from the start of the file to its end.
 //!
-//! **Problem:** the first pages of the file describe the last ones, and a node has no room for a copy of its store.
-//! **Idea:** a view never changes, so it is written twice. The first pass keeps only those pages and the length.
+//! **Problem:** the first pages of the file describe the last ones, and a node has no room for a
+//! copy of its store.
+//! **Idea:** a view never changes, so it is written twice. The first pass keeps only those pages
+//! and the length.
 //!
-//! Pairs from before the compacted revision are found by key, but must be written by revision. So their keys are
-//! sorted, on disk if necessary. All later changes come from the history, in order.
+//! Pairs from before the compacted revision are found by key, but must be written by revision. So
+//! their keys are sorted, on disk if necessary. All later changes come from the history, in order.
 
 use crate::auth;
 use crate::bolt::{WriteError, Writer};
 use crate::layout::{self, Lease};
 use crate::sort::Sorter;
 use prost::Message;
-use quorate_kv::{Event, EventKind, History, HistoryError, KeyRange, RangeRequest, ReadError, Record, View};
+use quorate_kv::{
+    Event, EventKind, History, HistoryError, KeyRange, RangeRequest, ReadError, Record, View,
+};
 use quorate_table::TableError;
 use quorate_types::Revision;
 use sha2::{Digest, Sha256};
@@ -54,13 +58,15 @@ impl From<HistoryError> for ExportError {
     fn from(error: HistoryError) -> Self {
         match error {
             HistoryError::Tables(error) => ExportError::Tables(error),
-            HistoryError::Compacted { at } => unreachable!("the history is read from its start, {at}"),
+            HistoryError::Compacted { at } => {
+                unreachable!("the history is read from its start, {at}")
+            }
         }
     }
 }
 
-/// A view, and what its file needs besides. Its methods take time in proportion to the store, and fail with an
-/// [`ExportError`].
+/// A view, and what its file needs besides. Its methods take time in proportion to the store, and
+/// fail with an [`ExportError`].
 pub struct Export<'a> {
     pub view: &'a View,
     /// The name of the keyspace, unless it is the default one.
@@ -74,7 +80,8 @@ pub struct Export<'a> {
 }
 
 impl Export<'_> {
-    /// Writes the file without its checksum. `open` gets its length, a multiple of 4096, and returns its sink.
+    /// Writes the file without its checksum. `open` gets its length, a multiple of 4096, and
+    /// returns its sink.
     pub fn write<W: Write>(&self, open: impl FnOnce(u64) -> W) -> Result<W, ExportError> {
         let (head, len_bytes) = self.pass(&[], &mut io::sink())?;
         let mut out = open(len_bytes);
@@ -175,8 +182,8 @@ impl Pass<'_> {
         Ok(self.last.1 - 1)
     }
 
-    /// The pairs from before the compacted revision, by the revisions that wrote them. The order within a revision is
-    /// no longer known, so they are sorted by key.
+    /// The pairs from before the compacted revision, by the revisions that wrote them. The order
+    /// within a revision is no longer known, so they are sorted by key.
     fn put_old(&mut self, scratch: &Path) -> Result<(), ExportError> {
         let compacted = self.view.compacted();
         if compacted.0 == 0 {
@@ -184,7 +191,9 @@ impl Pass<'_> {
         }
         let unread = |error| match error {
             ReadError::Tables(error) => ExportError::Tables(error),
-            ReadError::Refused(refusal) => unreachable!("the compacted revision can be read: {refusal:?}"),
+            ReadError::Refused(refusal) => {
+                unreachable!("the compacted revision can be read: {refusal:?}")
+            }
         };
         let mut sorter = Sorter::new(scratch.to_path_buf());
         for pair in self.view.pairs_at(compacted).map_err(unread)? {
@@ -199,7 +208,13 @@ impl Pass<'_> {
             let (mut position, _) = pair?;
             let range = KeyRange::one(position.split_off(size_of::<u64>()));
             let request = RangeRequest { range, revision: compacted.0, ..RangeRequest::default() };
-            let pair = self.view.range(&request).map_err(unread)?.kvs.pop().expect("the view has listed it");
+            let pair = self
+                .view
+                .range(&request)
+                .map_err(unread)?
+                .kvs
+                .pop()
+                .expect("the view has listed it");
             let sub = self.next_sub(pair.mod_revision)?;
             let (key, value) = layout::encode(&Record::Put(pair), sub);
             self.writer.put(&key, &value)?;

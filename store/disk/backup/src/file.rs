@@ -10,7 +10,8 @@ use std::path::Path;
 
 /// The length of the SHA-256 checksum after the database.
 pub const SUM_LEN_BYTES: u64 = 32;
-/// A database's length is a multiple of this. So if [`SUM_LEN_BYTES`] more remain, the file has a checksum.
+/// A database's length is a multiple of this. So if [`SUM_LEN_BYTES`] more remain, the file has a
+/// checksum.
 const BLOCK_LEN_BYTES: u64 = 512;
 const READ_LEN_BYTES: usize = 1 << 16;
 
@@ -50,7 +51,8 @@ impl BackupFile {
         let mut file = &self.file;
         let mut buffer = vec![0; READ_LEN_BYTES];
         while left > 0 {
-            let wanted = usize::try_from(left).map_or(READ_LEN_BYTES, |left| left.min(READ_LEN_BYTES));
+            let wanted =
+                usize::try_from(left).map_or(READ_LEN_BYTES, |left| left.min(READ_LEN_BYTES));
             file.read_exact(&mut buffer[..wanted])?;
             sum.update(&buffer[..wanted]);
             left -= wanted as u64;

@@ -1,5 +1,5 @@
-//! etcd's buckets, keys and values in the layout of etcd 3.5. Numbers in keys are big endian, so that they are sorted
-//! correctly.
+//! etcd's buckets, keys and values in the layout of etcd 3.5. Numbers in keys are big endian, so
+//! that they are sorted correctly.
 //!
 //! ```text
 //! bucket    key                                       value
@@ -74,7 +74,8 @@ pub(crate) fn revision_key(main: Revision, sub: u64) -> Vec<u8> {
     key
 }
 
-/// The revision in a key of bucket `key` or in a compaction's value, and whether a deletion happened there.
+/// The revision in a key of bucket `key` or in a compaction's value, and whether a deletion
+/// happened there.
 pub(crate) fn revision(key: &[u8]) -> Option<(Revision, bool)> {
     let (revision, suffix) = key.split_at_checked(REVISION_LEN_BYTES)?;
     let is_tombstone = match suffix {

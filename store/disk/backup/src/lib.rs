@@ -1,14 +1,15 @@
 //! Backups: files in etcd's database format, written from a view and read into a new store.
 //!
-//! **Problem.** A backup may be the last copy of the data, and perhaps other tools must read it. Saving it must not
-//! affect the store. **Idea.** A view is immutable and costs nothing. So an [`Export`] can read one on any thread, and
-//! writes etcd's format: all readable revisions in order, and the leases. [`Backup`] reads such a file from any tool,
-//! and fills empty tables with it, optionally up to an older revision. **Invariant.** After export and import, every
-//! readable revision has the same content. Memory use does not grow with the store. **Source.** etcd 3.5's buckets,
-//! described in `layout`; `crate::bolt` is the underlying file format.
+//! **Problem.** A backup may be the last copy of the data, and perhaps other tools must read it.
+//! Saving it must not affect the store. **Idea.** A view is immutable and costs nothing. So an
+//! [`Export`] can read one on any thread, and writes etcd's format: all readable revisions in
+//! order, and the leases. [`Backup`] reads such a file from any tool, and fills empty tables with
+//! it, optionally up to an older revision. **Invariant.** After export and import, every readable
+//! revision has the same content. Memory use does not grow with the store. **Source.** etcd 3.5's
+//! buckets, described in `layout`; `crate::bolt` is the underlying file format.
 //!
-//! Members are not part of a backup, because a restored cluster has new ones. For a keyspace with Redis data, the
-//! backup is a Redis dump file ([`DumpWriter`]).
+//! Members are not part of a backup, because a restored cluster has new ones. For a keyspace with
+//! Redis data, the backup is a Redis dump file ([`DumpWriter`]).
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,7 @@
 //! The data of a Redis server, in the memory of a command.
 //!
-//! **Invariant:** no key expires here. As on a replica of Redis, it stays until the server deletes it, because a client
-//! there may have renewed it in a command that has not arrived yet.
+//! **Invariant:** no key expires here. As on a replica of Redis, it stays until the server deletes
+//! it, because a client there may have renewed it in a command that has not arrived yet.
 
 use crate::value_file::{BEFORE_ALL, ValueFile, ValueFileError, empty_dataset, load};
 use quorate_redis_data::{Change, Command, Dataset, Effect, Group, Outcome, UnixMs};
@@ -24,7 +24,12 @@ impl Mirror {
     ///
     /// # Errors
     /// The text of its error.
-    pub fn execute(&mut self, database: u16, arguments: Vec<Bytes>, now: UnixMs) -> Result<(), String> {
+    pub fn execute(
+        &mut self,
+        database: u16,
+        arguments: Vec<Bytes>,
+        now: UnixMs,
+    ) -> Result<(), String> {
         let reply = match Command::parse(arguments, database) {
             Ok(command) => self.evaluate(&command, now),
             Err(reply) => Some(reply),
@@ -53,17 +58,22 @@ impl Mirror {
 
     /// Deletes key by key, because a flush would end an export.
     fn clear(&mut self, database: u16) {
-        let keys: Vec<Bytes> = self.dataset.keys(database, BEFORE_ALL).map(Bytes::copy_from_slice).collect();
+        let keys: Vec<Bytes> =
+            self.dataset.keys(database, BEFORE_ALL).map(Bytes::copy_from_slice).collect();
         for key in keys {
             self.dataset.apply(&Effect { database, change: Change::Delete { key } });
         }
     }
 
-    /// Most commands run in 1970. Those that store the time run as late as their keys allow: those of streams, and
-    /// those with a time to live, as servers before Redis 7 send them.
+    /// Most commands run in 1970. Those that store the time run as late as their keys allow: those
+    /// of streams, and those with a time to live, as servers before Redis 7 send them.
     fn time_for(&self, command: &Command, now: UnixMs) -> UnixMs {
         let has_option = |name: &str| {
-            command.arguments().iter().skip(3).any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
+            command
+                .arguments()
+                .iter()
+                .skip(3)
+                .any(|word| word.eq_ignore_ascii_case(name.as_bytes()))
         };
         let stores_time = match command.spec().name {
             "expire" | "pexpire" | "setex" | "psetex" => true,
@@ -74,8 +84,9 @@ impl Mirror {
         if !stores_time {
             return UnixMs(0);
         }
-        let deadlines =
-            command.keys().filter_map(|key| self.dataset.get(command.database(), key)?.expires_at_ms);
+        let deadlines = command
+            .keys()
+            .filter_map(|key| self.dataset.get(command.database(), key)?.expires_at_ms);
         UnixMs(deadlines.fold(now.0, i64::min))
     }
 

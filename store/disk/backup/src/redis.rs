@@ -1,7 +1,8 @@
 //! Writes Redis data as a Redis dump file, from its start to its end.
 //!
-//! The data is in memory, and its owner cannot stop while a file is written. But a view of its tables is immutable: a
-//! second copy is loaded from it, part by part. So this needs memory for one part, and no space on a disk.
+//! The data is in memory, and its owner cannot stop while a file is written. But a view of its
+//! tables is immutable: a second copy is loaded from it, part by part. So this needs memory for one
+//! part, and no space on a disk.
 
 use crate::export::ExportError;
 use crate::hash_seed::random_hash_seed;
@@ -48,7 +49,8 @@ impl<W: Write> DumpWriter<W> {
     /// Writes all rows of a keyspace with one shard.
     pub fn add_tables(&mut self, rows: &dyn Snapshot, ahead_ms: i64) -> Result<(), ExportError> {
         let chunks = Dataset::chunks(rows)?;
-        (0..chunks).try_for_each(|number| self.add(&Dataset::load_chunk(rows, number, chunks)?, ahead_ms))
+        (0..chunks)
+            .try_for_each(|number| self.add(&Dataset::load_chunk(rows, number, chunks)?, ahead_ms))
     }
 
     /// Writes a part. The wall clock is `ahead_ms` ahead of the time that its keys expire by.
@@ -75,7 +77,8 @@ impl<W: Write> DumpWriter<W> {
     fn add_functions(&mut self, part: &Dataset) -> io::Result<()> {
         for code in part.library_codes() {
             // The first line has its name. A replica that is behind may have another version of it.
-            let head = code.slice(..code.iter().position(|byte| *byte == b'\n').unwrap_or(code.len()));
+            let head =
+                code.slice(..code.iter().position(|byte| *byte == b'\n').unwrap_or(code.len()));
             if !self.libraries.contains(&head) {
                 self.writer.function(&code)?;
                 self.libraries.push(head);
@@ -104,10 +107,16 @@ impl ShardRows {
     ///
     /// # Errors
     /// [`TableError`] if the chunk is invalid.
-    pub fn add(&mut self, chunk: &Bytes, is_first: bool) -> Result<Option<Arc<dyn Snapshot>>, TableError> {
-        let corrupt = |error| TableError::Corrupt { detail: format!("the rows of a shard: {error}").into() };
+    pub fn add(
+        &mut self,
+        chunk: &Bytes,
+        is_first: bool,
+    ) -> Result<Option<Arc<dyn Snapshot>>, TableError> {
+        let corrupt =
+            |error| TableError::Corrupt { detail: format!("the rows of a shard: {error}").into() };
         let earlier = self.with_leader.take().filter(|_| !is_first);
-        let mut rows = earlier.unwrap_or_else(|| SnapshotWriter::new(Box::new(MemoryTables::new())));
+        let mut rows =
+            earlier.unwrap_or_else(|| SnapshotWriter::new(Box::new(MemoryTables::new())));
         if rows.store(chunk).map_err(corrupt)? {
             return Ok(Some(rows.finish().map_err(corrupt)?.snapshot()));
         }

@@ -9,8 +9,8 @@ use quorate_table::Tables;
 use quorate_types::{LeaseId, LogIndex, Revision, Term};
 use std::path::PathBuf;
 
-/// The TTL in seconds of a lease that has keys, but is missing in the backup. It expired between the restored revision
-/// and the end of the backup. A client that still uses it can renew it.
+/// The TTL in seconds of a lease that has keys, but is missing in the backup. It expired between
+/// the restored revision and the end of the backup. A client that still uses it can renew it.
 pub const LEASE_OF_UNKNOWN_TTL_S: i64 = 60;
 
 /// Why a store could not be filled. Discard the tables.
@@ -44,7 +44,8 @@ pub struct Filled {
 }
 
 impl Backup {
-    /// [`Backup::fill`] gives this key an empty value, if the backup has it. So its readers can notice the restore.
+    /// [`Backup::fill`] gives this key an empty value, if the backup has it. So its readers can
+    /// notice the restore.
     #[must_use]
     pub fn emptying(mut self, key: &'static str) -> Backup {
         self.emptied = Some(key);
@@ -66,11 +67,12 @@ impl Backup {
         }
     }
 
-    /// Fills empty `tables` with everything up to the revision `upto`, or with everything. The store then is as if
-    /// `last` was the last log entry that it applied.
+    /// Fills empty `tables` with everything up to the revision `upto`, or with everything. The
+    /// store then is as if `last` was the last log entry that it applied.
     ///
-    /// `bump` raises the store's revision by that amount, and compacts all earlier ones. So clients of the old cluster
-    /// never see a lower revision, and a watch from an old one reports that it has missed changes.
+    /// `bump` raises the store's revision by that amount, and compacts all earlier ones. So clients
+    /// of the old cluster never see a lower revision, and a watch from an old one reports that it
+    /// has missed changes.
     ///
     /// # Errors
     /// [`FillError`].
@@ -96,7 +98,8 @@ impl Backup {
         for entry in self.bucket(layout::KEY)?.entries() {
             let entry = entry.map_err(|source| self.damaged(source))?;
             let Value::Bytes(value) = entry.value else { return Err(self.no_record()) };
-            // `etcdutl snapshot restore --bump-revision` puts this at the new revision, which it also compacts.
+            // `etcdutl snapshot restore --bump-revision` puts this at the new revision, which it
+            // also compacts.
             let is_bump = |(revision, _)| value.is_empty() && revision <= in_backup;
             if layout::revision(&entry.key).is_some_and(is_bump) {
                 continue;

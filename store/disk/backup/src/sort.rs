@@ -1,7 +1,7 @@
 //! Sorts more data than fits into memory.
 //!
-//! Pairs are collected up to a limit, then written to a scratch file as a sorted run. At the end, the runs are merged.
-//! The file is unnamed, so it disappears with the process.
+//! Pairs are collected up to a limit, then written to a scratch file as a sorted run. At the end,
+//! the runs are merged. The file is unnamed, so it disappears with the process.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -104,7 +104,8 @@ impl Run {
                 let mut lengths = [0; 16];
                 part.read_exact(&mut lengths)?;
                 let [key, value] = [0, 8].map(|at| {
-                    u64::from_le_bytes(lengths[at..at + 8].try_into().expect("eight bytes")) as usize
+                    u64::from_le_bytes(lengths[at..at + 8].try_into().expect("eight bytes"))
+                        as usize
                 });
                 let mut pair = (vec![0; key], vec![0; value]);
                 part.read_exact(&mut pair.0)?;

@@ -5,7 +5,8 @@ use crate::{Backup, BackupError, layout};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct BackupStatus {
-    /// CRC-32C over the names, keys and values of all buckets, in order. It is equal for equal content.
+    /// CRC-32C over the names, keys and values of all buckets, in order. It is equal for equal
+    /// content.
     pub hash: u32,
     /// The newest revision; 0 without any records.
     pub revision: i64,
@@ -42,7 +43,8 @@ impl Backup {
                 status.hash = crc32c::crc32c_append(status.hash, &entry.key);
                 if bucket.key == layout::KEY {
                     let revision = layout::revision(&entry.key);
-                    status.revision = revision.ok_or_else(|| self.foreign("a record of a key"))?.0.0;
+                    status.revision =
+                        revision.ok_or_else(|| self.foreign("a record of a key"))?.0.0;
                 }
                 let Value::Bytes(value) = entry.value else { continue };
                 status.hash = crc32c::crc32c_append(status.hash, &value);

@@ -1,15 +1,19 @@
 //! Redis data on its way to the loader, in temporary files.
 //!
-//! **Problem:** a backup or a dump can be larger than the memory of the command. Its size must be known before the
-//! first key is sent, and an attempt can begin again.
+//! **Problem:** a backup or a dump can be larger than the memory of the command. Its size must be
+//! known before the first key is sent, and an attempt can begin again.
 //!
-//! **Idea:** each *part* of the source is read into a dataset, and exported twice: as values, and as checks of them.
+//! **Idea:** each *part* of the source is read into a dataset, and exported twice: as values, and
+//! as checks of them.
 //!
-//! **Invariant:** a destination that passes all checks, and has the keys of [`ValueFile::counts`], equals the source.
+//! **Invariant:** a destination that passes all checks, and has the keys of [`ValueFile::counts`],
+//! equals the source.
 
 use crate::hash_seed::random_hash_seed;
 use quorate_redis_data::transfer::{Counts, Obstacle, Pass, Target, TransferResponse, Values};
-use quorate_redis_data::{Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, UnixMs};
+use quorate_redis_data::{
+    Change, DATABASES_DEFAULT, Dataset, Effect, LocalExport, RequestLimit, UnixMs,
+};
 use quorate_types::Bytes;
 use quorate_types::codec::{Codec, decode_whole};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,8 +25,10 @@ use std::os::unix::fs::FileExt;
 /// At this time, no key has expired.
 pub(crate) const BEFORE_ALL: UnixMs = UnixMs(i64::MIN);
 /// Together, they refuse all that any keyspace refuses.
-const STRICT_TARGETS: [Target; 2] =
-    [Target { has_leader: false, is_sharded: false }, Target { has_leader: true, is_sharded: true }];
+const STRICT_TARGETS: [Target; 2] = [
+    Target { has_leader: false, is_sharded: false },
+    Target { has_leader: true, is_sharded: true },
+];
 
 pub struct ValueFile {
     file: File,
@@ -89,8 +95,8 @@ impl ValueFile {
         })
     }
 
-    /// Adds the keys and code of a part that are wanted, unless they have expired at `cutoff` of its own clock. No
-    /// other part may have one of these keys.
+    /// Adds the keys and code of a part that are wanted, unless they have expired at `cutoff` of
+    /// its own clock. No other part may have one of these keys.
     pub fn add(
         &mut self,
         mut part: Dataset,
@@ -108,8 +114,14 @@ impl ValueFile {
         Ok(())
     }
 
-    fn prune(&mut self, part: &mut Dataset, cutoff: UnixMs, is_wanted: &dyn Fn(u16, &[u8]) -> bool) {
-        let loaded: BTreeSet<Vec<u8>> = part.loaded_scripts().map(|(digest, _)| digest.to_vec()).collect();
+    fn prune(
+        &mut self,
+        part: &mut Dataset,
+        cutoff: UnixMs,
+        is_wanted: &dyn Fn(u16, &[u8]) -> bool,
+    ) {
+        let loaded: BTreeSet<Vec<u8>> =
+            part.loaded_scripts().map(|(digest, _)| digest.to_vec()).collect();
         for database in 0..=part.script_database() {
             let mut removed = Vec::new();
             for held in part.entries(database, BEFORE_ALL) {
@@ -134,8 +146,9 @@ impl ValueFile {
         for (database, weight) in (0..).zip(&mut weights) {
             for held in part.entries(database, BEFORE_ALL) {
                 *weight += (1 + held.key.len() + held.value.memory_bytes()) as u128;
-                for obstacle in
-                    STRICT_TARGETS.iter().filter_map(|target| part.obstacle(*target, database, held))
+                for obstacle in STRICT_TARGETS
+                    .iter()
+                    .filter_map(|target| part.obstacle(*target, database, held))
                 {
                     self.misfits
                         .entry((database, obstacle))
@@ -194,7 +207,9 @@ impl ValueFile {
             load(&mut dataset, &self.read(page)?)?;
         }
         if dataset.counts() != part.counts {
-            return Err(ValueFileError::Refused("the number of its keys differs afterward".to_owned()));
+            return Err(ValueFileError::Refused(
+                "the number of its keys differs afterward".to_owned(),
+            ));
         }
         Ok(dataset)
     }

@@ -4,11 +4,12 @@
 
 use quorate_backup::bolt::{Database, Entry, Value, Writer};
 use quorate_backup::{
-    Backup, BackupError, BackupStatus, Export, ExportError, FillError, Filled, LEASE_OF_UNKNOWN_TTL_S, Origin,
+    Backup, BackupError, BackupStatus, Export, ExportError, FillError, Filled,
+    LEASE_OF_UNKNOWN_TTL_S, Origin,
 };
 use quorate_kv::{
-    Access, AuthCommand, Command, DeleteRequest, Envelope, Event, History, KeyRange, KeyValue, Kv, Operation,
-    Permission, PutRequest, RangeRequest, TxnRequest, View, verify,
+    Access, AuthCommand, Command, DeleteRequest, Envelope, Event, History, KeyRange, KeyValue, Kv,
+    Operation, Permission, PutRequest, RangeRequest, TxnRequest, View, verify,
 };
 use quorate_table::MemoryTables;
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, Rng, Term};
@@ -30,7 +31,8 @@ fn fill(backup: &Backup, upto: Option<i64>) -> Result<(Kv, Filled), FillError> {
 }
 
 fn pairs_at(view: &View, revision: i64) -> Vec<KeyValue> {
-    let request = RangeRequest { range: KeyRange::prefix(b""), revision, ..RangeRequest::default() };
+    let request =
+        RangeRequest { range: KeyRange::prefix(b""), revision, ..RangeRequest::default() };
     view.range(&request).unwrap().kvs
 }
 
@@ -42,7 +44,8 @@ fn events(view: &View) -> Vec<Event> {
 
 /// Exports a view into a file that has a name.
 fn saved(view: &View, now_ns: u64, dir: &Path) -> Backup {
-    let export = Export { view, keyspace: Some("orders"), now_ns, scratch: dir, is_wanted: &|| true };
+    let export =
+        Export { view, keyspace: Some("orders"), now_ns, scratch: dir, is_wanted: &|| true };
     let mut announced = 0;
     let bytes = export.write(|len_bytes| {
         announced = len_bytes;
@@ -74,19 +77,28 @@ fn store(seed: u64, writes: u64, compacts: bool) -> Kv {
     }
     for _ in 0..writes {
         let key = format!("key/{}", rng.next_u64() % 40);
-        let value =
-            vec![7; (rng.next_u64() % 60) as usize * if rng.next_u64().is_multiple_of(16) { 200 } else { 1 }];
+        let value = vec![
+            7;
+            (rng.next_u64() % 60) as usize
+                * if rng.next_u64().is_multiple_of(16) { 200 } else { 1 }
+        ];
         let command = match rng.next_u64() % 16 {
-            0 => Command::Delete(DeleteRequest { range: KeyRange::one(Bytes::from(key)), prev_kv: false }),
-            1 => Command::Delete(DeleteRequest { range: KeyRange::prefix(b"key/1"), prev_kv: false }),
+            0 => Command::Delete(DeleteRequest {
+                range: KeyRange::one(Bytes::from(key)),
+                prev_kv: false,
+            }),
+            1 => {
+                Command::Delete(DeleteRequest { range: KeyRange::prefix(b"key/1"), prev_kv: false })
+            }
             2 => Command::Put(put(key, value, Some(LeaseId(3)))),
             3 if rng.next_u64().is_multiple_of(9) => Command::LeaseRevoke { id: LeaseId(-5) },
-            4 if compacts => {
-                Command::Compact { revision: Revision(kv.revision().0 - (rng.next_u64() % 20) as i64) }
-            }
+            4 if compacts => Command::Compact {
+                revision: Revision(kv.revision().0 - (rng.next_u64() % 20) as i64),
+            },
             5 => {
-                let puts =
-                    (0..5).map(|n| Operation::Put(put(format!("txn/{n}"), value.clone(), Some(LeaseId(-5)))));
+                let puts = (0..5).map(|n| {
+                    Operation::Put(put(format!("txn/{n}"), value.clone(), Some(LeaseId(-5))))
+                });
                 Command::Txn(TxnRequest { success: puts.collect(), ..TxnRequest::default() })
             }
             _ => Command::Put(put(key, value, None)),
@@ -130,7 +142,10 @@ fn a_store_comes_back_whole() {
         }
         // Nothing depends on where or when it was written, so a second generation is the same file.
         let again = saved(&is, 0, dir.path());
-        assert_eq!(again.status().unwrap().revision, if writes == 0 { 0 } else { was.revision().0 });
+        assert_eq!(
+            again.status().unwrap().revision,
+            if writes == 0 { 0 } else { was.revision().0 }
+        );
         let older = was.compacted().0.max(1) + (was.revision().0 - was.compacted().0.max(1)) / 2;
         let (kv, filled) = fill(&again, Some(older)).unwrap();
         verify(&kv.view()).unwrap();
@@ -185,14 +200,19 @@ fn a_snapshot_is_restored_at_a_revision_that_it_still_has() {
         assert_eq!(filled.revision, Revision(upto));
         let text = |bytes: &Bytes| String::from_utf8(bytes[..bytes.len().min(6)].to_vec()).unwrap();
         let pairs = pairs_at(&kv.view(), 0);
-        pairs.iter().map(|pair| text(&pair.key) + "=" + &text(&pair.value)).collect::<Vec<_>>().join(" ")
+        pairs
+            .iter()
+            .map(|pair| text(&pair.key) + "=" + &text(&pair.value))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     assert_eq!(keys_at(9), "both/a=1 both/b=2 fruit/=green sessio=here");
     assert_eq!(keys_at(11), "both/a=1 both/b=2 fruit/=ripe large=vvvvvv sessio=here");
     assert_eq!(keys_at(12), "both/b=2 fruit/=ripe large=vvvvvv sessio=here");
     for requested in [-1, 0, 8, 74, i64::MAX] {
         let refused = fill(&backup, Some(requested)).unwrap_err().to_string();
-        let expect = format!("revision {requested} is not in the backup: it holds revisions 9 to 73");
+        let expect =
+            format!("revision {requested} is not in the backup: it holds revisions 9 to 73");
         assert_eq!(refused, expect);
     }
 }
@@ -203,25 +223,31 @@ fn a_restored_revision_can_be_raised() {
     let backup = Backup::open(&of_etcd(), false).unwrap();
     let raised = |backup: &Backup, upto: Option<i64>, expect: i64| {
         let tables = Box::new(MemoryTables::new());
-        let (mut kv, filled) = backup.fill(tables, upto.map(Revision), Some(1000), LAST.0, LAST.1).unwrap();
+        let (mut kv, filled) =
+            backup.fill(tables, upto.map(Revision), Some(1000), LAST.0, LAST.1).unwrap();
         assert_eq!((filled.revision, filled.compacted), (Revision(expect), Revision(expect)));
         let view = kv.view();
         verify(&view).unwrap();
-        // A watch from a revision that a client has seen in the old cluster learns that it has missed changes.
+        // A watch from a revision that a client has seen in the old cluster learns that it has
+        // missed changes.
         let missed = view.events(Revision(expect - 1), 1, 1, &mut Vec::new());
         assert!(missed.is_err(), "{missed:?}");
         assert_eq!(pairs_at(&view, 0), pairs_at(&fill(backup, upto).unwrap().0.view(), 0));
         apply(&mut kv, Command::Put(put("new".to_owned(), vec![1], None)));
         let view = kv.commit().unwrap().view;
         verify(&view).unwrap();
-        assert_eq!((view.revision().0, pairs_at(&view, expect).len() as u64), (expect + 1, filled.keys));
+        assert_eq!(
+            (view.revision().0, pairs_at(&view, expect).len() as u64),
+            (expect + 1, filled.keys)
+        );
         view
     };
     raised(&backup, Some(12), 1012);
     let view = raised(&backup, None, 1073);
     assert_eq!(saved(&view, 0, dir.path()).revision().unwrap(), Revision(1074));
 
-    // etcdutl leaves a record without a key and a value at the new revision, and marks it as compacted.
+    // etcdutl leaves a record without a key and a value at the new revision, and marks it as
+    // compacted.
     let revision = |main: u64| [&main.to_be_bytes()[..], b"_", &[0; 8]].concat();
     let file = fs::read(of_etcd()).unwrap();
     let database = Database::open(&file[..]).unwrap();
@@ -232,7 +258,8 @@ fn a_restored_revision_can_be_raised() {
             Value::Bytes(value) => (entry.key, value),
             Value::Bucket(_) => panic!("etcd has no such bucket"),
         };
-        let mut pairs: BTreeMap<_, _> = entries.entries().map(|entry| pair(entry.unwrap())).collect();
+        let mut pairs: BTreeMap<_, _> =
+            entries.entries().map(|entry| pair(entry.unwrap())).collect();
         match &name[..] {
             b"key" => drop(pairs.insert(revision(1073), Vec::new())),
             b"meta" => drop(pairs.insert(b"scheduledCompactRev".to_vec(), revision(1073))),
@@ -244,7 +271,10 @@ fn a_restored_revision_can_be_raised() {
     let path = dir.path().join("bumped");
     fs::write(&path, writer.finish().unwrap().0.into_inner()).unwrap();
     let filled = fill(&Backup::open(&path, true).unwrap(), None).unwrap().1;
-    assert_eq!((filled.revision, filled.compacted, filled.keys), (Revision(1073), Revision(1073), 65));
+    assert_eq!(
+        (filled.revision, filled.compacted, filled.keys),
+        (Revision(1073), Revision(1073), 65)
+    );
 }
 
 #[test]
@@ -298,7 +328,10 @@ fn what_is_no_backup_is_refused() {
     changed[20_000] ^= 1;
     assert!(matches!(open(&changed, false), Some(BackupError::WrongSum { .. })));
     assert!(matches!(Backup::open(dir.path(), false), Err(BackupError::NoDatabase { .. })));
-    assert!(matches!(Backup::open(&dir.path().join("none"), false), Err(BackupError::Unreadable { .. })));
+    assert!(matches!(
+        Backup::open(&dir.path().join("none"), false),
+        Err(BackupError::Unreadable { .. })
+    ));
 }
 
 #[test]
@@ -347,7 +380,8 @@ fn users_and_roles_come_back_without_what_tokens_are_signed_with() {
         role: name("r"),
         permission: Permission { keyspace: String::new(), access, range },
     };
-    let grant = |user: &str, role: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
+    let grant =
+        |user: &str, role: &str| AuthCommand::UserGrantRole { user: name(user), role: name(role) };
     for change in [
         AuthCommand::UserAdd { name: name("root"), password_hash: Some("hash".into()) },
         grant("root", "root"),
@@ -370,7 +404,9 @@ fn users_and_roles_come_back_without_what_tokens_are_signed_with() {
     assert!(is.auth().roles().eq(was.auth().roles()));
     let known = |view: &View| -> Vec<_> {
         let users = view.auth().users();
-        users.map(|(name, user)| (name.to_owned(), user.password_hash.clone(), user.roles.clone())).collect()
+        users
+            .map(|(name, user)| (name.to_owned(), user.password_hash.clone(), user.roles.clone()))
+            .collect()
     };
     assert_eq!(known(&is), known(&was));
     apply(&mut kv, Envelope::by_node(Command::Auth(AuthCommand::Enable { secret: "new".into() })));

@@ -1,4 +1,5 @@
-//! Round trips of bbolt files, a file that etcd wrote, and damaged files, which must only cause errors.
+//! Round trips of bbolt files, a file that etcd wrote, and damaged files, which must only cause
+//! errors.
 
 #![expect(clippy::unwrap_used, reason = "these functions are test helpers")]
 
@@ -63,11 +64,11 @@ fn trees_of_every_height_come_back() {
     for count in [1, 20, 100, 200, 10_000, 40_000_u32] {
         check(&named((0..count).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 20])).collect()));
     }
-    let long_keys =
-        (0..20_u8).map(|n| (vec![n; 3000 * usize::from(n) + 1].into_iter().take(32_768).collect(), vec![n]));
+    let long_keys = (0..20_u8)
+        .map(|n| (vec![n; 3000 * usize::from(n) + 1].into_iter().take(32_768).collect(), vec![n]));
     check(&named(long_keys.collect()));
-    let long_values =
-        (0..9_u8).map(|n| (vec![n], vec![n; PAGE_LEN_BYTES * usize::from(n) - usize::from(n > 3) * 48]));
+    let long_values = (0..9_u8)
+        .map(|n| (vec![n], vec![n; PAGE_LEN_BYTES * usize::from(n) - usize::from(n > 3) * 48]));
     check(&named(long_values.collect()));
     let many_buckets =
         (0..900_u32).map(|n| (n.to_be_bytes().to_vec(), Pairs::from([(vec![1], vec![2; 600])])));
@@ -107,7 +108,10 @@ fn a_file_of_etcd_is_read() {
     let keys = &buckets[&b"key"[..]];
     assert!(keys.keys().all(|key| (17..=18).contains(&key.len()) && key[8] == b'_'));
     assert_eq!(keys.last_key_value().unwrap().0[..8], 73_u64.to_be_bytes());
-    assert!(keys.values().any(|value| value.len() > 2 * PAGE_LEN_BYTES), "a value that goes over pages");
+    assert!(
+        keys.values().any(|value| value.len() > 2 * PAGE_LEN_BYTES),
+        "a value that goes over pages"
+    );
     assert_eq!(buckets[&b"lease"[..]].len(), 1);
     check(&buckets);
 }

@@ -75,7 +75,11 @@ fn read(dataset: &Dataset, database: u16, key: &[u8], line: &str, name: &[u8]) -
         b"name" => Bytes::copy_from_slice(name),
         _ => word,
     };
-    dataset.read(NOW, 0, &Command::parse(words(line).into_iter().map(word).collect(), database).unwrap())
+    dataset.read(
+        NOW,
+        0,
+        &Command::parse(words(line).into_iter().map(word).collect(), database).unwrap(),
+    )
 }
 
 /// What clients can read of each key. The order of fields and members is left out.
@@ -90,11 +94,12 @@ fn contents(dataset: &Dataset) -> BTreeMap<(u16, Vec<u8>), Vec<String>> {
         "XINFO GROUPS key",
     ];
     let mut contents = BTreeMap::new();
-    for (database, key) in
-        (0..dataset.databases()).flat_map(|number| dataset.keys(number, NOW).map(move |key| (number, key)))
+    for (database, key) in (0..dataset.databases())
+        .flat_map(|number| dataset.keys(number, NOW).map(move |key| (number, key)))
     {
         let shown = |line: &str, name: &[u8]| {
-            // As in Redis, the sign of a zero depends on the size that a sorted set had when it got the member.
+            // As in Redis, the sign of a zero depends on the size that a sorted set had when it got
+            // the member.
             format!("{line} {name:?}: {:?}", read(dataset, database, key, line, name))
                 .replace("Double(-0.0)", "Double(0.0)")
         };
@@ -104,7 +109,8 @@ fn contents(dataset: &Dataset) -> BTreeMap<(u16, Vec<u8>), Vec<String>> {
             for field in fields {
                 let Reply::Bulk(name) = field else { panic!("a field is a string") };
                 lines.extend(
-                    ["HGET key name", "HPEXPIRETIME key FIELDS 1 name"].map(|line| shown(line, &name)),
+                    ["HGET key name", "HPEXPIRETIME key FIELDS 1 name"]
+                        .map(|line| shown(line, &name)),
                 );
             }
         }
@@ -168,7 +174,10 @@ fn an_export_follows_each_change() {
                     continue;
                 };
                 destination.begin_entry();
-                assert_eq!(destination.load_values(NOW, &page, &mut Vec::new()), TransferResponse::Loaded);
+                assert_eq!(
+                    destination.load_values(NOW, &page, &mut Vec::new()),
+                    TransferResponse::Loaded
+                );
             }
             pass = Pass::Follow;
         }

@@ -1,9 +1,10 @@
-//! Measures the cost of the tables and the log: CPU per commit and per read, memory, disk, and the latency of a synced
-//! batch.
+//! Measures the cost of the tables and the log: CPU per commit and per read, memory, disk, and the
+//! latency of a synced batch.
 //!
 //! `cargo run --release -p quorate-storage --example cost -- DIR [KEYS] [MEMTABLE_MIB]`
 //!
-//! CPU is that of all threads together, from `/proc/self/task/*/schedstat`, so merging in the background is counted.
+//! CPU is that of all threads together, from `/proc/self/task/*/schedstat`, so merging in the
+//! background is counted.
 
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
 use quorate_storage::{DiskEngine, RealDisk, TableOptions, Wal, WalOptions};
@@ -81,13 +82,18 @@ fn reads(tables: &dyn Tables, keys: u64, rng: &mut Rng) -> Result<(), Box<dyn Er
     })?;
     measure("range of 10", 50_000, || {
         let from = key(rng.below(keys));
-        let rows = snapshot.range(TABLES[0], (Bound::Included(&from), Bound::Unbounded), Direction::Forward);
+        let rows = snapshot.range(
+            TABLES[0],
+            (Bound::Included(&from), Bound::Unbounded),
+            Direction::Forward,
+        );
         assert!(rows.take(10).all(|row| row.is_ok()), "rows are readable");
         Ok(())
     })
 }
 
-/// Keys are spread over the whole key space; the two other tables grow at their ends, as histories do.
+/// Keys are spread over the whole key space; the two other tables grow at their ends, as histories
+/// do.
 fn puts(rng: &mut Rng, first: u64, count: u64) -> Batch {
     let mut batch = Batch::new();
     for number in first..first + count {
@@ -181,7 +187,8 @@ fn disk_mib(dir: &Path) -> Result<u64, Box<dyn Error>> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let metadata = entry.metadata()?;
-        blocks += if metadata.is_dir() { disk_mib(&entry.path())? << 11 } else { metadata.blocks() };
+        blocks +=
+            if metadata.is_dir() { disk_mib(&entry.path())? << 11 } else { metadata.blocks() };
     }
     Ok(blocks >> 11)
 }

@@ -1,8 +1,9 @@
 //! The identity of a data directory.
 //!
-//! If two processes use a directory, or a node uses the directory of another one, Raft's guarantees are lost: a node
-//! that starts with another node's log can vote twice. So a directory is locked while it is open, and a small file with
-//! a checksum identifies its owner. Any other node is rejected before it has changed anything.
+//! If two processes use a directory, or a node uses the directory of another one, Raft's guarantees
+//! are lost: a node that starts with another node's log can vote twice. So a directory is locked
+//! while it is open, and a small file with a checksum identifies its owner. Any other node is
+//! rejected before it has changed anything.
 //!
 //! **Invariant:** a log and tables are used only with the member id that they were written with.
 //!
@@ -23,8 +24,8 @@ const IDENTITY_FILE: &str = "identity";
 const LOCK_FILE: &str = "lock";
 /// Files that a node writes only after its identity.
 const LATER_FILES: [&str; 3] = ["gaps", LOG_DIR, TABLES_DIR];
-/// Files that may exist without an identity: a first start may have been interrupted, a new file system has its own
-/// directory, and generated certificates are written first.
+/// Files that may exist without an identity: a first start may have been interrupted, a new file
+/// system has its own directory, and generated certificates are written first.
 const FILES_OF_A_NEW_DIR: [&str; 4] = [LOCK_FILE, "identity.new", "lost+found", "fixtures"];
 const LOG_DIR: &str = "log";
 const TABLES_DIR: &str = "tables";
@@ -66,7 +67,8 @@ impl DataDir {
             Content::Damaged => return Err(DataDirError::IdentityLost { dir: data_dir.path }),
             Content::Missing => {
                 let names = disk.list(path)?;
-                if LATER_FILES.iter().all(|later| names.iter().any(|name| name.starts_with(later))) {
+                if LATER_FILES.iter().all(|later| names.iter().any(|name| name.starts_with(later)))
+                {
                     return Err(DataDirError::IdentityLost { dir: data_dir.path });
                 }
                 if let Some(found) =
@@ -81,8 +83,9 @@ impl DataDir {
 
     fn lock(disk: &dyn Disk, path: &Path) -> Result<DataDir, DataDirError> {
         disk.create_dir(path)?;
-        let lock =
-            disk.lock(&path.join(LOCK_FILE))?.ok_or_else(|| DataDirError::InUse { dir: path.to_owned() })?;
+        let lock = disk
+            .lock(&path.join(LOCK_FILE))?
+            .ok_or_else(|| DataDirError::InUse { dir: path.to_owned() })?;
         Ok(DataDir { path: path.to_owned(), identity: None, _lock: lock })
     }
 
@@ -111,7 +114,8 @@ impl DataDir {
         self.identity.as_ref()
     }
 
-    /// Writes `identity` to a new directory, durably. For an existing one, checks that cluster, node and name match.
+    /// Writes `identity` to a new directory, durably. For an existing one, checks that cluster,
+    /// node and name match.
     ///
     /// # Errors
     /// [`DataDirError`]; the directory is unchanged.
@@ -119,7 +123,11 @@ impl DataDir {
         let Some(own) = &self.identity else { return self.write(disk, identity.clone()) };
         let dir = self.path.clone();
         if own.cluster != identity.cluster {
-            return Err(DataDirError::OtherCluster { dir, found: own.cluster, expected: identity.cluster });
+            return Err(DataDirError::OtherCluster {
+                dir,
+                found: own.cluster,
+                expected: identity.cluster,
+            });
         }
         if own.node != identity.node || own.name != identity.name {
             let found = (own.node, own.name.clone());
@@ -149,7 +157,8 @@ impl DataDir {
         self.write(disk, identity)
     }
 
-    /// The directories of the log and the tables in the data directory `path`. Each may be on its own disk.
+    /// The directories of the log and the tables in the data directory `path`. Each may be on its
+    /// own disk.
     #[must_use]
     pub fn parts(path: &Path) -> [PathBuf; 2] {
         [LOG_DIR, TABLES_DIR].map(|part| path.join(part))
@@ -173,7 +182,8 @@ impl DataDir {
         let file = self.path.join(IDENTITY_FILE);
         let written = mirrored::write(disk, &file, &content);
         // A full disk can have had room for one copy, which the next start then reads.
-        let is_read = || matches!(mirrored::read(disk, &file), Ok(Content::Valid(found)) if found == content);
+        let is_read =
+            || matches!(mirrored::read(disk, &file), Ok(Content::Valid(found)) if found == content);
         if written.is_ok() || matches!(written, Err(DiskError::Full { .. })) && is_read() {
             self.identity = Some(identity);
         }
@@ -182,8 +192,10 @@ impl DataDir {
 }
 
 fn decode(dir: &Path, content: Bytes) -> Result<Identity, DataDirError> {
-    let damaged =
-        |_| DataDirError::Damaged { file: dir.join(IDENTITY_FILE), reason: "its fields are inconsistent" };
+    let damaged = |_| DataDirError::Damaged {
+        file: dir.join(IDENTITY_FILE),
+        reason: "its fields are inconsistent",
+    };
     let mut reader = Reader::new(content);
     let found = reader.read().map_err(damaged)?;
     if found > FORMAT_VERSION {
@@ -230,7 +242,9 @@ pub enum DataDirError {
     #[error("the data directory {dir} has lost its file `{IDENTITY_FILE}`")]
     IdentityLost { dir: PathBuf },
     /// A small file is invalid.
-    #[error("{file} is damaged ({reason}): start the node with an empty data directory, so that it rejoins")]
+    #[error(
+        "{file} is damaged ({reason}): start the node with an empty data directory, so that it rejoins"
+    )]
     Damaged {
         file: PathBuf,
         /// The kind of damage.
@@ -264,12 +278,18 @@ pub fn check_data_dir(dir: &Path) -> Result<(), String> {
     /// A node creates files whenever it flushes or merges.
     const FREE_INODES_MIN: u64 = 500;
     for path in [dir.to_owned(), dir.join(IDENTITY_FILE), dir.join("log")] {
-        let access = rustix::fs::access(&path, rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK);
+        let access =
+            rustix::fs::access(&path, rustix::fs::Access::READ_OK | rustix::fs::Access::WRITE_OK);
         access.map_err(|error| format!("cannot write to {}: {error}", path.display()))?;
     }
     // Some file systems have no fixed number.
-    match rustix::fs::statvfs(dir).ok().filter(|disk| disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN) {
-        Some(disk) => Err(format!("the disk of {} has only {} free inodes", dir.display(), disk.f_favail)),
+    match rustix::fs::statvfs(dir)
+        .ok()
+        .filter(|disk| disk.f_files > 0 && disk.f_favail < FREE_INODES_MIN)
+    {
+        Some(disk) => {
+            Err(format!("the disk of {} has only {} free inodes", dir.display(), disk.f_favail))
+        }
         None => Ok(()),
     }
 }

@@ -21,8 +21,8 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// Measures the disk of `path`. Without `reserve_len_bytes`, the reserve depends on the size of the disk. `None` if
-    /// the operating system does not report it.
+    /// Measures the disk of `path`. Without `reserve_len_bytes`, the reserve depends on the size of
+    /// the disk. `None` if the operating system does not report it.
     #[must_use]
     pub fn of(path: &Path, reserve_len_bytes: Option<u64>) -> Option<FreeSpace> {
         let disk = statvfs(path).ok()?;

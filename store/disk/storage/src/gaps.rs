@@ -1,9 +1,9 @@
 //! Records which logs may lack their last entries.
 //!
-//! **Problem:** if entries are acknowledged before they are synced, and the node does not shut down cleanly, its log
-//! lacks some of them, and nothing in the log shows that. **Idea:** a small file beside it records whether the last run
-//! shut down cleanly, and from which term on each such log is complete. **Invariant:** an unreadable file counts as an
-//! unclean shutdown.
+//! **Problem:** if entries are acknowledged before they are synced, and the node does not shut down
+//! cleanly, its log lacks some of them, and nothing in the log shows that. **Idea:** a small file
+//! beside it records whether the last run shut down cleanly, and from which term on each such log
+//! is complete. **Invariant:** an unreadable file counts as an unclean shutdown.
 //!
 //! The file also has the version of the catalog, so that a node notices if its tables have lost it.
 //!
@@ -56,7 +56,9 @@ impl Gaps {
         Ok(match mirrored::read(disk, &dir.join(GAPS_FILE))? {
             Content::Missing => None,
             Content::Damaged => Some(damaged),
-            Content::Valid(content) => Some(str::from_utf8(&content).ok().and_then(parse).unwrap_or(damaged)),
+            Content::Valid(content) => {
+                Some(str::from_utf8(&content).ok().and_then(parse).unwrap_or(damaged))
+            }
         })
     }
 
@@ -67,8 +69,13 @@ impl Gaps {
     pub fn write(&self, disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
         let mut text = ENDED[usize::from(self.ended)].to_owned();
         for (group, Gap { complete_since, is_in_memory }) in &self.logs {
-            let _ =
-                write!(text, "\n{} {} {}", group.0, complete_since.0, IN_MEMORY[usize::from(*is_in_memory)]);
+            let _ = write!(
+                text,
+                "\n{} {} {}",
+                group.0,
+                complete_since.0,
+                IN_MEMORY[usize::from(*is_in_memory)]
+            );
         }
         if self.catalog_version > 0 {
             let _ = write!(text, "{CATALOG}{}", self.catalog_version);
@@ -106,15 +113,23 @@ mod tests {
         disk.create_dir(dir).unwrap();
         assert_eq!(Gaps::read(&disk, dir).unwrap(), None);
         for (ended, is_in_memory) in [(false, true), (true, false)] {
-            let logs = BTreeMap::from([(GroupId(7), Gap { complete_since: Term(5), is_in_memory })]);
+            let logs =
+                BTreeMap::from([(GroupId(7), Gap { complete_since: Term(5), is_in_memory })]);
             let gaps = Gaps { ended, logs, catalog_version: if ended { 7 } else { 0 } };
             gaps.write(&disk, dir).unwrap();
             assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(gaps));
         }
         disk.install(&dir.join(GAPS_FILE), b"ended\n7 5 mem");
-        assert_eq!(Gaps::read(&disk, dir).unwrap().unwrap().catalog_version, 7, "from the other copy");
+        assert_eq!(
+            Gaps::read(&disk, dir).unwrap().unwrap().catalog_version,
+            7,
+            "from the other copy"
+        );
         disk.install(&dir.join(GAPS_FILE), b"");
         disk.install(&dir.join("gaps.copy"), b"");
-        assert_eq!(Gaps::read(&disk, dir).unwrap(), Some(Gaps { catalog_version: 1, ..Gaps::default() }));
+        assert_eq!(
+            Gaps::read(&disk, dir).unwrap(),
+            Some(Gaps { catalog_version: 1, ..Gaps::default() })
+        );
     }
 }

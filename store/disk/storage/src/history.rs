@@ -20,7 +20,8 @@ pub struct Run {
 /// The part of an [`crate::Identity`] that changes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct History {
-    /// The id that follows from the name and token in the settings, if the member has another one because it rejoined.
+    /// The id that follows from the name and token in the settings, if the member has another one
+    /// because it rejoined.
     pub configured: Option<NodeId>,
     /// Where peers reach this member. If it is empty, the next start may have any address.
     pub peer_address: String,
@@ -36,9 +37,11 @@ pub struct History {
     pub is_superseded: bool,
     /// The last damage that was found, oldest first: the Unix time in seconds, and a description.
     pub damage: Vec<(u64, String)>,
-    /// By leaderless shard: the updates that a damaged replica has had, until it has all of them again.
+    /// By leaderless shard: the updates that a damaged replica has had, until it has all of them
+    /// again.
     pub missing: BTreeMap<GroupId, VersionVector>,
-    /// When the last pass over all data ended, as a Unix time in seconds, and how many bytes it read.
+    /// When the last pass over all data ended, as a Unix time in seconds, and how many bytes it
+    /// read.
     pub scrubbed: Option<(u64, u64)>,
 }
 
@@ -48,14 +51,15 @@ layout! {
 }
 
 impl History {
-    /// Whether the directory has had a durable log. A run and a fork are both recorded after the log was opened.
+    /// Whether the directory has had a durable log. A run and a fork are both recorded after the
+    /// log was opened.
     #[must_use]
     pub fn has_had_log(&self) -> bool {
         !self.runs.is_empty() || self.fork.is_some()
     }
 
-    /// Adds a finding to a list like [`History::damage`]. The start after a finding meets it again, which does not
-    /// count.
+    /// Adds a finding to a list like [`History::damage`]. The start after a finding meets it again,
+    /// which does not count.
     pub fn add_damage(damage: &mut Vec<(u64, String)>, unix_s: u64, description: &str) {
         damage.retain(|(_, known)| known != description);
         damage.push((unix_s, description.to_owned()));

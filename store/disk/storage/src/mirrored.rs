@@ -1,7 +1,7 @@
 //! Small files that no other node can replace, in two copies.
 //!
-//! **Invariant:** the first copy is never older than the second one. A caller relies on a content only after both have
-//! it, so either copy is enough.
+//! **Invariant:** the first copy is never older than the second one. A caller relies on a content
+//! only after both have it, so either copy is enough.
 //!
 //! ```text
 //! NAME, NAME.copy    CRC-32C of the rest (4, little endian) | "QUOR" | content
@@ -33,14 +33,15 @@ fn read_copy(disk: &dyn Disk, path: &Path) -> Result<Content, DiskError> {
         Err(error) if error.is_unreadable() => return Ok(Content::Damaged),
         Err(error) => return Err(error),
     };
-    let checked =
-        file.split_first_chunk().filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest));
+    let checked = file
+        .split_first_chunk()
+        .filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest));
     let content = checked.and_then(|(_, rest)| rest.strip_prefix(MAGIC));
     Ok(content.map_or(Content::Damaged, |content| Content::Valid(Bytes::copy_from_slice(content))))
 }
 
-/// The content of the first valid copy. Repairs the other one, unless the disk is full. Only the writer of the file may
-/// call this.
+/// The content of the first valid copy. Repairs the other one, unless the disk is full. Only the
+/// writer of the file may call this.
 ///
 /// # Errors
 /// [`DiskError`]; the content is unchanged.
@@ -48,10 +49,12 @@ pub fn read(disk: &dyn Disk, path: &Path) -> Result<Content, DiskError> {
     let [first, second] = copies(path).map(|copy| read_copy(disk, &copy));
     match (first?, second?) {
         (first, second) if first == second => Ok(first),
-        (Content::Valid(content), _) | (_, Content::Valid(content)) => match write(disk, path, &content) {
-            Ok(()) | Err(DiskError::Full { .. }) => Ok(Content::Valid(content)),
-            Err(error) => Err(error),
-        },
+        (Content::Valid(content), _) | (_, Content::Valid(content)) => {
+            match write(disk, path, &content) {
+                Ok(()) | Err(DiskError::Full { .. }) => Ok(Content::Valid(content)),
+                Err(error) => Err(error),
+            }
+        }
         _ => Ok(Content::Damaged),
     }
 }

@@ -57,7 +57,10 @@ fn other_nodes_are_refused_with_advice() {
         Identity { node: NodeId(4), ..identity() },
         "belongs to node 3 (`berlin-1`), not 4 (`berlin-1`): start that node",
     );
-    check(Identity { name: "x".to_owned(), ..identity() }, "belongs to node 3 (`berlin-1`), not 3 (`x`)");
+    check(
+        Identity { name: "x".to_owned(), ..identity() },
+        "belongs to node 3 (`berlin-1`), not 3 (`x`)",
+    );
 }
 
 #[test]
@@ -79,7 +82,10 @@ fn a_directory_is_opened_once() {
 fn as_a_child_process_this_finds_the_directory_in_use() {
     if let Some(dir) = std::env::var_os(CHILD_DIR) {
         let refused = DataDir::open(&RealDisk, Path::new(&dir)).expect_err("the parent has it");
-        assert!(refused.to_string().contains("is in use by another process: stop that process"), "{refused}");
+        assert!(
+            refused.to_string().contains("is in use by another process: stop that process"),
+            "{refused}"
+        );
     }
 }
 
@@ -89,7 +95,8 @@ fn a_directory_of_something_else_is_refused() {
     disk.create_dir(Path::new(DIR)).expect("an empty disk");
     let check = |found: &str, expect: &str| {
         disk.install(&Path::new(DIR).join(found), b"x");
-        let refused = DataDir::open(&disk, Path::new(DIR)).expect_err("it holds something").to_string();
+        let refused =
+            DataDir::open(&disk, Path::new(DIR)).expect_err("it holds something").to_string();
         assert!(refused.contains(expect), "{refused}");
     };
     check("thesis.tex", "is not a data directory of Quorate, and it contains `thesis.tex`: choose");
@@ -137,7 +144,9 @@ fn damage_and_newer_formats_are_refused() {
     let newer = whole.content(&file).expect("it is there");
     let refused = open(&newer).expect_err("a newer build wrote it").to_string();
     assert!(
-        refused.ends_with("has format 2, but this version reads formats up to 1: start a newer version"),
+        refused.ends_with(
+            "has format 2, but this version reads formats up to 1: start a newer version"
+        ),
         "{refused}"
     );
 }
@@ -147,15 +156,17 @@ fn a_crash_leaves_no_identity_or_the_whole() {
     let whole = FaultyDisk::new(0);
     drop(established(&whole, Path::new(DIR)));
     for cut in 1..=whole.operations() {
-        for survivors in [Survivors::Nothing, Survivors::Everything, Survivors::Random, Survivors::Random] {
+        for survivors in
+            [Survivors::Nothing, Survivors::Everything, Survivors::Random, Survivors::Random]
+        {
             let disk = FaultyDisk::new(cut);
             disk.crash_at(cut);
             let mut dir = DataDir::open(&disk, Path::new(DIR)).expect("opening changes nothing");
             dir.establish(&disk, &identity()).expect_err("the power fails");
             drop(dir);
             disk.power_cycle(survivors);
-            let mut dir =
-                DataDir::open(&disk, Path::new(DIR)).unwrap_or_else(|error| panic!("cut {cut}: {error}"));
+            let mut dir = DataDir::open(&disk, Path::new(DIR))
+                .unwrap_or_else(|error| panic!("cut {cut}: {error}"));
             assert!(dir.identity().is_none_or(|stored| *stored == identity()), "cut {cut}");
             dir.establish(&disk, &identity()).expect("the disk works");
         }

@@ -3,7 +3,8 @@
 use proptest::prelude::*;
 use quorate_storage::{DiskEngine, TableOptions};
 use quorate_table::{
-    Batch, Direction, Engine, MemoryEngine, Read, Row, ShardedTables, Snapshot, TableError, TableId, Tables,
+    Batch, Direction, Engine, MemoryEngine, Read, Row, ShardedTables, Snapshot, TableError,
+    TableId, Tables,
 };
 use quorate_types::{Bytes, Rng};
 use std::fs;
@@ -33,7 +34,11 @@ fn rows(read: &(impl Read + ?Sized), table: TableId) -> Vec<Row> {
 
 fn put(tables: &mut dyn Tables, table: TableId, key: &str, value: &str) {
     let mut batch = Batch::new();
-    batch.put(table, Bytes::copy_from_slice(key.as_bytes()), Bytes::copy_from_slice(value.as_bytes()));
+    batch.put(
+        table,
+        Bytes::copy_from_slice(key.as_bytes()),
+        Bytes::copy_from_slice(value.as_bytes()),
+    );
     tables.commit(batch).expect("the disk works");
 }
 
@@ -55,7 +60,11 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn bound() -> impl Strategy<Value = Bound<Vec<u8>>> {
-    prop_oneof![Just(Bound::Unbounded), key().prop_map(Bound::Included), key().prop_map(Bound::Excluded)]
+    prop_oneof![
+        Just(Bound::Unbounded),
+        key().prop_map(Bound::Included),
+        key().prop_map(Bound::Excluded)
+    ]
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -84,8 +93,9 @@ fn same_response(
 ) -> Result<(), TestCaseError> {
     match op {
         Op::Get(second, key) => {
-            let respond =
-                |read: &dyn Fn() -> Result<Option<Bytes>, TableError>| read().expect("rows are readable");
+            let respond = |read: &dyn Fn() -> Result<Option<Bytes>, TableError>| {
+                read().expect("rows are readable")
+            };
             let found = respond(&|| ours.get(table(*second), key));
             prop_assert_eq!(found, respond(&|| model.get(table(*second), key)));
         }
@@ -169,14 +179,20 @@ fn a_promoted_generation_replaces_the_old_one_and_its_readers_read_on() {
     drop(snapshot);
     assert_eq!(generations(dir.path()), ["3"]);
     drop(new);
-    assert_eq!(get(engine.open(SPACE).expect("it is there").as_ref(), "k").as_deref(), Some(&b"new"[..]));
+    assert_eq!(
+        get(engine.open(SPACE).expect("it is there").as_ref(), "k").as_deref(),
+        Some(&b"new"[..])
+    );
 }
 
 fn generations(root: &Path) -> Vec<String> {
-    let names =
-        fs::read_dir(root.join(SPACE)).expect("the space").map(|entry| entry.expect("an entry").file_name());
-    let mut names: Vec<_> =
-        names.filter_map(|name| name.into_string().ok()).filter(|name| name.parse::<u64>().is_ok()).collect();
+    let names = fs::read_dir(root.join(SPACE))
+        .expect("the space")
+        .map(|entry| entry.expect("an entry").file_name());
+    let mut names: Vec<_> = names
+        .filter_map(|name| name.into_string().ok())
+        .filter(|name| name.parse::<u64>().is_ok())
+        .collect();
     names.sort_unstable();
     names
 }
@@ -206,7 +222,8 @@ fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
         crash(&dir.path().join(SPACE));
         let engine = engine(dir.path());
         let tables = engine.open(SPACE).unwrap_or_else(|error| panic!("{what}: {error}"));
-        let found = get(tables.as_ref(), "k").map(|value| String::from_utf8_lossy(&value).into_owned());
+        let found =
+            get(tables.as_ref(), "k").map(|value| String::from_utf8_lossy(&value).into_owned());
         assert_eq!(found.unwrap_or_default(), expect, "{what}");
         assert_eq!(generations(dir.path()).len(), 1, "{what}: nothing is left over");
     };
@@ -218,7 +235,8 @@ fn a_crash_while_generations_change_leaves_the_old_or_the_new_one() {
         put(tables.as_mut(), TABLE_A, "k", "new");
         tables.persist_handle().persist().expect("the disk works");
         drop(tables);
-        fs::rename(beside.path().join(SPACE).join("1"), space.join("2")).expect("the same file system");
+        fs::rename(beside.path().join(SPACE).join("1"), space.join("2"))
+            .expect("the same file system");
     };
     let current = |space: &Path, name: &str, content: &str| {
         fs::write(space.join(name), content).expect("the disk has space");
@@ -301,13 +319,18 @@ fn lost_tables_are_refused_and_nothing_is_removed() {
 fn commit(tables: &mut dyn Tables, number: u32) {
     let mut batch = Batch::new();
     for table in [TABLE_A, TABLE_B] {
-        batch.put(table, Bytes::from_static(b"last"), Bytes::copy_from_slice(&number.to_be_bytes()));
+        batch.put(
+            table,
+            Bytes::from_static(b"last"),
+            Bytes::copy_from_slice(&number.to_be_bytes()),
+        );
         batch.put(table, Bytes::copy_from_slice(&number.to_be_bytes()), Bytes::from(vec![7; 50]));
     }
     tables.commit(batch).expect("the disk works");
 }
 
-/// Opens what a crash left, checks that each commit is there completely or not at all, and returns the last one.
+/// Opens what a crash left, checks that each commit is there completely or not at all, and returns
+/// the last one.
 fn last_commit(engine: &DiskEngine) -> u32 {
     let tables = engine.open(SPACE).expect("it is there");
     let last = |table| {
@@ -342,7 +365,10 @@ fn a_crash_leaves_the_state_after_a_commit_that_is_not_older_than_the_last_persi
         // Nothing is written at the end, just as when the process is killed.
         drop(tables);
         let found = last_commit(&engine);
-        assert!((persisted..=committed).contains(&found), "{persisted} to {committed}, found {found}");
+        assert!(
+            (persisted..=committed).contains(&found),
+            "{persisted} to {committed}, found {found}"
+        );
         lost += committed - found;
     }
     assert!(lost > 0, "rows in memory are lost");
@@ -384,7 +410,11 @@ fn change(tables: &mut dyn Tables, keys: impl Iterator<Item = u64>, mut values: 
         let key = Bytes::copy_from_slice(&key.to_be_bytes());
         match &mut values {
             Some(rng) => {
-                batch.put(TABLE_A, key, (0..VALUE_LEN_BYTES).map(|_| rng.next_u64() as u8).collect());
+                batch.put(
+                    TABLE_A,
+                    key,
+                    (0..VALUE_LEN_BYTES).map(|_| rng.next_u64() as u8).collect(),
+                );
             }
             None => batch.delete(TABLE_A, key),
         }
@@ -420,7 +450,11 @@ fn the_files_follow_the_live_rows() {
     (0..10).for_each(|_| change(tables.as_mut(), 1_000..1_100, Some(&mut rng)));
     tables.persist_handle().persist().expect("the disk works");
     await_size(dir.path(), 2 * 100, 200);
-    assert_eq!(rows(newest.as_ref(), TABLE_A).len(), 100, "an old snapshot keeps only its own files");
+    assert_eq!(
+        rows(newest.as_ref(), TABLE_A).len(),
+        100,
+        "an old snapshot keeps only its own files"
+    );
 }
 
 #[test]
@@ -428,8 +462,11 @@ fn defragmenting_and_a_low_disk_free_a_small_share_of_garbage() {
     for reserve_bytes in [0, u64::MAX] {
         let dir = TempDir::new().expect("a directory");
         let mut rng = Rng::new(1);
-        let options =
-            TableOptions { reserve_bytes: Some(reserve_bytes), memtable_bytes: 128 << 10, ..options() };
+        let options = TableOptions {
+            reserve_bytes: Some(reserve_bytes),
+            memtable_bytes: 128 << 10,
+            ..options()
+        };
         let engine = DiskEngine::new(dir.path(), options).expect("a fresh directory");
         let mut tables = engine.open(SPACE).expect("a new space");
         change(tables.as_mut(), 0..1_000, Some(&mut rng));
@@ -451,7 +488,8 @@ fn the_snapshot_of_an_idle_shard_keeps_no_files() {
     let dir = TempDir::new().expect("a directory");
     let mut rng = Rng::new(1);
     let engine = engine(dir.path());
-    let all = ShardedTables::open(engine.open(SPACE).expect("a new space"), &[]).expect("new tables");
+    let all =
+        ShardedTables::open(engine.open(SPACE).expect("a new space"), &[]).expect("new tables");
     let mut idle = all.shard(1);
     let mut busy = all.shard(2);
     change(idle.as_mut(), 0..1, Some(&mut rng));
@@ -461,7 +499,10 @@ fn the_snapshot_of_an_idle_shard_keeps_no_files() {
     busy.persist_handle().defragment().expect("the disk works");
     await_size(dir.path(), 1, 200);
     change(idle.as_mut(), 0..1, None);
-    assert_eq!((rows(snapshot.as_ref(), TABLE_A).len(), rows(idle.as_ref(), TABLE_A).len()), (1, 0));
+    assert_eq!(
+        (rows(snapshot.as_ref(), TABLE_A).len(), rows(idle.as_ref(), TABLE_A).len()),
+        (1, 0)
+    );
 }
 
 #[test]

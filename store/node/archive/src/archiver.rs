@@ -1,9 +1,11 @@
 //! Backs up the shards that one node leads.
 //!
-//! A round stores the new entries of each shard, and then one manifest for all of them. Snapshots are stored beside
-//! that, one at a time. Each round also checks that one listed object still exists.
+//! A round stores the new entries of each shard, and then one manifest for all of them. Snapshots
+//! are stored beside that, one at a time. Each round also checks that one listed object still
+//! exists.
 //!
-//! **Invariant:** entries leave the log, and objects are deleted, only after a stored manifest no longer needs them.
+//! **Invariant:** entries leave the log, and objects are deleted, only after a stored manifest no
+//! longer needs them.
 
 use crate::branch::ABANDONED_S;
 use crate::history::{self, History, Span};
@@ -19,9 +21,11 @@ use std::sync::Arc;
 
 /// How many shards store a segment at the same time. This limits the memory.
 const SEGMENTS_MAX: usize = 4;
-/// The manifests of the other nodes are read after this many rounds, and in each one while a keyspace has no moment.
+/// The manifests of the other nodes are read after this many rounds, and in each one while a
+/// keyspace has no moment.
 const REFRESH_ROUNDS: u64 = 16;
-/// Snapshots are given up after this many rounds without progress, because they keep old rows on the disk.
+/// Snapshots are given up after this many rounds without progress, because they keep old rows on
+/// the disk.
 const STALLED_ROUNDS: u64 = 32;
 
 /// The tombstone of a shard is kept until all older manifests are gone.
@@ -38,7 +42,8 @@ pub struct Archiver {
     failing_since: Option<u64>,
     /// What the bucket is known to list.
     published: Manifest,
-    /// The catalog and the time just before the last read of the bucket. Other nodes may have stored more since.
+    /// The catalog and the time just before the last read of the bucket. Other nodes may have
+    /// stored more since.
     last_read: Option<(Arc<ClusterMetadata>, i64)>,
     writers: BTreeMap<GroupId, ShardWriter>,
     jobs: BTreeMap<JobId, Purpose>,
@@ -52,9 +57,11 @@ pub struct Archiver {
     paused_round: u64,
     /// The last round in which a deletion has failed.
     undeleted_round: u64,
-    /// The name of the next manifest. Two names take turns until a write fails, because that one can still arrive.
+    /// The name of the next manifest. Two names take turns until a write fails, because that one
+    /// can still arrive.
     slot: u64,
-    /// Whether the last manifest could not be read or written. Until one can, nothing else is tried.
+    /// Whether the last manifest could not be read or written. Until one can, nothing else is
+    /// tried.
     is_blocked: bool,
     /// For each shard, the number below which all objects are deleted.
     deleted: BTreeMap<GroupId, u64>,
@@ -111,7 +118,8 @@ impl Archiver {
     /// What fails at the moment.
     #[must_use]
     pub fn error(&self) -> Option<&str> {
-        let current = self.error.as_ref().filter(|(round, _)| self.is_blocked || round + 2 > self.round);
+        let current =
+            self.error.as_ref().filter(|(round, _)| self.is_blocked || round + 2 > self.round);
         current.map(|(_, text)| text.as_str())
     }
 
@@ -130,7 +138,8 @@ impl Archiver {
         }
     }
 
-    /// Processes one input, and appends the effects to `out`. It can read a part of a snapshot from the tables.
+    /// Processes one input, and appends the effects to `out`. It can read a part of a snapshot from
+    /// the tables.
     pub fn step(&mut self, now_ms: i64, input: Input, out: &mut Vec<Effect>) {
         match input {
             Input::Round(round) => self.on_round(now_ms, round, out),
@@ -195,17 +204,23 @@ impl Archiver {
             members.catalog.is_purged(history.group)
                 && !history.is_tombstone()
                 && history.run_ms <= self.run_ms - policy.keep_ms
-                && history.spans.iter().all(|span| span.until_ms < now_ms.min(*read_ms) - policy.keep_ms)
+                && history
+                    .spans
+                    .iter()
+                    .all(|span| span.until_ms < now_ms.min(*read_ms) - policy.keep_ms)
         };
         // Only a node that reaches a majority knows the time.
         if !known.is_empty() && !self.is_blocked {
-            self.ended.extend(self.published.shards.values().filter(is_over).map(|history| history.group));
+            self.ended.extend(
+                self.published.shards.values().filter(is_over).map(|history| history.group),
+            );
         }
         known.into_iter().for_each(|shard| self.on_confirmed(shard, out));
         self.check_one(out);
         let lacks_moment = |(id, entry): (&GroupId, &CatalogEntry)| {
-            let has_one =
-                |group| self.published.shards.get(&group).is_some_and(|known| !known.windows().is_empty());
+            let has_one = |group| {
+                self.published.shards.get(&group).is_some_and(|known| !known.windows().is_empty())
+            };
             entry.state == KeyspaceState::Serving
                 && !entry.groups(*id).filter(|group| entry.has_leader || group == id).all(has_one)
         };
@@ -221,9 +236,9 @@ impl Archiver {
     }
 
     fn forget_tombstones(&mut self) {
-        self.published
-            .shards
-            .retain(|_, history| !history.is_tombstone() || self.run_ms - history.run_ms < TOMBSTONE_KEPT_MS);
+        self.published.shards.retain(|_, history| {
+            !history.is_tombstone() || self.run_ms - history.run_ms < TOMBSTONE_KEPT_MS
+        });
         self.deleted.retain(|group, _| self.published.shards.contains_key(group));
     }
 
@@ -253,11 +268,20 @@ impl Archiver {
                 self.last_read = Some(began);
                 self.fork = read.fork();
                 self.published.merge(read.manifest);
-                self.run_ms =
-                    self.published.shards.values().map(|history| history.run_ms).fold(self.run_ms, i64::max);
+                self.run_ms = self
+                    .published
+                    .shards
+                    .values()
+                    .map(|history| history.run_ms)
+                    .fold(self.run_ms, i64::max);
                 self.forget_tombstones();
                 for one in new {
-                    if self.published.shards.get(&one.group).is_none_or(|known| known.version.0 <= one.term) {
+                    if self
+                        .published
+                        .shards
+                        .get(&one.group)
+                        .is_none_or(|known| known.version.0 <= one.term)
+                    {
                         self.on_confirmed(one, out);
                     }
                 }
@@ -270,28 +294,39 @@ impl Archiver {
                 self.slot ^= 1;
                 self.failing_since = None;
                 for (group, history) in &written.shards {
-                    let archived = |span: &Span| Effect::Archived { group: *group, upto: span.last.index };
+                    let archived =
+                        |span: &Span| Effect::Archived { group: *group, upto: span.last.index };
                     out.extend(history.spans.last().map(archived));
                 }
                 self.published.merge(written);
             }
             (Purpose::ReadManifests(..), _) => self.is_blocked = true,
-            (Purpose::WriteManifest(_), None) => (self.is_blocked, self.slot) = (true, self.rng.next_u64()),
+            (Purpose::WriteManifest(_), None) => {
+                (self.is_blocked, self.slot) = (true, self.rng.next_u64())
+            }
             (Purpose::Log(group, term), outcome) => {
                 let writer = self.writers.get_mut(&group).filter(|writer| writer.term() == term);
-                let done = writer.map_or(Ok(()), |writer| writer.on_log_done(outcome, &self.policy, out));
+                let done =
+                    writer.map_or(Ok(()), |writer| writer.on_log_done(outcome, &self.policy, out));
                 self.note(done);
             }
             (Purpose::Snapshot(group, id), outcome) => {
-                *if outcome.is_some() { &mut self.progress_round } else { &mut self.paused_round } =
-                    self.round;
+                *if outcome.is_some() {
+                    &mut self.progress_round
+                } else {
+                    &mut self.paused_round
+                } = self.round;
                 if let Some(writer) = self.writers.get_mut(&group) {
-                    writer.upload().take_if(|upload| upload.snapshot.id == id && !upload.on_done(outcome));
+                    writer
+                        .upload()
+                        .take_if(|upload| upload.snapshot.id == id && !upload.on_done(outcome));
                 }
             }
             (Purpose::Check(group, number, name), Some(Outcome::Missing)) => {
-                self.error =
-                    Some((self.round, format!("the object {name} is missing, so a new snapshot follows")));
+                self.error = Some((
+                    self.round,
+                    format!("the object {name} is missing, so a new snapshot follows"),
+                ));
                 self.writers.entry(group).and_modify(|writer| writer.on_lost(number, name));
             }
             (Purpose::Check(..), _) => {}
@@ -302,7 +337,8 @@ impl Archiver {
 
     /// The shard that is furthest behind comes first.
     fn store_logs(&mut self, out: &mut Vec<Effect>) {
-        let room = SEGMENTS_MAX.saturating_sub(self.running(|purpose| matches!(purpose, Purpose::Log(..))));
+        let room = SEGMENTS_MAX
+            .saturating_sub(self.running(|purpose| matches!(purpose, Purpose::Log(..))));
         let mut writers: Vec<_> = self.writers.iter_mut().collect();
         writers.sort_by_key(|(_, writer)| {
             (!writer.has_segment(), writer.history().spans.last().map(|span| span.until_ms))
@@ -321,8 +357,10 @@ impl Archiver {
         {
             return;
         }
-        let uploads =
-            self.writers.iter_mut().filter_map(|(group, writer)| Some((*group, writer.upload().as_mut()?)));
+        let uploads = self
+            .writers
+            .iter_mut()
+            .filter_map(|(group, writer)| Some((*group, writer.upload().as_mut()?)));
         // Ids are random, so a snapshot that always fails does not always come first.
         let next = uploads
             .filter(|(_, upload)| !upload.is_complete())
@@ -337,10 +375,12 @@ impl Archiver {
         self.note(done);
     }
 
-    /// Writes the manifest of a round when its segments are stored, or else when the next round begins.
+    /// Writes the manifest of a round when its segments are stored, or else when the next round
+    /// begins.
     fn write_manifest(&mut self, out: &mut Vec<Effect>) {
-        let is_busy =
-            self.running(|purpose| matches!(purpose, Purpose::Log(..) | Purpose::ReadManifests(..))) > 0;
+        let is_busy = self
+            .running(|purpose| matches!(purpose, Purpose::Log(..) | Purpose::ReadManifests(..)))
+            > 0;
         let round = self.round - u64::from(is_busy);
         let is_writing = self.running(|purpose| matches!(purpose, Purpose::WriteManifest(_))) > 0;
         // Only a write shows that the bucket works again.
@@ -366,7 +406,9 @@ impl Archiver {
     }
 
     fn delete_expired(&mut self, out: &mut Vec<Effect>) {
-        let is_own = |history: &&History| history.is_tombstone() || self.writers.contains_key(&history.group);
+        let is_own = |history: &&History| {
+            history.is_tombstone() || self.writers.contains_key(&history.group)
+        };
         let mut firsts = self
             .published
             .shards

@@ -1,6 +1,7 @@
 //! Tells the manifests of a cluster from those that a copy of its disks has written.
 //!
-//! **Invariant:** the manifests of two branches are never merged. The objects of both have names of their own.
+//! **Invariant:** the manifests of two branches are never merged. The objects of both have names of
+//! their own.
 
 use crate::manifest::Manifest;
 use quorate_membership::Tokens;
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn each_cluster_finds_its_own_manifests() {
-        let written = [("before", tokens([1])), ("copy", tokens([1, 900])), ("original", tokens([1, 2, 3]))];
+        let written =
+            [("before", tokens([1])), ("copy", tokens([1, 900])), ("original", tokens([1, 2, 3]))];
         let manifests = written.map(|(name, tokens)| {
             (name.to_owned(), Header { tokens, ..Header::default() }, Manifest::default())
         });

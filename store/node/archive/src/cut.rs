@@ -1,10 +1,11 @@
 //! Finds the log index at which each shard stops for a moment.
 //!
-//! Each shard first stops before its first entry from that moment or later. Then entries are left out whose
-//! [causes](Causes) are not included, until none is left. With exact clocks, there are none.
+//! Each shard first stops before its first entry from that moment or later. Then entries are left
+//! out whose [causes](Causes) are not included, until none is left. With exact clocks, there are
+//! none.
 //!
-//! **Invariant:** the result is a consistent cut: it has a step of a transaction only together with all earlier steps.
-//! It has a shard that a split has created exactly if it has that split.
+//! **Invariant:** the result is a consistent cut: it has a step of a transaction only together with
+//! all earlier steps. It has a shard that a split has created exactly if it has that split.
 
 use crate::history::Span;
 use crate::segment::{Segment, redis_head};
@@ -77,17 +78,26 @@ pub(crate) fn find(
 impl<'a> End<'a> {
     fn at(objects: Objects<'a>, at_ms: i64) -> Result<End<'a>, ReadError> {
         let span = objects.history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
-        let base =
-            span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= at_ms).ok_or(ReadError::NotCovered)?;
-        let mut end =
-            End { objects, span, number: base.number, entries: vec![(base.index, base.causes.clone())] };
+        let base = span
+            .snapshots
+            .iter()
+            .rfind(|snapshot| snapshot.at_ms <= at_ms)
+            .ok_or(ReadError::NotCovered)?;
+        let mut end = End {
+            objects,
+            span,
+            number: base.number,
+            entries: vec![(base.index, base.causes.clone())],
+        };
         // Searches the first segment that completes the moment, or else the last one.
         let mut low = base.number;
         let mut high = span.end.saturating_sub(1);
         while low < high {
             let middle = low.midpoint(high);
             match objects.segment(middle) {
-                Ok(segment) if segment.until_ms < at_ms || segment.last() < base.index => low = middle + 1,
+                Ok(segment) if segment.until_ms < at_ms || segment.last() < base.index => {
+                    low = middle + 1
+                }
                 Err(error) if !error.is_damage() => return Err(error),
                 // A damaged segment matters only if no earlier one completes the moment.
                 _ => high = middle,
@@ -98,7 +108,9 @@ impl<'a> End<'a> {
                 Err(error) if error.is_damage() && at_ms <= base.complete_ms => return Ok(end),
                 segment => segment?,
             };
-            segment.entries.retain(|(stamp_ms, entry)| *stamp_ms < at_ms || entry.index <= base.index);
+            segment
+                .entries
+                .retain(|(stamp_ms, entry)| *stamp_ms < at_ms || entry.index <= base.index);
             end.enter(low, segment);
         }
         Ok(end)
@@ -123,7 +135,8 @@ impl<'a> End<'a> {
 
     /// Leaves out the entries from the first one on that has a cause outside of `cut`.
     fn retreat(&mut self, cut: &Cut) -> Result<(), ReadError> {
-        let is_outside = |causes: &Causes| causes.0.iter().any(|(shard, index)| cut.get(shard) < Some(index));
+        let is_outside =
+            |causes: &Causes| causes.0.iter().any(|(shard, index)| cut.get(shard) < Some(index));
         let oldest = &self.span.snapshots[0];
         while let Some(first) = self.entries.iter().position(|(_, causes)| is_outside(causes)) {
             if self.entries[first].0 <= oldest.index {

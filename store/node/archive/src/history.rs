@@ -1,7 +1,7 @@
 //! What the bucket has of one shard.
 //!
-//! **Invariant:** a name never gets two contents. An upload that has timed out can still arrive, so the next one has
-//! another writer id.
+//! **Invariant:** a name never gets two contents. An upload that has timed out can still arrive, so
+//! the next one has another writer id.
 
 use quorate_node::{Causes, Split};
 use quorate_types::{GroupId, LogIndex, Revision, StateHash, Term, bug, layout, reach};
@@ -13,7 +13,8 @@ const TOMBSTONE: (Term, u64) = (Term(u64::MAX), 0);
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct History {
     pub(crate) group: GroupId,
-    /// The term of the leader that has written this, and a counter. The highest version is the valid one.
+    /// The term of the leader that has written this, and a counter. The highest version is the
+    /// valid one.
     pub(crate) version: (Term, u64),
     /// The newest declaration of the keyspace. Only the first shard has it.
     pub(crate) declaration: String,
@@ -54,14 +55,16 @@ pub(crate) struct Snapshot {
     /// The segments from this one on have all later entries.
     pub number: u64,
     pub id: u64,
-    /// 0 for the first state of a shard that a split has created. A restore gets that from the history of its parent.
+    /// 0 for the first state of a shard that a split has created. A restore gets that from the
+    /// history of its parent.
     pub parts: u64,
     pub len_bytes: u64,
     /// It has nothing that was written after this time.
     pub at_ms: i64,
     /// [`History::run_ms`] when it began.
     pub run_ms: i64,
-    /// If the shard was idle after it: it has everything that was acknowledged before this time. Otherwise 0.
+    /// If the shard was idle after it: it has everything that was acknowledged before this time.
+    /// Otherwise 0.
     pub complete_ms: i64,
     pub index: LogIndex,
     pub revision: Revision,
@@ -105,7 +108,9 @@ impl Window {
             (from_ms <= until_ms).then_some(Window { from_ms, until_ms })
         };
         let common = lists.reduce(|ones, others| {
-            ones.iter().flat_map(|window| others.iter().filter_map(|other| both(window, other))).collect()
+            ones.iter()
+                .flat_map(|window| others.iter().filter_map(|other| both(window, other)))
+                .collect()
         });
         common.unwrap_or_default()
     }
@@ -141,7 +146,8 @@ impl History {
     /// The span from which the entry at `index` can be applied.
     pub(crate) fn span_with(&self, index: LogIndex) -> Option<&Span> {
         let has_it = |span: &&Span| {
-            span.snapshots.first().is_some_and(|first| first.index < index) && index <= span.last.index
+            span.snapshots.first().is_some_and(|first| first.index < index)
+                && index <= span.last.index
         };
         self.spans.iter().rfind(has_it)
     }
@@ -153,7 +159,10 @@ impl History {
     /// The size of all objects before compression.
     pub(crate) fn len_bytes(&self) -> u64 {
         let logged = |span: &Span| Some(span.logged_bytes - span.snapshots.first()?.logged_bytes);
-        self.snapshots().map(|snapshot| snapshot.len_bytes).chain(self.spans.iter().filter_map(logged)).sum()
+        self.snapshots()
+            .map(|snapshot| snapshot.len_bytes)
+            .chain(self.spans.iter().filter_map(logged))
+            .sum()
     }
 
     /// Begins a span after a gap. It replaces a last one that nothing can be restored from.
@@ -163,8 +172,9 @@ impl History {
         self.spans.push(Span { end, ..span });
     }
 
-    /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still be applied.
-    /// They must also be `age_ms` old by the time that the backup has run, so a wrong wall clock deletes nothing.
+    /// Forgets what only moments before `horizon_ms` need. The entries from `needed` on can still
+    /// be applied. They must also be `age_ms` old by the time that the backup has run, so a wrong
+    /// wall clock deletes nothing.
     pub(crate) fn expire(&mut self, horizon_ms: i64, age_ms: i64, needed: Option<LogIndex>) {
         reach!(
             "backup: an expired snapshot was kept for a new shard",
@@ -182,11 +192,15 @@ impl History {
                     && needed.is_none_or(|index| snapshot.index < index)
             })
         };
-        let base = self.spans.iter().enumerate().rev().find_map(|(at, span)| Some((at, base_of(span)?)));
+        let base =
+            self.spans.iter().enumerate().rev().find_map(|(at, span)| Some((at, base_of(span)?)));
         let Some((span, snapshot)) = base else { return };
         self.spans.drain(..span);
         self.spans[0].snapshots.drain(..snapshot);
-        assert!(!self.spans[0].snapshots.is_empty(), "the oldest moment keeps a snapshot to start from");
+        assert!(
+            !self.spans[0].snapshots.is_empty(),
+            "the oldest moment keeps a snapshot to start from"
+        );
         self.lost = self.lost.split_off(&self.first_number());
         if let Some((&first, _)) = self.writers.range(..=self.first_number()).next_back() {
             self.writers.retain(|number, _| *number >= first);

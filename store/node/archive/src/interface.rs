@@ -26,8 +26,8 @@ pub struct Round {
     /// The time since the last round, by a steady clock.
     pub elapsed_ms: i64,
     pub members: Arc<ClusterMetadata>,
-    /// The shards that this node believes to lead, with their terms. The leader of the default keyspace also lists the
-    /// first shard of each keyspace without a leader.
+    /// The shards that this node believes to lead, with their terms. The leader of the default
+    /// keyspace also lists the first shard of each keyspace without a leader.
     pub led: BTreeMap<GroupId, Term>,
     /// Those of them for which a majority has confirmed that.
     pub confirmed: Vec<Confirmed>,
@@ -73,7 +73,12 @@ impl ShardState {
     #[must_use]
     pub fn of_view(view: &View) -> ShardState {
         let stored = StoredState { rows: view.rows_for_backup(), ..view.into() };
-        ShardState { applied: view.applied().0, hash: view.state_hash(), stored, revision: view.revision() }
+        ShardState {
+            applied: view.applied().0,
+            hash: view.state_hash(),
+            stored,
+            revision: view.revision(),
+        }
     }
 
     pub(crate) fn stored_at(&self) -> Position {
@@ -111,7 +116,8 @@ pub enum Job {
         last: LogIndex,
         max_bytes: usize,
     },
-    /// Reads the first or the next rows of a keyspace without a leader: [`Outcome::Rows`], or `Done` at their end.
+    /// Reads the first or the next rows of a keyspace without a leader: [`Outcome::Rows`], or
+    /// `Done` at their end.
     ReadRows {
         keyspace: GroupId,
         is_first: bool,

@@ -1,7 +1,7 @@
 //! Finds the changes of a key in the log.
 //!
-//! **Invariant:** a restore to the time of a change does not contain it. So a part of a cross-shard transaction has the
-//! time when it was prepared.
+//! **Invariant:** a restore to the time of a change does not contain it. So a part of a cross-shard
+//! transaction has the time when it was prepared.
 
 use crate::replay::redis_entry;
 use quorate_consensus::raft::Entry;
@@ -51,8 +51,8 @@ impl<'a> RedisLog<'a> {
     }
 
     pub fn read(&mut self, entry_ms: i64, entry: &Entry, found: &mut dyn FnMut(KeyChange)) {
-        let valid =
-            redis_entry(entry).filter(|entry| self.last.is_none_or(|last| entry.sequence.follows(last)));
+        let valid = redis_entry(entry)
+            .filter(|entry| self.last.is_none_or(|last| entry.sequence.follows(last)));
         let Some(entry) = valid else { return };
         self.last = Some(entry.sequence);
         // The effects before this position belong to a transaction that was prepared at this time.
@@ -82,7 +82,9 @@ impl<'a> RedisLog<'a> {
         let is_meant = |key: &Bytes| self.key == Some(key);
         let kind = match change {
             Change::Flush => "flushed",
-            Change::Copy { to, to_database, .. } => return is_meant(to).then_some(("changed", *to_database)),
+            Change::Copy { to, to_database, .. } => {
+                return is_meant(to).then_some(("changed", *to_database));
+            }
             Change::Rename { to, .. } if is_meant(to) => "changed",
             _ if !change.key().is_some_and(is_meant) => return None,
             Change::Delete { .. } => "deleted",

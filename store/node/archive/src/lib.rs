@@ -2,12 +2,13 @@
 //!
 //! **Problem:** replication copies mistakes, too. Undoing one needs the data as it was just before.
 //!
-//! **Idea:** the leader of each shard stores a snapshot from time to time, and the committed log every few seconds.
-//! Each node also stores a [`Manifest`], which lists these objects. A restore loads a snapshot, and applies the log up
-//! to the moment (ADR 45).
+//! **Idea:** the leader of each shard stores a snapshot from time to time, and the committed log
+//! every few seconds. Each node also stores a [`Manifest`], which lists these objects. A restore
+//! loads a snapshot, and applies the log up to the moment (ADR 45).
 //!
-//! **Invariant:** a restore to a moment in a [`Window`] has every write that was acknowledged before it, as far as the
-//! clocks are right. It never has half of a transaction, whatever the clocks show.
+//! **Invariant:** a restore to a moment in a [`Window`] has every write that was acknowledged
+//! before it, as far as the clocks are right. It never has half of a transaction, whatever the
+//! clocks show.
 //!
 //! ```text
 //! cluster, cluster-copy                   which cluster writes here
@@ -41,7 +42,9 @@ mod writer;
 pub use archiver::Archiver;
 pub use branch::{Branch, Header, Listing};
 pub use history::{History, Position, Window};
-pub use interface::{Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round, ShardState};
+pub use interface::{
+    Confirmed, Effect, Input, Job, JobId, LogRead, Outcome, Policy, Round, ShardState,
+};
 pub use key_log::KeyChange;
 pub use manifest::{ArchivedKeyspace, Manifest};
 pub use reader::Reader;

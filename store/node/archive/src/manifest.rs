@@ -1,7 +1,8 @@
 //! The list of everything that can be restored.
 //!
-//! Each node writes its own manifest, so no two nodes write one object, and the bucket needs no conditional writes. It
-//! repeats what the node has read about other shards. So the loss of a manifest loses only the newest moments.
+//! Each node writes its own manifest, so no two nodes write one object, and the bucket needs no
+//! conditional writes. It repeats what the node has read about other shards. So the loss of a
+//! manifest loses only the newest moments.
 
 use crate::history::{History, Snapshot, Span, Window};
 use crate::source::ReadError;
@@ -32,7 +33,8 @@ pub struct ArchivedKeyspace {
 }
 
 impl ArchivedKeyspace {
-    /// The moment that a restore to `at_ms` shows. Without a leader, this is that of the last snapshot before.
+    /// The moment that a restore to `at_ms` shows. Without a leader, this is that of the last
+    /// snapshot before.
     #[must_use]
     pub fn moment_for(&self, at_ms: i64) -> Option<i64> {
         let last = self.last_moment(at_ms)?;
@@ -48,7 +50,8 @@ impl ArchivedKeyspace {
 }
 
 impl Manifest {
-    /// The groups that need a history for `keyspace`, in order, each with the split that has created it.
+    /// The groups that need a history for `keyspace`, in order, each with the split that has
+    /// created it.
     pub(crate) fn groups(&self, keyspace: &Keyspace) -> BTreeMap<GroupId, Option<Split>> {
         let id = keyspace.id;
         let count = if keyspace.level.has_leader() { keyspace.first_shard_count() } else { 1 };
@@ -60,29 +63,38 @@ impl Manifest {
 
     /// False for the first state of a shard, unless the history of its parent leads there.
     pub(crate) fn can_load(&self, history: &History, snapshot: &Snapshot) -> bool {
-        let Some(split) = history.splits.get(&history.group.number()).filter(|_| snapshot.parts == 0) else {
+        let Some(split) =
+            history.splits.get(&history.group.number()).filter(|_| snapshot.parts == 0)
+        else {
             return true;
         };
         let parent = self.shards.get(&history.group.keyspace().shard(split.parent));
-        let Some((parent, span)) = parent.and_then(|parent| Some((parent, parent.span_with(split.index)?)))
+        let Some((parent, span)) =
+            parent.and_then(|parent| Some((parent, parent.span_with(split.index)?)))
         else {
             return false;
         };
         span.snapshots.iter().any(|base| base.index < split.index && self.can_load(parent, base))
     }
 
-    /// The moments for which nothing of this shard is missing. That includes those before the split that has created
-    /// it.
+    /// The moments for which nothing of this shard is missing. That includes those before the split
+    /// that has created it.
     fn windows(&self, group: GroupId, origin: Option<Split>) -> Vec<Window> {
-        let mut all: Vec<Window> =
-            origin.iter().map(|split| Window { from_ms: i64::MIN, until_ms: split.at_ms }).collect();
+        let mut all: Vec<Window> = origin
+            .iter()
+            .map(|split| Window { from_ms: i64::MIN, until_ms: split.at_ms })
+            .collect();
         let Some(history) = self.shards.get(&group) else { return all };
         let window = |span: &Span| {
-            let from_ms = span.snapshots.iter().find(|snapshot| self.can_load(history, snapshot))?.at_ms;
+            let from_ms =
+                span.snapshots.iter().find(|snapshot| self.can_load(history, snapshot))?.at_ms;
             (from_ms <= span.until_ms).then_some(Window { from_ms, until_ms: span.until_ms })
         };
         for next in history.spans.iter().filter_map(window) {
-            match all.last_mut().filter(|last| last.from_ms == i64::MIN && next.from_ms <= last.until_ms) {
+            match all
+                .last_mut()
+                .filter(|last| last.from_ms == i64::MIN && next.from_ms <= last.until_ms)
+            {
                 Some(last) => last.until_ms = last.until_ms.max(next.until_ms),
                 None => all.push(next),
             }
@@ -99,13 +111,19 @@ impl Manifest {
         }
     }
 
-    /// The slots that the histories come from, as far as they are at most this much older than the newest one.
+    /// The slots that the histories come from, as far as they are at most this much older than the
+    /// newest one.
     pub(crate) fn recent_slots(&self, age_ms: i64) -> BTreeSet<u64> {
         let all = || {
-            self.shards.values().filter_map(|history| Some((history.spans.last()?.until_ms, history.slot)))
+            self.shards
+                .values()
+                .filter_map(|history| Some((history.spans.last()?.until_ms, history.slot)))
         };
         let (newest_ms, _) = all().max().unwrap_or_default();
-        all().filter(|(until_ms, _)| *until_ms >= newest_ms - age_ms).map(|(_, slot)| slot).collect()
+        all()
+            .filter(|(until_ms, _)| *until_ms >= newest_ms - age_ms)
+            .map(|(_, slot)| slot)
+            .collect()
     }
 
     /// False if an error concerns an object that has expired since.
@@ -134,7 +152,9 @@ impl Manifest {
                 .map(|shard| Some((*shard)?.snapshots().next_back()?.at_ms))
                 .min()
                 .flatten(),
-            windows: Window::common(groups.iter().map(|(group, origin)| self.windows(*group, *origin))),
+            windows: Window::common(
+                groups.iter().map(|(group, origin)| self.windows(*group, *origin)),
+            ),
             len_bytes: shards.into_iter().flatten().map(History::len_bytes).sum(),
         })
     }

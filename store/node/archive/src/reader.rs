@@ -1,4 +1,5 @@
-//! Restores, searches and verifies one keyspace of a backup. Nothing here changes the backup or a cluster.
+//! Restores, searches and verifies one keyspace of a backup. Nothing here changes the backup or a
+//! cluster.
 
 use crate::cut;
 use crate::history::{History, Snapshot, Span};
@@ -50,23 +51,28 @@ impl<'a> Reader<'a> {
         let of_shard = |objects: &Objects<'_>| {
             let span = objects.history.span_at(at_ms)?;
             let base = span.snapshots.iter().rposition(|snapshot| snapshot.at_ms <= at_ms)?;
-            let end = span.snapshots.get(base + 1).map_or(span.logged_bytes, |next| next.logged_bytes);
+            let end =
+                span.snapshots.get(base + 1).map_or(span.logged_bytes, |next| next.logged_bytes);
             Some(span.snapshots[base].len_bytes + end - span.snapshots[base].logged_bytes)
         };
         self.shards.values().filter_map(of_shard).sum()
     }
 
-    /// The shards of a keyspace with a leader at a moment, with their numbers and last entries. The last shard comes
-    /// first, as [`quorate_redis_data::Dataset::finish_all`] needs them. Each one is read when it is taken.
+    /// The shards of a keyspace with a leader at a moment, with their numbers and last entries. The
+    /// last shard comes first, as [`quorate_redis_data::Dataset::finish_all`] needs them. Each one
+    /// is read when it is taken.
     pub fn shards_at(
         &self,
         at_ms: i64,
-    ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Restored), ReadError>>, ReadError> {
+    ) -> Result<impl Iterator<Item = Result<(usize, LogIndex, Restored), ReadError>>, ReadError>
+    {
         let cut = cut::find(&self.shards, &self.origins, at_ms)?;
         Ok(cut.into_iter().rev().map(move |(shard, upto)| {
             let fits = |snapshot: &Snapshot| snapshot.index <= upto;
-            let own =
-                self.shards.get(&shard).and_then(|objects| Some((*objects, objects.history.span_at(at_ms)?)));
+            let own = self
+                .shards
+                .get(&shard)
+                .and_then(|objects| Some((*objects, objects.history.span_at(at_ms)?)));
             let data = match own.filter(|(_, span)| span.snapshots.iter().any(fits)) {
                 Some((objects, span)) => {
                     self.load(objects, span, fits)?.run(span, upto, None, &mut |_, _| {})?
@@ -85,7 +91,11 @@ impl<'a> Reader<'a> {
         self.load(parent, span, |snapshot| snapshot.index < split.index)?.split(span, split)
     }
 
-    fn load_snapshot(&self, objects: Objects<'a>, snapshot: &'a Snapshot) -> Result<Replay<'a>, ReadError> {
+    fn load_snapshot(
+        &self,
+        objects: Objects<'a>,
+        snapshot: &'a Snapshot,
+    ) -> Result<Replay<'a>, ReadError> {
         if snapshot.parts > 0 {
             return Replay::load(objects, snapshot, self.keyspace.data);
         }
@@ -98,7 +108,12 @@ impl<'a> Reader<'a> {
         let fits = |snapshot: &Snapshot| snapshot.revision <= revision;
         let span = objects.history.spans.iter().rfind(|span| span.snapshots.iter().any(fits));
         let span = span.ok_or(ReadError::NotCovered)?;
-        match self.load(objects, span, fits)?.run(span, span.last.index, Some(revision), &mut |_, _| {})? {
+        match self.load(objects, span, fits)?.run(
+            span,
+            span.last.index,
+            Some(revision),
+            &mut |_, _| {},
+        )? {
             Restored::Keys(kv) if kv.revision() == revision => Ok(kv),
             _ => Err(ReadError::NotCovered),
         }
@@ -124,17 +139,21 @@ impl<'a> Reader<'a> {
     }
 
     /// The snapshot of this moment, of a keyspace without a leader.
-    pub fn parts_at(&self, at_ms: i64) -> Result<impl Iterator<Item = Result<Part, ReadError>>, ReadError> {
+    pub fn parts_at(
+        &self,
+        at_ms: i64,
+    ) -> Result<impl Iterator<Item = Result<Part, ReadError>>, ReadError> {
         let span = self.shards[&0].history.span_at(at_ms).ok_or(ReadError::NotCovered)?;
         Ok(self.shards[&0].parts(&span.snapshots[0]))
     }
 
-    /// The last moment before a damaged object, and the first one after it that does not need it. These moments can
-    /// have other damage.
+    /// The last moment before a damaged object, and the first one after it that does not need it.
+    /// These moments can have other damage.
     #[must_use]
     pub fn moments_around(&self, error: &ReadError) -> (Option<i64>, Option<i64>) {
         let ReadError::Object { name, group, number, .. } = error else { return (None, None) };
-        let Some(objects) = self.shards.values().find(|objects| objects.history.group == *group) else {
+        let Some(objects) = self.shards.values().find(|objects| objects.history.group == *group)
+        else {
             return (None, None);
         };
         let history: &History = objects.history;
@@ -143,10 +162,13 @@ impl<'a> Reader<'a> {
             if span.end < *number {
                 return Some(window.until_ms);
             }
-            let intact =
-                (span.snapshots[0].number..*number).rev().find_map(|earlier| objects.segment(earlier).ok());
-            let idle =
-                span.snapshots.iter().filter(|snapshot| snapshot.number <= *number && name.ends_with(".log"));
+            let intact = (span.snapshots[0].number..*number)
+                .rev()
+                .find_map(|earlier| objects.segment(earlier).ok());
+            let idle = span
+                .snapshots
+                .iter()
+                .filter(|snapshot| snapshot.number <= *number && name.ends_with(".log"));
             idle.map(|snapshot| snapshot.complete_ms)
                 .chain(intact.map(|segment| segment.until_ms))
                 .max()
@@ -154,12 +176,15 @@ impl<'a> Reader<'a> {
         });
         (
             before,
-            history.snapshots().find(|snapshot| snapshot.number > *number).map(|snapshot| snapshot.at_ms),
+            history
+                .snapshots()
+                .find(|snapshot| snapshot.number > *number)
+                .map(|snapshot| snapshot.at_ms),
         )
     }
 
-    /// Passes the flushes and the changes of `key` since a time to `found`, in a keyspace with a leader. It can pass
-    /// some older ones.
+    /// Passes the flushes and the changes of `key` since a time to `found`, in a keyspace with a
+    /// leader. It can pass some older ones.
     pub fn log(
         &self,
         key: Option<&[u8]>,
@@ -167,10 +192,12 @@ impl<'a> Reader<'a> {
         found: &mut dyn FnMut(KeyChange),
     ) -> Result<(), ReadError> {
         // A shard that is empty logs no flush.
-        let last = key.map(|key| self.shards.keys().copied().collect::<ShardSet>().owner(bucket(key)));
+        let last =
+            key.map(|key| self.shards.keys().copied().collect::<ShardSet>().owner(bucket(key)));
         let owners: ShardSet =
             std::iter::successors(last, |shard| Some(self.origins.get(shard)?.parent)).collect();
-        for (_, objects) in self.shards.iter().filter(|(shard, _)| key.is_none() || owners.contains(**shard))
+        for (_, objects) in
+            self.shards.iter().filter(|(shard, _)| key.is_none() || owners.contains(**shard))
         {
             for span in objects.history.spans.iter().filter(|span| span.until_ms >= since_ms) {
                 let base = span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= since_ms);
@@ -181,31 +208,39 @@ impl<'a> Reader<'a> {
                         span.last.index,
                         None,
                         &mut |at_ms, events| {
-                            key_log::of_revision(at_ms, events, key).into_iter().for_each(&mut *found);
+                            key_log::of_revision(at_ms, events, key)
+                                .into_iter()
+                                .for_each(&mut *found);
                         },
                     )?;
                     continue;
                 }
                 let mut log = RedisLog::new(key);
                 for segment in objects.segments(base.number..span.end) {
-                    segment?.entries.iter().for_each(|(at_ms, entry)| log.read(*at_ms, entry, found));
+                    segment?
+                        .entries
+                        .iter()
+                        .for_each(|(at_ms, entry)| log.read(*at_ms, entry, found));
                 }
             }
         }
         Ok(())
     }
 
-    /// Restores each snapshot of a keyspace with a leader, and applies the log up to the next one, which must have the
-    /// same state. Returns the first error after each snapshot.
+    /// Restores each snapshot of a keyspace with a leader, and applies the log up to the next one,
+    /// which must have the same state. Returns the first error after each snapshot.
     #[must_use]
     pub fn verify(&self) -> Vec<ReadError> {
         let mut errors = Vec::new();
-        for (objects, span) in
-            self.shards.values().flat_map(|shard| shard.history.spans.iter().map(|span| (*shard, span)))
+        for (objects, span) in self
+            .shards
+            .values()
+            .flat_map(|shard| shard.history.spans.iter().map(|span| (*shard, span)))
         {
             let mut reached = None;
             for (position, snapshot) in span.snapshots.iter().enumerate() {
-                let upto = span.snapshots.get(position + 1).map_or(span.last.index, |next| next.index);
+                let upto =
+                    span.snapshots.get(position + 1).map_or(span.last.index, |next| next.index);
                 if !self.manifest.can_load(objects.history, snapshot) {
                     continue;
                 }
@@ -215,7 +250,8 @@ impl<'a> Reader<'a> {
                     }
                     replay.run(span, upto, None, &mut |_, _| {})
                 });
-                reached = replayed.map(|data| data.state_hash()).map_err(|error| errors.push(error)).ok();
+                reached =
+                    replayed.map(|data| data.state_hash()).map_err(|error| errors.push(error)).ok();
                 if errors.last().is_some_and(|error| !error.is_damage()) {
                     return errors;
                 }

@@ -1,6 +1,7 @@
 //! Loads a snapshot of a shard, and applies the log after it.
 //!
-//! **Invariant:** the result is compared with each state hash that the leader has stored on the way.
+//! **Invariant:** the result is compared with each state hash that the leader has stored on the
+//! way.
 
 use crate::history::{Snapshot, Span};
 use crate::source::{ObjectError, Objects, ReadError};
@@ -51,7 +52,11 @@ pub(crate) struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    pub fn load(objects: Objects<'a>, snapshot: &'a Snapshot, data: Data) -> Result<Replay<'a>, ReadError> {
+    pub fn load(
+        objects: Objects<'a>,
+        snapshot: &'a Snapshot,
+        data: Data,
+    ) -> Result<Replay<'a>, ReadError> {
         let damaged = |part| objects.part_error(snapshot, part, ObjectError::Damaged);
         let mut rows = SnapshotWriter::new(objects.source.tables(data)?);
         for (number, part) in (0..).zip(objects.parts(snapshot)) {
@@ -80,8 +85,8 @@ impl<'a> Replay<'a> {
         })
     }
 
-    /// Applies the entries of `span` up to the index `upto`, or until the store has `revision`. `observe` gets the
-    /// changes of each revision, with its time.
+    /// Applies the entries of `span` up to the index `upto`, or until the store has `revision`.
+    /// `observe` gets the changes of each revision, with its time.
     pub fn run(
         mut self,
         span: &Span,
@@ -95,7 +100,8 @@ impl<'a> Replay<'a> {
     /// Applies the entries of `span` up to a split, and returns the first state of its child.
     pub fn split(mut self, span: &Span, split: Split) -> Result<Replay<'a>, ReadError> {
         self.advance(span, split.index, None, &mut |_, _| {})?;
-        let (Some(half), Restored::Redis { dataset, .. }) = (self.half.take(), &mut self.data) else {
+        let (Some(half), Restored::Redis { dataset, .. }) = (self.half.take(), &mut self.data)
+        else {
             return Err(ReadError::NotCovered);
         };
         *dataset = half;
@@ -169,12 +175,16 @@ impl<'a> Replay<'a> {
                 } else {
                     None
                 };
-                if let Some(entry) = redis_entry(entry).filter(|entry| entry.sequence.follows(self.last)) {
+                if let Some(entry) =
+                    redis_entry(entry).filter(|entry| entry.sequence.follows(self.last))
+                {
                     self.last = entry.sequence;
                     *ahead_ms = entry.stamp.ahead_ms;
                     dataset.apply_all(entry.at, &entry.effects);
                     // The next manifest lists it. Without that, half of the keys would be missing.
-                    if split_at.is_some_and(|at| !self.objects.history.splits.contains_key(&at.into())) {
+                    if split_at
+                        .is_some_and(|at| !self.objects.history.splits.contains_key(&at.into()))
+                    {
                         return Err(ReadError::NotCovered);
                     }
                     self.half = split_at.map(|at| dataset.split_off(at));
@@ -185,15 +195,23 @@ impl<'a> Replay<'a> {
     }
 
     /// Commits the changes of etcd keys, if they have at least this size.
-    fn commit(&mut self, len_bytes: usize, observe: &mut dyn FnMut(i64, &[Event])) -> Result<(), TableError> {
+    fn commit(
+        &mut self,
+        len_bytes: usize,
+        observe: &mut dyn FnMut(i64, &[Event]),
+    ) -> Result<(), TableError> {
         let Restored::Keys(kv) = &mut self.data else { return Ok(()) };
         if kv.pending_len_bytes() < len_bytes {
             return Ok(());
         }
         let times_ms = std::mem::take(&mut self.times_ms);
-        for events in kv.commit()?.events.chunk_by(|previous, next| previous.revision() == next.revision()) {
-            let (_, at_ms) =
-                times_ms.range(events[0].revision()..).next().expect("an entry has made the revision");
+        for events in
+            kv.commit()?.events.chunk_by(|previous, next| previous.revision() == next.revision())
+        {
+            let (_, at_ms) = times_ms
+                .range(events[0].revision()..)
+                .next()
+                .expect("an entry has made the revision");
             observe(*at_ms, events);
         }
         while kv.has_garbage() {

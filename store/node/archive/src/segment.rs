@@ -12,7 +12,8 @@ pub(crate) struct Segment {
     pub after: LogIndex,
     /// Of all entries up to `after`.
     pub causes: Causes,
-    /// With their times, which never decrease. A restore to a moment has the entries with earlier times.
+    /// With their times, which never decrease. A restore to a moment has the entries with earlier
+    /// times.
     pub entries: Vec<(i64, Entry)>,
     /// All writes that were acknowledged before this time are here, or in earlier segments.
     pub until_ms: i64,

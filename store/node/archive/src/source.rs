@@ -11,7 +11,8 @@ use std::ops::Range;
 /// The surroundings of a [`Reader`](crate::Reader).
 pub trait Source {
     /// The contents of these objects, in order. The caller can stop early.
-    fn read(&self, names: Vec<String>) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_>;
+    fn read(&self, names: Vec<String>)
+    -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_>;
 
     /// Empty temporary tables for this kind of data.
     ///
@@ -44,7 +45,9 @@ pub enum ReadError {
     #[error("the backup does not have this moment")]
     NotCovered,
     /// The clocks of the leaders differed.
-    #[error("the shards have no common state so close to the start of the backup: choose a later moment")]
+    #[error(
+        "the shards have no common state so close to the start of the backup: choose a later moment"
+    )]
     TooEarly,
     #[error("cannot write temporary data (TMPDIR says where): {0}")]
     Tables(#[from] TableError),
@@ -72,12 +75,21 @@ impl<'a> Objects<'a> {
     ) -> impl Iterator<Item = Result<T, ReadError>> + use<'a, T> {
         let contents = self.source.read(all.iter().map(|(_, name)| name.clone()).collect());
         contents.zip(all).map(move |(content, (number, name))| {
-            let decoded = content.and_then(|content| decode_whole(content).map_err(|_| ObjectError::Damaged));
-            decoded.map_err(|error| ReadError::Object { name, group: self.history.group, number, error })
+            let decoded =
+                content.and_then(|content| decode_whole(content).map_err(|_| ObjectError::Damaged));
+            decoded.map_err(|error| ReadError::Object {
+                name,
+                group: self.history.group,
+                number,
+                error,
+            })
         })
     }
 
-    pub fn segments(self, numbers: Range<u64>) -> impl Iterator<Item = Result<Segment, ReadError>> + use<'a> {
+    pub fn segments(
+        self,
+        numbers: Range<u64>,
+    ) -> impl Iterator<Item = Result<Segment, ReadError>> + use<'a> {
         self.read(numbers.map(|number| (number, self.history.segment_name(number))).collect())
     }
 
@@ -86,7 +98,9 @@ impl<'a> Objects<'a> {
     }
 
     pub fn parts(self, of: &Snapshot) -> impl Iterator<Item = Result<Part, ReadError>> + use<'a> {
-        self.read((0..of.parts).map(|part| (of.number, of.part_name(self.history.group, part))).collect())
+        self.read(
+            (0..of.parts).map(|part| (of.number, of.part_name(self.history.group, part))).collect(),
+        )
     }
 
     pub fn segment_error(self, number: u64, error: ObjectError) -> ReadError {

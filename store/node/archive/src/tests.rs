@@ -1,9 +1,10 @@
-//! One shard with etcd keys, and a bucket in memory. The simulator tests shards, failovers and timeouts.
+//! One shard with etcd keys, and a bucket in memory. The simulator tests shards, failovers and
+//! timeouts.
 
 use crate::driver::{Bucket, BucketError, Destination, Retention};
 use crate::{
-    Archiver, Branch, Confirmed, Effect, Header, Input, Job, LogRead, Manifest, ObjectError, Outcome, Policy,
-    ReadError, Reader, Restored, Round, ShardState, Source,
+    Archiver, Branch, Confirmed, Effect, Header, Input, Job, LogRead, Manifest, ObjectError,
+    Outcome, Policy, ReadError, Reader, Restored, Round, ShardState, Source,
 };
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Command, Envelope, Kv, PutRequest};
@@ -15,7 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const ROUND_MS: i64 = 1000;
-const POLICY: Policy = Policy { keep_ms: 32_000, interval_ms: 0, requested_ms: 0, object_len_bytes: 256 };
+const POLICY: Policy =
+    Policy { keep_ms: 32_000, interval_ms: 0, requested_ms: 0, object_len_bytes: 256 };
 
 struct World {
     archiver: Archiver,
@@ -31,8 +33,15 @@ struct World {
 }
 
 impl Source for World {
-    fn read(&self, names: Vec<String>) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
-        Box::new(names.into_iter().map(|name| self.objects.get(&name).cloned().ok_or(ObjectError::Missing)))
+    fn read(
+        &self,
+        names: Vec<String>,
+    ) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
+        Box::new(
+            names
+                .into_iter()
+                .map(|name| self.objects.get(&name).cloned().ok_or(ObjectError::Missing)),
+        )
     }
 
     fn tables(&self, _: Data) -> Result<Box<dyn Tables>, TableError> {
@@ -64,7 +73,11 @@ impl World {
         let index = self.kv.applied().0.next();
         let envelope = Envelope { unix_ms: Some(self.now_ms + 500), ..command.into() };
         self.kv.apply(index, self.term, Some(&envelope)).unwrap().outcome.unwrap();
-        self.log.push(Entry { index, term: self.term, payload: Payload::Command(envelope.encode()) });
+        self.log.push(Entry {
+            index,
+            term: self.term,
+            payload: Payload::Command(envelope.encode()),
+        });
     }
 
     /// Adds one key in the middle of each round.
@@ -120,10 +133,16 @@ impl World {
                     ..Branch::default()
                 }));
             }
-            Job::WriteManifest { content, .. } => _ = self.objects.insert("manifest".to_owned(), content),
+            Job::WriteManifest { content, .. } => {
+                _ = self.objects.insert("manifest".to_owned(), content)
+            }
             Job::Put { name, content } => assert_eq!(self.objects.insert(name, content), None),
-            Job::Delete { before } => self.objects.retain(|name, _| name == "manifest" || *name >= before),
-            Job::Check { name } if !self.objects.contains_key(&name) => return Ok(Outcome::Missing),
+            Job::Delete { before } => {
+                self.objects.retain(|name, _| name == "manifest" || *name >= before)
+            }
+            Job::Check { name } if !self.objects.contains_key(&name) => {
+                return Ok(Outcome::Missing);
+            }
             Job::Check { .. } => {}
             Job::ReadRows { .. } => unreachable!("it has a leader"),
         }
@@ -131,7 +150,10 @@ impl World {
     }
 
     fn manifest(&self) -> Manifest {
-        self.objects.get("manifest").map(|content| decode_whole(content.clone()).unwrap()).unwrap_or_default()
+        self.objects
+            .get("manifest")
+            .map(|content| decode_whole(content.clone()).unwrap())
+            .unwrap_or_default()
     }
 
     fn windows_s(&self) -> Vec<(i64, i64)> {
@@ -144,7 +166,8 @@ impl World {
     }
 
     fn keys_at(&self, at_ms: i64) -> Result<u64, ReadError> {
-        let (.., Restored::Keys(kv)) = self.with_reader(|reader| reader.shards_at(at_ms)?.next().unwrap())?
+        let (.., Restored::Keys(kv)) =
+            self.with_reader(|reader| reader.shards_at(at_ms)?.next().unwrap())?
         else {
             unreachable!()
         };
@@ -234,8 +257,14 @@ fn each_missing_object_is_named_with_the_moments_around_it() {
         let error = world.with_reader(|reader| reader.verify()).remove(0);
         assert!(error.to_string().contains(&name), "{error}");
         let (before, after) = world.with_reader(|reader| reader.moments_around(&error));
-        assert!(before.into_iter().chain(after).all(|at_ms| world.keys_at(at_ms).is_ok()), "{name}");
-        assert!(name.ends_with(".snapshot") || world.keys_at(before.unwrap() + 1).is_err(), "{name}");
+        assert!(
+            before.into_iter().chain(after).all(|at_ms| world.keys_at(at_ms).is_ok()),
+            "{name}"
+        );
+        assert!(
+            name.ends_with(".snapshot") || world.keys_at(before.unwrap() + 1).is_err(),
+            "{name}"
+        );
         world.objects.insert(name, content);
     }
 }
@@ -258,16 +287,24 @@ async fn a_missing_manifest_or_claim_is_named() {
     let dir = tempfile::tempdir().unwrap();
     let to = Destination { url: dir.path().to_str().unwrap().to_owned(), ..Destination::default() };
     let world = World::after(3);
-    let bucket = Bucket::new(&to, Bucket::claim(&to, "one", Retention::DEFAULT).await.unwrap()).unwrap();
+    let bucket =
+        Bucket::new(&to, Bucket::claim(&to, "one", Retention::DEFAULT).await.unwrap()).unwrap();
     let slot = world.manifest().shards[&world.keyspace.id].slot;
     for (node, slot) in [(1, slot), (2, 7)] {
         bucket
-            .write_manifest(NodeId(node), slot, &Header::default(), &world.objects["manifest"], Vec::new())
+            .write_manifest(
+                NodeId(node),
+                slot,
+                &Header::default(),
+                &world.objects["manifest"],
+                Vec::new(),
+            )
             .await
             .unwrap();
     }
     std::fs::write(dir.path().join("manifests/notes.txt"), "").unwrap();
-    let read = async |bucket: Bucket| bucket.read_manifests().await.unwrap().branch(&Default::default());
+    let read =
+        async |bucket: Bucket| bucket.read_manifests().await.unwrap().branch(&Default::default());
     let intact = Branch { manifest: world.manifest(), ..Branch::default() };
     assert_eq!(read(bucket).await, intact);
     for name in ["cluster", &format!("manifests/1-{slot:016x}")] {
@@ -283,7 +320,10 @@ fn a_log_that_leads_to_another_state_is_noticed() {
     world.write(Command::Put(PutRequest { key: "key".into(), ..PutRequest::default() }));
     world.log.last_mut().unwrap().payload = Payload::NoOp;
     world.run(1);
-    assert!(matches!(world.keys_at(4000), Err(ReadError::Object { error: ObjectError::WrongHash, .. })));
+    assert!(matches!(
+        world.keys_at(4000),
+        Err(ReadError::Object { error: ObjectError::WrongHash, .. })
+    ));
 }
 
 #[test]
@@ -292,7 +332,9 @@ fn the_settings_are_in_no_object() {
     world.write(Command::BackupSettings("secret".into()));
     world.run(20);
     assert_eq!(world.kv.view().backup_settings().unwrap(), "secret");
-    assert!(!world.objects.values().any(|content| content.windows(6).any(|bytes| bytes == b"secret")));
+    assert!(
+        !world.objects.values().any(|content| content.windows(6).any(|bytes| bytes == b"secret"))
+    );
     world.check_all_moments();
 }
 
@@ -311,7 +353,10 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
         Bucket::claim(&with(Some("a")), "two", Retention::DEFAULT).await,
         Err(BucketError::OtherCluster(url.clone()))
     );
-    assert_eq!(Bucket::open(&with(Some("b"))).await.err(), Some(BucketError::WrongKey(url.clone())));
+    assert_eq!(
+        Bucket::open(&with(Some("b"))).await.err(),
+        Some(BucketError::WrongKey(url.clone()))
+    );
     assert_eq!(Bucket::open(&with(None)).await.err(), Some(BucketError::NeedsKey(url.clone())));
     let bucket = Bucket::new(&with(Some("a")), id).unwrap();
     let names = ["shards/1/01.log", "shards/1/02-a.log", "shards/10/01.log"];
@@ -332,7 +377,10 @@ async fn a_path_belongs_to_one_cluster_and_one_key() {
         Bucket::claim(&reverted, "one", Retention::DEFAULT).await,
         Err(BucketError::RetiredKey(url.clone()))
     );
-    assert_eq!(Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await.unwrap(), "content");
+    assert_eq!(
+        Bucket::open(&with(Some("b"))).await.unwrap().get(names[1]).await.unwrap(),
+        "content"
+    );
 }
 
 #[test]
@@ -356,5 +404,8 @@ fn nothing_is_deleted_while_a_copy_of_the_cluster_writes() {
     let before: Vec<String> = world.objects.keys().cloned().collect();
     world.foreign.push("manifests/other".to_owned());
     world.run(100);
-    assert!(world.archiver.fork().is_some() && before.iter().all(|name| world.objects.contains_key(name)));
+    assert!(
+        world.archiver.fork().is_some()
+            && before.iter().all(|name| world.objects.contains_key(name))
+    );
 }

@@ -42,7 +42,9 @@ impl Upload {
             self.cursor = next;
         }
         Ok(match self.part.clone() {
-            Some(content) => Job::Put { name: self.snapshot.part_name(group, self.snapshot.parts), content },
+            Some(content) => {
+                Job::Put { name: self.snapshot.part_name(group, self.snapshot.parts), content }
+            }
             None => Job::ReadRows { keyspace: group, is_first },
         })
     }

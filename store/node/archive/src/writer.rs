@@ -15,8 +15,8 @@ use quorate_types::{Bytes, Rng, Term, bug, reach};
 
 /// Data that changes gets a snapshot at least this often.
 const SNAPSHOT_AGE_MAX_MS: i64 = 86_400_000;
-/// It gets one earlier if its log since the last one is larger than that snapshot and than this, so that a restore is
-/// fast.
+/// It gets one earlier if its log since the last one is larger than that snapshot and than this, so
+/// that a restore is fast.
 const LOG_LEN_BYTES: u64 = 64 << 20;
 /// The same holds after this many segments.
 const SEGMENTS_MAX: u64 = 4096;
@@ -30,13 +30,14 @@ pub(crate) struct ShardWriter {
     /// The state that the backup should reach.
     target: Confirmed,
     log: LogState,
-    /// Whether the local log is known to continue the history. It does not after a loss of acknowledged writes.
+    /// Whether the local log is known to continue the history. It does not after a loss of
+    /// acknowledged writes.
     is_checked: bool,
     upload: Option<Upload>,
     /// When an object was last found to be missing. A later snapshot does not need it.
     lost_ms: i64,
-    /// The start of a gap that is reported if the next round confirms this leader. Otherwise, the log may lack the
-    /// entries because a new leader has stored them, and its history counts.
+    /// The start of a gap that is reported if the next round confirms this leader. Otherwise, the
+    /// log may lack the entries because a new leader has stored them, and its history counts.
     gap_since_ms: Option<i64>,
     rng: Rng,
 }
@@ -45,9 +46,11 @@ enum LogState {
     Ready,
     /// With the entries that earlier reads have returned for the same segment.
     Reading(Vec<Entry>),
-    /// A read ends with its file of the local log. The segment has room for more than these entries.
+    /// A read ends with its file of the local log. The segment has room for more than these
+    /// entries.
     Partial(Vec<Entry>),
-    /// A segment waits for its upload. The span will be like this afterwards, except for its snapshots.
+    /// A segment waits for its upload. The span will be like this afterwards, except for its
+    /// snapshots.
     Built(Bytes, Span),
     Storing(Span),
     /// Until the next round.
@@ -57,7 +60,8 @@ enum LogState {
 impl ShardWriter {
     /// Continues what earlier leaders have stored. It needs [`ShardWriter::on_confirmed`] next.
     pub fn new(history: History, target: Confirmed, rng: Rng) -> ShardWriter {
-        let history = History { group: target.group, version: (target.term, history.version.1), ..history };
+        let history =
+            History { group: target.group, version: (target.term, history.version.1), ..history };
         let mut writer = ShardWriter {
             history,
             target,
@@ -107,7 +111,9 @@ impl ShardWriter {
         if target.group == target.keyspace.id {
             self.history.declaration = serde_json::json!(*target.keyspace).to_string();
         }
-        out.extend(self.gap_since_ms.take().map(|since_ms| Effect::Gap { group: target.group, since_ms }));
+        out.extend(
+            self.gap_since_ms.take().map(|since_ms| Effect::Gap { group: target.group, since_ms }),
+        );
         self.target = target;
         self.history.run_ms = run_ms;
         let now_ms = self.target.ended_ms;
@@ -117,7 +123,8 @@ impl ShardWriter {
                 last.at_ms >= policy.requested_ms.max(self.lost_ms)
                     && (now_ms - last.at_ms).abs() < policy.interval_ms
             };
-            if self.upload.is_none() && !self.history.snapshots().next_back().is_some_and(is_recent) {
+            if self.upload.is_none() && !self.history.snapshots().next_back().is_some_and(is_recent)
+            {
                 self.history.begin_span(Span::default());
                 let snapshot = Snapshot {
                     number: self.span().end,
@@ -148,24 +155,28 @@ impl ShardWriter {
     /// Whether the last span can grow up to this state and time.
     fn can_continue(&self, state: &ShardState, now_ms: i64) -> bool {
         let Some((last, earlier)) = self.history.spans.split_last() else { return false };
-        // A clock that was set back has been corrected. The span would claim the moments of an earlier one.
+        // A clock that was set back has been corrected. The span would claim the moments of an
+        // earlier one.
         let skipped_ms = last.until_ms + CLOCK_STEP_MAX_MS..=now_ms + CLOCK_STEP_MAX_MS;
         let has_jumped = last.until_ms != 0 && now_ms > *skipped_ms.start();
-        let would_cover = has_jumped && earlier.iter().any(|span| skipped_ms.contains(&span.until_ms));
+        let would_cover =
+            has_jumped && earlier.iter().any(|span| skipped_ms.contains(&span.until_ms));
 
-        // An earlier leader had a faster clock, and left a snapshot without a moment. The first one would have to wait
-        // until this clock has reached that snapshot.
+        // An earlier leader had a faster clock, and left a snapshot without a moment. The first one
+        // would have to wait until this clock has reached that snapshot.
         let is_ahead = |snapshot: &Snapshot| snapshot.parts > 0 && snapshot.at_ms > now_ms;
         if last.window().is_none() && last.snapshots.first().is_some_and(is_ahead) {
             reach!("backup: a snapshot without a moment was ahead of its new leader");
             return false;
         }
 
-        last.last.index <= state.applied && last.until_ms <= now_ms + CLOCK_STEP_MAX_MS && !would_cover
+        last.last.index <= state.applied
+            && last.until_ms <= now_ms + CLOCK_STEP_MAX_MS
+            && !would_cover
     }
 
-    /// A child is restored from this history until its first own snapshot. So the way to its split is kept until those
-    /// moments have expired, but for at most one more retention period.
+    /// A child is restored from this history until its first own snapshot. So the way to its split
+    /// is kept until those moments have expired, but for at most one more retention period.
     fn expire(&mut self, policy: &Policy, published: &Manifest) {
         // The margin lets a restore to the oldest moment finish.
         let horizon_ms = self.target.ended_ms - policy.keep_ms - policy.keep_ms / 16;
@@ -180,7 +191,8 @@ impl ShardWriter {
         self.history.expire(horizon_ms, policy.keep_ms, needed);
     }
 
-    /// The history of a new shard begins at its split, so that no moment is missing until its first snapshot.
+    /// The history of a new shard begins at its split, so that no moment is missing until its first
+    /// snapshot.
     fn note_splits(&mut self, state: &ShardState) -> Result<(), TableError> {
         self.history
             .splits
@@ -208,9 +220,12 @@ impl ShardWriter {
         let Some(last) = span.snapshots.last() else { return span.until_ms > 0 };
         let is_long = span.logged_bytes - last.logged_bytes >= last.len_bytes.max(LOG_LEN_BYTES)
             || span.end - last.number >= SEGMENTS_MAX;
-        let age_max_ms = (policy.keep_ms / if is_long { SNAPSHOTS_MAX } else { 2 }).min(SNAPSHOT_AGE_MAX_MS);
+        let age_max_ms =
+            (policy.keep_ms / if is_long { SNAPSHOTS_MAX } else { 2 }).min(SNAPSHOT_AGE_MAX_MS);
         let is_requested = (last.at_ms + 1..=now_ms).contains(&requested_ms);
-        is_requested || last.parts == 0 || span.last.index > last.index && now_ms - last.at_ms >= age_max_ms
+        is_requested
+            || last.parts == 0
+            || span.last.index > last.index && now_ms - last.at_ms >= age_max_ms
     }
 
     /// Continues with the content of the tables, at the start or after a gap.
@@ -224,7 +239,8 @@ impl ShardWriter {
         self.history.begin_span(Span { last: state.stored_at(), causes, ..Span::default() });
         self.is_checked = true;
         self.upload = None;
-        // If the log is too short for even one round, snapshots would only fill the bucket. So the log comes first.
+        // If the log is too short for even one round, snapshots would only fill the bucket. So the
+        // log comes first.
         if is_repeated { Ok(()) } else { self.begin_snapshot(state) }
     }
 
@@ -277,7 +293,12 @@ impl ShardWriter {
                 let first = entries.last()?.index.next();
                 let max_bytes = room_bytes(entries, policy);
                 self.log = LogState::Reading(std::mem::take(entries));
-                Some(Job::ReadLog { group: self.target.group, first, last: state.applied, max_bytes })
+                Some(Job::ReadLog {
+                    group: self.target.group,
+                    first,
+                    last: state.applied,
+                    max_bytes,
+                })
             }
             LogState::Built(content, next) => {
                 let content = std::mem::take(content);
@@ -312,7 +333,11 @@ impl ShardWriter {
             }
             (LogState::Storing(next), Some(_)) => {
                 let span = self.span();
-                assert_eq!(next.end, span.end + 1, "the history grows only by the segment that was stored");
+                assert_eq!(
+                    next.end,
+                    span.end + 1,
+                    "the history grows only by the segment that was stored"
+                );
                 assert!(next.until_ms >= span.until_ms, "a moment that was stored stays covered");
                 *span = Span { snapshots: std::mem::take(&mut span.snapshots), ..next };
                 self.log = LogState::Ready;
@@ -322,7 +347,11 @@ impl ShardWriter {
                 let number = self.span().end;
                 let failed_name = self.history.segment_name(number);
                 self.renew_id();
-                assert_ne!(self.history.segment_name(number), failed_name, "a name never gets two contents");
+                assert_ne!(
+                    self.history.segment_name(number),
+                    failed_name,
+                    "a name never gets two contents"
+                );
             }
             _ => {}
         }
@@ -342,7 +371,8 @@ impl ShardWriter {
             (false, false) => entries.remove(0).term == self.span().last.term,
         };
         if !continues {
-            // The log may lack the entries after these tables, too. So reading continues in the next round.
+            // The log may lack the entries after these tables, too. So reading continues in the
+            // next round.
             return self.begin_span(&self.state().clone(), out);
         }
         self.log = if entries.is_empty() { LogState::Ready } else { self.gather(entries, policy) };
@@ -373,7 +403,8 @@ impl ShardWriter {
         let stamp = |mut entry: Entry| {
             let mut at_ms = segment::prepare(&mut entry, &mut next.causes).unwrap_or_default();
             bug!(BACKUP_TIME_OF_UPLOAD, at_ms = ended_ms);
-            // An entry was committed between the last round without it and this one, whatever its clock has shown.
+            // An entry was committed between the last round without it and this one, whatever its
+            // clock has shown.
             next.until_ms = at_ms.min(ended_ms).max(next.until_ms);
             next.last = Position { index: entry.index, term: entry.term };
             (next.until_ms, entry)
@@ -386,20 +417,28 @@ impl ShardWriter {
         let until_ms = next.until_ms;
         let hash = next.hash;
         let span = self.span();
-        let content =
-            Segment { after: span.last.index, causes: span.causes.clone(), entries, until_ms, hash }
-                .encoded();
+        let content = Segment {
+            after: span.last.index,
+            causes: span.causes.clone(),
+            entries,
+            until_ms,
+            hash,
+        }
+        .encoded();
         next.logged_bytes += content.len() as u64;
         LogState::Built(content.into(), next)
     }
 
-    /// The number and the name of a random object that the newest moment needs, unless a new snapshot will replace it.
+    /// The number and the name of a random object that the newest moment needs, unless a new
+    /// snapshot will replace it.
     pub fn sample(&mut self) -> Option<(u64, String)> {
         let span = self.history.spans.last().filter(|_| self.upload.is_none())?;
         let snapshot = span.snapshots.last().filter(|last| last.parts > 0)?;
         let drawn = self.rng.below((snapshot.parts + span.end - snapshot.number).max(1));
         Some(match drawn.checked_sub(snapshot.parts) {
-            Some(later) => (snapshot.number + later, self.history.segment_name(snapshot.number + later)),
+            Some(later) => {
+                (snapshot.number + later, self.history.segment_name(snapshot.number + later))
+            }
             None => (snapshot.number, snapshot.part_name(self.history.group, drawn)),
         })
     }
@@ -416,12 +455,15 @@ impl ShardWriter {
 
     /// Lists a snapshot once its parts and the log up to it are stored.
     pub fn finish_snapshot(&mut self, now_ms: i64) {
-        let (Some(span), has_log) = (self.history.spans.last_mut(), self.target.state.is_some()) else {
+        let (Some(span), has_log) = (self.history.spans.last_mut(), self.target.state.is_some())
+        else {
             return;
         };
-        let is_logged =
-            |upload: &Upload| !has_log || self.is_checked && upload.snapshot.index <= span.last.index;
-        let Some(upload) = self.upload.take_if(|upload| upload.is_complete() && is_logged(upload)) else {
+        let is_logged = |upload: &Upload| {
+            !has_log || self.is_checked && upload.snapshot.index <= span.last.index
+        };
+        let Some(upload) = self.upload.take_if(|upload| upload.is_complete() && is_logged(upload))
+        else {
             return;
         };
         let mut snapshot = upload.snapshot;

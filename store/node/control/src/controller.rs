@@ -101,18 +101,20 @@ impl Controller {
                 self.upkeep_at = now;
             }
             Input::Observed(shards) => self.split_and_move(now, cluster, &shards, out),
-            Input::Done { call, outcome } => match self.survey.take_if(|(survey, _)| *survey == call) {
-                Some(_) => {
-                    if let Ok(Outcome::Survey(survey)) = outcome {
-                        self.mark(now, cluster, &survey, out);
-                        if !self.purges.step(now, cluster, &survey, out) {
-                            // The backup is not behind, so the next purge need not wait.
-                            self.check_backup_at = now;
+            Input::Done { call, outcome } => {
+                match self.survey.take_if(|(survey, _)| *survey == call) {
+                    Some(_) => {
+                        if let Ok(Outcome::Survey(survey)) = outcome {
+                            self.mark(now, cluster, &survey, out);
+                            if !self.purges.step(now, cluster, &survey, out) {
+                                // The backup is not behind, so the next purge need not wait.
+                                self.check_backup_at = now;
+                            }
                         }
                     }
+                    None => self.jobs.on_done(now, call, outcome),
                 }
-                None => self.jobs.on_done(now, call, outcome),
-            },
+            }
         }
         self.confirm(now, cluster, out);
         if now >= self.upkeep_at {
@@ -120,7 +122,8 @@ impl Controller {
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
             out.extend(
-                crate::rejoin::next_removal(cluster).map(|command| Effect::Propose { command, notice: None }),
+                crate::rejoin::next_removal(cluster)
+                    .map(|command| Effect::Propose { command, notice: None }),
             );
             if self.purges.step(now, cluster, &Survey::new(), out) && now >= self.check_backup_at {
                 self.check_backup_at = now + BACKUP_INTERVAL;
@@ -138,14 +141,16 @@ impl Controller {
     fn confirm(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
         let lacks = |version| cluster.metadata.unconfirmed(version).any(|id| id == cluster.me);
         let last = &self.confirmation;
-        // A node that is behind sees its proposals late. More of them would lengthen the log that it has to get.
+        // A node that is behind sees its proposals late. More of them would lengthen the log that
+        // it has to get.
         let is_pending = lacks(last.version);
         let version = cluster.in_force;
         reach!("control: a confirmation waited for the one before", if is_pending && version > last.version);
         if !lacks(version) || is_pending && now.since(last.at) < last.pause {
             return;
         }
-        let pause = if is_pending { (2 * last.pause).min(CONFIRMATION_PAUSE_MAX) } else { INTERVAL };
+        let pause =
+            if is_pending { (2 * last.pause).min(CONFIRMATION_PAUSE_MAX) } else { INTERVAL };
         self.confirmation = Confirmation { version, at: now, pause };
         out.push(Effect::Propose {
             command: MemberCommand::Confirm { id: cluster.me, version },
@@ -157,7 +162,9 @@ impl Controller {
     fn announce(&mut self, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
         let Some(own) = &self.unannounced else { return };
         let Some(listed) = cluster.metadata.present.get(&cluster.me) else { return };
-        match MemberCommand::to_update(listed, own).filter(|_| !cluster.metadata.is_replaced(cluster.me)) {
+        match MemberCommand::to_update(listed, own)
+            .filter(|_| !cluster.metadata.is_replaced(cluster.me))
+        {
             Some(command) => out.push(Effect::Propose { command, notice: None }),
             None => self.unannounced = None,
         }
@@ -182,7 +189,8 @@ impl Controller {
 
     fn mark(&mut self, now: Time, cluster: &Cluster<'_>, survey: &Survey, out: &mut Vec<Effect>) {
         let capacities = survey.iter().map(|(id, report)| (*id, report.capacity.clone())).collect();
-        let command = self.repair.decide(now, &cluster.metadata, &capacities).filter(|_| cluster.leads);
+        let command =
+            self.repair.decide(now, &cluster.metadata, &capacities).filter(|_| cluster.leads);
         if let Some(command @ MemberCommand::Mark { id, is_dead }) = command {
             let notice = Some(Notice::Marked { member: cluster.name_of(id), is_dead });
             out.push(Effect::Propose { command, notice });
@@ -210,17 +218,22 @@ impl Controller {
             match proposal {
                 Proposal::Members(command) => out.push(Effect::Propose { command, notice: None }),
                 Proposal::Split { keyspace: id, at, usage } => {
-                    let Some(keyspace) = cluster.declarations.iter().find(|keyspace| keyspace.id == id)
+                    let Some(keyspace) =
+                        cluster.declarations.iter().find(|keyspace| keyspace.id == id)
                     else {
                         continue;
                     };
                     let name = keyspace.name.clone();
                     let notice = Some(Notice::Split { keyspace: name.clone(), at, usage });
-                    // A keyspace with a job refuses the split, and the policy proposes it again later.
+                    // A keyspace with a job refuses the split, and the policy proposes it again
+                    // later.
                     let planned = Change::Split { name, at }.plan(list, cluster.me).ok();
-                    let change =
-                        planned.filter(|planned| planned.id == id).and_then(|planned| planned.change);
-                    out.extend(change.map(|change| Effect::Propose { command: change.into(), notice }));
+                    let change = planned
+                        .filter(|planned| planned.id == id)
+                        .and_then(|planned| planned.change);
+                    out.extend(
+                        change.map(|change| Effect::Propose { command: change.into(), notice }),
+                    );
                 }
             }
         }

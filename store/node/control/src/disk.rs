@@ -2,30 +2,35 @@
 //!
 //! **Problem:** on a full disk, the log cannot continue, so nothing can be deleted either.
 //!
-//! **Idea:** below a reserve, writes that add data are refused. All nodes must store what one of them accepts, so a
-//! node with a low disk informs the others. A deleted value stays in the history until it is compacted, so a delete
-//! first needs about as much space as it frees later. Deletes are limited to a part of the remaining space.
+//! **Idea:** below a reserve, writes that add data are refused. All nodes must store what one of
+//! them accepts, so a node with a low disk informs the others. A deleted value stays in the history
+//! until it is compacted, so a delete first needs about as much space as it frees later. Deletes
+//! are limited to a part of the remaining space.
 
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A member with a low disk reports this ten times per second. Without a report for this time, it no longer counts.
+/// A member with a low disk reports this ten times per second. Without a report for this time, it
+/// no longer counts.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
-/// One delete may use this fraction (1/n) of the free space, because tables write a value several times and there are
-/// other deletes.
+/// One delete may use this fraction (1/n) of the free space, because tables write a value several
+/// times and there are other deletes.
 const DELETE_SHARE: u64 = 3;
 const LOW_DELETE_SHARE: u64 = 8;
-/// Deletes that are not in the files of the tables yet may together be this many times as large as one.
+/// Deletes that are not in the files of the tables yet may together be this many times as large as
+/// one.
 const UNFLUSHED_DELETES: u64 = 2;
 
 /// What one node knows about the disks of the cluster. Sizes are in bytes.
 #[derive(Default)]
 pub struct Disks {
-    /// The free space on the fullest disk of this node. `None` if it is unknown, or there is no disk.
+    /// The free space on the fullest disk of this node. `None` if it is unknown, or there is no
+    /// disk.
     free_bytes: Option<u64>,
     is_low_here: bool,
-    /// The other members with low disks: the time of their last report, and their limit for one delete.
+    /// The other members with low disks: the time of their last report, and their limit for one
+    /// delete.
     others: BTreeMap<NodeId, (Time, u64)>,
     /// The values that deletes have removed since the tables were last flushed.
     unflushed_bytes: u64,
@@ -38,7 +43,8 @@ impl Disks {
         self.is_low_here = is_low;
     }
 
-    /// Another member reports a low disk, with the result of its [`Disks::report`]. Returns whether that is new.
+    /// Another member reports a low disk, with the result of its [`Disks::report`]. Returns whether
+    /// that is new.
     pub fn on_report(&mut self, now: Time, member: NodeId, max_delete_len_bytes: u64) -> bool {
         self.others.insert(member, (now, max_delete_len_bytes)).is_none()
     }
@@ -60,19 +66,21 @@ impl Disks {
         self.is_low_here || !self.others.is_empty()
     }
 
-    /// The maximum size of the values that one delete may remove. `None`: no limit, because no disk is known.
+    /// The maximum size of the values that one delete may remove. `None`: no limit, because no disk
+    /// is known.
     #[must_use]
     pub fn max_delete_len_bytes(&self) -> Option<u64> {
         let here = self.report().or(self.free_bytes.map(|free_bytes| free_bytes / DELETE_SHARE));
         self.others.values().map(|(_, max_bytes)| *max_bytes).chain(here).min()
     }
 
-    /// Counts a delete of values of this size. Returns false if it must wait, because the free space does not show
-    /// earlier deletes yet.
+    /// Counts a delete of values of this size. Returns false if it must wait, because the free
+    /// space does not show earlier deletes yet.
     pub fn admit_delete(&mut self, len_bytes: u64) -> bool {
         let Some(max_bytes) = self.max_delete_len_bytes() else { return true };
         let sum = self.unflushed_bytes.saturating_add(len_bytes);
-        let is_admitted = self.unflushed_bytes == 0 || sum <= max_bytes.saturating_mul(UNFLUSHED_DELETES);
+        let is_admitted =
+            self.unflushed_bytes == 0 || sum <= max_bytes.saturating_mul(UNFLUSHED_DELETES);
         if is_admitted {
             self.unflushed_bytes = sum;
         }
@@ -101,8 +109,14 @@ mod tests {
         disks.on_measured(Some(9_000), false);
         assert_eq!((disks.is_low(), disks.max_delete_len_bytes()), (false, Some(3_000)));
         assert!(disks.on_report(Time(0), NodeId(2), 100));
-        assert_eq!((disks.is_low(), disks.max_delete_len_bytes(), disks.report()), (true, Some(100), None));
-        assert_eq!([100, 100, 1].map(|len_bytes| disks.admit_delete(len_bytes)), [true, true, false]);
+        assert_eq!(
+            (disks.is_low(), disks.max_delete_len_bytes(), disks.report()),
+            (true, Some(100), None)
+        );
+        assert_eq!(
+            [100, 100, 1].map(|len_bytes| disks.admit_delete(len_bytes)),
+            [true, true, false]
+        );
         disks.on_tick(Time(0) + OTHERS_TIMEOUT);
         assert!(!disks.is_low() && disks.admit_delete(1));
     }

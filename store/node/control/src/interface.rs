@@ -34,11 +34,13 @@ pub struct Cluster<'a> {
     pub configuration: &'a dyn Fn(GroupId) -> Configuration,
 }
 
-/// What has happened. A controller also needs an input whenever the metadata or the catalog in force has changed.
+/// What has happened. A controller also needs an input whenever the metadata or the catalog in
+/// force has changed.
 #[derive(Debug)]
 pub enum Input {
     Tick,
-    /// This node has this name, these addresses and this version. They may have changed while it was down.
+    /// This node has this name, these addresses and this version. They may have changed while it
+    /// was down.
     Announce(Box<Member>),
     /// The shards that this node leads, in the order of their groups, after [`Effect::Observe`].
     Observed(Vec<Observation>),

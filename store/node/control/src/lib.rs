@@ -1,14 +1,14 @@
 //! The control plane: what a cluster does by itself, and on the order of an operator.
 //!
-//! **Problem:** an operation with several steps must end well, although its command or its node can stop at any point,
-//! or wake up much later.
+//! **Problem:** an operation with several steps must end well, although its command or its node can
+//! stop at any point, or wake up much later.
 //!
-//! **Idea:** every node runs a [`Controller`]. It reads the metadata of the cluster, and proposes the next change. On
-//! the leader of the default keyspace, it also marks dead members, moves shards, purges deleted keyspaces and runs the
-//! [`jobs`].
+//! **Idea:** every node runs a [`Controller`]. It reads the metadata of the cluster, and proposes
+//! the next change. On the leader of the default keyspace, it also marks dead members, moves
+//! shards, purges deleted keyspaces and runs the [`jobs`].
 //!
-//! **Invariant:** each change of the catalog names the version that it was planned against. So a controller that was
-//! replaced, or that sees old metadata, changes no keyspace and no job.
+//! **Invariant:** each change of the catalog names the version that it was planned against. So a
+//! controller that was replaced, or that sees old metadata, changes no keyspace and no job.
 //!
 //! Source: ADR 50.
 

@@ -11,8 +11,9 @@ pub struct Liveness {
 }
 
 impl Liveness {
-    /// A member responds if `me` is connected with it, and its failure detector does not suspect it. Neither is enough:
-    /// the connection to a paused machine stays open, and the detector needs a moment to notice a crash.
+    /// A member responds if `me` is connected with it, and its failure detector does not suspect
+    /// it. Neither is enough: the connection to a paused machine stays open, and the detector needs
+    /// a moment to notice a crash.
     #[must_use]
     pub fn new(me: NodeId, connected: &BTreeSet<NodeId>, suspected: &BTreeSet<NodeId>) -> Liveness {
         Liveness { responding: connected.difference(suspected).copied().chain([me]).collect() }
@@ -24,7 +25,10 @@ impl Liveness {
     }
 
     /// The members that have been started, and do not respond.
-    pub fn silent<'a>(&'a self, metadata: &'a ClusterMetadata) -> impl Iterator<Item = NodeId> + 'a {
+    pub fn silent<'a>(
+        &'a self,
+        metadata: &'a ClusterMetadata,
+    ) -> impl Iterator<Item = NodeId> + 'a {
         let started = metadata.present.values().filter(|member| member.has_started());
         started.map(|member| member.id).filter(|id| !self.responds(*id))
     }

@@ -1,10 +1,12 @@
-//! What a node learns about its peers: whether they respond, and the state of their links, clocks and disks.
+//! What a node learns about its peers: whether they respond, and the state of their links, clocks
+//! and disks.
 //!
-//! **Problem:** four protocols watch the peers, and each has its own messages and timers. A simulator that connects
-//! them by itself tests another node than the one in production.
+//! **Problem:** four protocols watch the peers, and each has its own messages and timers. A
+//! simulator that connects them by itself tests another node than the one in production.
 //!
-//! **Idea:** a [`Monitor`] contains all four. Its driver calls [`Monitor::poll`] at an interval, passes messages to
-//! [`Monitor::on_message`], and gives the shards what [`Monitor::advise`] returns.
+//! **Idea:** a [`Monitor`] contains all four. Its driver calls [`Monitor::poll`] at an interval,
+//! passes messages to [`Monitor::on_message`], and gives the shards what [`Monitor::advise`]
+//! returns.
 //!
 //! **Invariant:** what the shards get is advice. No guarantee depends on it.
 
@@ -31,7 +33,8 @@ pub struct Options {
     pub seed: u64,
     pub phi_threshold: Option<PhiThreshold>,
     pub protocols: Protocols,
-    /// How long the transport needs to connect after a start. A probe before that is lost, and its member is suspected.
+    /// How long the transport needs to connect after a start. A probe before that is lost, and its
+    /// member is suspected.
     pub connect_time: Duration,
 }
 
@@ -116,7 +119,11 @@ impl Monitor {
         let mut detector = Detector::new(me, now + options.connect_time, options.seed);
         if let Some(threshold) = options.phi_threshold {
             let mut effects = Vec::new();
-            detector.step(now, failure_detector::Input::SetPhiThreshold { threshold }, &mut effects);
+            detector.step(
+                now,
+                failure_detector::Input::SetPhiThreshold { threshold },
+                &mut effects,
+            );
             assert!(effects.is_empty(), "a detector without members sends nothing");
         }
         Monitor {
@@ -130,12 +137,14 @@ impl Monitor {
         }
     }
 
-    /// The log has this metadata. Call this before the shards get it, because they need the time of its members.
+    /// The log has this metadata. Call this before the shards get it, because they need the time of
+    /// its members.
     pub fn on_metadata(&mut self, metadata: &ClusterMetadata) {
         self.clocks.set_members(metadata);
     }
 
-    /// Does the regular work. `unix` is the wall clock of this node. `connections` has each node that it must reach.
+    /// Does the regular work. `unix` is the wall clock of this node. `connections` has each node
+    /// that it must reach.
     pub fn poll(
         &mut self,
         now: Time,
@@ -146,7 +155,11 @@ impl Monitor {
     ) {
         if !metadata.present.keys().eq(self.members.iter()) {
             self.members = metadata.present.keys().copied().collect();
-            self.detect(now, failure_detector::Input::SetMembers { members: self.members.clone() }, out);
+            self.detect(
+                now,
+                failure_detector::Input::SetMembers { members: self.members.clone() },
+                out,
+            );
         }
         self.tick(now, out);
         if self.protocols.links {
@@ -155,17 +168,25 @@ impl Monitor {
         }
         if self.protocols.clocks {
             for (to, wants_reply) in self.clocks.receivers(now) {
-                out.push(Effect::Send { to, message: PeerMessage::WallClock { unix, wants_reply } });
+                out.push(Effect::Send {
+                    to,
+                    message: PeerMessage::WallClock { unix, wants_reply },
+                });
             }
             let changed = self.clocks.changed();
             out.extend(
-                changed.into_iter().map(|(member, ahead_ms)| Effect::ClockChanged { member, ahead_ms }),
+                changed
+                    .into_iter()
+                    .map(|(member, ahead_ms)| Effect::ClockChanged { member, ahead_ms }),
             );
         }
         self.disks.on_tick(now);
         if let Some(max_delete_len_bytes) = self.disks.report() {
             for to in self.others() {
-                out.push(Effect::Send { to, message: PeerMessage::LowDisk { max_delete_len_bytes } });
+                out.push(Effect::Send {
+                    to,
+                    message: PeerMessage::LowDisk { max_delete_len_bytes },
+                });
             }
         }
     }
@@ -195,7 +216,8 @@ impl Monitor {
         )
     }
 
-    /// Handles a message. `sent_at` is the earliest time at which it can have been sent, on the clock of `now`.
+    /// Handles a message. `sent_at` is the earliest time at which it can have been sent, on the
+    /// clock of `now`.
     ///
     /// # Panics
     /// Unless the monitor [handles](Monitor::handles) such messages.
@@ -245,7 +267,9 @@ impl Monitor {
             failure_detector::Effect::Send { to, message } => {
                 Effect::Send { to, message: PeerMessage::Probe(message) }
             }
-            failure_detector::Effect::Changed { id, state } => Effect::MemberChanged { member: id, state },
+            failure_detector::Effect::Changed { id, state } => {
+                Effect::MemberChanged { member: id, state }
+            }
         }));
     }
 
@@ -280,11 +304,13 @@ impl Monitor {
         self.others().filter(is_suspected).collect()
     }
 
-    /// Which members respond. `connected` are those to which this node has a connection. A relay is as good.
+    /// Which members respond. `connected` are those to which this node has a connection. A relay is
+    /// as good.
     #[must_use]
     pub fn liveness(&self, mut connected: BTreeSet<NodeId>) -> Liveness {
-        connected
-            .extend(self.links.routes().iter().filter(|(_, route)| route.via.is_some()).map(|(id, _)| id));
+        connected.extend(
+            self.links.routes().iter().filter(|(_, route)| route.via.is_some()).map(|(id, _)| id),
+        );
         Liveness::new(self.me, &connected, &self.suspected())
     }
 
@@ -367,7 +393,12 @@ mod tests {
         Monitor::new(
             NodeId(id),
             Time(0),
-            Options { seed: id, phi_threshold, protocols: Protocols::ALL, connect_time: Duration::ZERO },
+            Options {
+                seed: id,
+                phi_threshold,
+                protocols: Protocols::ALL,
+                connect_time: Duration::ZERO,
+            },
         )
     }
 
@@ -391,7 +422,9 @@ mod tests {
         let known = KnownMembers::new(NodeId(1), Vec::new(), false);
         let mut advice = Advice::default();
         let inputs = monitors[0].advise(&known, &mut advice);
-        assert!(matches!(&inputs[..], [Input::Suspected { members }] if members.iter().eq([&NodeId(3)])));
+        assert!(
+            matches!(&inputs[..], [Input::Suspected { members }] if members.iter().eq([&NodeId(3)]))
+        );
         assert!(monitors[0].advise(&known, &mut advice).is_empty());
     }
 

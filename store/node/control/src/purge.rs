@@ -1,8 +1,8 @@
 //! Removes the data of keyspaces that have been deleted for long enough.
 //!
-//! **Invariant:** in a cluster with a continuous backup, the data from before a conversion stays until the backup has
-//! all new shards. A wall clock that jumps ahead purges nothing: the time must also pass on the steady clock of the
-//! node.
+//! **Invariant:** in a cluster with a continuous backup, the data from before a conversion stays
+//! until the backup has all new shards. A wall clock that jumps ahead purges nothing: the time must
+//! also pass on the steady clock of the node.
 
 use crate::interface::{Cluster, Effect, Survey};
 use quorate_node::declaration::{Change, Declarations, Hidden, KeyspaceState};
@@ -10,8 +10,8 @@ use quorate_types::{GroupId, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A keyspace that is overdue by more than this when a node first sees it waits for `DOUBT`. The node has been down, or
-/// it has started with a wrong clock.
+/// A keyspace that is overdue by more than this when a node first sees it waits for `DOUBT`. The
+/// node has been down, or it has started with a wrong clock.
 const OVERDUE_S: u64 = 60;
 const DOUBT: Duration = Duration::from_secs(3600);
 /// A later time makes no difference, and fits in a [`Time`].
@@ -19,8 +19,8 @@ const KEPT_MAX_S: u64 = u32::MAX as u64;
 
 #[derive(Default)]
 pub(crate) struct Purges {
-    /// When each deletion is due by the steady clock. A deletion is named by its keyspace and its time on the wall
-    /// clock.
+    /// When each deletion is due by the steady clock. A deletion is named by its keyspace and its
+    /// time on the wall clock.
     due_at: BTreeMap<(GroupId, u64), Time>,
 }
 
@@ -31,32 +31,46 @@ impl Purges {
         for (id, entry) in &cluster.metadata.catalog.keyspaces {
             let KeyspaceState::Deleted { until_s } = entry.state else { continue };
             let left = match cluster.unix_s().saturating_sub(until_s) {
-                ..=OVERDUE_S => {
-                    Duration::from_secs(until_s.saturating_sub(cluster.unix_s() + 1).min(KEPT_MAX_S))
-                }
+                ..=OVERDUE_S => Duration::from_secs(
+                    until_s.saturating_sub(cluster.unix_s() + 1).min(KEPT_MAX_S),
+                ),
                 _ => DOUBT,
             };
-            self.due_at.insert((*id, until_s), known.get(&(*id, until_s)).copied().unwrap_or(now + left));
+            self.due_at
+                .insert((*id, until_s), known.get(&(*id, until_s)).copied().unwrap_or(now + left));
         }
-        let due = self.due_at.iter().filter(|((_, until_s), at)| *until_s <= cluster.unix_s() && **at <= now);
+        let due = self
+            .due_at
+            .iter()
+            .filter(|((_, until_s), at)| *until_s <= cluster.unix_s() && **at <= now);
         due.map(|((id, _), _)| *id).collect()
     }
 
-    /// Proposes the next purge. An undeletion that comes first wins. Returns whether one waits for reports that
-    /// `survey` lacks.
-    pub fn step(&mut self, now: Time, cluster: &Cluster<'_>, survey: &Survey, out: &mut Vec<Effect>) -> bool {
+    /// Proposes the next purge. An undeletion that comes first wins. Returns whether one waits for
+    /// reports that `survey` lacks.
+    pub fn step(
+        &mut self,
+        now: Time,
+        cluster: &Cluster<'_>,
+        survey: &Survey,
+        out: &mut Vec<Effect>,
+    ) -> bool {
         let catalog = &cluster.metadata.catalog;
         let due = self.due(now, cluster);
         if !cluster.leads || due.is_empty() {
             return false;
         }
         let Ok(declared) = Declarations::of_catalog(catalog) else { return false };
-        let is_archived = |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
+        let is_archived =
+            |shard: &GroupId| survey.values().any(|report| report.archived.contains(shard));
         for deleted in declared.hidden().iter().filter(|hidden| due.contains(&hidden.keyspace.id)) {
             if !cluster.has_backup || successors(&declared, deleted).iter().all(is_archived) {
-                let planned = Change::Purge { id: deleted.keyspace.id }.plan(&cluster.metadata, cluster.me);
+                let planned =
+                    Change::Purge { id: deleted.keyspace.id }.plan(&cluster.metadata, cluster.me);
                 // A job can hold its name.
-                let Some(change) = planned.ok().and_then(|planned| planned.change) else { continue };
+                let Some(change) = planned.ok().and_then(|planned| planned.change) else {
+                    continue;
+                };
                 out.push(Effect::Propose { command: change.into(), notice: None });
                 return false;
             }
@@ -85,7 +99,8 @@ mod tests {
 
     const ME: NodeId = NodeId(1);
 
-    /// The metadata after a conversion to two shards, and these shards. The old data is due at second 100.
+    /// The metadata after a conversion to two shards, and these shards. The old data is due at
+    /// second 100.
     fn converted() -> (ClusterMetadata, Vec<GroupId>) {
         let file = "[[keyspace]]\nname = 'a'\nlevel = 'linearizable'\ndata = 'redis'";
         let (first, _): (CatalogChange, _) =
@@ -113,25 +128,35 @@ mod tests {
     fn replaced_data_stays_until_both_clocks_agree_and_the_backup_has_all_new_shards() {
         let (metadata, shards) = converted();
         let mut purges = Purges::default();
-        let mut check = |(ran_s, unix_s): (u64, i64), has_backup, archived: &[GroupId], expect: &str| {
-            let cluster = Cluster {
-                me: ME,
-                metadata: metadata.clone().into(),
-                declarations: Default::default(),
-                in_force: 0,
-                leads: true,
-                liveness: Liveness::new(ME, &[].into(), &[].into()),
-                unix_ms: 1000 * unix_s,
-                is_disk_low: false,
-                has_backup,
-                configuration: &|_| Default::default(),
+        let mut check =
+            |(ran_s, unix_s): (u64, i64), has_backup, archived: &[GroupId], expect: &str| {
+                let cluster = Cluster {
+                    me: ME,
+                    metadata: metadata.clone().into(),
+                    declarations: Default::default(),
+                    in_force: 0,
+                    leads: true,
+                    liveness: Liveness::new(ME, &[].into(), &[].into()),
+                    unix_ms: 1000 * unix_s,
+                    is_disk_low: false,
+                    has_backup,
+                    configuration: &|_| Default::default(),
+                };
+                let report =
+                    Report { archived: archived.iter().copied().collect(), ..Report::default() };
+                let mut out = Vec::new();
+                let waits = purges.step(
+                    Time::from_millis(1000 * ran_s),
+                    &cluster,
+                    &[(ME, report)].into(),
+                    &mut out,
+                );
+                assert_eq!(
+                    (out.len() == 1, waits),
+                    (expect == "purges", expect == "waits"),
+                    "{expect}"
+                );
             };
-            let report = Report { archived: archived.iter().copied().collect(), ..Report::default() };
-            let mut out = Vec::new();
-            let waits =
-                purges.step(Time::from_millis(1000 * ran_s), &cluster, &[(ME, report)].into(), &mut out);
-            assert_eq!((out.len() == 1, waits), (expect == "purges", expect == "waits"), "{expect}");
-        };
         check((0, 0), true, &shards, "keeps");
         check((1, 1_000_000), true, &shards, "keeps");
         check((100, 99), true, &shards, "keeps");

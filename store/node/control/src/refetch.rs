@@ -1,9 +1,10 @@
 //! Decides when a node gives up tables in which it has found damage.
 //!
-//! **Problem:** the node restarts for that, and loses what it has in memory. Its copy may be the best one that is left.
+//! **Problem:** the node restarts for that, and loses what it has in memory. Its copy may be the
+//! best one that is left.
 //!
-//! **Invariant:** a node restarts only if each of these shards has a copy that its member has just read in full,
-//! and if no shard needs this node for its majority because another one is away.
+//! **Invariant:** a node restarts only if each of these shards has a copy that its member has just
+//! read in full, and if no shard needs this node for its majority because another one is away.
 
 use quorate_membership::ClusterMetadata;
 use quorate_types::{GroupId, NodeId};
@@ -26,14 +27,19 @@ impl Copies {
 
     fn has_undamaged(&self, shard: &GroupId) -> bool {
         self.shards.contains(shard)
-            && self.damaged.iter().flat_map(|id| self.shards_of(*id)).all(|damaged| damaged != shard)
+            && self
+                .damaged
+                .iter()
+                .flat_map(|id| self.shards_of(*id))
+                .all(|damaged| damaged != shard)
     }
 }
 
 quorate_types::layout! { struct Copies { shards, damaged } }
 
-/// The member that restarts next, and the keyspaces that it fetches again. `reports` are those of the members that
-/// respond. The `checked` ones have read all their data since the damage was found.
+/// The member that restarts next, and the keyspaces that it fetches again. `reports` are those of
+/// the members that respond. The `checked` ones have read all their data since the damage was
+/// found.
 #[must_use]
 pub fn next_refetch(
     metadata: &ClusterMetadata,
@@ -72,7 +78,8 @@ mod tests {
 
     fn check(shard: GroupId) {
         let next = |members: u64, damaged: &[bool]| {
-            let metadata = ClusterMetadata::of((1..=members).map(|id| Member::new(NodeId(id), "n", "")), 1);
+            let metadata =
+                ClusterMetadata::of((1..=members).map(|id| Member::new(NodeId(id), "n", "")), 1);
             let copies = |is_damaged: &bool| Copies {
                 shards: [shard].into(),
                 damaged: is_damaged.then_some(shard).into_iter().collect(),
@@ -83,7 +90,8 @@ mod tests {
                 None,
                 "other damage may be unnoticed"
             );
-            next_refetch(&metadata, &reports, &reports.keys().copied().collect()).map(|(id, _)| id.0)
+            next_refetch(&metadata, &reports, &reports.keys().copied().collect())
+                .map(|(id, _)| id.0)
         };
         assert_eq!(next(3, &[false, false, false]), None);
         assert_eq!(next(3, &[false, true, true]), Some(2), "one at a time");

@@ -1,7 +1,7 @@
 //! Gives a node that has lost its disk a new member id, and removes the old one.
 //!
-//! **Invariant:** the controller gives up no write. If only the lost disk may have one, the operator removes the
-//! member.
+//! **Invariant:** the controller gives up no write. If only the lost disk may have one, the
+//! operator removes the member.
 
 use crate::interface::Cluster;
 use crate::removal::Removal;
@@ -22,11 +22,13 @@ pub enum Admission {
 }
 
 impl Admission {
-    /// Decides about the node at `peer_address`, whose directory has had the id `former`, or 0. The metadata must be
-    /// newer than its request. `new` is a random id.
+    /// Decides about the node at `peer_address`, whose directory has had the id `former`, or 0. The
+    /// metadata must be newer than its request. `new` is a random id.
     #[must_use]
     pub fn of(cluster: &Cluster<'_>, peer_address: &str, former: NodeId, new: NodeId) -> Admission {
-        let Some(listed) = cluster.metadata.member_at(peer_address) else { return Admission::NotListed };
+        let Some(listed) = cluster.metadata.member_at(peer_address) else {
+            return Admission::NotListed;
+        };
         if !listed.has_started() && listed.id != former {
             Admission::Listed(listed.id)
         } else if cluster.liveness.responds(listed.id) {
@@ -54,8 +56,14 @@ pub(crate) fn next_removal(cluster: &Cluster<'_>) -> Option<MemberCommand> {
     }
     let is_back = |old| metadata.present.contains_key(&old) && cluster.liveness.responds(old);
     let is_obsolete = |member: &&Member| match member.has_started() {
-        true => member.is_learner && metadata.is_replaced(member.id) && may_retire(cluster, member.id),
+        true => {
+            member.is_learner && metadata.is_replaced(member.id) && may_retire(cluster, member.id)
+        }
         false => member.replaces.is_some_and(is_back) && !cluster.liveness.responds(member.id),
     };
-    metadata.present.values().find(is_obsolete).map(|member| MemberCommand::Remove { id: member.id })
+    metadata
+        .present
+        .values()
+        .find(is_obsolete)
+        .map(|member| MemberCommand::Remove { id: member.id })
 }

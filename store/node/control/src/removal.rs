@@ -1,7 +1,7 @@
 //! Checks that every shard can still accept writes after a member is removed.
 //!
-//! A removed member never comes back. So the check also applies to a member that does not respond: a shard that has
-//! lost its majority can only continue if such a member is started again.
+//! A removed member never comes back. So the check also applies to a member that does not respond:
+//! a shard that has lost its majority can only continue if such a member is started again.
 
 use crate::interface::Cluster;
 use quorate_consensus::raft::Configuration;
@@ -16,7 +16,8 @@ const SHARDS_SHOWN: usize = 12;
 pub struct Removal<'a> {
     cluster: &'a Cluster<'a>,
     id: NodeId,
-    /// The other voters of the default keyspace. A new one counts only after they have committed its vote.
+    /// The other voters of the default keyspace. A new one counts only after they have committed
+    /// its vote.
     remaining: Configuration,
 }
 
@@ -78,7 +79,9 @@ impl<'a> Removal<'a> {
                 let lacking = match declared.level {
                     Level::Causal => None,
                     Level::Eventual => self.lacks_writers(group, declared.writes),
-                    Level::Linearizable | Level::Sequential => self.lacks_voters(group).filter(|_| is_voter),
+                    Level::Linearizable | Level::Sequential => {
+                        self.lacks_voters(group).filter(|_| is_voter)
+                    }
                 };
                 match lacking {
                     Some(nodes) if nodes.is_empty() => copying = Some(declared),
@@ -89,9 +92,14 @@ impl<'a> Removal<'a> {
                     None => {}
                 }
             }
-            let state = if declarations.get(&declared.name) == Some(declared) { "" } else { "the deleted " };
-            affected
-                .extend((!numbers.is_empty()).then(|| format!("{state}{}", describe(declared, &numbers))));
+            let state = if declarations.get(&declared.name) == Some(declared) {
+                ""
+            } else {
+                "the deleted "
+            };
+            affected.extend(
+                (!numbers.is_empty()).then(|| format!("{state}{}", describe(declared, &numbers))),
+            );
         }
         if !affected.is_empty() {
             return Err(RemovalRefusal::TooFewReplicas {
@@ -100,14 +108,17 @@ impl<'a> Removal<'a> {
                 silent: self.cluster.names_of(silent),
             });
         }
-        copying
-            .map_or(Ok(()), |keyspace| Err(RemovalRefusal::StillCopying { keyspace: keyspace.name.clone() }))
+        copying.map_or(Ok(()), |keyspace| {
+            Err(RemovalRefusal::StillCopying { keyspace: keyspace.name.clone() })
+        })
     }
 
-    /// The refusal for a member that does not respond, if it can acknowledge writes alone in some keyspace.
+    /// The refusal for a member that does not respond, if it can acknowledge writes alone in some
+    /// keyspace.
     #[must_use]
     pub fn risk_of_lost_writes(&self) -> Option<RemovalRefusal> {
-        // A new replica accepts writes as soon as it has copied the data, which is before the move ends.
+        // A new replica accepts writes as soon as it has copied the data, which is before the move
+        // ends.
         let has_data = |group: &GroupId| {
             let placement = self.cluster.metadata.replicas.get(group);
             placement.is_some_and(|placement| placement.replicas.since(self.id).is_some())
@@ -120,8 +131,9 @@ impl<'a> Removal<'a> {
         Some(RemovalRefusal::MayHaveWrites { member: self.cluster.name_of(self.id), keyspace })
     }
 
-    /// If a shard with a leader would have no majority: its other voters that do not respond. There are none if the
-    /// shard only waits for new members. They get their vote in a shard when they have copied it.
+    /// If a shard with a leader would have no majority: its other voters that do not respond. There
+    /// are none if the shard only waits for new members. They get their vote in a shard when they
+    /// have copied it.
     fn lacks_voters(&self, group: GroupId) -> Option<Vec<NodeId>> {
         let list = &self.cluster.metadata;
         let known = &(self.cluster.configuration)(group);
@@ -142,16 +154,19 @@ impl<'a> Removal<'a> {
         let placed = Configuration::of_voters(placement.nodes.iter().copied().collect());
         let members = if known.voters().is_empty() { &placed } else { known };
         let is_last = matches!(self.remaining.voters(), [last] if members.is_voter(*last));
-        // The data moves to other members later. Until then, the members that have it must be enough.
+        // The data moves to other members later. Until then, the members that have it must be
+        // enough.
         let is_lacking = members.is_voter(self.id) && !members.has_quorum(stays) && !is_last;
         is_lacking.then(|| self.silent(members.all_voters()))
     }
 
-    /// If a shard of an eventual keyspace would not reach its write quorum: its other replicas that do not respond.
+    /// If a shard of an eventual keyspace would not reach its write quorum: its other replicas that
+    /// do not respond.
     fn lacks_writers(&self, group: GroupId, writes: Option<u8>) -> Option<Vec<NodeId>> {
         let list = &self.cluster.metadata;
         let current = &list.replicas.get(&group)?.replicas.current;
-        let others = current.keys().copied().filter(|id| *id != self.id && list.present.contains_key(id));
+        let others =
+            current.keys().copied().filter(|id| *id != self.id && list.present.contains_key(id));
         let count = others.clone().count();
         let silent = self.silent(others);
         let needed = count.min(writes.unwrap_or(DEFAULT_WRITE_QUORUM).into());
@@ -206,7 +221,8 @@ mod tests {
         }
     }
 
-    /// The silent replicas that keep `id` from being removed. Nodes 1 to 3 of seven keep the shards.
+    /// The silent replicas that keep `id` from being removed. Nodes 1 to 3 of seven keep the
+    /// shards.
     fn lacking(id: u64, down: &[u64], known: &[u64], writes: u8) -> [Option<Vec<u64>>; 2] {
         let ids = |ids: &[u64]| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let mut list = ClusterMetadata::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
@@ -246,15 +262,18 @@ mod tests {
 
     #[test]
     fn a_replica_that_joins_or_leaves_may_have_the_only_copy_of_a_write() {
-        let file = r#"keyspace = [{ name = "carts", level = "causal", data = "redis", select = 1 }]"#;
+        let file =
+            r#"keyspace = [{ name = "carts", level = "causal", data = "redis", select = 1 }]"#;
         let declarations = Declarations::parse(file).unwrap();
         let shard = declarations.get("carts").unwrap().id.shard(0);
         let mut list = ClusterMetadata::of((1..=7).map(|id| Member::new(NodeId(id), "n", "")), 1);
         list.start_replicas(&[shard], &[1, 2, 3].map(NodeId), Some(3));
         list.replicas.get_mut(&shard).unwrap().move_to(&[2, 3, 4].map(NodeId).into(), |_| false);
         let configuration = |_| Configuration::of_voters(vec![NodeId(7)]);
-        let cluster = Cluster { declarations: declarations.into(), ..cluster(list, &[], &configuration) };
-        let is_at_risk = |id: &u64| Removal::new(&cluster, NodeId(*id)).risk_of_lost_writes().is_some();
+        let cluster =
+            Cluster { declarations: declarations.into(), ..cluster(list, &[], &configuration) };
+        let is_at_risk =
+            |id: &u64| Removal::new(&cluster, NodeId(*id)).risk_of_lost_writes().is_some();
         assert_eq!((1..=7).filter(is_at_risk).collect::<Vec<_>>(), [1, 2, 3, 4]);
     }
 }

@@ -1,7 +1,9 @@
 //! An embedded store on disk, without a port: `cargo run -p quorate-driver --example embedded`.
 
 use quorate_driver::{Quorate, Watched};
-use quorate_kv::{Compare, CompareResult, CompareTarget, KeyRange, Operation, PutRequest, TxnRequest};
+use quorate_kv::{
+    Compare, CompareResult, CompareTarget, KeyRange, Operation, PutRequest, TxnRequest,
+};
 use quorate_types::{Bytes, Revision};
 
 #[tokio::main(flavor = "current_thread")]
@@ -30,7 +32,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("claimed: {}", store.txn(claim).await?.succeeded);
 
     // All changes under a prefix since the start, and then new ones.
-    let prefix = KeyRange { key: Bytes::from_static(b"config/"), end: Bytes::from_static(b"config0") };
+    let prefix =
+        KeyRange { key: Bytes::from_static(b"config/"), end: Bytes::from_static(b"config0") };
     let mut watcher = store.watch(prefix, Revision(revision.0));
     if let Some(Watched::Events(events)) = watcher.next().await {
         for event in events {

@@ -1,6 +1,8 @@
-//! Counts the requests of this node's clients for each shard, their responses, and samples their keys.
+//! Counts the requests of this node's clients for each shard, their responses, and samples their
+//! keys.
 //!
-//! **Invariant:** a request costs one atomic addition. Only a sampled one takes a lock, and it never waits for it.
+//! **Invariant:** a request costs one atomic addition. Only a sampled one takes a lock, and it
+//! never waits for it.
 
 use crate::keyspace::Keyspace;
 use crate::meters::Activity;
@@ -25,13 +27,15 @@ tokio::task_local! {
     static IS_OWN: ();
 }
 
-/// Runs work whose requests count as load only if `is_counted`. So observers and background work do not appear in
-/// rates, latencies and hot keys. Refusals still count, so no client can hide a failure.
+/// Runs work whose requests count as load only if `is_counted`. So observers and background work do
+/// not appear in rates, latencies and hot keys. Refusals still count, so no client can hide a
+/// failure.
 pub fn counted_if<F: Future>(is_counted: bool, work: F) -> impl Future<Output = F::Output> {
     IS_COUNTED.scope(is_counted, work)
 }
 
-/// Runs work of the node itself, for which no client waits. Its requests count neither as load nor as refusals.
+/// Runs work of the node itself, for which no client waits. Its requests count neither as load nor
+/// as refusals.
 pub fn without_client<F: Future>(work: F) -> impl Future<Output = F::Output> {
     IS_OWN.scope((), counted_if(false, work))
 }
@@ -55,8 +59,8 @@ impl Keyspace {
         self.activity().responses.get_or_init(Box::default)
     }
 
-    /// Counts successful responses. `took` is `None` for requests that wait on purpose. Returns true for one of
-    /// [`CLIENT_SAMPLED_ONE_IN`] calls.
+    /// Counts successful responses. `took` is `None` for requests that wait on purpose. Returns
+    /// true for one of [`CLIENT_SAMPLED_ONE_IN`] calls.
     #[inline]
     pub fn count_successes(
         &self,
@@ -75,12 +79,25 @@ impl Keyspace {
             self.outcomes().succeeded(took, requests);
             responses.durations.note_many(took, requests as u64);
         }
-        is_sampled(responses.add(command, ResponseOutcome::Ok, requests as u64) + 1, CLIENT_SAMPLED_ONE_IN)
+        is_sampled(
+            responses.add(command, ResponseOutcome::Ok, requests as u64) + 1,
+            CLIENT_SAMPLED_ONE_IN,
+        )
     }
 
-    /// Counts responses with an error. Findings quote `error`, so it must contain no keys or values.
-    pub fn count_errors(&self, command: &'static str, cause: RefusalCause, requests: usize, error: &str) {
-        if requests == 0 || IS_OWN.try_with(|()| ()).is_ok() || cause.is_of_client() && !is_counted() {
+    /// Counts responses with an error. Findings quote `error`, so it must contain no keys or
+    /// values.
+    pub fn count_errors(
+        &self,
+        command: &'static str,
+        cause: RefusalCause,
+        requests: usize,
+        error: &str,
+    ) {
+        if requests == 0
+            || IS_OWN.try_with(|()| ()).is_ok()
+            || cause.is_of_client() && !is_counted()
+        {
             return;
         }
         let outcome = match cause {
@@ -110,13 +127,19 @@ impl Keyspace {
         if !is_counted() {
             return;
         }
-        let before =
-            self.hosted.shards[shard].group.activity.requests.fetch_add(requests as u64, Ordering::Relaxed);
-        for key in
-            (0..requests).filter(|at| is_sampled(before + *at as u64, SAMPLED_ONE_IN)).filter_map(key_of)
+        let before = self.hosted.shards[shard]
+            .group
+            .activity
+            .requests
+            .fetch_add(requests as u64, Ordering::Relaxed);
+        for key in (0..requests)
+            .filter(|at| is_sampled(before + *at as u64, SAMPLED_ONE_IN))
+            .filter_map(key_of)
         {
             match self.activity().keys.try_lock() {
-                Ok(mut keys) if keys.len() < SAMPLES_MAX => keys.push((shard as u32, printable(key))),
+                Ok(mut keys) if keys.len() < SAMPLES_MAX => {
+                    keys.push((shard as u32, printable(key)))
+                }
                 _ => return,
             }
         }
@@ -125,7 +148,9 @@ impl Keyspace {
     /// The number of requests of this node's clients to each shard, since its start.
     #[must_use]
     pub fn request_counts(&self) -> Vec<u64> {
-        self.shards().map(|shard| shard.shard().group.activity.requests.load(Ordering::Relaxed)).collect()
+        self.shards()
+            .map(|shard| shard.shard().group.activity.requests.load(Ordering::Relaxed))
+            .collect()
     }
 
     /// The shards and keys of a random part of the requests since the last call.
@@ -164,7 +189,10 @@ mod tests {
                 .filter(|number| is_sampled(*number as u64, SAMPLED_ONE_IN))
                 .for_each(|at| counts[at % keys] += 1);
             let expect = 1000 / SAMPLED_ONE_IN;
-            assert!(counts.iter().all(|count| (expect / 2..expect * 2).contains(count)), "{counts:?}");
+            assert!(
+                counts.iter().all(|count| (expect / 2..expect * 2).contains(count)),
+                "{counts:?}"
+            );
         }
     }
 

@@ -1,20 +1,22 @@
 //! Decides which thread runs the actors of a node.
 //!
-//! **Problem.** Each actor has a thread, and a request crosses several actors. Waking the next thread costs more than
-//! most of the work that it then does.
+//! **Problem.** Each actor has a thread, and a request crosses several actors. Waking the next
+//! thread costs more than most of the work that it then does.
 //!
-//! **Idea.** Any thread can run an actor, but only one at a time. A thread that has given work to actors runs them
-//! itself (*inline*) before it sleeps. Each actor limits what it does then, and leaves the rest to its own thread.
+//! **Idea.** Any thread can run an actor, but only one at a time. A thread that has given work to
+//! actors runs them itself (*inline*) before it sleeps. Each actor limits what it does then, and
+//! leaves the rest to its own thread.
 //!
-//! **Invariant.** Work that was given to an actor is either done by this thread before it sleeps, or the actor's own
-//! thread is woken.
+//! **Invariant.** Work that was given to an actor is either done by this thread before it sleeps,
+//! or the actor's own thread is woken.
 
 use crate::job_queue::JobQueue;
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// After this many jobs, a thread wakes the actors that it has given them to, so that they work in parallel.
+/// After this many jobs, a thread wakes the actors that it has given them to, so that they work in
+/// parallel.
 const JOBS_MAX: usize = 64;
 /// A thread that never sleeps runs its actors after this time. It also spends no more time on them.
 const DELAY_MAX: Duration = Duration::from_millis(2);
@@ -23,8 +25,9 @@ const UNTIMED_RUNS: usize = 6;
 
 /// An actor of a node, with a queue of its own.
 pub trait Actor: Send + Sync {
-    /// Does the waiting work as far as that is short, unless another thread runs this actor. It uses the disk only if
-    /// the thread `may_wait`. Returns false if the actor needs its own thread.
+    /// Does the waiting work as far as that is short, unless another thread runs this actor. It
+    /// uses the disk only if the thread `may_wait`. Returns false if the actor needs its own
+    /// thread.
     fn try_run(&self, may_wait: bool) -> bool;
 
     /// Wakes the actor's own thread.
@@ -47,11 +50,13 @@ thread_local! {
     static NOTIFIED: RefCell<Option<Notified>> = const { RefCell::new(None) };
 }
 
-/// Call this after giving `actor` this number of jobs. Work that is cheaper on this thread counts as 0.
+/// Call this after giving `actor` this number of jobs. Work that is cheaper on this thread counts
+/// as 0.
 pub fn notify(actor: &Arc<dyn Actor>, jobs: usize) {
     let is_late = NOTIFIED.with_borrow_mut(|notified| {
         let notified = notified.as_mut()?;
-        let is_same = |other: &Arc<dyn Actor>| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(actor));
+        let is_same =
+            |other: &Arc<dyn Actor>| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(actor));
         if !notified.actors.iter().any(is_same) {
             notified.actors.push(actor.clone());
         }
@@ -65,8 +70,8 @@ pub fn notify(actor: &Arc<dyn Actor>, jobs: usize) {
     }
 }
 
-/// Counts a request of a client. Returns how many came before it since this thread was about to sleep: always 0 if the
-/// thread runs no actors.
+/// Counts a request of a client. Returns how many came before it since this thread was about to
+/// sleep: always 0 if the thread runs no actors.
 pub fn count_request() -> usize {
     NOTIFIED.with_borrow_mut(|notified| {
         let Some(notified) = notified else { return 0 };
@@ -75,9 +80,9 @@ pub fn count_request() -> usize {
     })
 }
 
-/// Runs the actors that this thread has given work to. The event loops that serve clients call this whenever they are
-/// about to sleep. With a single request, nothing else can be done during a sync. Several requests are worth waking the
-/// log thread.
+/// Runs the actors that this thread has given work to. The event loops that serve clients call this
+/// whenever they are about to sleep. With a single request, nothing else can be done during a sync.
+/// Several requests are worth waking the log thread.
 pub fn help_before_sleep() {
     let is_alone = NOTIFIED.with_borrow_mut(|notified| {
         let notified = notified.get_or_insert_default();
@@ -99,8 +104,8 @@ pub fn help_if_overdue(now: Instant) {
     }
 }
 
-/// Runs the actors that this thread has given work to. After the first call, the thread must call this or
-/// [`wake_notified`] whenever it is about to sleep.
+/// Runs the actors that this thread has given work to. After the first call, the thread must call
+/// this or [`wake_notified`] whenever it is about to sleep.
 pub fn run_notified() {
     run(false);
 }
@@ -120,7 +125,8 @@ fn run(may_wait: bool) {
     }
 }
 
-/// Runs an actor on its own thread until `run` returns `None`. Otherwise, `run` returns how long the thread can sleep.
+/// Runs an actor on its own thread until `run` returns `None`. Otherwise, `run` returns how long
+/// the thread can sleep.
 pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duration>) {
     while let Some(idle_time) = run() {
         if jobs.len() == 0 {
@@ -133,7 +139,8 @@ pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duratio
     jobs.close();
 }
 
-/// If this thread panics in an actor, the actor's own thread learns that at once, and the node fails.
+/// If this thread panics in an actor, the actor's own thread learns that at once, and the node
+/// fails.
 pub struct WakeOnPanic<'a>(pub &'a dyn Actor);
 
 impl Drop for WakeOnPanic<'_> {
@@ -144,7 +151,8 @@ impl Drop for WakeOnPanic<'_> {
     }
 }
 
-/// Leaves the work that this thread has given to actors to their own threads, because this one is busy.
+/// Leaves the work that this thread has given to actors to their own threads, because this one is
+/// busy.
 pub fn wake_notified() {
     while let Some((actor, _)) = next() {
         actor.wake();
@@ -177,7 +185,11 @@ mod tests {
 
     impl Actor for RecordingActor {
         fn try_run(&self, may_wait: bool) -> bool {
-            self.events.lock().unwrap().push(if may_wait { "runs" } else { "runs without the log" });
+            self.events.lock().unwrap().push(if may_wait {
+                "runs"
+            } else {
+                "runs without the log"
+            });
             self.next.iter().for_each(|next| notify(next, 1));
             !self.is_busy
         }
@@ -206,7 +218,8 @@ mod tests {
     #[test]
     fn work_runs_inline_or_wakes_the_thread_of_its_actor() {
         let last = Arc::<RecordingActor>::default();
-        let first = Arc::new(RecordingActor { next: Some(last.clone()), ..RecordingActor::default() });
+        let first =
+            Arc::new(RecordingActor { next: Some(last.clone()), ..RecordingActor::default() });
         let actor: Arc<dyn Actor> = first.clone();
         notify(&actor, 1);
         assert_noted(&first, &["is woken"]);

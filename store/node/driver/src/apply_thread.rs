@@ -1,5 +1,6 @@
-//! The state machine of a group runs on a thread of the [pool](crate::pool) while it has work.
-//! So a command that takes long delays no other keyspace. Other threads run it within an allowance (ADR 54).
+//! The state machine of a group runs on a thread of the [pool](crate::pool) while it has work. So a
+//! command that takes long delays no other keyspace. Other threads run it within an allowance
+//! (ADR 54).
 
 use crate::actors::{self, Actor, WakeOnPanic};
 use crate::by_shard::ByShard;
@@ -30,7 +31,8 @@ use tokio::sync::OwnedSemaphorePermit;
 const MAX_JOINED: usize = 1024;
 /// A thread with other work takes at most this many steps in a row.
 const INLINE_JOBS_MAX: usize = 4;
-/// How long a connection waits for another thread's inline step. After that, its request takes the queue.
+/// How long a connection waits for another thread's inline step. After that, its request takes the
+/// queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_micros(200);
 /// Inline requests read the wall clock this often.
 const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(1);
@@ -67,10 +69,11 @@ impl ApplySender {
         ApplySender { actor: machine.clone(), machine }
     }
 
-    /// Sends a job. The number of waiting jobs is limited by the Raft cores (committed but unapplied entries), by the
-    /// number of watch streams, and by the request limit of each stream.
+    /// Sends a job. The number of waiting jobs is limited by the Raft cores (committed but
+    /// unapplied entries), by the number of watch streams, and by the request limit of each stream.
     pub fn send(&self, job: ApplyJob) {
-        let is_request = matches!(job.input, MachineInput::Redis { message: ToMachine::Execute { .. }, .. });
+        let is_request =
+            matches!(job.input, MachineInput::Redis { message: ToMachine::Execute { .. }, .. });
         if must_not_be_overtaken(&job.input) {
             self.machine.claims.fetch_add(1, Ordering::SeqCst);
         }
@@ -78,11 +81,13 @@ impl ApplySender {
         actors::notify(&self.actor, usize::from(!is_request));
     }
 
-    /// Executes a Redis request on this thread. `None`: nothing was done, and it must be sent as a job.
+    /// Executes a Redis request on this thread. `None`: nothing was done, and it must be sent as a
+    /// job.
     #[inline]
     pub fn execute_inline(&self, now: Time, request: &mut RedisRequest) -> Option<InlineResponse> {
         let _guard = WakeOnPanic(&*self.actor);
-        let (response, has_open_work) = self.machine.lock_inline()?.as_mut()?.execute_inline(now, request);
+        let (response, has_open_work) =
+            self.machine.lock_inline()?.as_mut()?.execute_inline(now, request);
         if has_open_work {
             actors::notify(&self.actor, 0);
         }
@@ -125,8 +130,8 @@ pub struct SharedMachine {
     this: Weak<SharedMachine>,
     /// [`IDLE`], [`RUNNING`] or [`WOKEN`].
     state: AtomicU8,
-    /// While this is not 0, no request is executed inline: its own thread needs the machine, or a job waits that
-    /// [must not be overtaken](must_not_be_overtaken).
+    /// While this is not 0, no request is executed inline: its own thread needs the machine, or a
+    /// job waits that [must not be overtaken](must_not_be_overtaken).
     claims: AtomicU32,
     /// When its timer in the pool expires, if it is set.
     timer: Mutex<Option<Time>>,
@@ -193,10 +198,11 @@ impl SharedMachine {
         None
     }
 
-    /// Executes one job. Returns until when the machine has nothing to do unless it gets another one. `None`: it must
-    /// stop.
+    /// Executes one job. Returns until when the machine has nothing to do unless it gets another
+    /// one. `None`: it must stop.
     fn run_on_own_thread(&self) -> Option<Time> {
-        let mut applier = self.applier.lock().expect("if another thread panics here, so does this one");
+        let mut applier =
+            self.applier.lock().expect("if another thread panics here, so does this one");
         let applier = applier.as_mut()?;
         if let Some(job) = self.jobs.pop() {
             let job = join(job?, &self.jobs);
@@ -232,7 +238,10 @@ impl Task for SharedMachine {
             actors::run_notified();
             self.set_timer(wakes_at);
             if self.jobs.len() == 0
-                && self.state.compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst).is_ok()
+                && self
+                    .state
+                    .compare_exchange(RUNNING, IDLE, Ordering::SeqCst, Ordering::SeqCst)
+                    .is_ok()
             {
                 return;
             }
@@ -320,15 +329,20 @@ pub struct Applier {
 #[derive(Default)]
 pub struct InlineState {
     tickets: AwaitedTickets,
-    /// The latest time that the machine has seen. A connection reads the clock before it has the lock.
+    /// The latest time that the machine has seen. A connection reads the clock before it has the
+    /// lock.
     now: Time,
     wall_clock_due_at: Time,
     requests: u32,
 }
 
-/// Whether later requests must wait for this input. A push that overtakes a cancellation serves a client that has left.
+/// Whether later requests must wait for this input. A push that overtakes a cancellation serves a
+/// client that has left.
 fn must_not_be_overtaken(input: &MachineInput) -> bool {
-    matches!(input, MachineInput::Declare(_) | MachineInput::Redis { message: ToMachine::Cancel { .. }, .. })
+    matches!(
+        input,
+        MachineInput::Declare(_) | MachineInput::Redis { message: ToMachine::Cancel { .. }, .. }
+    )
 }
 
 /// Whether this input can replace all data. That can take seconds.
@@ -337,7 +351,9 @@ fn replaces_tables(input: &MachineInput) -> bool {
         input,
         MachineInput::StoreSnapshot { .. }
             | MachineInput::Redis {
-                message: ToMachine::DeleteData { .. } | ToMachine::AcceptOffer | ToMachine::Recover(_),
+                message: ToMachine::DeleteData { .. }
+                    | ToMachine::AcceptOffer
+                    | ToMachine::Recover(_),
                 ..
             }
     )
@@ -352,8 +368,13 @@ impl Applier {
 
     /// Also returns whether the machine needs a step at the end of this thread's turn.
     #[inline]
-    fn execute_inline(&mut self, now: Time, request: &mut RedisRequest) -> (Option<InlineResponse>, bool) {
-        let Some(HostedMachine { machine: Machine::Redis(machine), group, .. }) = &mut self.hosted else {
+    fn execute_inline(
+        &mut self,
+        now: Time,
+        request: &mut RedisRequest,
+    ) -> (Option<InlineResponse>, bool) {
+        let Some(HostedMachine { machine: Machine::Redis(machine), group, .. }) = &mut self.hosted
+        else {
             return (None, false);
         };
         let now = now.max(self.inline.now);
@@ -380,9 +401,10 @@ impl Applier {
         }
         let response = executed.map(|executed| match executed {
             Executed::Ready(response) => InlineResponse::Ready(response),
-            Executed::Held(body, ticket) => {
-                InlineResponse::Held(body, self.inline.tickets.outcome(ticket, self.clock, request.deadline))
-            }
+            Executed::Held(body, ticket) => InlineResponse::Held(
+                body,
+                self.inline.tickets.outcome(ticket, self.clock, request.deadline),
+            ),
         });
         (response, has_open_work)
     }
@@ -393,7 +415,9 @@ impl Applier {
 
     fn step(&mut self, job: ApplyJob) {
         match job.input {
-            MachineInput::Apply { entries } if self.guard().is_some_and(|guard| guard.is_active()) => {
+            MachineInput::Apply { entries }
+                if self.guard().is_some_and(|guard| guard.is_active()) =>
+            {
                 self.apply_guarded(entries, job.sent_at);
             }
             _ => self.run(job, None),
@@ -409,12 +433,16 @@ impl Applier {
     fn apply_guarded(&mut self, entries: Vec<Entry>, sent_at: Instant) {
         let apply = |applier: &mut Applier, entries: Vec<Entry>| {
             if !entries.is_empty() {
-                applier.run(ApplyJob { input: MachineInput::Apply { entries }, sent_at, permit: None }, None);
+                applier.run(
+                    ApplyJob { input: MachineInput::Apply { entries }, sent_at, permit: None },
+                    None,
+                );
             }
         };
         let mut unwatched = Vec::new();
         for mut entry in entries {
-            let Some((id, command)) = self.guard().and_then(|guard| guard.screen(&mut entry)) else {
+            let Some((id, command)) = self.guard().and_then(|guard| guard.screen(&mut entry))
+            else {
                 unwatched.push(entry);
                 continue;
             };
@@ -487,7 +515,9 @@ impl Applier {
 
     /// Records the spans of applied entries.
     fn record_spans(&self, parents: &[TraceContext], sent_at: Instant, started_at: Time) {
-        let Some(tracer) = self.shared.tracer.as_ref().filter(|_| !parents.is_empty()) else { return };
+        let Some(tracer) = self.shared.tracer.as_ref().filter(|_| !parents.is_empty()) else {
+            return;
+        };
         let now = Instant::now();
         let started_at = self.clock.instant(started_at).max(sent_at);
         for parent in parents {
@@ -504,7 +534,9 @@ impl Applier {
         let mut effects = std::mem::take(&mut self.effects);
         for effect in effects.drain(..) {
             match effect {
-                MachineEffect::Publish { view, clock_offset_ns } => group.publish(view, clock_offset_ns),
+                MachineEffect::Publish { view, clock_offset_ns } => {
+                    group.publish(view, clock_offset_ns)
+                }
                 MachineEffect::WriteResult { sequence, response: reply } => {
                     completions.push((sequence, Completion::Write(reply)));
                 }
@@ -515,8 +547,12 @@ impl Applier {
                 MachineEffect::Respond { sequence, response } => {
                     completions.push((sequence, Completion::of_redis(response)));
                 }
-                MachineEffect::EndTicket { ticket, outcome } => self.inline.tickets.end(ticket, outcome),
-                MachineEffect::PublishMessages { messages } => self.shared.pubsub.publish_later(messages),
+                MachineEffect::EndTicket { ticket, outcome } => {
+                    self.inline.tickets.end(ticket, outcome)
+                }
+                MachineEffect::PublishMessages { messages } => {
+                    self.shared.pubsub.publish_later(messages)
+                }
                 MachineEffect::ExpiryPostponed { lease, limit_len_bytes } => {
                     log_postponed(&group.name(), lease, limit_len_bytes);
                 }

@@ -1,6 +1,8 @@
-//! Runs the continuous backup of a node, on a thread of its own. The [`Archiver`] makes the decisions.
+//! Runs the continuous backup of a node, on a thread of its own. The [`Archiver`] makes the
+//! decisions.
 //!
-//! **Invariant:** no request of a client waits for this thread. It reads the log and the tables from the disk.
+//! **Invariant:** no request of a client waits for this thread. It reads the log and the tables
+//! from the disk.
 
 use crate::backup_progress::{BackupProgress, KeyspaceProgress};
 use crate::handle::Handle;
@@ -13,8 +15,8 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use quorate_archive::driver::{Bucket, Settings};
 use quorate_archive::{
-    Archiver, Branch, Confirmed, Effect, Header, History, Input, Job, Listing, LogRead, Outcome, Part, Round,
-    ShardState, Window,
+    Archiver, Branch, Confirmed, Effect, Header, History, Input, Job, Listing, LogRead, Outcome,
+    Part, Round, ShardState, Window,
 };
 use quorate_membership::{MemberCommand, Tokens, WriterChange};
 use quorate_node::declaration::Data;
@@ -29,7 +31,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 /// The time between two rounds. Each one stores an object for each changed shard, and a manifest.
 const ROUND_INTERVAL: Duration = Duration::from_secs(4);
-/// The first rounds of a leadership follow each other faster, so that a new keyspace has its first moment soon.
+/// The first rounds of a leadership follow each other faster, so that a new keyspace has its first
+/// moment soon.
 const FIRST_ROUNDS: u32 = 3;
 /// How often the settings are read.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,7 +46,8 @@ impl Handle {
     #[must_use]
     pub fn backup_settings(&self) -> Option<Settings> {
         let settings: Settings =
-            serde_json::from_slice(&self.default_keyspace().local_view().backup_settings().ok()?).ok()?;
+            serde_json::from_slice(&self.default_keyspace().local_view().backup_settings().ok()?)
+                .ok()?;
         // A cluster that was made from copied disks must not write to the bucket of the original.
         (settings.cluster == self.cluster_id().0).then_some(settings)
     }
@@ -86,7 +90,11 @@ impl Handle {
         for shard in registry.shards.values().filter(|shard| shard.group.has_leader) {
             let group = shard.group.id;
             if only.is_none_or(|only| only == group) {
-                shard.inbox.complete(Event::Input(quorate_node::Input::Archived { group, upto, unix_ms }));
+                shard.inbox.complete(Event::Input(quorate_node::Input::Archived {
+                    group,
+                    upto,
+                    unix_ms,
+                }));
             }
         }
     }
@@ -115,8 +123,10 @@ pub(crate) async fn run(node: &Handle, log: &LogSender, reader: WalReader) {
                     .await;
                 }
                 Err(error) => {
-                    let progress =
-                        BackupProgress { error: Some(error.to_string()), ..BackupProgress::default() };
+                    let progress = BackupProgress {
+                        error: Some(error.to_string()),
+                        ..BackupProgress::default()
+                    };
                     *node.inner.shared.backup.hold() = Some(progress);
                     sleep(POLL_INTERVAL).await;
                 }
@@ -176,7 +186,9 @@ impl Session<'_> {
             for effect in effects.drain(..) {
                 match effect {
                     Effect::Run(id, job) => jobs.push(async move { (id, self.execute(job).await) }),
-                    Effect::Archived { group, upto } => self.node.set_archived(Some(group), Some(upto)),
+                    Effect::Archived { group, upto } => {
+                        self.node.set_archived(Some(group), Some(upto))
+                    }
                     Effect::Gap { group, since_ms } => {
                         tracing::warn!(shard = %group, since_ms, "the backup has a gap, and continues with a new snapshot");
                     }
@@ -197,12 +209,15 @@ impl Session<'_> {
         let default = term(&self.node.default_keyspace());
         let mut led = Vec::new();
         // A keyspace that a job still fills gets its first snapshot when it begins to serve.
-        let is_complete =
-            |keyspace: &Keyspace| keyspace.declaration().gate.stage != quorate_membership::Stage::Loading;
+        let is_complete = |keyspace: &Keyspace| {
+            keyspace.declaration().gate.stage != quorate_membership::Stage::Loading
+        };
         for keyspace in self.node.hosted_keyspaces().filter(is_complete) {
             if keyspace.has_leader() {
                 led.extend(
-                    keyspace.opened_shards().filter_map(|shard| term(&shard).map(|term| (shard, term))),
+                    keyspace
+                        .opened_shards()
+                        .filter_map(|shard| term(&shard).map(|term| (shard, term))),
                 );
             } else if !keyspace.is_retired() {
                 led.extend(default.map(|term| (keyspace, term)));
@@ -211,8 +226,9 @@ impl Session<'_> {
         led
     }
 
-    /// Waits until a round is due, or this node leads more than `before`. Returns when it began, whether there is a new
-    /// leadership, and the round. `None` as soon as the settings have changed.
+    /// Waits until a round is due, or this node leads more than `before`. Returns when it began,
+    /// whether there is a new leadership, and the round. `None` as soon as the settings have
+    /// changed.
     async fn round(
         &self,
         due_at: Instant,
@@ -222,7 +238,8 @@ impl Session<'_> {
         if let Some(is_cut_off) = is_cut_off {
             self.node.mark_cut_off(is_cut_off).await;
         }
-        let is_new = |(shard, term): &(Keyspace, Term)| before.get(&shard.shard().group.id) != Some(term);
+        let is_new =
+            |(shard, term): &(Keyspace, Term)| before.get(&shard.shard().group.id) != Some(term);
         while Instant::now() < due_at && !self.led().iter().any(is_new) {
             sleep_until(due_at.min(Instant::now() + POLL_INTERVAL)).await;
             self.node.backup_settings().filter(|now| *now == self.settings)?;
@@ -247,7 +264,8 @@ impl Session<'_> {
         let group = &shard.shard().group;
         let began_ms = self.node.unix_ms();
         let leader = if shard.has_leader() { shard.clone() } else { self.node.default_keyspace() };
-        let options = RequestOptions { timeout: Some(CONFIRM_TIMEOUT), ..RequestOptions::default() };
+        let options =
+            RequestOptions { timeout: Some(CONFIRM_TIMEOUT), ..RequestOptions::default() };
         leader.confirm(Duration::ZERO, options).await.ok()?;
         let state = shard.has_leader().then(|| match shard.data() {
             Data::Keys => ShardState::of_view(&group.view()),
@@ -278,7 +296,9 @@ impl Session<'_> {
             Job::ReadLog { group, first, last, max_bytes } => {
                 return Ok(Outcome::Log(self.read_log(group, first, last, max_bytes).await));
             }
-            Job::ReadRows { keyspace, is_first } => return self.read_rows(keyspace, is_first).await,
+            Job::ReadRows { keyspace, is_first } => {
+                return self.read_rows(keyspace, is_first).await;
+            }
             Job::ReadManifests => return self.read_manifests().await.map(Outcome::Manifest),
             Job::WriteManifest { slot, content } => {
                 let abandoned = self.abandoned.take();
@@ -320,19 +340,26 @@ impl Session<'_> {
         let register = WriterChange::Register { token };
         let unregistered =
             |failure: RequestFailure| format!("this node cannot register as a writer: {failure}");
-        let registered = self.node.default_keyspace().execute_own(MemberCommand::Backup(register)).await;
+        let registered =
+            self.node.default_keyspace().execute_own(MemberCommand::Backup(register)).await;
         registered.map_err(unregistered)?.map_err(|_| unregistered(RequestFailure::NotApplied))?;
         let tokens = self.node.sync_catalog().await.map_err(unregistered)?.backup.tokens.clone();
         self.tokens.replace(Some(tokens.clone()));
         Ok(tokens)
     }
 
-    async fn read_log(&self, group: GroupId, first: LogIndex, last: LogIndex, max_bytes: usize) -> LogRead {
+    async fn read_log(
+        &self,
+        group: GroupId,
+        first: LogIndex,
+        last: LogIndex,
+        max_bytes: usize,
+    ) -> LogRead {
         let (found, location) = oneshot::channel();
         self.log.send(LogJob::Locate { group, first, last, found });
         let Ok(location) = location.await else { return LogRead::Unwritten };
-        let read =
-            location.map_or(Ok(Vec::new()), |location| self.reader.borrow_mut().read(location, max_bytes));
+        let read = location
+            .map_or(Ok(Vec::new()), |location| self.reader.borrow_mut().read(location, max_bytes));
         LogRead::Entries(
             read.inspect_err(|error| tracing::error!(%error, "cannot read the log for the backup"))
                 .unwrap_or_default(),
@@ -340,11 +367,15 @@ impl Session<'_> {
     }
 
     async fn read_rows(&self, id: GroupId, is_first: bool) -> Result<Outcome, String> {
-        let keyspace = self.node.hosted_keyspace(id).ok_or("a keyspace was deleted during its snapshot")?;
-        let mut rows = self.rows.take().filter(|_| !is_first).unwrap_or_else(|| rows_of(keyspace.clone()));
+        let keyspace =
+            self.node.hosted_keyspace(id).ok_or("a keyspace was deleted during its snapshot")?;
+        let mut rows =
+            self.rows.take().filter(|_| !is_first).unwrap_or_else(|| rows_of(keyspace.clone()));
         let step = rows.recv().await.unwrap_or(Err(BackupFailure::RowsGone));
         self.rows.replace(Some(rows));
-        match step.map_err(|failure| format!("cannot read keyspace {}: {failure}", keyspace.name()))? {
+        match step
+            .map_err(|failure| format!("cannot read keyspace {}: {failure}", keyspace.name()))?
+        {
             BackupStep::Rows { rows, is_first, is_last, .. } => {
                 Ok(Outcome::Rows(Part { is_first, is_last, rows }))
             }
@@ -364,20 +395,25 @@ impl Session<'_> {
             let group = shard.shard().group.id;
             let since_ms =
                 *led_since_ms.entry(group).or_insert(before.get(&group).copied().unwrap_or(now_ms));
-            let windows = archiver.published().shards.get(&group).map(History::windows).unwrap_or_default();
+            let windows =
+                archiver.published().shards.get(&group).map(History::windows).unwrap_or_default();
             progress.archived.extend((!windows.is_empty()).then_some(group));
             // A large snapshot may take as long as the interval.
-            let pause_ms = if shard.has_leader() { 0 } else { 2 * self.settings.policy().interval_ms };
-            let due_ms = windows.last().map_or(since_ms, |last| since_ms.max(last.until_ms + pause_ms));
+            let pause_ms =
+                if shard.has_leader() { 0 } else { 2 * self.settings.policy().interval_ms };
+            let due_ms =
+                windows.last().map_or(since_ms, |last| since_ms.max(last.until_ms + pause_ms));
             let first = || KeyspaceProgress { shards: 0, windows: windows.clone(), due_ms };
             let all = progress.keyspaces.entry(shard.name().to_owned()).or_insert_with(first);
             if all.shards > 0 {
-                all.windows = Window::common([windows, std::mem::take(&mut all.windows)].into_iter());
+                all.windows =
+                    Window::common([windows, std::mem::take(&mut all.windows)].into_iter());
             }
             all.shards += 1;
             all.due_ms = all.due_ms.min(due_ms);
         }
-        let failed = self.node.inner.shared.backup.hold().replace(progress).and_then(|before| before.error);
+        let failed =
+            self.node.inner.shared.backup.hold().replace(progress).and_then(|before| before.error);
         match (failed, archiver.error()) {
             (None, Some(error)) => tracing::warn!(error, "the backup fails, and is tried again"),
             (Some(_), None) => tracing::info!("the backup works again"),

@@ -1,12 +1,15 @@
-//! The audit log of a node: who changed what, who was refused, and from where. Each line is a JSON object.
+//! The audit log of a node: who changed what, who was refused, and from where. Each line is a JSON
+//! object.
 //!
-//! **Problem:** the log must be bounded, and nobody must be able to push out the lines of somebody else.
+//! **Problem:** the log must be bounded, and nobody must be able to push out the lines of somebody
+//! else.
 //!
-//! **Idea:** each user has its own file for each [kind](AuditKind) of event, with its own limit. Clients without a
-//! login share one. A full file replaces its predecessor. Refusals are also limited per second.
+//! **Idea:** each user has its own file for each [kind](AuditKind) of event, with its own limit.
+//! Clients without a login share one. A full file replaces its predecessor. Refusals are also
+//! limited per second.
 //!
-//! **Invariant:** a line reaches the operating system before the client gets its response, or it is counted in the
-//! field `lost` of the next one. The log has no field for values or passwords.
+//! **Invariant:** a line reaches the operating system before the client gets its response, or it is
+//! counted in the field `lost` of the next one. The log has no field for values or passwords.
 
 use quorate_types::Lock;
 use schemars::JsonSchema;
@@ -138,12 +141,15 @@ impl AuditLog {
                 .skip(OPEN_FILES_MAX - 1)
                 .for_each(|open| open.file = None);
         }
-        let open = files
-            .entry(user)
-            .or_insert_with_key(|user| OpenFile { stem: stem(kind, user.as_deref()), ..OpenFile::default() });
+        let open = files.entry(user).or_insert_with_key(|user| OpenFile {
+            stem: stem(kind, user.as_deref()),
+            ..OpenFile::default()
+        });
         let now = now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        open.second =
-            (now.as_secs(), if open.second.0 == now.as_secs() { open.second.1.saturating_add(1) } else { 1 });
+        open.second = (
+            now.as_secs(),
+            if open.second.0 == now.as_secs() { open.second.1.saturating_add(1) } else { 1 },
+        );
         if kind == AuditKind::Refusal && open.second.1 > REFUSALS_PER_S {
             open.lost += 1;
             return;
@@ -151,7 +157,14 @@ impl AuditLog {
         self.write(dir, now, kind, open, event);
     }
 
-    fn write(&self, dir: &Path, now: Duration, kind: AuditKind, open: &mut OpenFile, mut event: AuditEvent) {
+    fn write(
+        &self,
+        dir: &Path,
+        now: Duration,
+        kind: AuditKind,
+        open: &mut OpenFile,
+        mut event: AuditEvent,
+    ) {
         let mut len_bytes = 0;
         let fits = |target: &&String| {
             len_bytes += target.len();
@@ -199,7 +212,8 @@ impl AuditLog {
     pub fn recent(&self) -> io::Result<Vec<AuditRecord>> {
         let mut records = Vec::<AuditRecord>::new();
         let Some(dir) = self.dir.as_ref().filter(|dir| dir.exists()) else { return Ok(records) };
-        let mut paths = fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+        let mut paths =
+            fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
         paths.retain(|path| path.extension().is_some_and(|extension| extension == "jsonl"));
         // The older file of each pair comes first.
         paths.sort_by(Ord::cmp);
@@ -214,7 +228,8 @@ impl AuditLog {
             file.take(tail_len_bytes).read_to_end(&mut tail)?;
             // The first and the last line can be incomplete.
             let lines = tail.split(|byte| *byte == b'\n');
-            records.extend(lines.filter_map(|line| serde_json::from_slice::<AuditRecord>(line).ok()));
+            records
+                .extend(lines.filter_map(|line| serde_json::from_slice::<AuditRecord>(line).ok()));
         }
         records.sort_by(|left, right| left.time.cmp(&right.time));
         Ok(records)
@@ -224,8 +239,8 @@ impl AuditLog {
 /// `KIND` or `KIND-USER`. A name that is unsafe in a path is replaced by its digest.
 fn stem(kind: AuditKind, user: Option<&str>) -> String {
     let Some(user) = user else { return kind.name().to_owned() };
-    let is_safe =
-        user.len() <= 64 && user.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
+    let is_safe = user.len() <= 64
+        && user.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_'));
     if is_safe {
         format!("{}-{user}", kind.name())
     } else {
@@ -257,7 +272,10 @@ mod tests {
         (0..1000).for_each(|_| record(&log, 1_798_374_897_000, AuditKind::Refusal));
         record(&log, 1_798_374_898_000, AuditKind::Refusal);
         let records = log.recent().unwrap();
-        assert_eq!((records[0].kind, &*records[0].time), (AuditKind::Change, "2026-12-27T12:34:56.007Z"));
+        assert_eq!(
+            (records[0].kind, &*records[0].time),
+            (AuditKind::Change, "2026-12-27T12:34:56.007Z")
+        );
         assert_eq!(records.last().unwrap().lost, Some(1000 - u64::from(REFUSALS_PER_S)));
         let len_bytes = |name| dir.path().join("audit").join(name).metadata().unwrap().len();
         assert!(len_bytes("refusal.jsonl") + len_bytes("refusal.1.jsonl") <= 4096);
@@ -272,7 +290,10 @@ mod tests {
         (0..3).for_each(|_| record(&log, 0, AuditKind::Change));
         std::fs::remove_file(path).unwrap();
         record(&log, 0, AuditKind::Change);
-        assert_eq!(log.recent().unwrap().iter().map(|record| record.lost).collect::<Vec<_>>(), [Some(3)]);
+        assert_eq!(
+            log.recent().unwrap().iter().map(|record| record.lost).collect::<Vec<_>>(),
+            [Some(3)]
+        );
     }
 
     #[test]

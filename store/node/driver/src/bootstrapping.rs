@@ -1,7 +1,8 @@
 //! The bootstrap of a cluster, shared by all threads of an initial member.
 //!
-//! While it is pending, the node runs but only exchanges directory ids with its peers. It opens no other connections
-//! and rejects those of peers. [`quorate_recovery::Bootstrap`] makes the decisions.
+//! While it is pending, the node runs but only exchanges directory ids with its peers. It opens no
+//! other connections and rejects those of peers. [`quorate_recovery::Bootstrap`] makes the
+//! decisions.
 
 use quorate_recovery::{Bootstrap, Registration};
 use quorate_storage::{DataDirError, History};
@@ -31,7 +32,8 @@ impl Bootstrapping {
         self.is_pending.load(Ordering::Acquire)
     }
 
-    /// The directory of this node, and the members that have not yet confirmed that they recorded it.
+    /// The directory of this node, and the members that have not yet confirmed that they recorded
+    /// it.
     pub fn unconfirmed(&self) -> (DirectoryId, BTreeSet<NodeId>) {
         // The lock can wait for the disk.
         if !self.is_pending() {
@@ -49,8 +51,8 @@ impl Bootstrapping {
         self.step(|state| state.on_request(from, directory))
     }
 
-    /// Member `by` has recorded the directory of this node. False if that could not be stored; then the member must
-    /// repeat it.
+    /// Member `by` has recorded the directory of this node. False if that could not be stored; then
+    /// the member must repeat it.
     pub fn on_recorded(&self, by: NodeId) -> bool {
         self.step(|state| state.on_recorded(by)).is_some()
     }
@@ -63,7 +65,9 @@ impl Bootstrapping {
             self.is_pending.store(state.is_pending(), Ordering::Release);
             self.changed.notify_waiters();
         }
-        outcome.inspect_err(|error| tracing::error!(%error, "cannot record the initial members")).ok()
+        outcome
+            .inspect_err(|error| tracing::error!(%error, "cannot record the initial members"))
+            .ok()
     }
 
     /// What the data directory remembers.

@@ -1,9 +1,10 @@
 //! What clients see while the leader of a keyspace is busy with a script.
 //!
-//! **Problem.** A script blocks the apply thread of its keyspace, perhaps for minutes. **Idea.** The interpreter
-//! periodically checks whether the script may continue. Each check also polls the requests that wait for this thread.
-//! As in Redis, they get `BUSY` after some time, and `SCRIPT KILL` stops the script. If its client is connected to
-//! another member, that member is regularly notified that the script still runs.
+//! **Problem.** A script blocks the apply thread of its keyspace, perhaps for minutes. **Idea.**
+//! The interpreter periodically checks whether the script may continue. Each check also polls the
+//! requests that wait for this thread. As in Redis, they get `BUSY` after some time, and
+//! `SCRIPT KILL` stops the script. If its client is connected to another member, that member is
+//! regularly notified that the script still runs.
 
 use crate::apply_thread::{ApplyJob, Jobs};
 use crate::clock::Clock;
@@ -25,11 +26,12 @@ use std::time::{Duration, Instant};
 const SHORT_MAX: Duration = Duration::from_millis(250);
 /// The same limit for a script that runs inline, on a thread with other work.
 const INLINE_RUN_MAX: Duration = Duration::from_millis(5);
-/// When other clients get `BUSY`. Together with [`SHORT_MAX`], this is Redis' `busy-reply-threshold`: 5 seconds. It
-/// must be less than the timeout of a request.
+/// When other clients get `BUSY`. Together with [`SHORT_MAX`], this is Redis'
+/// `busy-reply-threshold`: 5 seconds. It must be less than the timeout of a request.
 const BUSY_AFTER: Duration = Duration::from_millis(4_700);
-/// The time that a script gets for each step that it may take: a minute by default. A usual step needs a sixth of it.
-/// This stops a script whose instructions are slow, for example because they compare long strings.
+/// The time that a script gets for each step that it may take: a minute by default. A usual step
+/// needs a sixth of it. This stops a script whose instructions are slow, for example because they
+/// compare long strings.
 const STEP_TIME_MAX_NS: u64 = 60;
 /// The minimum time limit of a script.
 const TIME_MIN: Duration = Duration::from_secs(60);
@@ -85,7 +87,12 @@ impl BusyLeader {
         }
     }
 
-    fn supervise(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>, short_time: Duration) {
+    fn supervise(
+        &self,
+        origin: Origin,
+        others: Option<VecDeque<RedisRequest>>,
+        short_time: Duration,
+    ) {
         let now = Instant::now();
         if others.is_some() {
             self.confirm(origin);
@@ -107,7 +114,8 @@ impl BusyLeader {
         self.step.hold().is_some_and(|(began_at, time_max)| began_at.elapsed() > time_max)
     }
 
-    /// Polls the waiting requests, and removes those that got a response. Returns whether the script must stop.
+    /// Polls the waiting requests, and removes those that got a response. Returns whether the
+    /// script must stop.
     fn poll(&self, others: &mut VecDeque<RedisRequest>, is_busy: bool) -> bool {
         let mut must_stop = false;
         let mut waits = |request: &mut RedisRequest| {
@@ -153,7 +161,9 @@ impl BusyLeader {
             Origin::Here(sequence) => {
                 self.shared.waiters.complete_all(vec![(sequence, Completion::of_redis(response))]);
             }
-            Origin::Member(to, number) => self.send_to_group(ToGroup::Respond { to, number, response }),
+            Origin::Member(to, number) => {
+                self.send_to_group(ToGroup::Respond { to, number, response })
+            }
             Origin::Shard(..) => unreachable!("requests of other shards wait"),
         }
     }
@@ -189,7 +199,14 @@ impl Supervisor for BusyLeader {
     fn may_continue(&self) -> bool {
         let mut running = self.running.hold();
         let Some(Running {
-            origin, began_at, confirmed_at, polled_at, others, short_time, must_stop, ..
+            origin,
+            began_at,
+            confirmed_at,
+            polled_at,
+            others,
+            short_time,
+            must_stop,
+            ..
         }) = &mut *running
         else {
             return !self.is_step_late();
@@ -234,7 +251,8 @@ impl ScriptSupervisor for BusyLeader {
     }
 
     fn end(&self) -> EndedScript {
-        let Some(Running { began_at, others, must_stop, memory_bytes, .. }) = self.running.hold().take()
+        let Some(Running { began_at, others, must_stop, memory_bytes, .. }) =
+            self.running.hold().take()
         else {
             return EndedScript::default();
         };
@@ -263,9 +281,14 @@ mod tests {
 
     #[test]
     fn the_time_of_a_script_grows_with_its_steps() {
-        for (steps_max, seconds) in [(1, 60), (STEPS_MAX, 60), (10 * STEPS_MAX, 600), (u64::MAX, 1 << 34)] {
+        for (steps_max, seconds) in
+            [(1, 60), (STEPS_MAX, 60), (10 * STEPS_MAX, 600), (u64::MAX, 1 << 34)]
+        {
             assert!(!is_overdue(Duration::from_secs(seconds), steps_max), "{steps_max}");
-            assert_eq!(is_overdue(Duration::from_secs(seconds + 1), steps_max), steps_max < u64::MAX);
+            assert_eq!(
+                is_overdue(Duration::from_secs(seconds + 1), steps_max),
+                steps_max < u64::MAX
+            );
         }
     }
 }

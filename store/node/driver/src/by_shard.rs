@@ -5,7 +5,8 @@ use quorate_types::BUCKETS;
 use std::ops::Index;
 use std::sync::{Arc, OnceLock};
 
-/// Something for each shard of a keyspace, by its number. A split adds to it, and all copies see that.
+/// Something for each shard of a keyspace, by its number. A split adds to it, and all copies see
+/// that.
 #[derive(Clone)]
 pub struct ByShard<T>(Arc<[OnceLock<T>]>);
 

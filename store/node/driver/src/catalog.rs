@@ -1,14 +1,19 @@
 //! Finds keyspaces, and changes the catalog.
 //!
-//! [`Change::plan`] decides which changes are allowed. This module proposes them, and waits for the members.
+//! [`Change::plan`] decides which changes are allowed. This module proposes them, and waits for the
+//! members.
 
 use crate::handle::Handle;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
 use quorate_control::Cluster;
 use quorate_control::jobs::JobRefusal;
 use quorate_kv::{Command, Envelope, Refusal};
-use quorate_membership::{CatalogChange, ClusterMetadata, JobId, MemberCommand, MemberRefusal, Phase, Task};
-use quorate_node::declaration::{self, Change, ChangeRefusal, DEFAULT_GROUP, Declarations, awaited_members};
+use quorate_membership::{
+    CatalogChange, ClusterMetadata, JobId, MemberCommand, MemberRefusal, Phase, Task,
+};
+use quorate_node::declaration::{
+    self, Change, ChangeRefusal, DEFAULT_GROUP, Declarations, awaited_members,
+};
 use quorate_types::{GroupId, RequestFailure};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,7 +33,8 @@ pub struct Changed {
     pub id: GroupId,
     /// A version of the catalog that contains the change.
     pub version: u64,
-    /// The names of the members that do not serve this version yet. They get it when they respond again.
+    /// The names of the members that do not serve this version yet. They get it when they respond
+    /// again.
     pub behind: Vec<String>,
     /// Those of them without which the change is not complete: see [`Handle::awaited_members_of`].
     pub awaited: Vec<String>,
@@ -47,14 +53,18 @@ pub enum ChangeError {
     /// The job was undone, for this reason.
     #[error("{0}")]
     JobFailed(String),
-    #[error("job {0} has not ended yet, and continues: `quorate job show {0}` shows what it waits for")]
+    #[error(
+        "job {0} has not ended yet, and continues: `quorate job show {0}` shows what it waits for"
+    )]
     JobRunning(JobId),
     #[error(
         "with `replicas`, leaderboard \"{name}\" in database {number} would stop working, so nothing was changed: \
          RENAME it, so that its name has no braces or a whole {{tag}}"
     )]
     BreaksLeaderboard { name: String, number: u16 },
-    #[error("a disk of the cluster is almost full, so no keyspace was created: free space, and try again")]
+    #[error(
+        "a disk of the cluster is almost full, so no keyspace was created: free space, and try again"
+    )]
     DiskIsLow,
     #[error("the log refused the change: {0:?}")]
     Log(Refusal),
@@ -67,8 +77,9 @@ impl Handle {
         self.inner.registry.load().declarations.clone()
     }
 
-    /// Grows whenever the declarations on this node change. Reading it costs next to nothing, so a caller can keep what
-    /// it has derived from them, and compare this for each request. Read it before the declarations.
+    /// Grows whenever the declarations on this node change. Reading it costs next to nothing, so a
+    /// caller can keep what it has derived from them, and compare this for each request. Read it
+    /// before the declarations.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.inner.generation.load(Ordering::SeqCst)
@@ -84,7 +95,10 @@ impl Handle {
     #[must_use]
     pub fn keyspace(&self, name: &str) -> Option<Keyspace> {
         let registry = self.inner.registry.load();
-        Some(Keyspace::new(&self.inner, registry.keyspaces.get(&registry.declarations.get(name)?.id)?))
+        Some(Keyspace::new(
+            &self.inner,
+            registry.keyspaces.get(&registry.declarations.get(name)?.id)?,
+        ))
     }
 
     /// The keyspace with the members and the users.
@@ -97,13 +111,19 @@ impl Handle {
     #[must_use]
     pub fn selected(&self, number: u16) -> Option<Keyspace> {
         let registry = self.inner.registry.load();
-        Some(Keyspace::new(&self.inner, registry.keyspaces.get(&registry.declarations.selected(number)?.id)?))
+        Some(Keyspace::new(
+            &self.inner,
+            registry.keyspaces.get(&registry.declarations.selected(number)?.id)?,
+        ))
     }
 
     /// The keyspaces that serve clients, sorted by name.
     pub fn keyspaces(&self) -> impl Iterator<Item = Keyspace> + use<> {
         let registry = self.inner.registry.load();
-        let hosted = registry.declarations.iter().filter_map(|keyspace| registry.keyspaces.get(&keyspace.id));
+        let hosted = registry
+            .declarations
+            .iter()
+            .filter_map(|keyspace| registry.keyspaces.get(&keyspace.id));
         hosted.map(|hosted| Keyspace::new(&self.inner, hosted)).collect::<Vec<_>>().into_iter()
     }
 
@@ -113,7 +133,8 @@ impl Handle {
         Some(Keyspace::new(&self.inner, self.inner.registry.load().keyspaces.get(&id)?))
     }
 
-    /// All keyspaces that have shards on this node, by id. Reserved and deleted ones refuse requests.
+    /// All keyspaces that have shards on this node, by id. Reserved and deleted ones refuse
+    /// requests.
     pub fn hosted_keyspaces(&self) -> impl Iterator<Item = Keyspace> + use<> {
         let registry = self.inner.registry.load();
         registry
@@ -127,7 +148,8 @@ impl Handle {
     /// Like [`Handle::keyspace`], but returns `None` only after [`Handle::sync_catalog`].
     ///
     /// # Errors
-    /// [`RequestFailure`] if this node does not have the keyspace, and cannot find out whether the cluster has it.
+    /// [`RequestFailure`] if this node does not have the keyspace, and cannot find out whether the
+    /// cluster has it.
     pub async fn find_keyspace(&self, name: &str) -> Result<Option<Keyspace>, RequestFailure> {
         if let Some(keyspace) = self.keyspace(name) {
             return Ok(Some(keyspace));
@@ -135,8 +157,8 @@ impl Handle {
         self.sync_catalog().await.map(|_| self.keyspace(name))
     }
 
-    /// Waits until this node serves all changes of the catalog that were made before, at least the first keyspaces of a
-    /// new cluster. Returns the list with that catalog.
+    /// Waits until this node serves all changes of the catalog that were made before, at least the
+    /// first keyspaces of a new cluster. Returns the list with that catalog.
     ///
     /// # Errors
     /// [`RequestFailure`], at the latest after the time limit of a request.
@@ -153,24 +175,31 @@ impl Handle {
         if self.declarations().version() < wanted {
             let mut generations = self.generations();
             let is_served = generations.wait_for(|_| self.declarations().version() >= wanted);
-            timeout_at(deadline, is_served).await.map(drop).map_err(|_| RequestFailure::NotApplied)?;
+            timeout_at(deadline, is_served)
+                .await
+                .map(drop)
+                .map_err(|_| RequestFailure::NotApplied)?;
         }
         Ok(default.local_view().members().clone())
     }
 
-    /// The names of the members that have not confirmed a change of keyspace `id` that needs all of them: a stronger
-    /// guarantee or a deletion. They may still act as before it.
+    /// The names of the members that have not confirmed a change of keyspace `id` that needs all of
+    /// them: a stronger guarantee or a deletion. They may still act as before it.
     #[must_use]
     pub fn awaited_members_of(&self, id: GroupId) -> Vec<String> {
         awaited_members(self.default_keyspace().local_view().members(), id)
     }
 
-    /// Creates a keyspace. Returns when the members that respond serve it, and its shards have leaders, or after the
-    /// time limit of a request for each of these. It can be repeated.
+    /// Creates a keyspace. Returns when the members that respond serve it, and its shards have
+    /// leaders, or after the time limit of a request for each of these. It can be repeated.
     ///
     /// # Errors
-    /// [`ChangeError`]. Only with [`ChangeError::Failed`] and [`ChangeError::JobRunning`], the keyspace may exist soon.
-    pub async fn create_keyspace(&self, keyspace: &declaration::Keyspace) -> Result<Changed, ChangeError> {
+    /// [`ChangeError`]. Only with [`ChangeError::Failed`] and [`ChangeError::JobRunning`], the
+    /// keyspace may exist soon.
+    pub async fn create_keyspace(
+        &self,
+        keyspace: &declaration::Keyspace,
+    ) -> Result<Changed, ChangeError> {
         self.create_keyspace_as(keyspace, "").await
     }
 
@@ -193,12 +222,18 @@ impl Handle {
             Err(ChangeError::Refused(
                 ChangeRefusal::NeedsJob { .. } | ChangeRefusal::BeingCreated { .. },
             )) => {
-                let id = self.start_job(Task::Create { declaration: keyspace.encoded() }, user).await?;
-                let job = self.wait_for_job(id, CREATION_TIMEOUT).await.ok_or(ChangeError::JobRunning(id))?;
+                let id =
+                    self.start_job(Task::Create { declaration: keyspace.encoded() }, user).await?;
+                let job = self
+                    .wait_for_job(id, CREATION_TIMEOUT)
+                    .await
+                    .ok_or(ChangeError::JobRunning(id))?;
                 match job.phase {
                     Phase::Done => create().await?,
                     Phase::Failed => return Err(ChangeError::JobFailed(job.progress.note)),
-                    Phase::Canceled => return Err(ChangeError::JobFailed(format!("job {id} was canceled"))),
+                    Phase::Canceled => {
+                        return Err(ChangeError::JobFailed(format!("job {id} was canceled")));
+                    }
                     _ => return Err(ChangeError::JobRunning(id)),
                 }
             }
@@ -216,9 +251,9 @@ impl Handle {
         Ok(changed)
     }
 
-    /// Makes the change that `change` derives from the newest declarations. It is called again if they have changed
-    /// meanwhile. Returns when the members that respond serve the result, or after the time limit of a request. New
-    /// keyspaces need [`Handle::create_keyspace`].
+    /// Makes the change that `change` derives from the newest declarations. It is called again if
+    /// they have changed meanwhile. Returns when the members that respond serve the result, or
+    /// after the time limit of a request. New keyspaces need [`Handle::create_keyspace`].
     ///
     /// # Errors
     /// [`ChangeError`].
@@ -227,8 +262,9 @@ impl Handle {
         change: impl Fn(&Declarations) -> Result<Change, ChangeRefusal>,
     ) -> Result<Changed, ChangeError> {
         if let Ok(Change::Alter { keyspace }) = change(&self.declarations())
-            && let Some(was) =
-                self.keyspace(&keyspace.name).filter(|was| keyspace.is_sharded() && !was.is_sharded())
+            && let Some(was) = self
+                .keyspace(&keyspace.name)
+                .filter(|was| keyspace.is_sharded() && !was.is_sharded())
             && keyspace.replacing(&was.declaration()).is_ok()
             && let Some(misfit) = was.misfits(keyspace.target()).await?.examples.first()
         {
@@ -240,7 +276,8 @@ impl Handle {
                 Declarations::of_catalog(&cluster.metadata.catalog).map_err(ChangeRefusal::from)?;
             let change = change(&declarations)?;
             let planned = change.plan(&cluster.metadata, cluster.first_candidate())?;
-            let forbids_writes = matches!(&change, Change::Alter { keyspace } if keyspace.read_only);
+            let forbids_writes =
+                matches!(&change, Change::Alter { keyspace } if keyspace.read_only);
             Ok(((planned.id, forbids_writes), planned.change))
         };
         let ((id, forbids_writes), version) = self.propose(plan).await?;
@@ -253,12 +290,13 @@ impl Handle {
         {
             self.fence(keyspace).await?;
         }
-        let behind = list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect();
+        let behind =
+            list.unconfirmed(version).map(|member| list.present[&member].name.clone()).collect();
         Ok(Changed { id, version, behind, awaited: awaited_members(&list, id) })
     }
 
-    /// Proposes the change that `plan` derives from the newest metadata, if there is one. Returns the other result of
-    /// `plan`, and a version of the catalog that contains the change.
+    /// Proposes the change that `plan` derives from the newest metadata, if there is one. Returns
+    /// the other result of `plan`, and a version of the catalog that contains the change.
     pub(crate) async fn propose<T>(
         &self,
         plan: impl Fn(&Cluster<'_>) -> Result<(T, Option<CatalogChange>), ChangeError>,
@@ -271,11 +309,14 @@ impl Handle {
         loop {
             let view = default.view(Freshness::Linearizable, RequestOptions::default()).await?;
             let version = view.members().catalog.version;
-            let (result, change) = self.with_cluster(view.members().clone(), |cluster| plan(cluster))?;
+            let (result, change) =
+                self.with_cluster(view.members().clone(), |cluster| plan(cluster))?;
             let Some(change) = change else { return Ok((result, version)) };
             match default.execute_own(change.into()).await? {
                 Ok(()) => return Ok((result, version + 1)),
-                Err(Refusal::Members(MemberRefusal::CatalogChanged | MemberRefusal::NotBootstrapped)) => {}
+                Err(Refusal::Members(
+                    MemberRefusal::CatalogChanged | MemberRefusal::NotBootstrapped,
+                )) => {}
                 Err(refusal) => return Err(ChangeError::Log(refusal)),
             }
             if Instant::now() >= deadline {
@@ -284,8 +325,8 @@ impl Handle {
         }
     }
 
-    /// Waits until the members that respond have this version of the catalog in force, but no longer than a request
-    /// may take. Returns the metadata then.
+    /// Waits until the members that respond have this version of the catalog in force, but no
+    /// longer than a request may take. Returns the metadata then.
     pub(crate) async fn await_members(&self, version: u64) -> Arc<ClusterMetadata> {
         let default = self.default_keyspace();
         let deadline = Instant::now() + self.timing().request_timeout();
@@ -303,11 +344,15 @@ impl Handle {
 }
 
 impl Keyspace {
-    /// Executes a change of the list that the node makes itself. It does not count as a request of a client.
+    /// Executes a change of the list that the node makes itself. It does not count as a request of
+    /// a client.
     ///
     /// # Errors
     /// [`RequestFailure`].
-    pub async fn execute_own(&self, command: MemberCommand) -> Result<Result<(), Refusal>, RequestFailure> {
+    pub async fn execute_own(
+        &self,
+        command: MemberCommand,
+    ) -> Result<Result<(), Refusal>, RequestFailure> {
         let envelope = Envelope::by_node(Command::Members(command));
         Ok(self.execute_traced(envelope, RequestOptions::default()).await?.outcome.map(drop))
     }

@@ -41,7 +41,8 @@ pub struct SlowRequest {
 
 pub struct ClientMeters {
     slow_call_us: AtomicU64,
-    /// Those that have waited, and those that were slow themselves. One of the second kind causes many of the first.
+    /// Those that have waited, and those that were slow themselves. One of the second kind causes
+    /// many of the first.
     slow: Mutex<[VecDeque<SlowRequest>; 2]>,
     requests: Mutex<BTreeMap<Requester, u64>>,
 }
@@ -64,7 +65,8 @@ impl ClientMeters {
     }
 
     pub fn set_slow_call(&self, limit: Duration) {
-        self.slow_call_us.store(u64::try_from(limit.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.slow_call_us
+            .store(u64::try_from(limit.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// Removes the oldest one of its kind if there are too many.

@@ -8,7 +8,8 @@ use std::time::{Duration, Instant, SystemTime};
 /// The injected skew of this process's wall clock.
 static FAULT_MS: AtomicI64 = AtomicI64::new(0);
 
-/// Skews the wall clock of all nodes in this process, for fault injection. The monotonic clock is not affected.
+/// Skews the wall clock of all nodes in this process, for fault injection. The monotonic clock is
+/// not affected.
 pub fn set_clock_ahead(ahead_ms: i64) {
     FAULT_MS.store(ahead_ms, Ordering::Relaxed);
 }

@@ -23,72 +23,84 @@ pub struct NodeConfig {
     pub name: String,
     /// Distinguishes clusters whose members have the same names.
     pub cluster_token: String,
-    /// The initial members of the cluster, including this node. If the node has data, it uses the stored list of
-    /// members instead. With `peer_tls`, peer URLs get the scheme `https`.
+    /// The initial members of the cluster, including this node. If the node has data, it uses the
+    /// stored list of members instead. With `peer_tls`, peer URLs get the scheme `https`.
     pub members: Vec<Member>,
-    /// To join a running cluster and not start a new one: the addresses of members, as `host:port` of their peer
-    /// listeners. The cluster must already have this node in its list of members, with the address in `members`.
-    /// Restarts can use the same value; the node then contacts nobody for it.
+    /// To join a running cluster and not start a new one: the addresses of members, as `host:port`
+    /// of their peer listeners. The cluster must already have this node in its list of members,
+    /// with the address in `members`. Restarts can use the same value; the node then contacts
+    /// nobody for it.
     pub join: Vec<String>,
     /// Whether the cluster is known to exist. Then the node never founds one.
     pub cluster_exists: bool,
-    /// A file that the node writes once it belongs to a cluster. If it exists, that counts like `cluster_exists`. It
-    /// must not be on the disk of the data directory.
+    /// A file that the node writes once it belongs to a cluster. If it exists, that counts like
+    /// `cluster_exists`. It must not be on the disk of the data directory.
     pub members_file: Option<PathBuf>,
-    /// Whether the node refuses to start at a new peer address, unless the cluster lists it there or
-    /// [`crate::allow_move`] has allowed that. Without it, a copy of the data directory can take the place of the
-    /// member.
+    /// Whether the node refuses to start at a new peer address, unless the cluster lists it there
+    /// or [`crate::allow_move`] has allowed that. Without it, a copy of the data directory can take
+    /// the place of the member.
     pub guards_address: bool,
     /// The data directory. `None` keeps all data in memory, and it is lost when the node stops.
     pub data_dir: Option<PathBuf>,
-    /// The addresses on which the node listens for peers, as comma-separated `host:port`. `None` in a cluster of one.
+    /// The addresses on which the node listens for peers, as comma-separated `host:port`. `None` in
+    /// a cluster of one.
     pub listen_peer: Option<String>,
-    /// The `host:port` on which Redis clients reach this node, for its peers. Empty if it does not serve them.
+    /// The `host:port` on which Redis clients reach this node, for its peers. Empty if it does not
+    /// serve them.
     pub redis_address: String,
-    /// TLS for connections with peers, in both directions. Without it, connections are not encrypted. Must be the same
-    /// kind on all members.
+    /// TLS for connections with peers, in both directions. Without it, connections are not
+    /// encrypted. Must be the same kind on all members.
     pub peer_tls: Option<TlsOptions>,
-    /// The secret with which members prove their membership to each other. Must be the same on all members.
+    /// The secret with which members prove their membership to each other. Must be the same on all
+    /// members.
     pub peer_secret: Option<PeerSecret>,
     /// Which of these two some members may lack.
     pub peer_transition: PeerTransition,
-    /// Allows listening for peers on addresses other than loopback without certificates or a secret. Then anyone who
-    /// can reach the address has full access to all data.
+    /// Allows listening for peers on addresses other than loopback without certificates or a
+    /// secret. Then anyone who can reach the address has full access to all data.
     pub trusts_peer_network: bool,
-    /// The keyspaces of a new cluster. Only those of its first leader count. A running cluster has them in its catalog.
+    /// The keyspaces of a new cluster. Only those of its first leader count. A running cluster has
+    /// them in its catalog.
     pub declarations: Declarations,
     pub storage: StorageOptions,
     pub timing: Timing,
-    /// A member also becomes a suspect when its φ exceeds this. `None`: only failed probes cause suspicions.
+    /// A member also becomes a suspect when its φ exceeds this. `None`: only failed probes cause
+    /// suspicions.
     pub phi_threshold: Option<PhiThreshold>,
     /// How many instructions a Redis script may execute. `None`: [`quorate_redis_data::STEPS_MAX`].
     pub script_instructions_max: Option<u64>,
-    /// How long a watcher without events waits for a progress report, if it requested them. Default: 10 minutes.
+    /// How long a watcher without events waits for a progress report, if it requested them.
+    /// Default: 10 minutes.
     pub watch_progress_interval: Option<Duration>,
-    /// Tasks that a leader does automatically. Should be equal on all members, because each leader uses its own
-    /// setting.
+    /// Tasks that a leader does automatically. Should be equal on all members, because each leader
+    /// uses its own setting.
     pub maintenance: MaintenanceOptions,
-    /// Lets the node vote as if it had lost nothing, although a crash may have lost writes that it had acknowledged
-    /// from memory. For clusters whose members with these writes will never return.
+    /// Lets the node vote as if it had lost nothing, although a crash may have lost writes that it
+    /// had acknowledged from memory. For clusters whose members with these writes will never
+    /// return.
     pub allows_data_loss: bool,
     /// How the node gets past log entries at which it dies.
     pub crash_loop: CrashLoopOptions,
-    /// Refuses Redis commands that create more data than there is memory for. `None`: there is no limit.
+    /// Refuses Redis commands that create more data than there is memory for. `None`: there is no
+    /// limit.
     pub memory_meter: Option<Arc<dyn MemoryMeter>>,
-    /// How many files and sockets the node may open, without those of its clients. `None`: as many as it needs.
+    /// How many files and sockets the node may open, without those of its clients. `None`: as many
+    /// as it needs.
     pub open_files_max: Option<usize>,
     /// Records traces of requests; `None` records nothing.
     pub tracer: Option<Tracer>,
     /// The directory of the audit log. `None`: `audit` in the data directory.
     pub audit_dir: Option<PathBuf>,
-    /// The size of the audit log for each user and kind of event. `None`: 8 MiB. With 0, nothing is recorded.
+    /// The size of the audit log for each user and kind of event. `None`: 8 MiB. With 0, nothing is
+    /// recorded.
     pub audit_len_bytes: Option<u64>,
 }
 
 /// How a node gets past log entries at which it dies; see `docs/operating/crash-loops.md`.
 #[derive(Clone, Debug, Default)]
 pub struct CrashLoopOptions {
-    /// Entries that change nothing, in this run and all later ones. All members must skip the same entries.
+    /// Entries that change nothing, in this run and all later ones. All members must skip the same
+    /// entries.
     pub skipped: Vec<EntryId>,
     /// Entries whose result the node gets with a snapshot of the leader, instead of applying them.
     pub fetched: Vec<EntryId>,
@@ -99,10 +111,11 @@ pub struct CrashLoopOptions {
 /// How a node uses its disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StorageOptions {
-    /// Writes that add data are rejected if the disk has less free space than this. `None`: 256 MiB, or less on a
-    /// smaller disk.
+    /// Writes that add data are rejected if the disk has less free space than this. `None`: 256
+    /// MiB, or less on a smaller disk.
     pub reserve_bytes: Option<u64>,
-    /// The size of a log segment, of a write buffer, and of the log in memory. A table file has half this size. Not 0.
+    /// The size of a log segment, of a write buffer, and of the log in memory. A table file has
+    /// half this size. Not 0.
     pub segment_bytes: u64,
     /// How large the log may become while it keeps entries for a member that catches up.
     pub log_retention_bytes: u64,
@@ -121,7 +134,8 @@ impl Default for StorageOptions {
     }
 }
 
-/// The timing of Raft. Shorter times detect failures faster, but mistake slow moments for failures more often.
+/// The timing of Raft. Shorter times detect failures faster, but mistake slow moments for failures
+/// more often.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
     /// The interval of a leader's heartbeats.
@@ -130,8 +144,9 @@ pub struct Timing {
     pub election_min: Duration,
     /// The maximum of that time.
     pub election_max: Duration,
-    /// Lets the leader serve reads without contacting a quorum. This relies on no clock running faster than another one
-    /// by more than this many parts per million. `None`: always contact a quorum.
+    /// Lets the leader serve reads without contacting a quorum. This relies on no clock running
+    /// faster than another one by more than this many parts per million. `None`: always contact a
+    /// quorum.
     pub lease_read_drift_ppm: Option<u32>,
 }
 
@@ -170,7 +185,8 @@ impl NodeConfig {
         (all / ports.max(1)).max(4)
     }
 
-    /// The number of files that the tables may keep open: `wanted`, adjusted to the limit of open files.
+    /// The number of files that the tables may keep open: `wanted`, adjusted to the limit of open
+    /// files.
     pub(crate) fn table_files_max(&self, wanted: usize) -> usize {
         self.open_files_max.map_or(wanted, |files| wanted.min(files * 2 / 5).max(8))
     }
@@ -180,15 +196,16 @@ impl NodeConfig {
         self.members.iter().find(|member| member.name == self.name)
     }
 
-    /// The id of the cluster: a hash of its token and the names of its members. Nodes with different settings never
-    /// communicate.
+    /// The id of the cluster: a hash of its token and the names of its members. Nodes with
+    /// different settings never communicate.
     #[must_use]
     pub fn cluster_id(&self) -> ClusterId {
         let mut names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
-        let row = names
-            .iter()
-            .fold(RowHash::new().part(self.cluster_token.as_bytes()), |row, name| row.part(name.as_bytes()));
+        let row =
+            names.iter().fold(RowHash::new().part(self.cluster_token.as_bytes()), |row, name| {
+                row.part(name.as_bytes())
+            });
         ClusterId(hash(&row))
     }
 }
@@ -196,7 +213,9 @@ impl NodeConfig {
 /// The id of the member `name` in the cluster with this token.
 #[must_use]
 pub fn node_id(cluster_token: &str, name: &str) -> NodeId {
-    NodeId(hash(&RowHash::new().part(cluster_token.as_bytes()).part(b"member").part(name.as_bytes())))
+    NodeId(hash(
+        &RowHash::new().part(cluster_token.as_bytes()).part(b"member").part(name.as_bytes()),
+    ))
 }
 
 /// Never 0, and below 2^63, because some clients read ids as signed numbers.

@@ -10,7 +10,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 pub async fn report_differences(node: Handle) {
     let config = &node.inner.config;
     // A node that is not listed yet cannot read the catalog.
-    while !node.metadata().present.contains_key(&node.inner.me) || node.sync_catalog().await.is_err() {
+    while !node.metadata().present.contains_key(&node.inner.me)
+        || node.sync_catalog().await.is_err()
+    {
         tokio::time::sleep(PAUSE).await;
     }
     let catalog = node.declarations();
@@ -21,8 +23,9 @@ pub async fn report_differences(node: Handle) {
             .differences(&declaration::Keyspace::plain(&declared.name, declared.data))
             .iter()
             .all(|difference| difference.setting == "other_databases");
-        let is_same =
-            catalog.get(&declared.name).is_some_and(|was| declared.replacing(was).as_ref() == Ok(was));
+        let is_same = catalog
+            .get(&declared.name)
+            .is_some_and(|was| declared.replacing(was).as_ref() == Ok(was));
         if !(is_same || is_implied && is_plain) {
             tracing::warn!(
                 keyspace = declared.name,

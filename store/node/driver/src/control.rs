@@ -2,7 +2,9 @@
 
 use crate::handle::Handle;
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
-use quorate_control::{Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work};
+use quorate_control::{
+    Cluster, Controller, Effect, Input, Liveness, Notice, Options, Outcome, Report, Work,
+};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{ClusterMetadata, ClusterVersion, Member, MemberCommand, Withheld};
 use quorate_node::forced_recovery::INDEX_GAP;
@@ -47,11 +49,15 @@ impl Handle {
         })
     }
 
-    /// Whether this node is a learner in the sense of etcd: it is declared as one, or is still joining.
+    /// Whether this node is a learner in the sense of etcd: it is declared as one, or is still
+    /// joining.
     #[must_use]
     pub fn is_learner(&self) -> bool {
         let metadata = self.metadata();
-        !metadata.has_joined(self.inner.me, &self.default_keyspace().shard().group.status.borrow().members)
+        !metadata.has_joined(
+            self.inner.me,
+            &self.default_keyspace().shard().group.status.borrow().members,
+        )
     }
 
     /// The newest metadata on this node. It can be old.
@@ -62,7 +68,8 @@ impl Handle {
         announced.unwrap_or_else(|| self.default_keyspace().local_view().members().clone())
     }
 
-    /// Why replicas stay on members that are silent. Empty unless this node leads the default keyspace.
+    /// Why replicas stay on members that are silent. Empty unless this node leads the default
+    /// keyspace.
     #[must_use]
     pub fn withheld_repairs(&self) -> BTreeMap<NodeId, Withheld> {
         self.inner.shared.withheld.hold().clone()
@@ -72,8 +79,9 @@ impl Handle {
     fn for_job(&self, shard: GroupId) -> Result<Keyspace, RequestFailure> {
         let registry = self.inner.registry.load();
         let shard = registry.shards.get(&shard).ok_or(RequestFailure::NoKeyspace)?;
-        let keyspace =
-            self.hosted_keyspace(shard.group.declaration.load().id).ok_or(RequestFailure::NoKeyspace)?;
+        let keyspace = self
+            .hosted_keyspace(shard.group.declaration.load().id)
+            .ok_or(RequestFailure::NoKeyspace)?;
         let number = (shard.group.id.0 - keyspace.id().0) as usize;
         Ok(Keyspace { number, is_for_job: true, ..keyspace })
     }
@@ -83,7 +91,14 @@ impl Handle {
             Work::Survey => {
                 let reports = self.recovery_reports(false).await.into_iter();
                 let reports = reports.map(|(id, own)| {
-                    (id, Report { capacity: own.capacity, groups: own.groups, archived: own.archived })
+                    (
+                        id,
+                        Report {
+                            capacity: own.capacity,
+                            groups: own.groups,
+                            archived: own.archived,
+                        },
+                    )
                 });
                 Outcome::Survey(reports.collect())
             }
@@ -92,7 +107,9 @@ impl Handle {
             }
             Work::View { keyspace } => {
                 let keyspace = self.for_job(keyspace)?;
-                Outcome::View(keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?)
+                Outcome::View(
+                    keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?,
+                )
             }
             Work::Write { keyspace, command } => {
                 Outcome::Written(write(&self.for_job(keyspace)?, *command).await?)
@@ -101,7 +118,10 @@ impl Handle {
     }
 }
 
-async fn write(keyspace: &Keyspace, command: Command) -> Result<Result<(), String>, RequestFailure> {
+async fn write(
+    keyspace: &Keyspace,
+    command: Command,
+) -> Result<Result<(), String>, RequestFailure> {
     let envelope = Envelope::by_node(command);
     let result = keyspace.execute_traced(envelope, RequestOptions::default()).await?;
     Ok(result.outcome.map(drop).map_err(|refusal| format!("{refusal:?}")))
@@ -149,7 +169,11 @@ pub async fn run(node: Handle, seed: u64) {
     }
 }
 
-fn step(node: &Handle, mut controller: Box<Controller>, input: Input) -> (Box<Controller>, Vec<Effect>) {
+fn step(
+    node: &Handle,
+    mut controller: Box<Controller>,
+    input: Input,
+) -> (Box<Controller>, Vec<Effect>) {
     let mut effects = Vec::new();
     node.with_cluster(node.metadata(), |cluster| {
         controller.step(node.inner.clock.now(), cluster, input, &mut effects);
@@ -164,7 +188,9 @@ async fn carry_out(node: Handle, effect: Effect) -> Option<Input> {
         Effect::Propose { command, notice } => propose(&node, command, notice).await,
         Effect::Recover(order) => node.order_recovery(order),
         Effect::Observe => return Some(Input::Observed(observe(&node))),
-        Effect::Call { call, work } => return Some(Input::Done { call, outcome: node.work(work).await }),
+        Effect::Call { call, work } => {
+            return Some(Input::Done { call, outcome: node.work(work).await });
+        }
     }
     None
 }
@@ -194,7 +220,9 @@ async fn propose(node: &Handle, command: MemberCommand, notice: Option<Notice>) 
 fn observe(node: &Handle) -> Vec<Observation> {
     let metadata = node.metadata();
     let mut led = Vec::new();
-    for keyspace in node.hosted_keyspaces().filter(|keyspace| keyspace.declaration().splits_by_itself()) {
+    for keyspace in
+        node.hosted_keyspaces().filter(|keyspace| keyspace.declaration().splits_by_itself())
+    {
         for shard in keyspace.shards() {
             let group = &shard.shard().group;
             let load = group.activity.load.take();

@@ -1,8 +1,9 @@
 //! The file `running`: it shows that a node has crashed, and at which log entries.
 //!
 //! The file exists while the node runs. After a crash, each shard writes the entry that it
-//! [watches](quorate_node::CrashRecovery) to its own line. Nothing is synced: the operating system keeps what a process
-//! has written, however that process dies. Errors are ignored, because the node must also start on a full disk.
+//! [watches](quorate_node::CrashRecovery) to its own line. Nothing is synced: the operating system
+//! keeps what a process has written, however that process dies. Errors are ignored, because the
+//! node must also start on a full disk.
 //!
 //! ```text
 //! first line     seconds since 1970 at the start, if the run before has crashed; otherwise empty
@@ -21,7 +22,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 
 const NAME: &str = "running";
-/// The size of each line. It divides the size of a page, so a line is written completely or not at all.
+/// The size of each line. It divides the size of a page, so a line is written completely or not at
+/// all.
 const LINE_LEN_BYTES: usize = 512;
 /// A node keeps crashing if it starts after a crash twice within this many seconds.
 const LOOP_TIME_S: u64 = 300;
@@ -75,7 +77,8 @@ impl Suspect {
 }
 
 impl CrashFile {
-    /// Reads what the last run has left in `dir`, and changes nothing. The node will not apply the `avoided` entries.
+    /// Reads what the last run has left in `dir`, and changes nothing. The node will not apply the
+    /// `avoided` entries.
     pub fn read(config: &NodeConfig, dir: &Path, avoided: &[EntryId], now_s: u64) -> CrashFile {
         let path = dir.join(NAME);
         let content = std::fs::read(&path).ok();
@@ -83,14 +86,20 @@ impl CrashFile {
         // The line of a shard that has applied nothing is a hole in the file, without a line break.
         let mut lines = text.lines().map(|line| line.trim_start_matches('\0'));
         let started_s = lines.next().and_then(|line| line.trim().parse::<u64>().ok());
-        let suspects = lines.filter_map(Suspect::parse).filter(|suspect| !avoided.contains(&suspect.id));
-        let suspects: BTreeMap<_, _> = suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
+        let suspects =
+            lines.filter_map(Suspect::parse).filter(|suspect| !avoided.contains(&suspect.id));
+        let suspects: BTreeMap<_, _> =
+            suspects.map(|suspect| (suspect.id.group(), suspect)).collect();
         let is_recent = started_s.is_some_and(|started_s| started_s.abs_diff(now_s) < LOOP_TIME_S);
         let keeps_crashing = is_recent || !suspects.is_empty();
         let shards = suspects.into_iter().zip(1..).map(|((group, suspect), number)| {
             (
                 group,
-                Arc::new(ShardLine { number, label: OnceLock::new(), suspect: Mutex::new(Some(suspect)) }),
+                Arc::new(ShardLine {
+                    number,
+                    label: OnceLock::new(),
+                    suspect: Mutex::new(Some(suspect)),
+                }),
             )
         });
         CrashFile {
@@ -139,19 +148,28 @@ impl CrashFile {
 
     /// Writes the line of a shard that is between two entries.
     fn rest(&self, shard: &ShardLine) {
-        self.write(shard.number, &shard.suspect.hold().as_ref().map(Suspect::line).unwrap_or_default());
+        self.write(
+            shard.number,
+            &shard.suspect.hold().as_ref().map(Suspect::line).unwrap_or_default(),
+        );
     }
 
     fn describe(&self, summary: &EntrySummary) -> String {
-        let name =
-            |id: &NodeId| format!("node {}", self.names.get(id).cloned().unwrap_or_else(|| id.to_string()));
+        let name = |id: &NodeId| {
+            format!("node {}", self.names.get(id).cloned().unwrap_or_else(|| id.to_string()))
+        };
         let leader = summary.may_be_from_leader.then(|| "the leader".to_owned());
         let nodes: Vec<String> = summary.nodes.iter().map(name).chain(leader).collect();
         let mut text = "sent".to_owned();
         if let Some(user) = &summary.user {
             let _ = write!(text, " by user {user}");
         }
-        format!("{text} through {}; {} bytes, {}", nodes.join(" or "), summary.len_bytes, summary.content)
+        format!(
+            "{text} through {}; {} bytes, {}",
+            nodes.join(" or "),
+            summary.len_bytes,
+            summary.content
+        )
     }
 }
 
@@ -159,7 +177,9 @@ impl EntryRecorder for CrashFile {
     fn start(&self) {
         match File::create(&self.path) {
             Ok(file) => drop(self.file.set(file)),
-            Err(error) => tracing::warn!(%error, "cannot record at which log entry this node crashes"),
+            Err(error) => {
+                tracing::warn!(%error, "cannot record at which log entry this node crashes")
+            }
         }
         if self.has_crashed {
             self.write(0, &self.now_s.to_string());
@@ -171,7 +191,9 @@ impl EntryRecorder for CrashFile {
         let mut shards = self.shards.hold();
         for (group, label) in labels(keyspace).filter(|_| self.has_crashed) {
             let number = shards.len() + 1;
-            let new = || Arc::new(ShardLine { number, label: OnceLock::new(), suspect: Mutex::default() });
+            let new = || {
+                Arc::new(ShardLine { number, label: OnceLock::new(), suspect: Mutex::default() })
+            };
             let shard = shards.entry(group).or_insert_with(new);
             shard.label.get_or_init(|| label);
             shard.report().iter().for_each(|report| tracing::error!("{report}"));
@@ -180,8 +202,12 @@ impl EntryRecorder for CrashFile {
 
     fn enter(&self, id: EntryId, summary: &dyn Fn() -> EntrySummary) {
         let Some(shard) = self.shards.hold().get(&id.group()).cloned() else { return };
-        let known =
-            shard.suspect.hold().as_ref().filter(|suspect| suspect.id == id).map(|suspect| suspect.crashes);
+        let known = shard
+            .suspect
+            .hold()
+            .as_ref()
+            .filter(|suspect| suspect.id == id)
+            .map(|suspect| suspect.crashes);
         let crashes = known.unwrap_or(0).saturating_add(1);
         // The summary decodes the entry, and that may be what kills the node.
         let mut suspect = Suspect { crashes, id, description: "it cannot be decoded".to_owned() };
@@ -192,7 +218,9 @@ impl EntryRecorder for CrashFile {
 
     fn leave(&self, id: EntryId, is_applied: bool) {
         let Some(shard) = self.shards.hold().get(&id.group()).cloned() else { return };
-        if let Some(suspect) = shard.suspect.hold().take_if(|suspect| is_applied && id.includes(suspect.id)) {
+        if let Some(suspect) =
+            shard.suspect.hold().take_if(|suspect| is_applied && id.includes(suspect.id))
+        {
             tracing::warn!(entry = %suspect.id, "the node is past the log entry of its last crash: do not skip it");
         }
         self.rest(&shard);
@@ -201,15 +229,21 @@ impl EntryRecorder for CrashFile {
 
 /// The shards of a keyspace, with their names for operators.
 fn labels(keyspace: &Keyspace) -> impl Iterator<Item = (GroupId, String)> {
-    keyspace.shard_set().iter().zip(keyspace.shards()).map(|(shard, group)| match keyspace.is_sharded() {
-        true => (group, format!("shard {shard} of keyspace {}", keyspace.name)),
-        false => (group, format!("keyspace {}", keyspace.name)),
+    keyspace.shard_set().iter().zip(keyspace.shards()).map(|(shard, group)| {
+        match keyspace.is_sharded() {
+            true => (group, format!("shard {shard} of keyspace {}", keyspace.name)),
+            false => (group, format!("keyspace {}", keyspace.name)),
+        }
     })
 }
 
 fn report(Suspect { crashes, id, description }: &Suspect, label: &str) -> String {
     // The first crash was not recorded.
-    let event = if *crashes == 1 { "has died twice in a row, the last time at" } else { "has died again at" };
+    let event = if *crashes == 1 {
+        "has died twice in a row, the last time at"
+    } else {
+        "has died again at"
+    };
     let copy = match id {
         EntryId::Raft { .. } => format!("start this node with --fetch-snapshot {id}"),
         EntryId::Update { .. } => "replace this member".to_owned(),
@@ -272,7 +306,9 @@ mod tests {
         run(dir.path(), 0, &[], None);
         run(dir.path(), 0, &[6], Some(7));
         let without_quorum = run(dir.path(), 0, &[6], None);
-        assert!(without_quorum.reports()[0].contains(&format!("last time at log entry {}", entry(7))));
+        assert!(
+            without_quorum.reports()[0].contains(&format!("last time at log entry {}", entry(7)))
+        );
         without_quorum.end();
         run(dir.path(), 0, &[6], Some(7));
         assert!(run(dir.path(), 0, &[6], None).reports()[0].contains("has died again at"));

@@ -1,7 +1,7 @@
 //! Prepares a start that gets a node out of a crash loop.
 //!
-//! The file `skipped` lists the log entries that this node skips, one on each line. So it also skips them when it
-//! replays its log later, and it knows that its tables do not contain them.
+//! The file `skipped` lists the log entries that this node skips, one on each line. So it also
+//! skips them when it replays its log later, and it knows that its tables do not contain them.
 
 use crate::config::NodeConfig;
 use crate::crash_file::CrashFile;
@@ -47,10 +47,12 @@ pub fn prepare(
     Ok((recovery, file))
 }
 
-/// Makes the list of skipped entries durable. Call this after the data was opened, and before tables can change.
+/// Makes the list of skipped entries durable. Call this after the data was opened, and before
+/// tables can change.
 ///
 /// # Errors
-/// [`StartError::UnknownEntry`], or [`StartError::Open`]; the directory has the old or the new list.
+/// [`StartError::UnknownEntry`], or [`StartError::Open`]; the directory has the old or the new
+/// list.
 pub fn record_skipped(
     config: &NodeConfig,
     declarations: &Declarations,
@@ -64,7 +66,9 @@ pub fn record_skipped(
         };
         declarations.hosted().any(has)
     };
-    if let Some(id) = recovery.newly_skipped.iter().chain(&recovery.fetched).find(|id| !is_known(id)) {
+    if let Some(id) =
+        recovery.newly_skipped.iter().chain(&recovery.fetched).find(|id| !is_known(id))
+    {
         return Err(StartError::UnknownEntry { id: *id });
     }
     let Some(dir) = config.data_dir.as_ref().filter(|_| !recovery.newly_skipped.is_empty()) else {
@@ -83,11 +87,14 @@ fn read_skipped(disk: &dyn Disk, dir: &Path) -> Result<Vec<EntryId>, DataDirErro
     let file = dir.join(SKIPPED_FILE);
     let content = match mirrored::read(disk, &file)? {
         Content::Missing => return Ok(Vec::new()),
-        Content::Damaged => return Err(DataDirError::Damaged { file, reason: "its checksum is wrong" }),
+        Content::Damaged => {
+            return Err(DataDirError::Damaged { file, reason: "its checksum is wrong" });
+        }
         Content::Valid(content) => content,
     };
     let entries: Result<_, _> = String::from_utf8_lossy(&content).lines().map(str::parse).collect();
-    entries.map_err(|_| DataDirError::Damaged { file, reason: "a line is not the id of a log entry" })
+    entries
+        .map_err(|_| DataDirError::Damaged { file, reason: "a line is not the id of a log entry" })
 }
 
 fn failed(error: DataDirError) -> StartError {

@@ -9,8 +9,9 @@ use tokio::sync::oneshot;
 const PURGE_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Handle {
-    /// Merges the files of all keyspaces on this node, and returns when the compacted history and all replaced or
-    /// deleted rows have left them. Clients continue meanwhile. The work continues if the caller stops waiting.
+    /// Merges the files of all keyspaces on this node, and returns when the compacted history and
+    /// all replaced or deleted rows have left them. Clients continue meanwhile. The work continues
+    /// if the caller stops waiting.
     ///
     /// # Errors
     /// [`TableError::Full`] if the disk has no space for a merge. No data is lost.
@@ -20,7 +21,8 @@ impl Handle {
         for keyspace in self.hosted_keyspaces() {
             let group = &keyspace.shard().group;
             let compacted = group.view().compacted();
-            while group.view().purged() < compacted && self.inner.shared.failure.borrow().is_none() {
+            while group.view().purged() < compacted && self.inner.shared.failure.borrow().is_none()
+            {
                 tokio::time::sleep(PURGE_CHECK_INTERVAL).await;
             }
             // The shards of a keyspace share their tables.

@@ -1,6 +1,7 @@
 //! Published messages that wait for the thread that delivers them. Their keyspaces take turns.
 //!
-//! **Invariant:** the messages of a keyspace keep their order, and leave as much space to the others as they use.
+//! **Invariant:** the messages of a keyspace keep their order, and leave as much space to the
+//! others as they use.
 
 use quorate_redis_data::pubsub::{Fanout, Message};
 use quorate_types::GroupId;
@@ -38,8 +39,9 @@ impl Deliveries {
     /// Returns false if the message is dropped.
     pub fn push(&mut self, message: Message, is_own: bool) -> bool {
         let waiting = Waiting { message, fanout: Fanout::default(), is_own };
-        let has_space =
-            |(own_bytes, _): &(usize, _)| own_bytes + waiting.len_bytes() + self.len_bytes <= LEN_MAX_BYTES;
+        let has_space = |(own_bytes, _): &(usize, _)| {
+            own_bytes + waiting.len_bytes() + self.len_bytes <= LEN_MAX_BYTES
+        };
         let fits = self.queues.get(&waiting.message.keyspace).is_none_or(has_space);
         if fits {
             self.queue_for(&waiting).push_back(waiting);
@@ -89,7 +91,14 @@ mod tests {
         };
         let mut deliveries = Deliveries::default();
         assert_eq!((0..100).filter(|_| deliveries.push(flood.clone(), false)).count(), 32);
-        assert!((0..10).all(|_| deliveries.push(Message { keyspace: GroupId(512), ..flood.clone() }, false)));
-        assert_eq!([(); 4].map(|()| deliveries.pop().unwrap().message.keyspace.0), [256, 512, 256, 512]);
+        assert!(
+            (0..10).all(
+                |_| deliveries.push(Message { keyspace: GroupId(512), ..flood.clone() }, false)
+            )
+        );
+        assert_eq!(
+            [(); 4].map(|()| deliveries.pop().unwrap().message.keyspace.0),
+            [256, 512, 256, 512]
+        );
     }
 }

@@ -1,7 +1,7 @@
 //! Monitors the free space on the disks under the data directory.
 //!
-//! [`Disks`] decides what the node accepts. If another program uses up the reserve, the node removes its *ballast*, a
-//! file that exists only for this purpose.
+//! [`Disks`] decides what the node accepts. If another program uses up the reserve, the node
+//! removes its *ballast*, a file that exists only for this purpose.
 
 use crate::config::StorageOptions;
 use crate::peer_monitor::PeerMonitor;
@@ -32,9 +32,17 @@ pub struct DiskSpace {
 }
 
 impl DiskSpace {
-    pub fn new(data_dir: Option<&Path>, options: StorageOptions, monitor: Arc<PeerMonitor>) -> Self {
-        let space =
-            DiskSpace { data_dir: data_dir.map(Path::to_path_buf), options, free: Mutex::default(), monitor };
+    pub fn new(
+        data_dir: Option<&Path>,
+        options: StorageOptions,
+        monitor: Arc<PeerMonitor>,
+    ) -> Self {
+        let space = DiskSpace {
+            data_dir: data_dir.map(Path::to_path_buf),
+            options,
+            free: Mutex::default(),
+            monitor,
+        };
         space.check();
         space
     }
@@ -89,8 +97,10 @@ impl DiskSpace {
     /// Checks the disks again.
     pub fn check(&self) {
         let Some(data_dir) = &self.data_dir else { return };
-        // The log and the tables may each be on a disk of their own. If the free space is unknown, nothing is rejected.
-        let measure = |part: PathBuf| Some((FreeSpace::of(&part, self.options.reserve_bytes)?, part));
+        // The log and the tables may each be on a disk of their own. If the free space is unknown,
+        // nothing is rejected.
+        let measure =
+            |part: PathBuf| Some((FreeSpace::of(&part, self.options.reserve_bytes)?, part));
         let parts = DataDir::parts(data_dir).into_iter().filter_map(measure);
         let fullest = parts.min_by_key(|(free, _)| (!free.is_low(), free.len_bytes));
         *self.free.hold() = fullest.as_ref().map(|(free, _)| *free);
@@ -107,12 +117,15 @@ impl DiskSpace {
                 "the disk is almost full: writes that add data are rejected until you delete keys and compact, or \
                  free disk space"
             ),
-            (true, None) => tracing::info!("enough disk space is free again: all writes are accepted"),
+            (true, None) => {
+                tracing::info!("enough disk space is free again: all writes are accepted")
+            }
             _ => {}
         }
     }
 
-    /// Removes the ballast if its space is needed, and creates it when there is plenty of free space.
+    /// Removes the ballast if its space is needed, and creates it when there is plenty of free
+    /// space.
     pub fn adjust_ballast(&self) {
         let Some(data_dir) = &self.data_dir else { return };
         let Some(free) = release_ballast(data_dir, &self.options) else { return };
@@ -149,7 +162,8 @@ fn retention_limits(
     };
     let progressing_bytes = free.map_or(u64::MAX, capacity).min(options.log_retention_bytes);
     // With more than the size of the tables, a snapshot is cheaper.
-    let stalled_bytes = tables_len_bytes.max(STALLED_SEGMENTS * options.segment_bytes).min(progressing_bytes);
+    let stalled_bytes =
+        tables_len_bytes.max(STALLED_SEGMENTS * options.segment_bytes).min(progressing_bytes);
     // The log shrinks by whole segments, so finer changes would only wake its thread.
     let [progressing_bytes, stalled_bytes] =
         [progressing_bytes, stalled_bytes].map(|bytes| bytes - bytes % options.segment_bytes);
@@ -176,7 +190,8 @@ mod tests {
             space.adjust_ballast();
             assert_eq!((space.is_low(), space.is_low_here()), (is_low, is_low));
             assert!(
-                space.max_delete_len_bytes() < Some(u64::MAX / 3) && space.max_delete_len_bytes() > Some(0)
+                space.max_delete_len_bytes() < Some(u64::MAX / 3)
+                    && space.max_delete_len_bytes() > Some(0)
             );
             assert_eq!(dir.path().join(BALLAST_FILE).exists(), has_ballast);
         };
@@ -193,8 +208,12 @@ mod tests {
     fn the_log_for_other_members_never_uses_the_reserve() {
         let limits_mib = |free_mib: u64, log_mib: u64, tables_mib: u64| {
             let free = FreeSpace { len_bytes: free_mib << 20, reserve_len_bytes: 256 << 20 };
-            let limits =
-                retention_limits(&StorageOptions::default(), Some(free), log_mib << 20, tables_mib << 20);
+            let limits = retention_limits(
+                &StorageOptions::default(),
+                Some(free),
+                log_mib << 20,
+                tables_mib << 20,
+            );
             (limits.progressing_bytes >> 20, limits.stalled_bytes >> 20)
         };
         assert_eq!(limits_mib(100_000, 32, 10), (4_096, 96));

@@ -1,7 +1,8 @@
 //! An embedded store: without ports and clients, but with the same guarantees on disk.
 //!
-//! [`Quorate::open`] starts a cluster of one node in a directory. Acknowledged writes were synced to disk, and reads
-//! are linearizable by default. The types of requests and responses come from `quorate-kv`.
+//! [`Quorate::open`] starts a cluster of one node in a directory. Acknowledged writes were synced
+//! to disk, and reads are linearizable by default. The types of requests and responses come from
+//! `quorate-kv`.
 
 use crate::config::{NodeConfig, node_id};
 use crate::keyspace::{Freshness, Keyspace, RequestOptions};
@@ -72,12 +73,15 @@ impl Quorate {
         Self::open_with(None, Declarations::default())
     }
 
-    /// Like [`Quorate::open`], with the keyspaces of a new store. [`crate::Handle::create_keyspace`] adds others
-    /// later.
+    /// Like [`Quorate::open`], with the keyspaces of a new store.
+    /// [`crate::Handle::create_keyspace`] adds others later.
     ///
     /// # Errors
     /// [`StartError`].
-    pub fn open_with(data_dir: Option<PathBuf>, declarations: Declarations) -> Result<Quorate, StartError> {
+    pub fn open_with(
+        data_dir: Option<PathBuf>,
+        declarations: Declarations,
+    ) -> Result<Quorate, StartError> {
         let member = Member::new(node_id(NODE_NAME, NODE_NAME), NODE_NAME, "");
         let running = start(&NodeConfig {
             name: NODE_NAME.to_owned(),
@@ -88,7 +92,8 @@ impl Quorate {
             ..NodeConfig::default()
         })?;
         let default = quorate_node::declaration::DEFAULT_KEYSPACE;
-        let keyspace = running.handle().keyspace(default).expect("the default keyspace always exists");
+        let keyspace =
+            running.handle().keyspace(default).expect("the default keyspace always exists");
         Ok(Quorate { running, keyspace })
     }
 
@@ -97,12 +102,16 @@ impl Quorate {
     /// # Errors
     /// [`Error::NoKeyspace`].
     pub fn use_keyspace(&mut self, name: &str) -> Result<(), Error> {
-        self.keyspace =
-            self.running.handle().keyspace(name).ok_or_else(|| Error::NoKeyspace(name.to_owned()))?;
+        self.keyspace = self
+            .running
+            .handle()
+            .keyspace(name)
+            .ok_or_else(|| Error::NoKeyspace(name.to_owned()))?;
         Ok(())
     }
 
-    /// Makes all data durable and stops the store. Dropping it does the same, but blocks the thread.
+    /// Makes all data durable and stops the store. Dropping it does the same, but blocks the
+    /// thread.
     pub async fn close(self) {
         self.running.shut_down().await;
     }
@@ -117,18 +126,25 @@ impl Quorate {
     ///
     /// # Errors
     /// [`Error`].
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Revision, Error> {
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Revision, Error> {
         self.put_with(PutRequest { key: key.into(), value: value.into(), ..PutRequest::default() })
             .await
             .map(|(revision, _)| revision)
     }
 
-    /// Writes a pair with the options of the request. Returns the revision, and the old pair if the request asks for
-    /// it.
+    /// Writes a pair with the options of the request. Returns the revision, and the old pair if the
+    /// request asks for it.
     ///
     /// # Errors
     /// [`Error`].
-    pub async fn put_with(&self, request: PutRequest) -> Result<(Revision, Option<KeyValue>), Error> {
+    pub async fn put_with(
+        &self,
+        request: PutRequest,
+    ) -> Result<(Revision, Option<KeyValue>), Error> {
         match self.execute(Command::Put(request)).await? {
             (revision, Outcome::Put { prev_kv }) => Ok((revision, prev_kv)),
             other => unreachable!("unexpected outcome of a put: {other:?}"),
@@ -171,7 +187,8 @@ impl Quorate {
     pub async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, Error> {
         if quorate_kv::is_read_only(&request) {
             quorate_kv::validate_txn(&request).map_err(Error::Refused)?;
-            let view = self.keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?;
+            let view =
+                self.keyspace.view(Freshness::Linearizable, RequestOptions::default()).await?;
             return Ok(view.read_txn(&request, quorate_kv::Cost::ANY)?);
         }
         match self.execute(Command::Txn(request)).await? {
@@ -184,7 +201,8 @@ impl Quorate {
     #[must_use]
     pub fn watch(&self, range: KeyRange, from: Revision) -> Watcher {
         let stream = self.keyspace.watch();
-        let spec = WatchSpec { range, start_revision: from.0, prev_kv: true, ..WatchSpec::default() };
+        let spec =
+            WatchSpec { range, start_revision: from.0, prev_kv: true, ..WatchSpec::default() };
         let is_queued = stream.sender.try_request(WatchRequest::Create(spec));
         assert!(is_queued, "the queue of a new stream is empty");
         Watcher { stream }
@@ -239,7 +257,8 @@ impl Quorate {
     async fn execute(&self, command: Command) -> Result<(Revision, Outcome), Error> {
         quorate_kv::validate(&command).map_err(Error::Refused)?;
         // The program is the node, so its commands need no user.
-        let response = self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await?;
+        let response =
+            self.keyspace.execute(Envelope::by_node(command), RequestOptions::default()).await?;
         response.outcome.map(|outcome| (response.revision, outcome)).map_err(Error::Refused)
     }
 }
@@ -254,8 +273,8 @@ pub struct Watcher {
 pub enum Watched {
     /// All changes of one or more revisions.
     Events(Vec<Event>),
-    /// The next events were compacted, and the watcher has ended. Read the range again, and watch it from this revision
-    /// on.
+    /// The next events were compacted, and the watcher has ended. Read the range again, and watch
+    /// it from this revision on.
     Compacted(Revision),
 }
 
@@ -273,7 +292,9 @@ impl Watcher {
                     return Some(Watched::Compacted(compact_revision));
                 }
                 WatchMessage::Created { .. } | WatchMessage::Progress { .. } => {}
-                WatchMessage::Refused { .. } | WatchMessage::Canceled { .. } | WatchMessage::Ended { .. } => {
+                WatchMessage::Refused { .. }
+                | WatchMessage::Canceled { .. }
+                | WatchMessage::Ended { .. } => {
                     return None;
                 }
             }
@@ -293,8 +314,8 @@ pub struct LeaseKeeper<'a> {
 }
 
 impl LeaseKeeper<'_> {
-    /// Renews the lease until it no longer exists. Run this in parallel with the work that the lease protects, and stop
-    /// that work when this returns.
+    /// Renews the lease until it no longer exists. Run this in parallel with the work that the
+    /// lease protects, and stop that work when this returns.
     ///
     /// # Errors
     /// [`Error`] if a renewal has no outcome. The lease may then expire.

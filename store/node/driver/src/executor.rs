@@ -1,8 +1,8 @@
 //! An executor runs some groups and the connections to their peers.
 //!
-//! It never waits for a disk. Log writes go to the log thread, and entries and snapshots to the apply threads. All
-//! respond through the inbox. Any thread can [run](Executor::run_waiting) it. Its own one does so at deadlines, and
-//! when no other thread does.
+//! It never waits for a disk. Log writes go to the log thread, and entries and snapshots to the
+//! apply threads. All respond through the inbox. Any thread can [run](Executor::run_waiting) it.
+//! Its own one does so at deadlines, and when no other thread does.
 
 use crate::apply_thread::ApplyJob;
 use crate::handle::{self, HandleInner};
@@ -67,7 +67,8 @@ pub struct Executor {
     /// The connections to the peers.
     peers: Peers,
     workers: Workers,
-    /// When the monitor needs a tick. Only the executor of the default keyspace runs it, because it gets its messages.
+    /// When the monitor needs a tick. Only the executor of the default keyspace runs it, because it
+    /// gets its messages.
     monitor_at: Option<Time>,
     advice: Advice,
     /// Only with Raft groups, on a node that can have peers.
@@ -113,7 +114,11 @@ impl Executor {
             advice: Advice::default(),
             stalls: None,
             round_trips: RoundTrips::default(),
-            traced: node.shared.tracer.clone().map(|tracer| TracedRequests::new(tracer, node.clock)),
+            traced: node
+                .shared
+                .tracer
+                .clone()
+                .map(|tracer| TracedRequests::new(tracer, node.clock)),
             default,
             node,
             inbox,
@@ -154,7 +159,8 @@ impl Executor {
         let mut events = std::mem::take(&mut round.events);
         self.inbox.take_waiting(&mut events);
         let now = self.node.clock.now();
-        let duration = self.stalls.as_mut().map_or(Duration::ZERO, |stalls| stalls.begin_round(now));
+        let duration =
+            self.stalls.as_mut().map_or(Duration::ZERO, |stalls| stalls.begin_round(now));
         if !duration.is_zero() {
             self.core.step(now, Input::Stalled { duration }, &mut round.effects);
         }
@@ -171,7 +177,8 @@ impl Executor {
         !self.has_stopped
     }
 
-    /// Updates what other threads see, if that is due. The executor's own thread does this after each of its rounds.
+    /// Updates what other threads see, if that is due. The executor's own thread does this after
+    /// each of its rounds.
     pub fn update_status(&mut self) {
         self.stalls.iter().for_each(StallMonitor::on_own_round);
         let now = self.node.clock.now();
@@ -184,7 +191,8 @@ impl Executor {
         }
         self.publish_statuses(now);
         let monitor = &self.node.shared.monitor;
-        let advise = |known: &mut _| monitor.with(|monitor| monitor.advise(known, &mut self.advice));
+        let advise =
+            |known: &mut _| monitor.with(|monitor| monitor.advise(known, &mut self.advice));
         for input in self.node.peer_directory.known(advise) {
             self.core.step(now, input, &mut self.round.effects);
         }
@@ -196,21 +204,37 @@ impl Executor {
 
     fn take(&mut self, now: Time, event: Event, round: &mut Round) {
         match event {
-            Event::Input(Input::Peer { from, message, sent_at, .. }) if Monitor::handles(&message) => {
+            Event::Input(Input::Peer { from, message, sent_at, .. })
+                if Monitor::handles(&message) =>
+            {
                 let unix = self.node.clock.unix();
-                self.step_monitor(|monitor, out| monitor.on_message(now, unix, from, sent_at, message, out));
+                self.step_monitor(|monitor, out| {
+                    monitor.on_message(now, unix, from, sent_at, message, out)
+                });
             }
-            Event::Input(Input::Peer { from, message: PeerMessage::Monitoring { body }, .. }) => {
+            Event::Input(Input::Peer {
+                from, message: PeerMessage::Monitoring { body }, ..
+            }) => {
                 if let Some(response) = self.on_monitoring(now, from, body) {
                     self.peers.send(from, DEFAULT_GROUP, &response.into());
                 }
             }
             Event::Input(Input::Peer { message: PeerMessage::Envelope(envelope), .. }) => {
-                self.peers.send_directly(envelope.to, DEFAULT_GROUP, &PeerMessage::Envelope(envelope));
+                self.peers.send_directly(
+                    envelope.to,
+                    DEFAULT_GROUP,
+                    &PeerMessage::Envelope(envelope),
+                );
             }
             Event::Input(input) => {
                 if let Input::Peer { from, group, message, .. } = &input {
-                    self.round_trips.on_receive(now, *from, *group, message, &self.node.shared.meters);
+                    self.round_trips.on_receive(
+                        now,
+                        *from,
+                        *group,
+                        message,
+                        &self.node.shared.meters,
+                    );
                 }
                 self.core.step(now, input, &mut round.effects);
             }
@@ -261,13 +285,17 @@ impl Executor {
     fn change_shards(&mut self, now: Time, change: ShardChange, effects: &mut Vec<Effect>) {
         match change {
             ShardChange::Open(shard) => {
-                let handle = self.node.opening.hold().remove(&shard.id()).expect("it was put there before");
+                let handle =
+                    self.node.opening.hold().remove(&shard.id()).expect("it was put there before");
                 let group = shard.id();
                 let durable = *handle.group.applied.borrow();
+                self.workers.log.send(LogJob::Open {
+                    group,
+                    exit: (handle.inbox.clone(), self.peers.senders()),
+                });
                 self.workers
-                    .log
-                    .send(LogJob::Open { group, exit: (handle.inbox.clone(), self.peers.senders()) });
-                self.workers.maintenance.send(MaintenanceJob::Open { shard: handle.clone(), durable });
+                    .maintenance
+                    .send(MaintenanceJob::Open { shard: handle.clone(), durable });
                 if !handle.group.has_leader
                     && self.shards.keys().any(|other| other.keyspace() != group.keyspace())
                 {
@@ -315,7 +343,8 @@ impl Executor {
                 None
             }
             monitoring::Message::Scrub { request } => {
-                handle::Handle { inner: self.node.clone() }.request_scrub(&[self.node.me].into(), request);
+                handle::Handle { inner: self.node.clone() }
+                    .request_scrub(&[self.node.me].into(), request);
                 None
             }
             monitoring::Message::Recover { order } => {
@@ -326,7 +355,8 @@ impl Executor {
         }
     }
 
-    /// Connects this node with all members and with removed nodes that are still needed. Closes other connections.
+    /// Connects this node with all members and with removed nodes that are still needed. Closes
+    /// other connections.
     fn link_members(&mut self) {
         self.peers.keep_to(&self.node.peer_directory.addresses(), self.needed.as_ref());
         let now = self.node.clock.now();
@@ -389,7 +419,8 @@ impl Executor {
         let Workers { log: to_log, maintenance, .. } = &self.workers;
         match effect {
             Effect::Append { group, is_acknowledged, write, log, then } => {
-                let traced = self.traced.as_mut().and_then(|traced| traced.on_append(now, group, &log));
+                let traced =
+                    self.traced.as_mut().and_then(|traced| traced.on_append(now, group, &log));
                 let send = if is_acknowledged { LogSender::send_later } else { LogSender::send };
                 send(to_log, LogJob::Change(LogChange::Append { group, write, log, then }, traced));
             }
@@ -408,7 +439,9 @@ impl Executor {
                 if let Some(shared) = self.group(group) {
                     shared.set_staleness(staleness);
                 }
-                completions.extend(sequences.into_iter().map(|sequence| (sequence, Completion::ReadReady)));
+                completions.extend(
+                    sequences.into_iter().map(|sequence| (sequence, Completion::ReadReady)),
+                );
             }
             Effect::PublishMessages { messages } => self.node.shared.pubsub.publish_later(messages),
             Effect::Respond { sequence, response } => {
@@ -418,7 +451,9 @@ impl Executor {
                 let unix = self.node.clock.unix();
                 self.apply(group, MachineInput::Redis { message, unix });
             }
-            Effect::Fail { sequence, failure } => completions.push((sequence, Completion::Failed(failure))),
+            Effect::Fail { sequence, failure } => {
+                completions.push((sequence, Completion::Failed(failure)))
+            }
             Effect::ReadSnapshot { group, request } => {
                 maintenance.send(MaintenanceJob::ReadSnapshot { group, request });
             }
@@ -430,7 +465,8 @@ impl Executor {
             }
             Effect::ChangeMembers { command } => self.propose(command),
             Effect::TablesFailed { group, detail } => {
-                let keyspace = self.group(group).map(|shared| shared.name()).unwrap_or_default().into();
+                let keyspace =
+                    self.group(group).map(|shared| shared.name()).unwrap_or_default().into();
                 self.node.shared.fail(NodeFailure::Machine { keyspace, detail });
             }
             Effect::CompactLog { group, upto, retention } => {
@@ -537,7 +573,8 @@ impl Executor {
 
     fn log_clock(&self, id: NodeId, ahead_ms: i64) {
         let members = self.node.peer_directory.members();
-        let member = members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
+        let member =
+            members.iter().find(|member| member.id == id).map_or("", |member| &member.name);
         if ahead_ms == 0 {
             tracing::info!(member, "the wall clock of a member is right again");
         } else if members.len() > 2 {
@@ -555,24 +592,32 @@ impl Executor {
         }
     }
 
-    /// Records the state of this node once per second. While the history is being read, requests that of the other
-    /// members.
+    /// Records the state of this node once per second. While the history is being read, requests
+    /// that of the other members.
     fn record_history(&mut self, now: Time) {
         let Some(unix) = self.common_time(now) else { return };
         let unix_s = unix.0.max(0).unsigned_abs() / 1000;
         if !self.node.shared.history.is_due(unix_s) {
             return;
         }
-        self.node.shared.history.record(&handle::Handle { inner: self.node.clone() }.sample(unix_s));
+        self.node
+            .shared
+            .history
+            .record(&handle::Handle { inner: self.node.clone() }.sample(unix_s));
         let others: Vec<NodeId> =
             self.node.shared.monitor.with(|monitor| monitor.clocks().others().collect());
         self.node.shared.monitoring.forget(now, &others);
         for (to, after_s) in self.node.shared.history.requests(now, &others) {
-            self.peers.send(to, DEFAULT_GROUP, &monitoring::Message::HistoryRequest { after_s }.into());
+            self.peers.send(
+                to,
+                DEFAULT_GROUP,
+                &monitoring::Message::HistoryRequest { after_s }.into(),
+            );
         }
     }
 
-    /// Logs the writes that the cluster does not get, because this node was removed while it was partitioned.
+    /// Logs the writes that the cluster does not get, because this node was removed while it was
+    /// partitioned.
     fn report_uncopied(&self) {
         for replica in self.core.replicas().filter(|replica| replica.core().uncopied() > 0) {
             let keyspace = self.group(replica.id()).map(|shared| shared.name());
@@ -590,7 +635,10 @@ impl Executor {
         if self.position == 0 {
             self.record_history(now);
         }
-        if self.node.peer_directory.known(|known| known.must_stop(now, self.node.config.timing.election_max))
+        if self
+            .node
+            .peer_directory
+            .known(|known| known.must_stop(now, self.node.config.timing.election_max))
         {
             if self.node.shared.failure.borrow().is_none() {
                 self.report_uncopied();
@@ -622,7 +670,8 @@ struct Round {
     requests: BTreeMap<GroupId, (Vec<WriteRequest>, Vec<ReadRequest>)>,
     /// For replicas without a leader. What arrives together is replicated together.
     redis: BTreeMap<(GroupId, Quorum), Vec<RedisRequest>>,
-    /// Completed requests of clients. They are completed together, so that each client thread wakes up only once.
+    /// Completed requests of clients. They are completed together, so that each client thread wakes
+    /// up only once.
     completions: Vec<(u64, Completion)>,
     /// The longest time that a write has waited for the executor; zero if there is none.
     longest_wait: Duration,

@@ -77,8 +77,18 @@ impl ExecutorThread {
         workers: Workers,
         threads: &mut Threads,
     ) -> Result<(), StartError> {
-        let ExecutorThread { kind, lane, lanes, receiver, executor, senders, ports, tasks, stalls, .. } =
-            self;
+        let ExecutorThread {
+            kind,
+            lane,
+            lanes,
+            receiver,
+            executor,
+            senders,
+            ports,
+            tasks,
+            stalls,
+            ..
+        } = self;
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .event_interval(SOCKET_POLL_INTERVAL)
@@ -100,7 +110,8 @@ impl ExecutorThread {
                 receive_from_peers(ports, &lanes, &default_keyspace, &security);
                 let clock = default_keyspace.node.clock;
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
-                let running = Executor::new(position, lane, default_keyspace, peers, receiver, workers);
+                let running =
+                    Executor::new(position, lane, default_keyspace, peers, receiver, workers);
                 executor.run(running.with_stall_monitor(stalls), clock, runs_commands).await;
             });
         })?;

@@ -33,7 +33,8 @@ pub struct Executors {
 }
 
 impl Executors {
-    /// The executors for Raft groups, which do not run yet. The first one listens on the `ports` for peers.
+    /// The executors for Raft groups, which do not run yet. The first one listens on the `ports`
+    /// for peers.
     pub(crate) fn new(
         node: &Arc<HandleInner>,
         ports: Vec<TcpListener>,
@@ -70,7 +71,8 @@ impl Executors {
         self.all[0].as_mut().expect("it has not started").tasks.push(task);
     }
 
-    /// Adds the executors that these keyspaces need, so that they can connect before their first message.
+    /// Adds the executors that these keyspaces need, so that they can connect before their first
+    /// message.
     pub fn reserve<'a>(&mut self, mut keyspaces: impl Iterator<Item = &'a Keyspace>) {
         if self.lanes.of(LaneKind::Leaderless).is_empty()
             && keyspaces.any(|keyspace| !keyspace.level.has_leader())
@@ -111,9 +113,12 @@ impl Executors {
         let timing = self.node.config.timing;
         for (position, slot) in self.all.iter_mut().enumerate() {
             let Some(mut executor) = slot.take() else { continue };
-            if let Some(monitors) = self.monitors.as_ref().filter(|_| executor.kind == LaneKind::Raft) {
+            if let Some(monitors) =
+                self.monitors.as_ref().filter(|_| executor.kind == LaneKind::Raft)
+            {
                 let detector = StallDetector::new(timing.heartbeat, timing.election_max);
-                executor.monitor_stalls(StallMonitor::new(self.node.clock.now(), detector), monitors);
+                executor
+                    .monitor_stalls(StallMonitor::new(self.node.clock.now(), detector), monitors);
             }
             executor.start(
                 position,
@@ -128,7 +133,8 @@ impl Executors {
 
     /// Stops all executors, and waits for their threads.
     pub fn stop(&mut self) {
-        let lanes = [LaneKind::Raft, LaneKind::Leaderless].into_iter().flat_map(|kind| self.lanes.of(kind));
+        let lanes =
+            [LaneKind::Raft, LaneKind::Leaderless].into_iter().flat_map(|kind| self.lanes.of(kind));
         lanes.for_each(|lane| lane.inbox.complete_while_busy(Event::Stop));
         self.threads.join();
     }

@@ -64,7 +64,8 @@ impl HandleInner {
         clock: Clock,
         shared: Arc<NodeShared>,
     ) -> HandleInner {
-        let audit_dir = config.audit_dir.clone().or_else(|| Some(config.data_dir.as_ref()?.join("audit")));
+        let audit_dir =
+            config.audit_dir.clone().or_else(|| Some(config.data_dir.as_ref()?.join("audit")));
         HandleInner {
             audit: Arc::new(AuditLog::new(
                 config.name.clone(),
@@ -92,7 +93,8 @@ impl HandleInner {
         self.generations.send_replace(self.generation.fetch_add(1, Ordering::SeqCst) + 1);
     }
 
-    /// Replaces the registry. New shards first get the messages that have waited, so that no later one overtakes them.
+    /// Replaces the registry. New shards first get the messages that have waited, so that no later
+    /// one overtakes them.
     pub fn publish_registry(&self, registry: &Arc<Registry>) {
         let mut early_messages = self.early_messages.hold();
         for (group, input) in early_messages.take(|group| registry.shards.contains_key(&group)) {
@@ -171,28 +173,33 @@ impl Handle {
     #[must_use]
     pub fn links(&self) -> BTreeMap<NodeId, LinkStatus> {
         let mut links = self.inner.shared.monitor.with(|monitor| monitor.links().status());
-        self.inner.peer_directory.known(|known| links.retain(|id, _| known.list().present.contains_key(id)));
+        self.inner
+            .peer_directory
+            .known(|known| links.retain(|id, _| known.list().present.contains_key(id)));
         links
     }
 
-    /// For how long this node has reached no majority of the voters, not even through relays. It is at least 2 s.
+    /// For how long this node has reached no majority of the voters, not even through relays. It is
+    /// at least 2 s.
     #[must_use]
     pub fn cut_off_for(&self) -> Option<Duration> {
-        let voters = self.inner.peer_directory.known(|known| known.list().default_voters().collect());
+        let voters =
+            self.inner.peer_directory.known(|known| known.list().default_voters().collect());
         self.inner
             .shared
             .monitor
             .with(|monitor| monitor.links().cut_off_for(&Configuration::of_voters(voters)))
     }
 
-    /// The state of the other members from the view of this node, for operators. Two nodes can disagree at any time.
+    /// The state of the other members from the view of this node, for operators. Two nodes can
+    /// disagree at any time.
     #[must_use]
     pub fn member_health(&self) -> BTreeMap<NodeId, MemberHealth> {
         self.inner.shared.monitor.with(|monitor| monitor.health(self.inner.clock.now()))
     }
 
-    /// How far the wall clock of each member is ahead of the time on which most of them agree, in milliseconds. Empty
-    /// if this node knows only its own clock.
+    /// How far the wall clock of each member is ahead of the time on which most of them agree, in
+    /// milliseconds. Empty if this node knows only its own clock.
     #[must_use]
     pub fn clocks_ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         self.inner.shared.monitor.with(|monitor| monitor.clocks().ahead_ms())
@@ -250,7 +257,8 @@ impl Handle {
         self.inner.config.maintenance.repair_after
     }
 
-    /// About how much memory the newest log entries, the write buffers and the block cache of all keyspaces use.
+    /// About how much memory the newest log entries, the write buffers and the block cache of all
+    /// keyspaces use.
     #[must_use]
     pub fn storage_memory_bytes(&self) -> u64 {
         let shared = &self.inner.shared;
@@ -289,7 +297,8 @@ impl Handle {
         self.inner.shared.tracer.as_ref()
     }
 
-    /// Whether writes that add data are rejected, because the disk of this node or of another member is almost full.
+    /// Whether writes that add data are rejected, because the disk of this node or of another
+    /// member is almost full.
     #[must_use]
     pub fn disk_is_low(&self) -> bool {
         self.inner.shared.disk_space.is_low()
@@ -301,14 +310,15 @@ impl Handle {
         self.inner.shared.disk_space.is_low_here()
     }
 
-    /// The maximum size of values that one delete may remove with the free disk space. `None`: no limit.
+    /// The maximum size of values that one delete may remove with the free disk space. `None`: no
+    /// limit.
     #[must_use]
     pub fn max_delete_len_bytes(&self) -> Option<u64> {
         self.inner.shared.disk_space.max_delete_len_bytes()
     }
 
-    /// Counts a delete of values of this size. Returns false if a disk is almost full, and the delete must wait a
-    /// moment for earlier ones.
+    /// Counts a delete of values of this size. Returns false if a disk is almost full, and the
+    /// delete must wait a moment for earlier ones.
     #[must_use]
     pub fn admit_delete(&self, len_bytes: u64) -> bool {
         self.inner.shared.disk_space.admit_delete(len_bytes)

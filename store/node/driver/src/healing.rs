@@ -1,6 +1,7 @@
 //! Keeps the history of the data directory, and restarts the node if that repairs it.
 //!
-//! All repairs of tables begin when the node opens its data. [`next_refetch`] decides when it may restart for one.
+//! All repairs of tables begin when the node opens its data. [`next_refetch`] decides when it may
+//! restart for one.
 
 use crate::handle::Handle;
 use crate::integrity::ScrubReport;
@@ -37,8 +38,8 @@ impl Handle {
         self.inner.shared.integrity.damaged_tables().into_keys().collect()
     }
 
-    /// Asks these members for a pass over their data. A member ignores a `request` that is not larger than its last
-    /// one.
+    /// Asks these members for a pass over their data. A member ignores a `request` that is not
+    /// larger than its last one.
     pub fn request_scrub(&self, members: &BTreeSet<NodeId>, request: u64) {
         if members.contains(&self.inner.me) {
             let mut report = self.inner.shared.integrity.report.hold();
@@ -53,7 +54,8 @@ impl Handle {
         );
     }
 
-    /// Whether starting again repairs the failure of this node. Gives up the tables whose damage has caused it.
+    /// Whether starting again repairs the failure of this node. Gives up the tables whose damage
+    /// has caused it.
     #[must_use]
     pub fn prepare_restart(&self) -> bool {
         let failure = self.failure().borrow().clone();
@@ -61,13 +63,16 @@ impl Handle {
             return matches!(failure, Some(NodeFailure::Restart { .. }));
         };
         let is_alone = self.members().len() == 1;
-        let failed = self.hosted_keyspaces().filter(|keyspace| *keyspace.shard().group.name() == *name);
+        let failed =
+            self.hosted_keyspaces().filter(|keyspace| *keyspace.shard().group.name() == *name);
         // The only member cannot start without its default keyspace.
-        let mut ids = failed.map(|keyspace| keyspace.id()).filter(|id| *id != DEFAULT_GROUP || !is_alone);
+        let mut ids =
+            failed.map(|keyspace| keyspace.id()).filter(|id| *id != DEFAULT_GROUP || !is_alone);
         ids.any(|id| self.inner.shared.integrity.give_up(id))
     }
 
-    /// Whether all shards work without anything that this node has set aside. A single node has nothing to repair from.
+    /// Whether all shards work without anything that this node has set aside. A single node has
+    /// nothing to repair from.
     pub(crate) fn is_whole(&self) -> bool {
         let metadata = self.metadata();
         let has_predecessor = metadata.present.keys().any(|id| metadata.is_replaced(*id));
@@ -76,7 +81,10 @@ impl Handle {
             status.damage.is_none() && (status.leader.is_some() || !shard.group.has_leader)
         });
         let is_current = self.declarations().version() == metadata.catalog.version
-            && metadata.present.get(&self.inner.me).is_some_and(quorate_membership::Member::has_started);
+            && metadata
+                .present
+                .get(&self.inner.me)
+                .is_some_and(quorate_membership::Member::has_started);
         works
             && is_current
             && !has_predecessor
@@ -98,7 +106,8 @@ impl Handle {
         }
     }
 
-    /// Saves what has changed in the history, and waits for the disk. `is_due`: also if that is only progress.
+    /// Saves what has changed in the history, and waits for the disk. `is_due`: also if that is
+    /// only progress.
     pub(crate) fn save_history(&self, is_due: bool) {
         let directory = &self.inner.peer_directory;
         let saved = directory.bootstrapping.history();
@@ -110,16 +119,23 @@ impl Handle {
         directory.runs.hold().forget(|id| metadata.removed.contains_key(&id));
         let history = History {
             seen: directory.runs.hold().seen().clone(),
-            peers: if metadata.present.contains_key(&self.inner.me) { peers } else { saved.peers.clone() },
+            peers: if metadata.present.contains_key(&self.inner.me) {
+                peers
+            } else {
+                saved.peers.clone()
+            },
             is_superseded: directory.superseded.borrow().is_some(),
             damage: report.damage,
             missing: report.missing,
             scrubbed: report.last,
             ..saved.clone()
         };
-        let has_new_run =
-            history.seen.iter().any(|(id, run)| saved.seen.get(id).is_none_or(|old| old.token != run.token));
-        let is_urgent = has_new_run || History { seen: saved.seen.clone(), ..history.clone() } != saved;
+        let has_new_run = history
+            .seen
+            .iter()
+            .any(|(id, run)| saved.seen.get(id).is_none_or(|old| old.token != run.token));
+        let is_urgent =
+            has_new_run || History { seen: saved.seen.clone(), ..history.clone() } != saved;
         if history.peers != saved.peers
             && let Err(error) = members_file::write(&self.inner.config, &history.peers)
         {
@@ -133,7 +149,8 @@ impl Handle {
         }
     }
 
-    /// Whether this is a disk that has returned after it was replaced, and that has passed on its writes.
+    /// Whether this is a disk that has returned after it was replaced, and that has passed on its
+    /// writes.
     fn has_handed_over(&self) -> bool {
         let metadata = self.metadata();
         let has_lone_writes =
@@ -151,7 +168,8 @@ impl Handle {
     fn note_returned_writes(&self) {
         let metadata = self.metadata();
         let has_returned = |shard, had: &_| {
-            self.replica_of(shard).is_some_and(|replica| replica.has_data && replica.version.includes(had))
+            self.replica_of(shard)
+                .is_some_and(|replica| replica.has_data && replica.version.includes(had))
         };
         self.inner
             .shared
@@ -176,9 +194,9 @@ pub async fn run(node: Handle) {
     loop {
         let _ = timeout(INTERVAL, superseded.wait_for(Option::is_some)).await;
         if node.has_handed_over() {
-            node.inner
-                .peer_directory
-                .on_superseded("its disk was replaced, and other members have its writes now".to_owned());
+            node.inner.peer_directory.on_superseded(
+                "its disk was replaced, and other members have its writes now".to_owned(),
+            );
         }
         if let Some(reason) = &*superseded.borrow() {
             // The node saves this when it stops.
@@ -211,12 +229,16 @@ async fn gives_up_tables(node: &Handle, request: &mut Option<u64>) -> bool {
         reports.values().map(|report| report.scrub.requested + 1).fold(node.unix_s(), u64::max);
     let request = *request.get_or_insert(next_request);
     let damaged = node.damaged_tables();
-    let sources = reports
+    let sources = reports.iter().filter(|(_, report)| {
+        damaged.iter().any(|id| report.copies.shards_of(*id).next().is_some())
+    });
+    node.request_scrub(
+        &sources.map(|(id, _)| *id).filter(|id| *id != node.inner.me).collect(),
+        request,
+    );
+    let checked = reports
         .iter()
-        .filter(|(_, report)| damaged.iter().any(|id| report.copies.shards_of(*id).next().is_some()));
-    node.request_scrub(&sources.map(|(id, _)| *id).filter(|id| *id != node.inner.me).collect(), request);
-    let checked =
-        reports.iter().filter(|(_, report)| report.scrub.finished >= request && report.scrub.error.is_none());
+        .filter(|(_, report)| report.scrub.finished >= request && report.scrub.error.is_none());
     let checked = checked.map(|(id, _)| *id).collect();
     let copies = reports.into_iter().map(|(id, report)| (id, report.copies)).collect();
     let Some((_, keyspaces)) =
@@ -230,7 +252,8 @@ async fn gives_up_tables(node: &Handle, request: &mut Option<u64>) -> bool {
         .unwrap_or(false)
 }
 
-/// Makes changed users and roles durable in the tables. Otherwise, a node with a damaged log could start without them.
+/// Makes changed users and roles durable in the tables. Otherwise, a node with a damaged log could
+/// start without them.
 async fn secure_auth(node: &Handle, secured: &mut (bool, u64)) {
     let current = auth_state(node);
     if current != *secured {

@@ -1,9 +1,12 @@
-//! Runs the keyspaces of the catalog: it gives new shards to executors, passes on declarations, and stops shards.
+//! Runs the keyspaces of the catalog: it gives new shards to executors, passes on declarations, and
+//! stops shards.
 //!
-//! [`CatalogFollower`] decides what changes. After the start of the node, this has a thread, because it waits for the
-//! disk.
+//! [`CatalogFollower`] decides what changes. After the start of the node, this has a thread,
+//! because it waits for the disk.
 
-use crate::apply_thread::{Applier, ApplyJob, ApplySender, HostedMachine, InlineState, SharedMachine};
+use crate::apply_thread::{
+    Applier, ApplyJob, ApplySender, HostedMachine, InlineState, SharedMachine,
+};
 use crate::busy_leader::BusyLeader;
 use crate::by_shard::ByShard;
 use crate::executors::Executors;
@@ -58,16 +61,21 @@ impl Host {
         // The tables are at least as new as a view that was read before them.
         let list = default.local_view().members().clone();
         let tables = default.shard().group.persist_handle();
-        follower
-            .set_backed_up(crate::handle::Handle { inner: self.node.clone() }.backup_settings().is_some());
-        let update = follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
+        follower.set_backed_up(
+            crate::handle::Handle { inner: self.node.clone() }.backup_settings().is_some(),
+        );
+        let update =
+            follower.follow(&list, &*tables, || node.clock.now(), || self.seeds.next_u64())?;
         if let Some(update) = update {
             let done = self.install(update);
             if let Err(error) = self.executors.start() {
-                node.shared
-                    .fail(NodeFailure::Machine { keyspace: "all".into(), detail: error.to_string().into() });
+                node.shared.fail(NodeFailure::Machine {
+                    keyspace: "all".into(),
+                    detail: error.to_string().into(),
+                });
             }
-            // All threads drop their senders, except one that has panicked. That counts as a failure of the log.
+            // All threads drop their senders, except one that has panicked. That counts as a
+            // failure of the log.
             while done.recv_timeout(FAILURE_POLL) == Err(mpsc::RecvTimeoutError::Timeout) {
                 if node.shared.has_log_failed() {
                     break;
@@ -81,8 +89,9 @@ impl Host {
         Ok(())
     }
 
-    /// Passes an update to the threads of the node, and then to its clients. The result is disconnected when the
-    /// changed shards have their earlier writes on disk, and no thread uses the purged ones.
+    /// Passes an update to the threads of the node, and then to its clients. The result is
+    /// disconnected when the changed shards have their earlier writes on disk, and no thread uses
+    /// the purged ones.
     pub fn install(&mut self, update: CatalogUpdate) -> mpsc::Receiver<()> {
         let CatalogUpdate { declarations, groups, replicas, altered, purged } = update;
         let (done, is_done) = mpsc::channel();
@@ -90,7 +99,10 @@ impl Host {
         self.executors.reserve(registry.declarations.hosted());
         self.open(groups, replicas, &mut registry);
         for keyspace in altered {
-            tracing::info!(declaration = keyspace.line(), "the declaration of a keyspace has changed");
+            tracing::info!(
+                declaration = keyspace.line(),
+                "the declaration of a keyspace has changed"
+            );
             declare(&registry.keyspaces[&keyspace.id], keyspace, self.node.clock.now(), &done);
         }
         let purged: Vec<Arc<Hosted>> =
@@ -110,14 +122,19 @@ impl Host {
             let change = ShardChange::Close { group: shard.group.id, done: done.clone() };
             shard.inbox.complete_while_busy(Event::Shard(change));
         }
-        purged
-            .iter()
-            .for_each(|hosted| tracing::info!(keyspace = hosted.name, "deleting the data of a keyspace"));
+        purged.iter().for_each(|hosted| {
+            tracing::info!(keyspace = hosted.name, "deleting the data of a keyspace")
+        });
         is_done
     }
 
     /// Gives new shards to executors, and adds them to `registry`.
-    fn open(&mut self, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>, registry: &mut Registry) {
+    fn open(
+        &mut self,
+        groups: Vec<OpenedGroup>,
+        replicas: Vec<OpenedReplica>,
+        registry: &mut Registry,
+    ) {
         for opened in groups {
             let setup = self.place(&opened.keyspace, opened.group.id(), registry);
             let (shard, handle) = self.with_machine(&setup, opened);
@@ -135,7 +152,8 @@ impl Host {
         let hosted = registry.keyspaces.entry(keyspace.id).or_insert_with(|| {
             let timeout = config.timing.request_timeout();
             let meter = config.memory_meter.clone();
-            let routing = Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter);
+            let routing =
+                Routing::new(keyspace.shard_map(), timeout, shared.waiters.first(), meter);
             routing.declare(keyspace.shard_map(), keyspace.shard_set());
             routing.set_in_job(clock.now(), keyspace.gate.stage != Stage::Open);
             Arc::new(Hosted::new(
@@ -147,7 +165,8 @@ impl Host {
             ))
         });
         let declaration = hosted.shards.get(0).map(|first| first.group.declaration.clone());
-        let declaration = declaration.unwrap_or_else(|| Arc::new(ArcSwap::from_pointee(keyspace.clone())));
+        let declaration =
+            declaration.unwrap_or_else(|| Arc::new(ArcSwap::from_pointee(keyspace.clone())));
         let inbox = self.executors.place(keyspace, shard);
         Setup { declaration, hosted: hosted.clone(), inbox }
     }
@@ -188,7 +207,8 @@ impl Host {
                 machine.set_up(self.pubsub(setup), config.memory_meter.clone());
                 let jobs = running.jobs.clone();
                 let steps_max = config.script_instructions_max.unwrap_or(STEPS_MAX);
-                let supervisor = BusyLeader::new(id, jobs, inbox.clone(), *clock, shared.clone(), steps_max);
+                let supervisor =
+                    BusyLeader::new(id, jobs, inbox.clone(), *clock, shared.clone(), steps_max);
                 machine.set_supervisor(Arc::new(supervisor));
             }
         }
@@ -244,7 +264,8 @@ fn declare(hosted: &Hosted, keyspace: Keyspace, now: Time, done: &Done) {
     hosted.shards[0].group.activity.usage.on_declared();
 }
 
-/// Replaces the keyspaces that begin to serve or have another name. Returns those that must be retired.
+/// Replaces the keyspaces that begin to serve or have another name. Returns those that must be
+/// retired.
 fn rename(registry: &mut Registry) -> Vec<Arc<Hosted>> {
     let serving: BTreeMap<GroupId, &Keyspace> =
         registry.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();

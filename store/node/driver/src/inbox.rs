@@ -10,8 +10,8 @@ use tokio::sync::mpsc::{self, error::TrySendError};
 
 /// Maximum number of client requests that wait for an executor.
 const REQUESTS_LEN: usize = 16_384;
-/// Maximum number of waiting messages from peers. They have their own queue, so that many requests cannot delay a
-/// heartbeat.
+/// Maximum number of waiting messages from peers. They have their own queue, so that many requests
+/// cannot delay a heartbeat.
 const PEERS_LEN: usize = 4096;
 /// Maximum number of events of each kind in one iteration.
 const ROUND_LEN: usize = 1024;
@@ -38,7 +38,8 @@ pub enum Event {
     Stop,
 }
 
-/// Goes with a job, and is dropped when that is done. The sender of the job waits until all clones are dropped.
+/// Goes with a job, and is dropped when that is done. The sender of the job waits until all clones
+/// are dropped.
 pub type Done = std::sync::mpsc::Sender<()>;
 
 /// A change of the shards of an executor.
@@ -112,7 +113,8 @@ impl InboxReceiver {
         self.completions.is_empty() && self.peers.is_empty() && self.requests.is_empty()
     }
 
-    /// Takes the waiting events: all completions, and up to [`ROUND_LEN`] messages and requests each.
+    /// Takes the waiting events: all completions, and up to [`ROUND_LEN`] messages and requests
+    /// each.
     pub fn take_waiting(&mut self, events: &mut Vec<Event>) {
         for _ in 0..ROUND_LEN {
             let Ok(event) = self.peers.try_recv() else { break };
@@ -122,8 +124,8 @@ impl InboxReceiver {
             let Ok(event) = self.requests.try_recv() else { break };
             events.push(event);
         }
-        // Completions are taken last and handled first. So if a peer that was informed of a durable write refers to it,
-        // this executor already knows that the write is durable.
+        // Completions are taken last and handled first. So if a peer that was informed of a durable
+        // write refers to it, this executor already knows that the write is durable.
         events.splice(0..0, std::iter::from_fn(|| self.completions.try_recv().ok()));
     }
 }

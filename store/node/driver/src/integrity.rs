@@ -13,7 +13,8 @@ pub struct ScrubReport {
     pub last: Option<(u64, u64)>,
     /// How many bytes the current pass has read, if there is one.
     pub read_bytes: Option<u64>,
-    /// The last number that a pass was requested with, and the last one whose pass has ended. 0 for none.
+    /// The last number that a pass was requested with, and the last one whose pass has ended. 0 for
+    /// none.
     pub requested: u64,
     pub finished: u64,
     /// As [`History::damage`].
@@ -48,7 +49,8 @@ impl Integrity {
 
     /// Lets the next start set the damaged tables of a keyspace aside. Returns whether it will.
     pub fn give_up(&self, keyspace: GroupId) -> bool {
-        let Some((engine, detail)) = self.engine.get().zip(self.damaged_tables().remove(&keyspace)) else {
+        let Some((engine, detail)) = self.engine.get().zip(self.damaged_tables().remove(&keyspace))
+        else {
             return false;
         };
         let marked = engine.mark_damaged(&keyspace.0.to_string(), &detail);

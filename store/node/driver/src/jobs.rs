@@ -30,7 +30,8 @@ pub struct Misfits {
 }
 
 impl Handle {
-    /// Starts a job, or finds the one that runs with the same task. `user` is empty without access control.
+    /// Starts a job, or finds the one that runs with the same task. `user` is empty without access
+    /// control.
     ///
     /// # Errors
     /// [`ChangeError`]. Only with [`ChangeError::Failed`], the job may have been started.
@@ -52,25 +53,35 @@ impl Handle {
         Ok(())
     }
 
-    /// Carries out a request of the command that sends the data of a load. Returns why its attempt must end, if so.
+    /// Carries out a request of the command that sends the data of a load. Returns why its attempt
+    /// must end, if so.
     ///
     /// # Errors
     /// [`ChangeError`], only for requests that can be repeated.
-    pub async fn feed_job(&self, id: JobId, request: FeedRequest) -> Result<Option<Stop>, ChangeError> {
+    pub async fn feed_job(
+        &self,
+        id: JobId,
+        request: FeedRequest,
+    ) -> Result<Option<Stop>, ChangeError> {
         if request.feed.changes_record() {
-            let proposed = self.propose(|cluster| match jobs::plan_feed(cluster, id, request.clone()) {
-                Ok(FeedPlan::Change(change)) => Ok((None, Some(change))),
-                other => Ok((other.err(), None)),
-            });
+            let proposed =
+                self.propose(|cluster| match jobs::plan_feed(cluster, id, request.clone()) {
+                    Ok(FeedPlan::Change(change)) => Ok((None, Some(change))),
+                    other => Ok((other.err(), None)),
+                });
             return Ok(proposed.await?.0);
         }
-        Ok(match self.with_cluster(self.metadata(), |cluster| jobs::plan_feed(cluster, id, request)) {
-            Ok(FeedPlan::Deliver(delivery)) => self.deliver(delivery).await.err(),
-            Ok(FeedPlan::Report(command)) => {
-                self.default_keyspace().execute_own(command).await.map(|_| None)?
-            }
-            other => other.err(),
-        })
+        Ok(
+            match self
+                .with_cluster(self.metadata(), |cluster| jobs::plan_feed(cluster, id, request))
+            {
+                Ok(FeedPlan::Deliver(delivery)) => self.deliver(delivery).await.err(),
+                Ok(FeedPlan::Report(command)) => {
+                    self.default_keyspace().execute_own(command).await.map(|_| None)?
+                }
+                other => other.err(),
+            },
+        )
     }
 
     async fn deliver(&self, mut delivery: Delivery) -> Result<(), Stop> {
@@ -79,11 +90,14 @@ impl Handle {
         let mut effects = Vec::new();
         while !delivery.advance(clock.now(), &mut effects)? {
             for effect in effects.drain(..) {
-                let Effect::Call { call, work } = effect else { unreachable!("a delivery only calls") };
+                let Effect::Call { call, work } = effect else {
+                    unreachable!("a delivery only calls")
+                };
                 calls.push(async move { (call, self.work(work).await) });
             }
-            let pause =
-                delivery.next_deadline().map_or(self.timing().request_timeout(), |at| clock.until(at));
+            let pause = delivery
+                .next_deadline()
+                .map_or(self.timing().request_timeout(), |at| clock.until(at));
             tokio::select! {
                 Some((call, outcome)) = calls.next() => delivery.on_done(clock.now(), call, outcome),
                 () = sleep(pause) => {}
@@ -125,8 +139,10 @@ impl Handle {
         for shard in keyspace.shards() {
             let request = TransferRequest::Fence { version: keyspace.gate.version };
             let work = Work::Transfer { shard, request, quorum: Quorum::default() };
-            while !matches!(self.work(work.clone()).await, Ok(Outcome::Transfer(TransferResponse::Counts(_))))
-            {
+            while !matches!(
+                self.work(work.clone()).await,
+                Ok(Outcome::Transfer(TransferResponse::Counts(_)))
+            ) {
                 if Instant::now() >= deadline {
                     return Err(RequestFailure::TimedOut);
                 }
@@ -138,7 +154,8 @@ impl Handle {
 }
 
 impl Keyspace {
-    /// Reads the names and types of all Redis keys, in small steps, and finds those that `target` cannot hold.
+    /// Reads the names and types of all Redis keys, in small steps, and finds those that `target`
+    /// cannot hold.
     ///
     /// # Errors
     /// [`RequestFailure`]. Nothing was changed.
@@ -161,7 +178,9 @@ impl Keyspace {
                 next = rest;
                 obstacles.retain(|misfit| shard.number() == 0 || !misfit.is_in_all_shards());
                 found.count += obstacles.len() as u64;
-                found.examples.extend(obstacles.into_iter().take(MISFITS_SHOWN - found.examples.len()));
+                found
+                    .examples
+                    .extend(obstacles.into_iter().take(MISFITS_SHOWN - found.examples.len()));
             }
         }
         Ok(found)

@@ -1,6 +1,7 @@
 //! Sends keepalives for executors that are stalled, as [`StallDetector`] describes.
 //!
-//! This has a thread that does nothing else. It nearly always sleeps, so the system runs it soon even under load.
+//! This has a thread that does nothing else. It nearly always sleeps, so the system runs it soon
+//! even under load.
 
 use crate::clock::Clock;
 use crate::peers::PeerSenders;
@@ -38,7 +39,8 @@ impl StallMonitor {
         monitor
     }
 
-    /// A round begins, on any thread. Returns for how long the executor was stalled since the last one.
+    /// A round begins, on any thread. Returns for how long the executor was stalled since the last
+    /// one.
     pub fn begin_round(&mut self, now: Time) -> Duration {
         let since = std::mem::replace(&mut self.reported_until, now);
         self.detector.stalled_for(now, since, self.ran_at())
@@ -57,8 +59,9 @@ impl StallMonitor {
     /// Keeps the keepalives of the executor's groups for the next stall.
     pub fn set_keepalives(&self, core: &Node) {
         let mut keepalives = Keepalives::new();
-        core.keepalives()
-            .for_each(|(to, group, message)| keepalives.entry(to).or_default().push((group, message)));
+        core.keepalives().for_each(|(to, group, message)| {
+            keepalives.entry(to).or_default().push((group, message))
+        });
         let keepalives = Arc::new(keepalives);
         *self.own.keepalives.hold() = keepalives;
     }
@@ -77,7 +80,8 @@ pub type Monitors = Arc<Mutex<Vec<(StallMonitor, PeerSenders)>>>;
 
 /// Sends the keepalives of stalled executors through their connections, until it gets `stop`.
 pub fn send_keepalives(executors: &Monitors, clock: Clock, stop: &Receiver<()>) {
-    let Some(interval) = executors.hold().first().map(|(monitor, _)| monitor.detector.interval()) else {
+    let Some(interval) = executors.hold().first().map(|(monitor, _)| monitor.detector.interval())
+    else {
         return;
     };
     while stop.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {

@@ -1,4 +1,5 @@
-//! The interface to the data of a keyspace, for front ends and embedding programs. It works from any thread.
+//! The interface to the data of a keyspace, for front ends and embedding programs. It works from
+//! any thread.
 
 use crate::handle::{Handle, HandleInner};
 use crate::inbox::Event;
@@ -23,8 +24,8 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The pause before a write that a job holds is proposed again.
 const HELD_PAUSE: Duration = Duration::from_millis(100);
 
-/// A keyspace on a running node. Functions that concern a single shard, such as the status, use the first one or the
-/// one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
+/// A keyspace on a running node. Functions that concern a single shard, such as the status, use the
+/// first one or the one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
 ///
 /// It follows changes of its declaration. After a deletion, an undo or a conversion, it is
 /// [retired](Keyspace::is_retired).
@@ -71,7 +72,8 @@ impl Keyspace {
         self.hosted.shards[0].group.id
     }
 
-    /// Whether it fails all requests with [`RequestFailure::NoKeyspace`]. Its name may belong to another keyspace now.
+    /// Whether it fails all requests with [`RequestFailure::NoKeyspace`]. Its name may belong to
+    /// another keyspace now.
     #[must_use]
     pub fn is_retired(&self) -> bool {
         self.hosted.is_retired()
@@ -95,7 +97,8 @@ impl Keyspace {
         self.shard().group.declaration.load().lineage()
     }
 
-    /// Whether its shards refuse all requests because of a job. All writes before that are in the result of the job.
+    /// Whether its shards refuse all requests because of a job. All writes before that are in the
+    /// result of the job.
     pub(crate) fn is_fenced(&self) -> bool {
         self.shard().group.declaration.load().gate.stage.is_closed()
     }
@@ -113,7 +116,12 @@ impl Keyspace {
 
     /// Selects one shard after the other, of those that this node knows to exist.
     pub fn shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
-        self.hosted.routing.shards().numbers.iter().map(|number| Keyspace { number, ..self.clone() })
+        self.hosted
+            .routing
+            .shards()
+            .numbers
+            .iter()
+            .map(|number| Keyspace { number, ..self.clone() })
     }
 
     /// The same, including a shard whose split may not have happened yet.
@@ -215,7 +223,8 @@ impl Keyspace {
         self.node.clock.now().0.saturating_add_signed(self.shard().group.clock_offset_ns())
     }
 
-    /// The log index at which the data on this node differs from the leader's, if a difference was found.
+    /// The log index at which the data on this node differs from the leader's, if a difference was
+    /// found.
     #[must_use]
     pub fn diverged(&self) -> Option<LogIndex> {
         self.shard().group.diverged()
@@ -254,8 +263,8 @@ impl Keyspace {
         }
     }
 
-    /// Executes a command once, and waits for the outcome. The command must have passed [`quorate_kv::validate`]. The
-    /// node sets the id and the trace of the envelope.
+    /// Executes a command once, and waits for the outcome. The command must have passed
+    /// [`quorate_kv::validate`]. The node sets the id and the trace of the envelope.
     ///
     /// # Errors
     /// [`RequestFailure`], which says whether the command may have been executed.
@@ -283,7 +292,9 @@ impl Keyspace {
         // Only during a job can a write be held, so only then is it copied.
         while self.shard().group.declaration.load().gate.stage.destination().is_some() {
             let response = self.propose_once(envelope.clone(), options, deadline).await?;
-            if response.outcome != Err(Refusal::Held) || self.node.clock.until(deadline) < 4 * HELD_PAUSE {
+            if response.outcome != Err(Refusal::Held)
+                || self.node.clock.until(deadline) < 4 * HELD_PAUSE
+            {
                 return Ok(response);
             }
             tokio::time::sleep(HELD_PAUSE).await;
@@ -304,8 +315,11 @@ impl Keyspace {
         let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };
         self.send(Event::Write(self.shard().group.id, write, self.node.clock.now()))?;
         match self.wait(completion, deadline).await? {
-            // The response of a replica with different data may be wrong, although the write itself is in the log.
-            Completion::Write(_) if self.shard().group.diverged().is_some() => Err(RequestFailure::TimedOut),
+            // The response of a replica with different data may be wrong, although the write itself
+            // is in the log.
+            Completion::Write(_) if self.shard().group.diverged().is_some() => {
+                Err(RequestFailure::TimedOut)
+            }
             Completion::Write(WriteResult { outcome: Err(Refusal::Fenced), .. }) => {
                 Err(RequestFailure::ReadOnly)
             }
@@ -317,7 +331,8 @@ impl Keyspace {
         }
     }
 
-    /// An immutable view that is as fresh as requested. The caller can read from it for any length of time.
+    /// An immutable view that is as fresh as requested. The caller can read from it for any length
+    /// of time.
     ///
     /// # Errors
     /// [`RequestFailure`]; nothing was read.
@@ -329,13 +344,17 @@ impl Keyspace {
         self.check_serving()?;
         match freshness {
             // Lost tables look like an empty keyspace.
-            _ if self.shard().group.status.borrow().damage == Some(quorate_node::Damage::Tables) => {
+            _ if self.shard().group.status.borrow().damage
+                == Some(quorate_node::Damage::Tables) =>
+            {
                 Err(RequestFailure::Loading)
             }
             Freshness::Local => Ok(self.local_view()),
             Freshness::Session(at_least) => self.view_at(at_least, options).await,
             Freshness::Linearizable => self.recent_view(Duration::ZERO, options).await,
-            Freshness::Within(max) if self.shard().group.staleness().is_fresh(self.node.clock.now(), max) => {
+            Freshness::Within(max)
+                if self.shard().group.staleness().is_fresh(self.node.clock.now(), max) =>
+            {
                 Ok(self.local_view())
             }
             Freshness::Within(max) => self.recent_view(max, options).await,

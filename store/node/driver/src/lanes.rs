@@ -10,7 +10,8 @@ use tokio::sync::SetOnce;
 /// A peer may have opened its first keyspace without a leader this much earlier.
 const START_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Replicas without a leader execute commands on their lanes. So they have their own, and delay no heartbeat.
+/// Replicas without a leader execute commands on their lanes. So they have their own, and delay no
+/// heartbeat.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LaneKind {
     Raft,
@@ -18,7 +19,8 @@ pub enum LaneKind {
 }
 
 impl LaneKind {
-    /// The number of a connection in the handshake: the index of the lane, then one bit each for its kind and priority.
+    /// The number of a connection in the handshake: the index of the lane, then one bit each for
+    /// its kind and priority.
     pub fn connection(self, lane: Lane, priority: Priority) -> u8 {
         lane.index() << 2 | (self as u8) << 1 | priority as u8
     }
@@ -45,8 +47,9 @@ impl Lanes {
         assert!(self.0[kind as usize].set(lanes).is_ok(), "lanes are created once");
     }
 
-    /// The event loop that should read a [connection](LaneKind::connection), because it runs the shards of the sending
-    /// lane. Any other one can do that, too, but then each message wakes two threads.
+    /// The event loop that should read a [connection](LaneKind::connection), because it runs the
+    /// shards of the sending lane. Any other one can do that, too, but then each message wakes two
+    /// threads.
     pub async fn reader(&self, connection: u8) -> Handle {
         let own = async {
             let lanes = self.0[usize::from(connection >> 1 & 1)].wait().await;

@@ -11,20 +11,22 @@
 //! # Ok(()) }
 //! ```
 //!
-//! `quorate-node` and `quorate-control` make all decisions. This crate connects them with the machine. Each node has:
-//! - executors: one loop per core (at most one per shard), with some of the Raft groups and the sockets to their
-//!   peers;
+//! `quorate-node` and `quorate-control` make all decisions. This crate connects them with the
+//! machine. Each node has:
+//! - executors: one loop per core (at most one per shard), with some of the Raft groups and the
+//!   sockets to their peers;
 //! - an apply thread for each group that is busy, with its state machine: etcd keys or Redis data;
 //! - one thread that opens and closes keyspaces when the catalog changes;
 //! - one log thread, which syncs the write-ahead log for all groups together;
 //! - one maintenance thread for slow work;
 //! - one thread that delivers published messages of other nodes.
 //!
-//! No executor waits for a disk, so a slow disk does not delay heartbeats. Short work needs no other thread: a Redis
-//! connection executes its own requests, and a thread runs the actors that it has sent messages to (`actors`).
+//! No executor waits for a disk, so a slow disk does not delay heartbeats. Short work needs no
+//! other thread: a Redis connection executes its own requests, and a thread runs the actors that it
+//! has sent messages to (`actors`).
 //!
-//! Front ends and embedding programs use a [`Handle`] from any thread. A program that wants its own store without a
-//! port opens [`Quorate`].
+//! Front ends and embedding programs use a [`Handle`] from any thread. A program that wants its own
+//! store without a port opens [`Quorate`].
 
 #![forbid(unsafe_code)]
 

@@ -12,7 +12,9 @@ pub struct LoadMeter(Mutex<Load>);
 impl LoadMeter {
     /// The keys of a random command in a batch of requests.
     pub fn sample(now: Time, input: &MachineInput) -> Option<Sample> {
-        let MachineInput::Redis { message: ToMachine::Execute { requests }, .. } = input else { return None };
+        let MachineInput::Redis { message: ToMachine::Execute { requests }, .. } = input else {
+            return None;
+        };
         LoadMeter::sample_of(now, requests)
     }
 

@@ -1,4 +1,5 @@
-//! Runs replicas without a leader on threads of the [pool](crate::pool), if several keyspaces share their executor.
+//! Runs replicas without a leader on threads of the [pool](crate::pool), if several keyspaces share
+//! their executor.
 
 use crate::actors;
 use crate::clock::Clock;

@@ -1,7 +1,7 @@
 //! The log thread: one write-ahead log for all groups of a node, with group commit.
 //!
-//! During a sync, new appends of all groups wait in the channel. The next sync covers all of them. So the slower the
-//! disk is, the larger are the batches.
+//! During a sync, new appends of all groups wait in the channel. The next sync covers all of them.
+//! So the slower the disk is, the larger are the batches.
 
 use crate::actors::{self, Actor};
 use crate::clock::Clock;
@@ -46,7 +46,12 @@ pub enum LogJob {
     /// Finds entries for a follower, which the maintenance thread then reads.
     Read { group: GroupId, request: LogRequest, reader: MaintenanceSender },
     /// Finds entries for the continuous backup. There is no response if `first` is not written yet.
-    Locate { group: GroupId, first: LogIndex, last: LogIndex, found: oneshot::Sender<Option<Location>> },
+    Locate {
+        group: GroupId,
+        first: LogIndex,
+        last: LogIndex,
+        found: oneshot::Sender<Option<Location>>,
+    },
     /// Sets how much space the entries for other members may take.
     Limit(RetentionLimits),
     /// Requests [`quorate_storage::Wal::segments`].
@@ -82,13 +87,15 @@ impl LogSender {
         LogSender { actor: log.clone(), log }
     }
 
-    /// Sends a job. The Raft cores limit the amount of waiting work, because they stop proposing when too many bytes
-    /// are not durable.
+    /// Sends a job. The Raft cores limit the amount of waiting work, because they stop proposing
+    /// when too many bytes are not durable.
     pub fn send(&self, job: LogJob) {
-        let is_awaited =
-            !matches!(job, LogJob::Change(LogChange::RecordCommit { .. } | LogChange::Compact { .. }, _));
-        // The queue is closed if the log has stopped and reported a failure. Then nothing is reported as durable any
-        // more.
+        let is_awaited = !matches!(
+            job,
+            LogJob::Change(LogChange::RecordCommit { .. } | LogChange::Compact { .. }, _)
+        );
+        // The queue is closed if the log has stopped and reported a failure. Then nothing is
+        // reported as durable any more.
         self.log.jobs.push(job);
         if is_awaited {
             self.log.has_awaited.store(true, Ordering::SeqCst);
@@ -122,7 +129,8 @@ pub struct SharedLog {
     jobs: JobQueue<LogJob>,
     /// `None` before its thread has started, and after the log has stopped.
     writer: Mutex<Option<LogWriter>>,
-    /// Which kinds of jobs were sent since the last batch began. A sender sets them after it has added its job.
+    /// Which kinds of jobs were sent since the last batch began. A sender sets them after it has
+    /// added its job.
     has_awaited: AtomicBool,
     has_delayed: AtomicBool,
 }
@@ -148,8 +156,8 @@ impl SharedLog {
         writer.write(&self.jobs)
     }
 
-    /// Writes the waiting jobs, or does maintenance. Returns how long the thread can sleep. `None`: the log has
-    /// stopped.
+    /// Writes the waiting jobs, or does maintenance. Returns how long the thread can sleep. `None`:
+    /// the log has stopped.
     fn run_on_own_thread(&self) -> Option<Duration> {
         let begun_at = Instant::now();
         while self.has_only_delayed()
@@ -158,10 +166,12 @@ impl SharedLog {
             thread::park_timeout(left);
         }
         if self.jobs.len() > 0 {
-            // Other threads that wait for this processor run first, so that this sync also covers their appends.
+            // Other threads that wait for this processor run first, so that this sync also covers
+            // their appends.
             thread::yield_now();
         }
-        let mut locked = self.writer.lock().expect("if another thread panics here, so does this one");
+        let mut locked =
+            self.writer.lock().expect("if another thread panics here, so does this one");
         let writer = locked.as_mut()?;
         let done = self.write(writer).and_then(|()| writer.maintain());
         let must_stop = writer.must_stop;
@@ -191,7 +201,8 @@ impl Actor for SharedLog {
             return false;
         }
         let Ok(mut locked) = self.writer.try_lock() else { return false };
-        let Some(writer) = locked.as_mut().filter(|writer| writer.write_time < INLINE_WRITE_MAX) else {
+        let Some(writer) = locked.as_mut().filter(|writer| writer.write_time < INLINE_WRITE_MAX)
+        else {
             return false;
         };
         if self.jobs.sum(LogJob::len_bytes) > INLINE_LEN_MAX_BYTES {
@@ -218,7 +229,8 @@ pub struct LogWriter {
     shared: Arc<NodeShared>,
     /// The moving average over recent batches.
     write_time: Duration,
-    /// Under load, maintenance runs one step from time to time. When the log is idle, it runs completely.
+    /// Under load, maintenance runs one step from time to time. When the log is idle, it runs
+    /// completely.
     needs_maintenance: bool,
     batches_since: u32,
     written_at: Time,
@@ -269,7 +281,10 @@ impl LogWriter {
                     self.barriers.push((closed, done));
                 }
                 LogJob::Segments { found } => {
-                    drop(found.try_send(self.log.wal().map(|wal| wal.segments()).unwrap_or_default()));
+                    drop(
+                        found
+                            .try_send(self.log.wal().map(|wal| wal.segments()).unwrap_or_default()),
+                    );
                 }
                 LogJob::ReplaceSegments => {
                     self.log.wal().map_or(Ok(()), quorate_storage::Wal::replace_segments)?;
@@ -308,7 +323,10 @@ impl LogWriter {
         if let Some(wal) = self.log.wal() {
             self.shared.log_written_bytes.store(wal.written_bytes(), Ordering::Relaxed);
             self.shared.integrity.next_batch.store(wal.next_batch(), Ordering::Relaxed);
-            self.shared.integrity.has_damaged_segments.store(wal.has_damaged_segments(), Ordering::Relaxed);
+            self.shared
+                .integrity
+                .has_damaged_segments
+                .store(wal.has_damaged_segments(), Ordering::Relaxed);
             self.shared.log_disk_bytes.store(wal.len_bytes(), Ordering::Relaxed);
         }
     }
@@ -352,11 +370,14 @@ impl BatchObserver for Reporter<'_> {
         let is_one_group = groups.len() == 1;
         for (group, Durable { write, mut then }) in groups {
             let Some((inbox, peers)) = self.exits.get(&group) else { continue };
-            // The executor must know of a durable write before peers do, because their next messages may refer to it.
+            // The executor must know of a durable write before peers do, because their next
+            // messages may refer to it.
             inbox.complete(Event::Input(Input::Persisted { group, write }));
-            // Peers wait for these messages, so they bypass the executor. Messages of several groups go through the
-            // executor, because it sends all of them with one system call.
-            then.retain(|(to, group, message)| !(is_one_group && peers.send_now(*to, *group, message)));
+            // Peers wait for these messages, so they bypass the executor. Messages of several
+            // groups go through the executor, because it sends all of them with one system call.
+            then.retain(|(to, group, message)| {
+                !(is_one_group && peers.send_now(*to, *group, message))
+            });
             if !then.is_empty() {
                 inbox.complete(Event::Send(then));
             }
@@ -381,7 +402,13 @@ fn locate(log: &mut Log, job: LogJob) {
 }
 
 /// Records the spans of durable entries.
-fn record_spans(shared: &NodeShared, all: &[TracedAppend], started: Instant, ended: Instant, appends: usize) {
+fn record_spans(
+    shared: &NodeShared,
+    all: &[TracedAppend],
+    started: Instant,
+    ended: Instant,
+    appends: usize,
+) {
     let Some(tracer) = &shared.tracer else { return };
     for TracedAppend { sent_at, contexts } in all {
         for parent in contexts {
@@ -392,7 +419,8 @@ fn record_spans(shared: &NodeShared, all: &[TracedAppend], started: Instant, end
                 ("quorate.appends_per_sync", SpanValue::Number(appends as u64)),
             ];
             tracer.end(span);
-            let sync = tracer.span(tracer.child(context), Some(context.span), "log sync", started, ended);
+            let sync =
+                tracer.span(tracer.child(context), Some(context.span), "log sync", started, ended);
             tracer.end(sync);
         }
     }

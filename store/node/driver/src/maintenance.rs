@@ -1,7 +1,8 @@
 //! The maintenance thread does slow work that is not urgent.
 //!
-//! It regularly makes the tables durable, so that the log before them can be dropped. It reads snapshots and old
-//! entries for followers that are far behind, and limits the space that these entries take.
+//! It regularly makes the tables durable, so that the log before them can be dropped. It reads
+//! snapshots and old entries for followers that are far behind, and limits the space that these
+//! entries take.
 
 use crate::disk_space::CHECK_INTERVAL;
 use crate::handle::HandleInner;
@@ -19,7 +20,8 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-/// Tables are made durable when the log has grown by a segment, or after this time if anything has changed.
+/// Tables are made durable when the log has grown by a segment, or after this time if anything has
+/// changed.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
 /// The same while the log has a damaged segment.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
@@ -118,8 +120,11 @@ impl Maintenance {
     fn read_log(&mut self, group: GroupId, request: LogRequest, location: Option<Location>) {
         let Some(Maintained { shard, .. }) = self.groups.get(&group) else { return };
         let LogRequest { to, first, max_bytes, .. } = request;
-        let read =
-            self.reader.as_mut().zip(location).map(|(reader, location)| reader.read(location, max_bytes));
+        let read = self
+            .reader
+            .as_mut()
+            .zip(location)
+            .map(|(reader, location)| reader.read(location, max_bytes));
         let entries = read.unwrap_or(Ok(Vec::new())).unwrap_or_else(|error| {
             tracing::error!(keyspace = shard.group.name(), %error, "cannot read the log for a member");
             Vec::new()
@@ -147,10 +152,13 @@ impl Maintenance {
         self.limited_at_bytes = written_bytes;
         // The shards of a keyspace share their tables.
         let registry = self.node.registry.load_full();
-        let tables =
-            registry.keyspaces.values().map(|hosted| hosted.shards[0].group.persist_handle().len_bytes());
-        let limits =
-            shared.disk_space.retention_limits(shared.log_disk_bytes.load(Ordering::Relaxed), tables.sum());
+        let tables = registry
+            .keyspaces
+            .values()
+            .map(|hosted| hosted.shards[0].group.persist_handle().len_bytes());
+        let limits = shared
+            .disk_space
+            .retention_limits(shared.log_disk_bytes.load(Ordering::Relaxed), tables.sum());
         if std::mem::replace(&mut self.limits, (limits, Instant::now())).0 != limits {
             self.log.send(LogJob::Limit(limits));
         }
@@ -161,17 +169,19 @@ impl Maintenance {
         let elapsed = self.persisted.0.elapsed();
         let written_bytes = shared.log_written_bytes.load(Ordering::Relaxed);
         // The log can delete a damaged segment only when the tables have its entries.
-        let has_damage =
-            shared.integrity.has_damaged_segments.load(Ordering::Relaxed) && elapsed >= REPAIR_INTERVAL;
-        let has_grown =
-            has_damage || written_bytes - self.persisted.1 >= self.node.config.storage.segment_bytes;
+        let has_damage = shared.integrity.has_damaged_segments.load(Ordering::Relaxed)
+            && elapsed >= REPAIR_INTERVAL;
+        let has_grown = has_damage
+            || written_bytes - self.persisted.1 >= self.node.config.storage.segment_bytes;
         let is_awaited = shared.disk_space.awaits_flush() && elapsed >= CHECK_INTERVAL;
         if !(has_grown || is_awaited || elapsed >= PERSIST_INTERVAL) {
             return Ok(());
         }
         self.persisted = (Instant::now(), written_bytes);
-        for Maintained { shard, .. } in
-            self.groups.values().filter(|maintained| has_grown && !maintained.shard.group.has_leader)
+        for Maintained { shard, .. } in self
+            .groups
+            .values()
+            .filter(|maintained| has_grown && !maintained.shard.group.has_leader)
         {
             shard.inbox.complete(Event::Input(Input::LogGrown { group: shard.group.id }));
         }

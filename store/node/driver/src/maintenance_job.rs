@@ -11,7 +11,8 @@ use std::sync::{Arc, mpsc};
 pub enum MaintenanceJob {
     /// Executes [`quorate_node::Effect::ReadSnapshot`].
     ReadSnapshot { group: GroupId, request: ChunkRequest },
-    /// Executes [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the entries.
+    /// Executes [`quorate_node::Effect::ReadLog`]. Without a location, the log no longer has the
+    /// entries.
     ReadLog { group: GroupId, request: LogRequest, location: Option<Location> },
     /// Executes [`quorate_node::Effect::Persist`].
     Persist { group: GroupId, index: LogIndex },

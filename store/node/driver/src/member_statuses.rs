@@ -20,8 +20,9 @@ impl Handle {
         self.inner.shared.monitoring.state.hold().own = Some((self.inner.clock.now(), source));
     }
 
-    /// Requests the published statuses of the other members. It needs neither a leader nor a majority. It does not wait
-    /// for members that the failure detector suspects, or that did not respond last time.
+    /// Requests the published statuses of the other members. It needs neither a leader nor a
+    /// majority. It does not wait for members that the failure detector suspects, or that did not
+    /// respond last time.
     pub async fn member_statuses(&self) -> Vec<Bytes> {
         let monitoring = &self.inner.shared.monitoring;
         let mut awaited = self.responding_members();
@@ -37,8 +38,8 @@ impl Handle {
         state.received.values().filter(is_usable).map(|(_, status)| status.clone()).collect()
     }
 
-    /// Informs the other members that this node shuts down cleanly, so that they do not report it as a failure. Does
-    /// nothing after a failure, or a second time.
+    /// Informs the other members that this node shuts down cleanly, so that they do not report it
+    /// as a failure. Does nothing after a failure, or a second time.
     pub async fn announce_shutdown(&self) {
         let monitoring = &self.inner.shared.monitoring;
         let has_failed = self.inner.shared.failure.borrow().is_some();

@@ -1,4 +1,5 @@
-//! A file outside the data directory that shows that the cluster exists, and where its other members are.
+//! A file outside the data directory that shows that the cluster exists, and where its other
+//! members are.
 
 use crate::config::NodeConfig;
 use quorate_storage::disk::{read_file, replace_file};
@@ -18,12 +19,16 @@ pub fn read(config: &NodeConfig) -> Result<Option<Vec<String>>, DiskError> {
     let Some(content) = read_file(&RealDisk, path)? else { return Ok(None) };
     let text = String::from_utf8_lossy(&content);
     Ok(Some(
-        text.lines().filter(|line| !line.starts_with('#') && line.contains(':')).map(str::to_owned).collect(),
+        text.lines()
+            .filter(|line| !line.starts_with('#') && line.contains(':'))
+            .map(str::to_owned)
+            .collect(),
     ))
 }
 
 pub fn write(config: &NodeConfig, peers: &[String]) -> Result<(), DiskError> {
-    let Some(path) = config.members_file.as_ref().map(|path| std::path::Path::new(".").join(path)) else {
+    let Some(path) = config.members_file.as_ref().map(|path| std::path::Path::new(".").join(path))
+    else {
         return Ok(());
     };
     path.parent().map_or(Ok(()), |dir| RealDisk.create_dir(dir))?;

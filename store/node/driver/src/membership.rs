@@ -37,8 +37,11 @@ impl MembersChanged {
         let before = std::mem::replace(&mut informed.list, list.clone());
         let are_same_members = (&before.present, before.version) == (&list.present, list.version);
         if !are_same_members {
-            let members: Vec<_> =
-                list.present.values().map(|member| format!("{}={}", member.id, member.name)).collect();
+            let members: Vec<_> = list
+                .present
+                .values()
+                .map(|member| format!("{}={}", member.id, member.name))
+                .collect();
             tracing::info!(members = members.join(", "), version = %list.version, "the cluster's list of members");
             self.shared.monitor.with(|monitor| monitor.on_metadata(list));
         }
@@ -61,7 +64,11 @@ impl MembersChanged {
 
     /// The executors may connect with other peers now.
     pub fn relink(&self) {
-        self.executors.hold().inboxes.iter().for_each(|inbox| inbox.complete(Event::MembersChanged));
+        self.executors
+            .hold()
+            .inboxes
+            .iter()
+            .for_each(|inbox| inbox.complete(Event::MembersChanged));
     }
 }
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 /// A batch of entries that takes longer to apply is slow, as in etcd.
 pub const SLOW_APPLY: Duration = Duration::from_millis(100);
-/// A linearizable read that takes longer to confirm is slow. etcd repeats the request after this time.
+/// A linearizable read that takes longer to confirm is slow. etcd repeats the request after this
+/// time.
 pub const SLOW_READ: Duration = Duration::from_millis(500);
 
 /// All measurements of a node.
@@ -27,14 +28,16 @@ pub struct Meters {
     pub pressure: Pressure,
     /// The number of batches that took longer than 100 ms to apply.
     pub slow_applies: AtomicU64,
-    /// The number of linearizable reads that took longer than 500 ms to confirm, or were not confirmed.
+    /// The number of linearizable reads that took longer than 500 ms to confirm, or were not
+    /// confirmed.
     pub slow_reads: AtomicU64,
     pub clients: ClientMeters,
     pub traffic: Arc<Traffic>,
     round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
 }
 
-/// The requests to a shard. Responses, keys and usage are those of the whole keyspace, if this is its first shard.
+/// The requests to a shard. Responses, keys and usage are those of the whole keyspace, if this is
+/// its first shard.
 #[derive(Default)]
 pub(crate) struct Activity {
     pub requests: AtomicU64,
@@ -109,7 +112,8 @@ impl Meters {
         round_trips.entry(peer).or_insert_with(new).clone()
     }
 
-    /// For each peer that this node has measured: the time from a heartbeat that confirms reads to its response.
+    /// For each peer that this node has measured: the time from a heartbeat that confirms reads to
+    /// its response.
     #[must_use]
     pub fn round_trips(&self) -> BTreeMap<NodeId, Arc<Histogram>> {
         self.round_trips.hold().clone()

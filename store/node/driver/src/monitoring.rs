@@ -1,9 +1,11 @@
-//! What members exchange for operators: their history, their status, that they shut down, and forced recoveries.
+//! What members exchange for operators: their history, their status, that they shut down, and
+//! forced recoveries.
 //!
-//! **Problem:** an operator reaches one node and wants to know the state of all, most of all when there is no leader.
+//! **Problem:** an operator reaches one node and wants to know the state of all, most of all when
+//! there is no leader.
 //!
-//! **Idea:** a front end publishes the status of its node, as bytes that this crate does not read. A node requests the
-//! statuses of the others only while somebody wants to see them.
+//! **Idea:** a front end publishes the status of its node, as bytes that this crate does not read.
+//! A node requests the statuses of the others only while somebody wants to see them.
 //!
 //! **Invariant:** each of these messages may be lost.
 
@@ -19,7 +21,8 @@ use tokio::sync::watch;
 
 /// An older status is neither sent nor used.
 pub const STATUS_LIFETIME: Duration = Duration::from_secs(3);
-/// A shutdown is reported for this long after the member is back, because the failure detector needs a moment.
+/// A shutdown is reported for this long after the member is back, because the failure detector
+/// needs a moment.
 const SHUTDOWN_KEPT_FOR: Duration = Duration::from_secs(3);
 
 /// The body of [`PeerMessage::Monitoring`].
@@ -122,7 +125,9 @@ impl Monitoring {
             Message::StatusRequest => {
                 let own = state.own.clone().filter(|(at, _)| now.since(*at) < STATUS_LIFETIME);
                 drop(state);
-                return Some(Message::Status { status: own.map(|(_, source)| source()).unwrap_or_default() });
+                return Some(Message::Status {
+                    status: own.map(|(_, source)| source()).unwrap_or_default(),
+                });
             }
             Message::ShuttingDown => {
                 state.shutdowns.insert(from, Shutdown { at: now, back_at: None });
@@ -135,10 +140,15 @@ impl Monitoring {
             Message::ShutdownNoted => _ = state.informed.insert(from),
             Message::Running => {
                 state.requested.remove(&from);
-                state.shutdowns.entry(from).and_modify(|shutdown| _ = shutdown.back_at.get_or_insert(now));
+                state
+                    .shutdowns
+                    .entry(from)
+                    .and_modify(|shutdown| _ = shutdown.back_at.get_or_insert(now));
             }
             Message::RecoveryReport { survey, report } => {
-                if let Some((_, reports)) = state.survey.as_mut().filter(|(current, _)| *current == survey) {
+                if let Some((_, reports)) =
+                    state.survey.as_mut().filter(|(current, _)| *current == survey)
+                {
                     reports.insert(from, report);
                 }
             }
@@ -159,7 +169,8 @@ impl Monitoring {
         state.received.retain(|_, (at, _)| now.since(*at) < STATUS_LIFETIME);
         state.requested.retain(|id| members.contains(id));
         state.shutdowns.retain(|id, shutdown| {
-            members.contains(id) && shutdown.back_at.is_none_or(|at| now.since(at) < SHUTDOWN_KEPT_FOR)
+            members.contains(id)
+                && shutdown.back_at.is_none_or(|at| now.since(at) < SHUTDOWN_KEPT_FOR)
         });
     }
 
@@ -173,7 +184,8 @@ impl Monitoring {
         if is_done(&self.state.hold()) {
             return;
         }
-        let done = async { while changed.changed().await.is_ok() && !is_done(&self.state.hold()) {} };
+        let done =
+            async { while changed.changed().await.is_ok() && !is_done(&self.state.hold()) {} };
         let _ = tokio::time::timeout(timeout, done).await;
     }
 }
@@ -207,7 +219,10 @@ mod tests {
             monitoring.forget(now, members);
             monitoring.state.hold().shutdowns.contains_key(&PEER)
         };
-        assert_eq!(monitoring.on_message(Time(1), PEER, Message::ShuttingDown), Some(Message::ShutdownNoted));
+        assert_eq!(
+            monitoring.on_message(Time(1), PEER, Message::ShuttingDown),
+            Some(Message::ShutdownNoted)
+        );
         assert!(is_known(later, &[PEER]));
         monitoring.on_message(later, PEER, Message::Running);
         assert!(is_known(later, &[PEER]) && !is_known(later + SHUTDOWN_KEPT_FOR, &[PEER]));

@@ -1,4 +1,5 @@
-//! Determines the identity of this node: from its data, from the cluster that it joins, or from its start options.
+//! Determines the identity of this node: from its data, from the cluster that it joins, or from its
+//! start options.
 
 use crate::config::NodeConfig;
 use crate::members_file;
@@ -19,7 +20,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct NodeIdentity {
     pub cluster: ClusterId,
     pub me: NodeId,
-    /// The first voters of the default keyspace, if it is new. Empty for a node that joins: it gets them from a leader.
+    /// The first voters of the default keyspace, if it is new. Empty for a node that joins: it gets
+    /// them from a leader.
     pub initial_voters: Vec<NodeId>,
     /// Whether this is an initial member that starts for the first time.
     pub is_new: bool,
@@ -30,8 +32,8 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Determines the identity. A joining node without data queries the members of the cluster, for at most half a
-    /// minute.
+    /// Determines the identity. A joining node without data queries the members of the cluster, for
+    /// at most half a minute.
     ///
     /// # Errors
     /// [`StartError`]; nothing was changed.
@@ -47,8 +49,12 @@ impl NodeIdentity {
             return Ok(NodeIdentity::of_data(config, identity, directory));
         }
         let Some(me) = config.me() else {
-            let members =
-                config.members.iter().map(|member| member.name.as_str()).collect::<Vec<_>>().join(", ");
+            let members = config
+                .members
+                .iter()
+                .map(|member| member.name.as_str())
+                .collect::<Vec<_>>()
+                .join(", ");
             return Err(StartError::NotAMember { name: config.name.clone(), members });
         };
         let recorded = members_file::read(config).map_err(StartError::MembersFile)?;
@@ -80,9 +86,12 @@ impl NodeIdentity {
             });
             return Err(StartError::Founded { dir, undo });
         }
-        let found = discover(&addresses, me.peer_address(), Seeker::Empty { former: NodeId(0) }, security);
+        let found =
+            discover(&addresses, me.peer_address(), Seeker::Empty { former: NodeId(0) }, security);
         let found = found.map_err(|source| match recorded {
-            Some(_) => StartError::Rejoining { cause: "the data directory is empty".to_owned(), source },
+            Some(_) => {
+                StartError::Rejoining { cause: "the data directory is empty".to_owned(), source }
+            }
             None => source.into(),
         })?;
         NodeIdentity::joined(config, disk, found, History::default(), directory)
@@ -99,19 +108,29 @@ impl NodeIdentity {
         directory: DirectoryId,
         cause: OpenError,
     ) -> Result<NodeIdentity, StartError> {
-        let (former, history) =
-            identity(config, disk).ok().flatten().map(|old| (old.node, old.history)).unwrap_or_default();
+        let (former, history) = identity(config, disk)
+            .ok()
+            .flatten()
+            .map(|old| (old.node, old.history))
+            .unwrap_or_default();
         let addresses = peers(config, &history.peers);
-        let Some(me) = config.me().filter(|_| !addresses.is_empty()) else { return Err(cause.into()) };
+        let Some(me) = config.me().filter(|_| !addresses.is_empty()) else {
+            return Err(cause.into());
+        };
         tracing::warn!(%cause, "this node cannot continue as the same member, and rejoins with a new id");
         // A copy that only claims the address must not be listed while the member is down.
-        let listening =
-            config.listen_peer.as_deref().filter(|address| history.is_superseded && !address.contains(','));
+        let listening = config
+            .listen_peer
+            .as_deref()
+            .filter(|address| history.is_superseded && !address.contains(','));
         let found = match listening.map(|address| overhear(address, CALL_TIMEOUT, security)) {
-            Some(Ok(None)) => Err(DiscoveryError::NotCalled { address: me.peer_address().to_owned() }),
+            Some(Ok(None)) => {
+                Err(DiscoveryError::NotCalled { address: me.peer_address().to_owned() })
+            }
             _ => discover(&addresses, me.peer_address(), Seeker::Empty { former }, security),
         };
-        let found = found.map_err(|source| StartError::Rejoining { cause: cause.to_string(), source })?;
+        let found =
+            found.map_err(|source| StartError::Rejoining { cause: cause.to_string(), source })?;
         NodeIdentity::joined(
             config,
             disk,
@@ -141,14 +160,23 @@ impl NodeIdentity {
         let dir = config.data_dir.as_ref().ok_or(StartError::JoinsWithoutData)?;
         DataDir::hand_over(disk, dir, identity).map_err(OpenError::from)?;
         tracing::info!(%cluster, me = %me.id, "found the cluster to join");
-        Ok(NodeIdentity { cluster, me: me.id, initial_voters: Vec::new(), is_new: false, directory, members })
+        Ok(NodeIdentity {
+            cluster,
+            me: me.id,
+            initial_voters: Vec::new(),
+            is_new: false,
+            directory,
+            members,
+        })
     }
 
-    /// The node was started before. Its start options only contain the addresses that the others had then.
+    /// The node was started before. Its start options only contain the addresses that the others
+    /// had then.
     fn of_data(config: &NodeConfig, identity: &Identity, directory: DirectoryId) -> NodeIdentity {
         // A node that joined has a random id.
         let is_initial = config.me().is_some_and(|me| me.id == identity.node);
-        let initial_voters = config.members.iter().map(|member| member.id).filter(|_| is_initial).collect();
+        let initial_voters =
+            config.members.iter().map(|member| member.id).filter(|_| is_initial).collect();
         let mut members = config.members.clone();
         if let Some(me) = members.iter_mut().find(|member| member.name == config.name) {
             me.id = identity.node;
@@ -159,8 +187,8 @@ impl NodeIdentity {
     }
 }
 
-/// Whether the directory belongs to the node that is started: the initial member with this name and token, or a node
-/// that joined.
+/// Whether the directory belongs to the node that is started: the initial member with this name and
+/// token, or a node that joined.
 fn owns(config: &NodeConfig, identity: &Identity) -> bool {
     let is_configured =
         config.me().is_some_and(|me| me.id == identity.history.configured.unwrap_or(identity.node));
@@ -178,21 +206,32 @@ fn peers(config: &NodeConfig, remembered: &[String]) -> Vec<String> {
     let others = config.members.iter().filter(|member| member.name != config.name);
     let configured = others.flat_map(Member::peer_addresses).map(str::to_owned);
     let recorded = members_file::read(config).ok().flatten().unwrap_or_default();
-    let all = config.join.iter().cloned().chain(configured).chain(recorded).chain(remembered.iter().cloned());
+    let all = config
+        .join
+        .iter()
+        .cloned()
+        .chain(configured)
+        .chain(recorded)
+        .chain(remembered.iter().cloned());
     let mut known = BTreeSet::new();
-    all.filter(|address| !config.me().is_some_and(|me| me.is_at(address)) && known.insert(address.clone()))
-        .collect()
+    all.filter(|address| {
+        !config.me().is_some_and(|me| me.is_at(address)) && known.insert(address.clone())
+    })
+    .collect()
 }
 
-/// The settings of a cluster's first node name no other, even after the cluster has grown. But the others still call.
+/// The settings of a cluster's first node name no other, even after the cluster has grown. But the
+/// others still call.
 fn overheard(config: &NodeConfig, security: &PeerSecurity) -> Option<String> {
-    let is_production = config.data_dir.is_some() && (security.demands_proof() || config.trusts_peer_network);
+    let is_production =
+        config.data_dir.is_some() && (security.demands_proof() || config.trusts_peer_network);
     let address = config.listen_peer.as_deref()?.split(',').next().filter(|_| is_production)?;
     // The node reports an unusable address when it listens for good.
     overhear(address, OVERHEARING, security).ok()?
 }
 
-/// Refuses a new peer address, unless the operator has announced it. `listed` is this member in its own tables.
+/// Refuses a new peer address, unless the operator has announced it. `listed` is this member in its
+/// own tables.
 ///
 /// # Errors
 /// [`StartError::Moved`].
@@ -204,14 +243,17 @@ pub fn check_address(
     security: &PeerSecurity,
 ) -> Result<(), StartError> {
     let old = &history.peer_address;
-    let Some(me) = config.me().filter(|_| config.guards_address && !old.is_empty()) else { return Ok(()) };
+    let Some(me) = config.me().filter(|_| config.guards_address && !old.is_empty()) else {
+        return Ok(());
+    };
     let new = me.peer_address();
     if new.is_empty() || me.is_at(old) || listed.is_some_and(|listed| listed.is_at(new)) {
         return Ok(());
     }
     let found = discover(&peers(config, &history.peers), new, Seeker::Moved, security);
-    if found.is_ok_and(|found| found.me.id == own.me && found.cluster == history.fork.unwrap_or(own.cluster))
-    {
+    if found.is_ok_and(|found| {
+        found.me.id == own.me && found.cluster == history.fork.unwrap_or(own.cluster)
+    }) {
         return Ok(());
     }
     Err(StartError::Moved {

@@ -64,5 +64,8 @@ pub fn restore_notifications(dir: &Path, (version, bits): (u64, u64)) -> std::io
 
 fn parse(content: &[u8]) -> Option<Setting<Notifications>> {
     let (version, bits) = str::from_utf8(content).ok()?.trim_end().split_once(' ')?;
-    Some(Setting { version: version.parse().ok()?, value: Notifications::from_bits(bits.parse().ok()?) })
+    Some(Setting {
+        version: version.parse().ok()?,
+        value: Notifications::from_bits(bits.parse().ok()?),
+    })
 }

@@ -42,7 +42,8 @@ pub fn open(
     };
     let now = || clock.now();
     let mut engine = None;
-    let open_tables = |dir: &Path| Ok(engine.insert(open_engine(config, dir)?).clone() as Arc<dyn Engine>);
+    let open_tables =
+        |dir: &Path| Ok(engine.insert(open_engine(config, dir)?).clone() as Arc<dyn Engine>);
     let opened = match &config.data_dir {
         Some(path) => quorate_recovery::open(&plan, disk, path, open_tables, now, seed),
         None => quorate_recovery::open_ephemeral(&plan, now, seed),
@@ -66,8 +67,8 @@ pub fn fork(path: &Path, name: &str) -> Result<(String, ClusterId), OpenError> {
     quorate_recovery::fork(&(Arc::new(RealDisk) as Arc<dyn Disk>), path, name)
 }
 
-/// Creates the data directory in `config`, with its declarations. `fill` writes the content of the `keyspaces`
-/// into empty tables, as described at [`quorate_recovery::restore`].
+/// Creates the data directory in `config`, with its declarations. `fill` writes the content of the
+/// `keyspaces` into empty tables, as described at [`quorate_recovery::restore`].
 ///
 /// # Errors
 /// [`RestoreError`].

@@ -1,12 +1,15 @@
 //! Mutual authentication of nodes, with a secret that all members share.
 //!
-//! **Problem:** anyone who can reach the peer port could claim to be a member, and write to the log.
+//! **Problem:** anyone who can reach the peer port could claim to be a member, and write to the
+//! log.
 //!
-//! **Idea:** both sides contribute a random number. Then each side sends an HMAC-SHA256 of everything that was
-//! exchanged. The key is the secret, and the HMAC includes the role of the side.
+//! **Idea:** both sides contribute a random number. Then each side sends an HMAC-SHA256 of
+//! everything that was exchanged. The key is the secret, and the HMAC includes the role of the
+//! side.
 //!
-//! **Invariants:** the secret never leaves the node. A proof is valid only for one connection, one direction, these two
-//! nodes and this lane, and inside TLS only for that session. So it cannot be replayed, reflected or forwarded.
+//! **Invariants:** the secret never leaves the node. A proof is valid only for one connection, one
+//! direction, these two nodes and this lane, and inside TLS only for that session. So it cannot be
+//! replayed, reflected or forwarded.
 
 use ring::hmac;
 use std::fmt;
@@ -34,8 +37,8 @@ pub enum SecretError {
     TooShort { path: PathBuf },
 }
 
-/// The protection that some members do not have yet, while it is turned on or off node by node. It is used where both
-/// sides have it. It keeps no attacker out until it is required.
+/// The protection that some members do not have yet, while it is turned on or off node by node. It
+/// is used where both sides have it. It keeps no attacker out until it is required.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct PeerTransition {
     pub tls: bool,
@@ -61,7 +64,8 @@ impl PeerSecret {
         Ok(PeerSecret(Arc::new([key(&random()?)])))
     }
 
-    /// Writes a new secret to a file that only its owner can read. An existing file stays unchanged.
+    /// Writes a new secret to a file that only its owner can read. An existing file stays
+    /// unchanged.
     ///
     /// # Errors
     /// The file could not be written.
@@ -79,15 +83,16 @@ impl PeerSecret {
         file.write_all(text.as_bytes())
     }
 
-    /// Reads a file with one secret per line. The node uses the first one and accepts all of them, so that a secret can
-    /// be replaced while the cluster is running.
+    /// Reads a file with one secret per line. The node uses the first one and accepts all of them,
+    /// so that a secret can be replaced while the cluster is running.
     ///
     /// # Errors
     /// [`SecretError`].
     pub fn read(path: &Path) -> Result<Self, SecretError> {
         let text = std::fs::read_to_string(path)
             .map_err(|source| SecretError::Unreadable { path: path.to_owned(), source })?;
-        let secrets: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
+        let secrets: Vec<&str> =
+            text.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         if secrets.is_empty() || secrets.iter().any(|secret| secret.len() < SECRET_LEN_MIN_BYTES) {
             return Err(SecretError::TooShort { path: path.to_owned() });
         }
@@ -96,7 +101,8 @@ impl PeerSecret {
 
     /// Starts an exchange. `channel` identifies the TLS session; it is empty without TLS.
     pub fn begin(&self, channel: &[u8]) -> Proof {
-        let mut proof = Proof { secret: self.clone(), used: 0, transcript: Vec::new(), is_optional: false };
+        let mut proof =
+            Proof { secret: self.clone(), used: 0, transcript: Vec::new(), is_optional: false };
         proof.add(&[channel.len() as u8]);
         proof.add(channel);
         proof
@@ -160,10 +166,12 @@ impl Proof {
         proof
     }
 
-    /// Whether the other side has proved its identity. The rest of the exchange uses the secret of that side.
+    /// Whether the other side has proved its identity. The rest of the exchange uses the secret of
+    /// that side.
     pub fn accepts(&mut self, side: Side, proof: &[u8; PROOF_LEN_BYTES]) -> bool {
         let transcript = [side.label(), &self.transcript].concat();
-        let found = self.secret.0.iter().position(|key| hmac::verify(key, &transcript, proof).is_ok());
+        let found =
+            self.secret.0.iter().position(|key| hmac::verify(key, &transcript, proof).is_ok());
         self.used = found.unwrap_or(self.used);
         found.is_some()
     }

@@ -1,13 +1,15 @@
 //! Determines the age of messages from peers.
 //!
-//! **Problem:** after a partition, a message can arrive that was in the buffers of TCP for seconds. The receiver must
-//! know that, because clients no longer wait for the requests in it. But times of different machines cannot be
-//! compared.
+//! **Problem:** after a partition, a message can arrive that was in the buffers of TCP for seconds.
+//! The receiver must know that, because clients no longer wait for the requests in it. But times of
+//! different machines cannot be compared.
 //!
-//! **Idea:** each frame contains the time of both nodes. The sender knows the receiver's time from the last frame that
-//! it got, and adds the time that has passed since. So the receiver compares two times of its own clock.
+//! **Idea:** each frame contains the time of both nodes. The sender knows the receiver's time from
+//! the last frame that it got, and adds the time that has passed since. So the receiver compares
+//! two times of its own clock.
 //!
-//! **Invariant:** a message never appears younger than it is, except for the drift of the clocks since that frame.
+//! **Invariant:** a message never appears younger than it is, except for the drift of the clocks
+//! since that frame.
 
 use quorate_types::Time;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,7 +19,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 pub struct Sent {
     /// The time on the sender's clock.
     pub at: Time,
-    /// The time on the receiver's clock, as estimated by the sender. 0 if it has received nothing from there.
+    /// The time on the receiver's clock, as estimated by the sender. 0 if it has received nothing
+    /// from there.
     pub receiver_time: Time,
 }
 
@@ -42,10 +45,11 @@ impl PeerClock {
         Sent { at: now, receiver_time }
     }
 
-    /// An urgent message has arrived from the peer. Other messages may have waited in its queue, so only these set the
-    /// clock.
+    /// An urgent message has arrived from the peer. Other messages may have waited in its queue, so
+    /// only these set the clock.
     pub fn on_urgent(&self, now: Time, sent: Sent) {
-        self.0.store(sent.at.0.cast_signed().saturating_sub(now.0.cast_signed()), Ordering::Relaxed);
+        self.0
+            .store(sent.at.0.cast_signed().saturating_sub(now.0.cast_signed()), Ordering::Relaxed);
     }
 }
 
@@ -56,7 +60,8 @@ impl Sent {
         if self.receiver_time == Time(0) { now } else { self.receiver_time.min(now) }
     }
 
-    /// The earliest time when the message can have been sent, on the clock of the receiver, which shows `now`.
+    /// The earliest time when the message can have been sent, on the clock of the receiver, which
+    /// shows `now`.
     pub fn earliest(self, now: Time) -> Time {
         // A sender that estimates a later time means the clock of an earlier start of the receiver.
         if self.receiver_time > now { Time(0) } else { self.receiver_time }

@@ -1,5 +1,5 @@
-//! The members and their addresses, as all threads of a node see them. [`KnownMembers`] decides which nodes are
-//! accepted.
+//! The members and their addresses, as all threads of a node see them. [`KnownMembers`] decides
+//! which nodes are accepted.
 
 use crate::bootstrapping::Bootstrapping;
 use crate::config::NodeConfig;
@@ -12,16 +12,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Notify, watch};
 
-/// Maximum number of known addresses of other nodes. At the limit, those of non-members are removed. Such nodes
-/// report their addresses again when they connect.
+/// Maximum number of known addresses of other nodes. At the limit, those of non-members are
+/// removed. Such nodes report their addresses again when they connect.
 const INTRODUCED_MAX: usize = 128;
 
 pub struct PeerDirectory {
     me: NodeId,
     /// Until the first start is complete, this node communicates with no other.
     pub bootstrapping: Bootstrapping,
-    /// The id of the cluster according to the start options. A cluster that was restored from a backup has a different
-    /// one.
+    /// The id of the cluster according to the start options. A cluster that was restored from a
+    /// backup has a different one.
     pub configured_cluster: ClusterId,
     /// The runs of this node's data directory, the current one last, and how far its log has got.
     pub own_runs: Vec<Run>,
@@ -60,11 +60,15 @@ impl AdvertisedAddresses {
     /// `urls` are comma-separated, and may include one for Redis clients.
     pub fn new(peer_address: String, urls: &str) -> AdvertisedAddresses {
         let urls = urls.split(',').filter(|url| !url.is_empty());
-        let (redis_urls, client_urls): (Vec<_>, Vec<_>) = urls.partition(|url| url.starts_with(REDIS_SCHEME));
+        let (redis_urls, client_urls): (Vec<_>, Vec<_>) =
+            urls.partition(|url| url.starts_with(REDIS_SCHEME));
         AdvertisedAddresses {
             peer_address,
             client_urls: client_urls.into_iter().map(str::to_owned).collect(),
-            redis_address: redis_urls.first().map_or("", |url| &url[REDIS_SCHEME.len()..]).to_owned(),
+            redis_address: redis_urls
+                .first()
+                .map_or("", |url| &url[REDIS_SCHEME.len()..])
+                .to_owned(),
         }
     }
 }
@@ -73,14 +77,15 @@ impl AdvertisedAddresses {
 pub const REDIS_SCHEME: &str = "redis://";
 
 impl Peers {
-    /// The addresses of `id` in the list and in the start options. For a member that joined later, the start options
-    /// contain its name, but not its id.
+    /// The addresses of `id` in the list and in the start options. For a member that joined later,
+    /// the start options contain its name, but not its id.
     fn known_addresses(&self, id: NodeId) -> Vec<String> {
         let ClusterMetadata { present, removed, .. } = &**self.known.list();
         let listed = present.get(&id).or_else(|| removed.get(&id));
         let name = listed.map(|member| &member.name).filter(|name| !name.is_empty());
         let has_name = |member: &&Member| Some(&member.name) == name;
-        let configured = self.configured.get(&id).or_else(|| self.configured.values().find(has_name));
+        let configured =
+            self.configured.get(&id).or_else(|| self.configured.values().find(has_name));
         let members = [listed, configured].into_iter().flatten();
         let mut addresses: Vec<String> = Vec::new();
         for address in members.flat_map(Member::peer_addresses) {
@@ -93,7 +98,8 @@ impl Peers {
 }
 
 impl PeerDirectory {
-    /// The cluster as node `me` was started. `is_new`: it is an initial member that starts for the first time.
+    /// The cluster as node `me` was started. `is_new`: it is an initial member that starts for the
+    /// first time.
     pub fn new(me: NodeId, members: &[Member], is_new: bool) -> Self {
         let state = Peers {
             known: KnownMembers::new(me, members.to_vec(), is_new),
@@ -116,13 +122,16 @@ impl PeerDirectory {
         }
     }
 
-    /// Adds what the start options contain: the cluster's id, the addresses of unknown members, and that of this node
-    /// for Redis clients.
+    /// Adds what the start options contain: the cluster's id, the addresses of unknown members, and
+    /// that of this node for Redis clients.
     #[must_use]
     pub fn with_options(self, config: &NodeConfig) -> Self {
         self.state.hold().join = config.join.clone();
         let redis_address = config.redis_address.clone();
-        self.introduce(self.me, AdvertisedAddresses { redis_address, ..AdvertisedAddresses::default() });
+        self.introduce(
+            self.me,
+            AdvertisedAddresses { redis_address, ..AdvertisedAddresses::default() },
+        );
         PeerDirectory { configured_cluster: config.cluster_id(), ..self }
     }
 
@@ -175,14 +184,15 @@ impl PeerDirectory {
             let introduced = state.introduced.get(&listed.id).map(|node| &node.client_urls);
             let configured = state.configured.get(&listed.id).map(|member| &member.client_urls);
             let all = [Some(&listed.client_urls), introduced, configured].into_iter().flatten();
-            let client_urls = all.into_iter().find(|urls| !urls.is_empty()).cloned().unwrap_or_default();
+            let client_urls =
+                all.into_iter().find(|urls| !urls.is_empty()).cloned().unwrap_or_default();
             Member { client_urls, ..listed.clone() }
         };
         state.known.list().present.values().map(with_urls).collect()
     }
 
-    /// The addresses of the other members, including removed ones that are still needed. The most probable ones are
-    /// first.
+    /// The addresses of the other members, including removed ones that are still needed. The most
+    /// probable ones are first.
     pub fn addresses(&self) -> BTreeMap<NodeId, Vec<String>> {
         if self.bootstrapping.is_pending() {
             return BTreeMap::new();
@@ -192,14 +202,18 @@ impl PeerDirectory {
         let introduced = state.introduced.keys().filter(|id| state.known.needs(**id));
         let others: BTreeSet<_> =
             present.chain(introduced).copied().chain(state.known.needed_removed()).collect();
-        // If all nodes have new addresses, they must find each other before the list can be changed.
-        let is_listed =
-            |address: &&String| state.known.list().present.values().any(|member| member.is_at(address));
-        let unlisted: Vec<&String> = state.join.iter().filter(|address| !is_listed(address)).collect();
+        // If all nodes have new addresses, they must find each other before the list can be
+        // changed.
+        let is_listed = |address: &&String| {
+            state.known.list().present.values().any(|member| member.is_at(address))
+        };
+        let unlisted: Vec<&String> =
+            state.join.iter().filter(|address| !is_listed(address)).collect();
         let addresses = others.into_iter().filter(|id| *id != self.me).map(|id| {
             let mut addresses = state.known_addresses(id);
             let introduced = state.introduced.get(&id).map(|node| &node.peer_address);
-            let new = introduced.filter(|address| !address.is_empty() && !addresses.contains(address));
+            let new =
+                introduced.filter(|address| !address.is_empty() && !addresses.contains(address));
             addresses.extend(new.cloned());
             let more = unlisted.iter().filter(|address| !addresses.contains(address));
             let more: Vec<String> = more.map(|address| (*address).clone()).collect();
@@ -271,13 +285,16 @@ mod tests {
     }
 
     fn introduce(peer_directory: &PeerDirectory, id: u64, peer_address: &str) {
-        let node =
-            AdvertisedAddresses { peer_address: peer_address.to_owned(), ..AdvertisedAddresses::default() };
+        let node = AdvertisedAddresses {
+            peer_address: peer_address.to_owned(),
+            ..AdvertisedAddresses::default()
+        };
         peer_directory.introduce(NodeId(id), node);
     }
 
     fn check(peer_directory: &PeerDirectory, expect: &[(u64, &[&str])]) {
-        let addresses = |addresses: &[&str]| addresses.iter().map(|address| (*address).to_owned()).collect();
+        let addresses =
+            |addresses: &[&str]| addresses.iter().map(|address| (*address).to_owned()).collect();
         let expect: BTreeMap<_, Vec<String>> =
             expect.iter().map(|(id, all)| (NodeId(*id), addresses(all))).collect();
         assert_eq!(peer_directory.addresses(), expect);
@@ -288,11 +305,13 @@ mod tests {
         let peer_directory = PeerDirectory::new(NodeId(1), &[member(1)], false);
         let need = |ids: Option<&[u64]>| {
             let members = ids.map(|ids| ids.iter().copied().map(NodeId).collect());
-            peer_directory.set_needs(0, GroupNeeds { members, is_led: true, ..GroupNeeds::default() });
+            peer_directory
+                .set_needs(0, GroupNeeds { members, is_led: true, ..GroupNeeds::default() });
         };
         need(Some(&[1, 2]));
         let list = ClusterMetadata::of([member(1), member(2)], 7);
-        let list = list.apply(&MemberCommand::Remove { id: NodeId(2) }).expect("there is another voter");
+        let list =
+            list.apply(&MemberCommand::Remove { id: NodeId(2) }).expect("there is another voter");
         peer_directory.set_list(Arc::new(list));
         check(&peer_directory, &[(2, &["h2:1"])]);
         need(None);
@@ -309,7 +328,8 @@ mod tests {
         peer_directory.set_list(Arc::new(ClusterMetadata::of([member(1), member(2)], 0)));
         check(&peer_directory, &[(2, &["h2:1", "new:1"])]);
         introduce(&peer_directory, 2, "newest:1");
-        peer_directory.set_needs(0, GroupNeeds { members: None, is_led: false, ..GroupNeeds::default() });
+        peer_directory
+            .set_needs(0, GroupNeeds { members: None, is_led: false, ..GroupNeeds::default() });
         check(&peer_directory, &[(2, &["h2:1", "new:1", "newest:1"])]);
     }
 
@@ -321,7 +341,8 @@ mod tests {
         let options = NodeConfig { join, ..NodeConfig::default() };
         let peer_directory =
             PeerDirectory::new(NodeId(1), &[member(1), configured], false).with_options(&options);
-        let listed = [member(1), Member::new(NodeId(2), "b", "b:1"), Member::new(NodeId(3), "c", "c:1")];
+        let listed =
+            [member(1), Member::new(NodeId(2), "b", "b:1"), Member::new(NodeId(3), "c", "c:1")];
         peer_directory.set_list(Arc::new(ClusterMetadata::of(listed, 0)));
         check(&peer_directory, &[(2, &["b:1", "new-b:1"]), (3, &["c:1", "new-c:1", "new-b:1"])]);
         assert_eq!(
@@ -343,8 +364,10 @@ mod tests {
     fn listed_urls_have_priority_over_reported_ones() {
         let peer_directory = PeerDirectory::new(NodeId(1), &[member(2)], false);
         let client_urls = vec!["http://said".to_owned()];
-        peer_directory
-            .introduce(NodeId(2), AdvertisedAddresses { client_urls, ..AdvertisedAddresses::default() });
+        peer_directory.introduce(
+            NodeId(2),
+            AdvertisedAddresses { client_urls, ..AdvertisedAddresses::default() },
+        );
         peer_directory.set_list(Arc::new(ClusterMetadata::of([member(2)], 0)));
         assert_eq!(peer_directory.members()[0].client_urls, ["http://said"]);
         let listed = Member { client_urls: vec!["http://listed".to_owned()], ..member(2) };

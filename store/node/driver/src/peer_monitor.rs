@@ -23,8 +23,14 @@ pub struct PeerMonitor {
 
 impl PeerMonitor {
     /// `seed` must differ after each start.
-    pub fn new(me: NodeId, now: Time, seed: u64, phi_threshold: Option<PhiThreshold>) -> PeerMonitor {
-        let options = Options { seed, phi_threshold, protocols: Protocols::ALL, connect_time: CONNECT_TIME };
+    pub fn new(
+        me: NodeId,
+        now: Time,
+        seed: u64,
+        phi_threshold: Option<PhiThreshold>,
+    ) -> PeerMonitor {
+        let options =
+            Options { seed, phi_threshold, protocols: Protocols::ALL, connect_time: CONNECT_TIME };
         let monitor = Monitor::new(me, now, options);
         PeerMonitor {
             monitor: Mutex::new(monitor),

@@ -8,8 +8,8 @@ use crate::membership::MembersChanged;
 use crate::peer_directory::REDIS_SCHEME;
 use crate::start_error::StartError;
 use crate::transport::{
-    Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, accept_peers, put_message,
-    register_with_all,
+    Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, accept_peers,
+    put_message, register_with_all,
 };
 use quorate_membership::ClusterVersion;
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -25,8 +25,11 @@ use std::sync::{Arc, Mutex};
 /// # Errors
 /// [`StartError::Exposed`] if the port needs protection and has none, or [`StartError::Tls`].
 pub fn protect(config: &NodeConfig) -> Result<PeerSecurity, StartError> {
-    let security =
-        PeerSecurity::new(config.peer_tls.as_ref(), config.peer_secret.clone(), config.peer_transition)?;
+    let security = PeerSecurity::new(
+        config.peer_tls.as_ref(),
+        config.peer_secret.clone(),
+        config.peer_transition,
+    )?;
     if let Some(address) = config.listen_peer.as_ref().filter(|address| is_exposed(address))
         && !security.demands_proof()
     {
@@ -41,8 +44,8 @@ pub fn protect(config: &NodeConfig) -> Result<PeerSecurity, StartError> {
     Ok(security)
 }
 
-/// Whether other hosts can reach any of these comma-separated addresses. An address that cannot be resolved is not
-/// exposed, because the node cannot listen on it.
+/// Whether other hosts can reach any of these comma-separated addresses. An address that cannot be
+/// resolved is not exposed, because the node cannot listen on it.
 #[must_use]
 pub fn is_exposed(addresses: &str) -> bool {
     let is_loopback = |address: SocketAddr| address.ip().to_canonical().is_loopback();
@@ -82,7 +85,8 @@ struct UrgentConnections {
 }
 
 impl PeerSenders {
-    /// Sends a short, urgent message at once. Returns whether it did; otherwise, the executor must send it.
+    /// Sends a short, urgent message at once. Returns whether it did; otherwise, the executor must
+    /// send it.
     pub fn send_now(&self, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
         message.priority() == Priority::Urgent && self.send(to, [(group, message)].into_iter())
     }
@@ -92,7 +96,11 @@ impl PeerSenders {
         self.send(to, messages.iter().map(|(group, message)| (*group, message)));
     }
 
-    fn send<'a>(&self, to: NodeId, messages: impl Iterator<Item = (GroupId, &'a PeerMessage)>) -> bool {
+    fn send<'a>(
+        &self,
+        to: NodeId,
+        messages: impl Iterator<Item = (GroupId, &'a PeerMessage)>,
+    ) -> bool {
         let Some(connections) = self.0.hold().clone() else { return false };
         let Some(direct) = connections.senders.get(&to) else { return false };
         let Some(via) = connections.detours.via(to) else { return direct.send_now(messages) };
@@ -130,7 +138,12 @@ impl Peers {
         self.senders.clone()
     }
 
-    pub fn new(node: Arc<HandleInner>, hello: Hello, security: PeerSecurity, senders: PeerSenders) -> Self {
+    pub fn new(
+        node: Arc<HandleInner>,
+        hello: Hello,
+        security: PeerSecurity,
+        senders: PeerSenders,
+    ) -> Self {
         let links = BTreeMap::new();
         let detours = Detours::new(node.me);
         Peers {
@@ -146,9 +159,14 @@ impl Peers {
         }
     }
 
-    /// Connects with the members at `addresses`, and again with those that have moved. Closes connections to other
-    /// nodes that are not `needed`. If `needed` is `None`, any node may be needed.
-    pub fn keep_to(&mut self, addresses: &BTreeMap<NodeId, Vec<String>>, needed: Option<&BTreeSet<NodeId>>) {
+    /// Connects with the members at `addresses`, and again with those that have moved. Closes
+    /// connections to other nodes that are not `needed`. If `needed` is `None`, any node may be
+    /// needed.
+    pub fn keep_to(
+        &mut self,
+        addresses: &BTreeMap<NodeId, Vec<String>>,
+        needed: Option<&BTreeSet<NodeId>>,
+    ) {
         self.links.retain(|id, links| match addresses.get(id) {
             Some(addresses) => links[0].addresses() == addresses,
             None => needed.is_none_or(|needed| needed.contains(id)),
@@ -157,7 +175,10 @@ impl Peers {
             if !self.links.contains_key(to) {
                 self.links.insert(
                     *to,
-                    [self.dial(*to, addresses, Priority::Urgent), self.dial(*to, addresses, Priority::Bulk)],
+                    [
+                        self.dial(*to, addresses, Priority::Urgent),
+                        self.dial(*to, addresses, Priority::Bulk),
+                    ],
                 );
             }
         }
@@ -168,16 +189,20 @@ impl Peers {
         }
     }
 
-    /// Publishes which connections of the executor at `position` are closed. Returns the state of all connections.
+    /// Publishes which connections of the executor at `position` are closed. Returns the state of
+    /// all connections.
     pub fn share_connections(&self, position: usize) -> BTreeMap<NodeId, Connection> {
         let shared = &self.node.shared;
-        let closed =
-            self.links.iter().filter(|(_, connections)| !connections.iter().all(Outgoing::is_connected));
+        let closed = self
+            .links
+            .iter()
+            .filter(|(_, connections)| !connections.iter().all(Outgoing::is_connected));
         shared.monitor.set_closed(position, closed.map(|(id, _)| *id).collect());
         shared.monitor.connections(self.links.keys().copied(), &shared.meters.traffic)
     }
 
-    /// Uses the routes that the monitor has chosen. The first executor, at `position` 0, logs their changes.
+    /// Uses the routes that the monitor has chosen. The first executor, at `position` 0, logs their
+    /// changes.
     pub fn follow_routes(&mut self, now: Time, position: usize) {
         let node = self.node.clone();
         let routes = node.shared.monitor.with(|monitor| monitor.links().routes());
@@ -241,13 +266,19 @@ impl Peers {
         )
     }
 
-    /// Queues a message. If there is no connection, it is dropped, as the network could have dropped it. A client
-    /// should not wait for a timeout in this case, so the next [`Peers::unsent`] contains a response to its request.
+    /// Queues a message. If there is no connection, it is dropped, as the network could have
+    /// dropped it. A client should not wait for a timeout in this case, so the next
+    /// [`Peers::unsent`] contains a response to its request.
     pub fn send(&mut self, to: NodeId, group: GroupId, message: &PeerMessage) {
         if !self.send_on_route(to, group, message) {
             let responses = message.unsent().into_iter();
             let sent_at = self.node.clock.now();
-            self.unsent.extend(responses.map(|message| Input::Peer { from: to, group, message, sent_at }));
+            self.unsent.extend(responses.map(|message| Input::Peer {
+                from: to,
+                group,
+                message,
+                sent_at,
+            }));
         }
     }
 
@@ -266,14 +297,17 @@ impl Peers {
             return is_queued;
         };
         let body = Bytes::from(std::mem::take(&mut self.body));
-        let is_queued = self.send_directly(via, DEFAULT_GROUP, &self.detours.wrap(to, message, body.clone()));
+        let is_queued =
+            self.send_directly(via, DEFAULT_GROUP, &self.detours.wrap(to, message, body.clone()));
         self.detours.keep(sent.at, to, message, &body, is_queued);
         is_queued
     }
 
-    /// Queues a message on the connection to `to`, even if there is a detour. Returns whether it was queued.
+    /// Queues a message on the connection to `to`, even if there is a detour. Returns whether it
+    /// was queued.
     pub fn send_directly(&self, to: NodeId, group: GroupId, message: &PeerMessage) -> bool {
-        connection(&self.links, to, message).is_some_and(|connection| connection.send(group, message))
+        connection(&self.links, to, message)
+            .is_some_and(|connection| connection.send(group, message))
     }
 
     /// Takes the responses to requests that could not be sent.
@@ -290,7 +324,8 @@ impl Peers {
 
     /// The peers with a connection or a relay.
     pub fn connected(&self) -> BTreeSet<NodeId> {
-        let is_connected = |id: &NodeId| self.links[id][0].is_connected() || self.detours.via(*id).is_some();
+        let is_connected =
+            |id: &NodeId| self.links[id][0].is_connected() || self.detours.via(*id).is_some();
         self.links.keys().copied().filter(is_connected).collect()
     }
 }
@@ -301,7 +336,9 @@ fn connection<'a>(
     to: NodeId,
     message: &PeerMessage,
 ) -> Option<&'a Outgoing> {
-    links.get(&to).map(|[urgent, bulk]| if message.priority() == Priority::Urgent { urgent } else { bulk })
+    links
+        .get(&to)
+        .map(|[urgent, bulk]| if message.priority() == Priority::Urgent { urgent } else { bulk })
 }
 
 /// Accepts the connections of peers on these ports, and passes them to the `lanes`.
@@ -336,8 +373,8 @@ pub fn receive_from_peers(
     }
 }
 
-/// Completes the bootstrap. After that, the executors connect with the peers. The node rejoins if it was started
-/// before.
+/// Completes the bootstrap. After that, the executors connect with the peers. The node rejoins if
+/// it was started before.
 pub async fn bootstrap(hello: Hello, security: PeerSecurity, node: MembersChanged) {
     if let Err(by) = register_with_all(&hello, &security, &node.peer_directory).await {
         return node.peer_directory.on_superseded(format!(
@@ -366,16 +403,23 @@ mod tests {
             };
             let protected = protect(&config);
             assert_eq!(protected.is_ok(), is_allowed, "{address}");
-            assert!(is_allowed || matches!(protected, Err(StartError::Exposed { .. })), "{address}");
+            assert!(
+                is_allowed || matches!(protected, Err(StartError::Exposed { .. })),
+                "{address}"
+            );
             let trusting = NodeConfig { trusts_peer_network: true, ..config.clone() };
             assert!(protect(&trusting).is_ok());
             let secret = Some(PeerSecret::generate().expect("random"));
             assert!(protect(&NodeConfig { peer_secret: secret, ..config }).is_ok());
         };
-        for loopback in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "localhost:1"] {
+        for loopback in
+            ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "localhost:1"]
+        {
             check(loopback, true);
         }
-        for exposed in ["127.0.0.1:1,10.0.0.1:1", "10.0.0.1:1", "0.0.0.0:1", "[::]:1", "[fe80::1]:1"] {
+        for exposed in
+            ["127.0.0.1:1,10.0.0.1:1", "10.0.0.1:1", "0.0.0.0:1", "[::]:1", "[fe80::1]:1"]
+        {
             check(exposed, false);
         }
         assert!(protect(&NodeConfig::default()).is_ok(), "a single node does not listen");
@@ -385,7 +429,8 @@ mod tests {
     fn encryption_without_authentication_is_not_enough() {
         let dir = tempfile::tempdir().expect("a directory");
         let identity = quorate_tls::self_signed(dir.path(), &["h".to_owned()]).expect("written");
-        let options = TlsOptions { identity: Some(identity), skip_verify: true, ..TlsOptions::default() };
+        let options =
+            TlsOptions { identity: Some(identity), skip_verify: true, ..TlsOptions::default() };
         let config = NodeConfig {
             listen_peer: Some("0.0.0.0:1".to_owned()),
             peer_tls: Some(options),

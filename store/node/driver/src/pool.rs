@@ -1,10 +1,10 @@
 //! The threads that run state machines.
 //!
-//! **Problem:** a node has hundreds of keyspaces, and most are idle. But a command that takes long must delay no other
-//! keyspace, so a fixed number of threads is not enough.
+//! **Problem:** a node has hundreds of keyspaces, and most are idle. But a command that takes long
+//! must delay no other keyspace, so a fixed number of threads is not enough.
 //!
-//! **Idea:** a machine that has work takes an idle thread, or starts one, and gives it back when it is done. Threads
-//! that stay idle end. One more thread wakes machines at their deadlines.
+//! **Idea:** a machine that has work takes an idle thread, or starts one, and gives it back when it
+//! is done. Threads that stay idle end. One more thread wakes machines at their deadlines.
 //!
 //! **Invariant:** no machine waits for another one, and there are no more threads than machines.
 
@@ -38,10 +38,11 @@ type Timers = BTreeMap<(Time, GroupId), Weak<dyn Task>>;
 
 struct Workers {
     ready: VecDeque<Arc<dyn Task>>,
-    /// The one that has worked last is at the end. It gets the next task, so that the others can end.
+    /// The one that has worked last is at the end. It gets the next task, so that the others can
+    /// end.
     idle: Vec<Thread>,
-    /// Whether a thread is on its way to `ready`. It calls the next one if more tasks wait then. So a burst of short
-    /// tasks needs few wake-ups.
+    /// Whether a thread is on its way to `ready`. It calls the next one if more tasks wait then. So
+    /// a burst of short tasks needs few wake-ups.
     is_calling: bool,
     /// `None` once the pool has stopped.
     threads: Option<Threads>,
@@ -51,8 +52,12 @@ impl Pool {
     /// # Errors
     /// The system starts no thread.
     pub fn start(clock: Clock, threads: Threads) -> std::io::Result<Arc<Pool>> {
-        let workers =
-            Mutex::new(Workers { ready: VecDeque::new(), idle: Vec::new(), is_calling: true, threads: None });
+        let workers = Mutex::new(Workers {
+            ready: VecDeque::new(),
+            idle: Vec::new(),
+            is_calling: true,
+            threads: None,
+        });
         let timers = Mutex::new(Some(Timers::new()));
         let pool = Arc::new(Pool { clock, workers, timers, timers_changed: Condvar::new() });
         let of_timers = pool.clone();
@@ -77,7 +82,9 @@ impl Pool {
     }
 
     fn call_worker(self: &Arc<Self>, mut workers: MutexGuard<'_, Workers>) {
-        let Workers { ready, idle, is_calling, threads: Some(threads) } = &mut *workers else { return };
+        let Workers { ready, idle, is_calling, threads: Some(threads) } = &mut *workers else {
+            return;
+        };
         if ready.is_empty() || std::mem::replace(is_calling, true) {
             return;
         }
@@ -127,8 +134,8 @@ impl Pool {
         let mut idle_since = None;
         loop {
             let mut workers = self.workers.hold();
-            let place =
-                idle_since.and_then(|_| workers.idle.iter().rposition(|thread| thread.id() == me.id()));
+            let place = idle_since
+                .and_then(|_| workers.idle.iter().rposition(|thread| thread.id() == me.id()));
             // This thread was called if it is no longer listed as idle.
             workers.is_calling &= idle_since.is_none() || place.is_some();
             match place {
@@ -159,15 +166,19 @@ impl Pool {
     fn run_timers(&self) {
         let mut locked = self.timers.hold();
         while let Some(timers) = locked.as_mut() {
-            let wait = timers.first_key_value().map_or(IDLE_MAX, |((at, _), _)| self.clock.until(*at));
+            let wait =
+                timers.first_key_value().map_or(IDLE_MAX, |((at, _), _)| self.clock.until(*at));
             if wait.is_zero() {
                 let task = timers.pop_first().and_then(|(_, task)| task.upgrade());
                 drop(locked);
                 task.into_iter().for_each(|task| task.on_timer());
                 locked = self.timers.hold();
             } else {
-                locked =
-                    self.timers_changed.wait_timeout(locked, wait).unwrap_or_else(PoisonError::into_inner).0;
+                locked = self
+                    .timers_changed
+                    .wait_timeout(locked, wait)
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .0;
             }
         }
     }

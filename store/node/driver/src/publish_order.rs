@@ -7,8 +7,8 @@ use std::time::Duration;
 /// A change of the route can reorder messages for this long.
 const REORDERED_FOR: Duration = Duration::from_secs(5);
 
-/// Keeps the published messages of a peer in order when their route changes. Subscribers may miss a message, but must
-/// not get it after a later one.
+/// Keeps the published messages of a peer in order when their route changes. Subscribers may miss a
+/// message, but must not get it after a later one.
 #[derive(Default)]
 pub struct PublishOrder(Mutex<Option<Published>>);
 
@@ -20,11 +20,14 @@ struct Published {
 }
 
 impl PublishOrder {
-    /// A message has arrived on a connection of `neighbor`. Returns false if a later one has overtaken it.
+    /// A message has arrived on a connection of `neighbor`. Returns false if a later one has
+    /// overtaken it.
     pub fn admit(&self, now: Time, neighbor: NodeId, sent_at: Time) -> bool {
         let mut last = self.0.hold();
         let is_overtaken = last.as_ref().is_some_and(|last| {
-            last.neighbor != neighbor && sent_at < last.sent_at && now.since(last.arrived_at) < REORDERED_FOR
+            last.neighbor != neighbor
+                && sent_at < last.sent_at
+                && now.since(last.arrived_at) < REORDERED_FOR
         });
         if !is_overtaken {
             *last = Some(Published { neighbor, sent_at, arrived_at: now });

@@ -1,8 +1,9 @@
 //! Publish/subscribe between the clients of this node and those of the other nodes.
 //!
-//! Clients publish and subscribe from any thread. The executor sends what other nodes need. Messages from other nodes
-//! are delivered on a thread of its own, because a message for thousands of clients takes a while, and heartbeats must
-//! not wait for that. All keyspaces share the lock of the broker, so nothing holds it for long.
+//! Clients publish and subscribe from any thread. The executor sends what other nodes need.
+//! Messages from other nodes are delivered on a thread of its own, because a message for thousands
+//! of clients takes a while, and heartbeats must not wait for that. All keyspaces share the lock of
+//! the broker, so nothing holds it for long.
 
 use crate::audit::{AuditEvent, AuditKind, AuditLog, audit_name};
 use crate::clock::Clock;
@@ -11,8 +12,8 @@ use crate::inbox::{Event, Inbox};
 use crate::notifications_file::NotificationsFile;
 use quorate_redis_data::Rights;
 use quorate_redis_data::pubsub::{
-    Broker, Fanout, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors, Subscriber,
-    SubscriberInterest, Topic, TrackedKeys,
+    Broker, Fanout, FeedMessage, Message, Notifications, Pause, PeerMessage, ScriptMonitors,
+    Subscriber, SubscriberInterest, Topic, TrackedKeys,
 };
 use quorate_types::{GroupId, Lock, NodeId, Time};
 use std::collections::BTreeSet;
@@ -25,8 +26,8 @@ use tokio::sync::watch;
 
 /// Jobs that can wait for the thread. More are dropped.
 const JOBS_MAX: usize = 16_384;
-/// The maximum size of messages that wait for the executor, and of those that wait for their delivery. More are
-/// dropped.
+/// The maximum size of messages that wait for the executor, and of those that wait for their
+/// delivery. More are dropped.
 const WAITING_LEN_MAX_BYTES: usize = 32 << 20;
 /// How many subscriptions change while the lock is held.
 const TOPICS_AT_ONCE: usize = 256;
@@ -105,14 +106,18 @@ impl PubSub {
         let mut number = 0;
         for topics in topics.chunks(TOPICS_AT_ONCE) {
             self.change(|broker, now, out| {
-                number = topics.iter().map(|topic| broker.subscribe(client, topic)).fold(number, u64::max);
+                number = topics
+                    .iter()
+                    .map(|topic| broker.subscribe(client, topic))
+                    .fold(number, u64::max);
                 broker.tick(now, out);
             });
         }
         self.known(number).await;
     }
 
-    /// Sets which changes of keys are published on all nodes, and returns when all nodes that respond know about it.
+    /// Sets which changes of keys are published on all nodes, and returns when all nodes that
+    /// respond know about it.
     pub async fn set_notifications(&self, notifications: Notifications) {
         let number = self.change(|broker, now, out| {
             let number = broker.set_notifications(notifications);
@@ -129,7 +134,8 @@ impl PubSub {
         self.change(|broker, _, _| broker.restore_notifications(file.saved()));
     }
 
-    /// Returns when this node learns of the changed keys of all shards, so that a client can begin to cache them.
+    /// Returns when this node learns of the changed keys of all shards, so that a client can begin
+    /// to cache them.
     pub async fn begin_tracking(&self) {
         self.change(Broker::begin_tracking);
         while !self.tracked_keys.is_ready(self.clock.now()) {
@@ -137,7 +143,8 @@ impl PubSub {
         }
     }
 
-    /// Lets the commands of Redis clients wait on all nodes, and returns when all nodes that respond know about it.
+    /// Lets the commands of Redis clients wait on all nodes, and returns when all nodes that
+    /// respond know about it.
     pub async fn set_pause(&self, pause: Pause) {
         let number = self.change(|broker, now, out| {
             let number = broker.set_pause(now, pause);
@@ -176,8 +183,8 @@ impl PubSub {
         }
     }
 
-    /// Sends a message to all subscribers in the cluster. Returns how many there are, as far as this node knows. Each
-    /// one gets it at most once.
+    /// Sends a message to all subscribers in the cluster. Returns how many there are, as far as
+    /// this node knows. Each one gets it at most once.
     pub fn publish(&self, message: &Message) -> usize {
         let Fanout { nodes, count, .. } = self.complete(message, Fanout::default());
         self.forward(message, nodes);
@@ -191,7 +198,9 @@ impl PubSub {
 
     fn forward(&self, message: &Message, nodes: BTreeSet<NodeId>) {
         if !nodes.is_empty() {
-            self.send(nodes.into_iter().map(|node| (node, PeerMessage::Published(message.clone()))));
+            self.send(
+                nodes.into_iter().map(|node| (node, PeerMessage::Published(message.clone()))),
+            );
         }
     }
 
@@ -200,7 +209,10 @@ impl PubSub {
         read(&self.broker.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut Broker, Time, &mut Vec<(NodeId, PeerMessage)>) -> T) -> T {
+    fn change<T>(
+        &self,
+        change: impl FnOnce(&mut Broker, Time, &mut Vec<(NodeId, PeerMessage)>) -> T,
+    ) -> T {
         self.change_locked(self.broker.write().unwrap_or_else(PoisonError::into_inner), change)
     }
 
@@ -215,7 +227,8 @@ impl PubSub {
         self.notifications.store(broker.notifications().bits(), Ordering::Relaxed);
         let (until, only_writes) = broker.pause();
         self.paused_until.store(until.0 & !1 | u64::from(only_writes), Ordering::Relaxed);
-        self.known_until.send_if_modified(|before| std::mem::replace(before, known_until) != known_until);
+        self.known_until
+            .send_if_modified(|before| std::mem::replace(before, known_until) != known_until);
         drop(broker);
         self.send(out);
         result
@@ -269,7 +282,8 @@ impl PubSub {
         }
         let len_bytes = message.len_bytes();
         let waiting_len_bytes = self.received_len_bytes.fetch_add(len_bytes, Ordering::Relaxed);
-        let has_capacity = waiting_len_bytes == 0 || waiting_len_bytes + len_bytes <= WAITING_LEN_MAX_BYTES;
+        let has_capacity =
+            waiting_len_bytes == 0 || waiting_len_bytes + len_bytes <= WAITING_LEN_MAX_BYTES;
         if !has_capacity || self.jobs.try_send(Job::Receive(from, message)).is_err() {
             self.received_len_bytes.fetch_sub(len_bytes, Ordering::Relaxed);
             tracing::debug!(%from, "dropped a pub/sub message: too many wait for their delivery");
@@ -324,7 +338,10 @@ impl PubSub {
                 }
                 Job::Deliver => {}
                 Job::Tick(connected) => {
-                    self.tick_locked(self.broker.write().unwrap_or_else(PoisonError::into_inner), &connected);
+                    self.tick_locked(
+                        self.broker.write().unwrap_or_else(PoisonError::into_inner),
+                        &connected,
+                    );
                 }
                 Job::Save => file.save(self.broker(Broker::notifications_setting)),
                 Job::Stop => return,

@@ -1,12 +1,13 @@
-//! The quotas of a keyspace for requests and connections. Each node counts its own clients, on all ports together.
+//! The quotas of a keyspace for requests and connections. Each node counts its own clients, on all
+//! ports together.
 //!
-//! **Problem:** a refusal costs a node almost as much as a small request. A client that repeats refused requests at
-//! once would still slow down the others.
+//! **Problem:** a refusal costs a node almost as much as a small request. A client that repeats
+//! refused requests at once would still slow down the others.
 //!
 //! **Idea:** refusals are paced, too. The client waits for its refusal, so it sends less.
 //!
-//! **Source:** the generic cell rate algorithm (ITU-T I.371). A batch is admitted as a whole and paid afterwards, so a
-//! pipeline can be longer than the quota.
+//! **Source:** the generic cell rate algorithm (ITU-T I.371). A batch is admitted as a whole and
+//! paid afterwards, so a pipeline can be longer than the quota.
 
 use crate::keyspace::Keyspace;
 use crate::usage::{NS_PER_S, Usage};
@@ -55,25 +56,32 @@ impl Keyspace {
     ///
     /// # Errors
     /// [`OverQuota`]. Await [`Keyspace::pace_refusal`] before the client gets it.
-    pub fn admit(&self, connection: &mut ConnectionPermits, requests: usize) -> Result<(), OverQuota> {
+    pub fn admit(
+        &self,
+        connection: &mut ConnectionPermits,
+        requests: usize,
+    ) -> Result<(), OverQuota> {
         let keyspace = self.id();
         let usage = self.usage();
         let declared = self.shard().group.declaration.load();
         if !connection.contains(keyspace) {
             let max = declared.quota_connections.map_or(u32::MAX, u32::from);
             let more = |open| (open < max).then_some(open + 1);
-            let entered = usage.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+            let entered =
+                usage.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
             entered.map_err(|_| OverQuota::Connections(max))?;
             connection.0.push(Permit { keyspace, connections: usage.connections.clone() });
         }
-        let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from) else {
+        let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from)
+        else {
             return Ok(());
         };
         usage.add_requests(self.node.clock.now(), rate, requests)
     }
 
-    /// Counts a request that opens or closes a session for numbered writes. These have a quota of their own, with one
-    /// session for each other request. Otherwise, opening a session could take the turn of its only write.
+    /// Counts a request that opens or closes a session for numbered writes. These have a quota of
+    /// their own, with one session for each other request. Otherwise, opening a session could take
+    /// the turn of its only write.
     ///
     /// # Errors
     /// As [`Keyspace::admit`].
@@ -83,7 +91,8 @@ impl Keyspace {
         closes: bool,
     ) -> Result<(), OverQuota> {
         self.admit(connection, 0)?;
-        let Some(rate) = self.shard().group.declaration.load().quota_requests_per_s.map(u32::from) else {
+        let Some(rate) = self.shard().group.declaration.load().quota_requests_per_s.map(u32::from)
+        else {
             return Ok(());
         };
         self.usage().add_session_request(self.node.clock.now(), rate, closes)
@@ -93,7 +102,8 @@ impl Keyspace {
     pub async fn pace_refusal(&self, requests: usize) {
         // The commands of a pipeline are much cheaper to refuse than single ones.
         let cost_ns = REFUSAL_INTERVAL_NS * (1 + requests as u64 / 16);
-        let wait_ns = self.usage().refusals.add(self.node.clock.now().0, cost_ns, REFUSAL_WAIT_MAX_NS);
+        let wait_ns =
+            self.usage().refusals.add(self.node.clock.now().0, cost_ns, REFUSAL_WAIT_MAX_NS);
         tokio::time::sleep(Duration::from_nanos(wait_ns.unwrap_or(REFUSAL_WAIT_MAX_NS))).await;
     }
 }

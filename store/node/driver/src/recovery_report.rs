@@ -41,10 +41,11 @@ layout! {
 
 impl PreparedTransaction {
     pub(crate) fn list(machine: &RedisMachine) -> Vec<PreparedTransaction> {
-        let listed = machine.prepared_keys().take(TRANSACTIONS_MAX).map(|(id, keys)| PreparedTransaction {
-            coordinator: id.coordinator,
-            keys: keys.iter().take(KEYS_MAX).map(|key| audit_name(key)).collect(),
-        });
+        let listed =
+            machine.prepared_keys().take(TRANSACTIONS_MAX).map(|(id, keys)| PreparedTransaction {
+                coordinator: id.coordinator,
+                keys: keys.iter().take(KEYS_MAX).map(|key| audit_name(key)).collect(),
+            });
         listed.collect()
     }
 }

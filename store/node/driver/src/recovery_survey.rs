@@ -1,4 +1,5 @@
-//! Carries the reports that controllers ask for, and the orders of a [forced recovery](quorate_node::forced_recovery).
+//! Carries the reports that controllers ask for, and the orders of a [forced
+//! recovery](quorate_node::forced_recovery).
 
 use crate::apply_thread::ApplyJob;
 use crate::handle::Handle;
@@ -32,7 +33,8 @@ impl Handle {
         self.send_to(&others, Message::RecoverySurvey { survey, lists_prepared });
         let own = self.recovery_report(lists_prepared).await;
         let awaited = self.responding_members();
-        let has_all = |(_, all): &(u64, BTreeMap<_, _>)| awaited.iter().all(|id| all.contains_key(id));
+        let has_all =
+            |(_, all): &(u64, BTreeMap<_, _>)| awaited.iter().all(|id| all.contains_key(id));
         monitoring.wait(SURVEY_TIMEOUT, |state| state.survey.as_ref().is_some_and(has_all)).await;
         let (_, mut reports) = monitoring.state.hold().survey.take().unwrap_or_default();
         reports.extend(own.map(|report| (self.inner.me, report)));
@@ -48,7 +50,12 @@ impl Handle {
             let keyspace = shard.group.name();
             let group = order.group.0;
             let last_index = order.last.1.0;
-            tracing::warn!(keyspace, group, last_index, "recovering a shard by force: later writes are lost");
+            tracing::warn!(
+                keyspace,
+                group,
+                last_index,
+                "recovering a shard by force: later writes are lost"
+            );
             shard.inbox.complete_while_busy(Event::Input(Input::Recover(order)));
         }
     }
@@ -67,7 +74,8 @@ impl Handle {
             let status = shard.group.redis().status;
             let len_bytes = status.memory_bytes + shard.group.view().live_len_bytes();
             shard_bytes.extend((len_bytes > 0).then_some((*id, len_bytes)));
-            evictable_bytes += if status.cache.is_some_and(|cache| cache.can_evict) { len_bytes } else { 0 };
+            evictable_bytes +=
+                if status.cache.is_some_and(|cache| cache.can_evict) { len_bytes } else { 0 };
         }
         let memory = self.inner.config.memory_meter.as_ref().and_then(|meter| meter.measure());
         let spare_disk_bytes =
@@ -78,7 +86,8 @@ impl Handle {
     async fn recovery_report(&self, lists_prepared: bool) -> Option<RecoveryReport> {
         let registry = self.inner.registry.load_full();
         let archived = self.backup_progress().unwrap_or_default().archived;
-        let mut report = RecoveryReport { capacity: self.capacity(), archived, ..RecoveryReport::default() };
+        let mut report =
+            RecoveryReport { capacity: self.capacity(), archived, ..RecoveryReport::default() };
         report.scrub = self.inner.shared.integrity.report.hold().clone();
         report.copies.damaged = self.inner.shared.integrity.damaged_tables().into_keys().collect();
         report.is_damaged = !report.copies.damaged.is_empty()
@@ -87,7 +96,8 @@ impl Handle {
             || registry.shards.values().any(|shard| shard.group.status.borrow().damage.is_some());
         let mut listing = Vec::new();
         for (group, shard) in &registry.shards {
-            let has_replica = shard.group.redis().replica.as_ref().is_some_and(|replica| replica.has_data);
+            let has_replica =
+                shard.group.redis().replica.as_ref().is_some_and(|replica| replica.has_data);
             report.copies.shards.extend(has_replica.then_some(*group));
             let Some(own) = shard.group.status.borrow().recovery.clone() else { continue };
             if lists_prepared && own.is_redis && own.has_copy && (own.leads || own.is_stranded) {
@@ -95,7 +105,10 @@ impl Handle {
                 shard.apply.send(ApplyJob::new(MachineInput::Tick));
                 listing.push((*group, shard));
             }
-            report.keys.insert(*group, shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum());
+            report.keys.insert(
+                *group,
+                shard.group.redis().sizes.iter().map(|size| size.keys as u64).sum(),
+            );
             report
                 .copies
                 .shards

@@ -1,7 +1,7 @@
 //! Counts the responses to the clients of one keyspace, by command and outcome.
 //!
-//! **Invariant:** a success takes no lock. At most [`COMMANDS_MAX`] commands have their own counters, which bounds the
-//! number of time series.
+//! **Invariant:** a success takes no lock. At most [`COMMANDS_MAX`] commands have their own
+//! counters, which bounds the number of time series.
 
 use quorate_node::RefusalCause;
 use quorate_types::{Histogram, Lock};
@@ -65,8 +65,8 @@ impl Responses {
     fn counts_of(&self, command: &'static str) -> &Counts {
         let first = command.as_ptr().addr();
         for probe in 0..COMMANDS_MAX {
-            let (name, counts) =
-                self.commands[(first + probe) % COMMANDS_MAX].get_or_init(|| (command, Counts::default()));
+            let (name, counts) = self.commands[(first + probe) % COMMANDS_MAX]
+                .get_or_init(|| (command, Counts::default()));
             if std::ptr::eq(*name, command) {
                 return counts;
             }
@@ -87,7 +87,8 @@ impl Responses {
 
     /// The counts that are not zero.
     pub fn counts(&self) -> BTreeMap<(&'static str, ResponseOutcome), u64> {
-        let named = self.commands.iter().filter_map(OnceLock::get).map(|(name, counts)| (*name, counts));
+        let named =
+            self.commands.iter().filter_map(OnceLock::get).map(|(name, counts)| (*name, counts));
         let mut all = BTreeMap::new();
         for (name, counts) in named.chain([(OTHER, &self.other)]) {
             for (outcome, count) in ResponseOutcome::ALL.into_iter().zip(counts) {
@@ -107,7 +108,10 @@ mod tests {
     fn the_number_of_counters_is_bounded_and_no_response_is_lost() {
         let responses = Responses::default();
         let commands = quorate_redis_data::commands();
-        commands.iter().chain(commands).for_each(|spec| _ = responses.add(spec.name, ResponseOutcome::Ok, 1));
+        commands
+            .iter()
+            .chain(commands)
+            .for_each(|spec| _ = responses.add(spec.name, ResponseOutcome::Ok, 1));
         let counts = responses.counts();
         assert_eq!(counts.len(), COMMANDS_MAX + 1);
         assert_eq!(counts[&(commands[0].name, ResponseOutcome::Ok)], 2);

@@ -1,10 +1,11 @@
 //! Measures the response times of peers.
 //!
-//! Heartbeats that confirm reads have a number, which is repeated in the response. So a response can be assigned to its
-//! heartbeat, and the round trip is added to the peer's histogram.
+//! Heartbeats that confirm reads have a number, which is repeated in the response. So a response
+//! can be assigned to its heartbeat, and the round trip is added to the peer's histogram.
 //!
-//! Other heartbeats have no number. For these, the time from the first unanswered one to the next response counts. If
-//! heartbeats were lost, this is not a round trip but the time without contact, which can explain a slow request.
+//! Other heartbeats have no number. For these, the time from the first unanswered one to the next
+//! response counts. If heartbeats were lost, this is not a round trip but the time without contact,
+//! which can explain a slow request.
 
 use crate::meters::Meters;
 use quorate_consensus::raft::Body;
@@ -19,7 +20,8 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(5);
 /// The number of heartbeats without one.
 const UNNUMBERED: u64 = 0;
 
-/// For each peer and group, the last numbered heartbeat and the first unanswered one without a number.
+/// For each peer and group, the last numbered heartbeat and the first unanswered one without a
+/// number.
 #[derive(Default)]
 pub struct RoundTrips {
     under_way: BTreeMap<(NodeId, GroupId), (u64, Time)>,
@@ -58,8 +60,11 @@ impl RoundTrips {
             if let Some(sent_at) = self.unanswered.remove(&(from, group)) {
                 meters.pressure.round_trip.note(now.since(sent_at));
             }
-        } else if let Some((_, sent_at)) = self.under_way.get(&(from, group)).filter(|sent| sent.0 == round) {
-            let histogram = self.histograms.entry(from).or_insert_with(|| meters.round_trips_to(from));
+        } else if let Some((_, sent_at)) =
+            self.under_way.get(&(from, group)).filter(|sent| sent.0 == round)
+        {
+            let histogram =
+                self.histograms.entry(from).or_insert_with(|| meters.round_trips_to(from));
             let took = now.since(*sent_at);
             histogram.note(took);
             meters.pressure.round_trip.note(took);

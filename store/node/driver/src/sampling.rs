@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 impl Handle {
-    /// The samples of each member after the Unix time `after_s`, one per second, for up to an hour. The other members
-    /// send their samples only while they are being read, so the first result lacks them.
+    /// The samples of each member after the Unix time `after_s`, one per second, for up to an hour.
+    /// The other members send their samples only while they are being read, so the first result
+    /// lacks them.
     #[must_use]
     pub fn history(&self, after_s: u64) -> BTreeMap<NodeId, Vec<Sample>> {
         self.inner.shared.history.read(self.inner.clock.now(), self.inner.me, after_s)
@@ -20,7 +21,13 @@ impl Handle {
     pub(crate) fn sample(&self, unix_s: u64) -> Sample {
         Sample {
             unix_s,
-            silent: self.inner.shared.monitor.with(|monitor| monitor.suspected()).into_iter().collect(),
+            silent: self
+                .inner
+                .shared
+                .monitor
+                .with(|monitor| monitor.suspected())
+                .into_iter()
+                .collect(),
             keyspaces: self.keyspaces().map(|keyspace| keyspace.sample()).collect(),
         }
     }
@@ -38,8 +45,12 @@ impl Keyspace {
         KeyspaceSample {
             name: Bytes::copy_from_slice(self.name().as_bytes()),
             availability: self.availability(staleness),
-            leads: self.hosted.shards.iter().filter(|shard| shard.group.status.borrow().is_leader()).count()
-                as u64,
+            leads: self
+                .hosted
+                .shards
+                .iter()
+                .filter(|shard| shard.group.status.borrow().is_leader())
+                .count() as u64,
             staleness,
             succeeded: taken.succeeded,
             refused: taken.refused,
@@ -62,7 +73,8 @@ impl Keyspace {
             return Availability::Nothing;
         }
         if let Some(replica) = self.replica_status() {
-            let has_enough = self.level() == Level::Causal || replica.reachable >= self.write_replicas();
+            let has_enough =
+                self.level() == Level::Causal || replica.reachable >= self.write_replicas();
             return if replica.has_data && has_enough {
                 Availability::ReadsAndWrites
             } else {
@@ -71,7 +83,12 @@ impl Keyspace {
         }
         let is_within = |max| staleness.is_some_and(|staleness| staleness < max);
         match self.level() {
-            _ if self.hosted.shards.iter().all(|shard| shard.group.status.borrow().leader.is_some()) => {
+            _ if self
+                .hosted
+                .shards
+                .iter()
+                .all(|shard| shard.group.status.borrow().leader.is_some()) =>
+            {
                 Availability::ReadsAndWrites
             }
             Level::Sequential if self.max_staleness().is_none_or(is_within) => Availability::Reads,

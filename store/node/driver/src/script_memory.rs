@@ -1,7 +1,8 @@
 //! Shares the memory of a node among the scripts that run at the same time.
 //!
-//! **Problem.** Each shard has an interpreter of its own, so a pipeline can start a script in each of them. **Idea.** A
-//! script may use half of what the node has left, without the shares of the scripts that are running.
+//! **Problem.** Each shard has an interpreter of its own, so a pipeline can start a script in each
+//! of them. **Idea.** A script may use half of what the node has left, without the shares of the
+//! scripts that are running.
 
 use quorate_redis_data::MemoryMeter;
 use std::sync::Arc;
@@ -24,7 +25,8 @@ impl ScriptMemory {
         ScriptMemory { meter, taken_bytes: AtomicU64::new(0) }
     }
 
-    /// The share of a script that begins, in bytes. [Return](ScriptMemory::give_back) it when the script ends.
+    /// The share of a script that begins, in bytes. [Return](ScriptMemory::give_back) it when the
+    /// script ends.
     pub fn take(&self) -> u64 {
         let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
         let left = process.map_or(u64::MAX, |process| process.left_for_requests());
@@ -35,8 +37,8 @@ impl ScriptMemory {
         share(before)
     }
 
-    /// Returns the share of a script that ran for `took`. The thread of its shard keeps the freed memory for a while,
-    /// so the next script needs a new measurement.
+    /// Returns the share of a script that ran for `took`. The thread of its shard keeps the freed
+    /// memory for a while, so the next script needs a new measurement.
     pub fn give_back(&self, share_bytes: u64, took: Duration) {
         if let Some(meter) = self.meter.as_ref().filter(|_| took >= MEASURED_AFTER) {
             meter.measure();

@@ -1,6 +1,7 @@
 //! Reads all data of a node at a low rate, so that damage is found while other copies are good.
 //!
-//! The log and the small files are written again at once. [`crate::healing`] handles damaged tables.
+//! The log and the small files are written again at once. [`crate::healing`] handles damaged
+//! tables.
 
 use crate::handle::Handle;
 use crate::log_thread::{LogJob, LogSender};
@@ -65,7 +66,8 @@ impl Scrubber {
         report.requested != report.finished
     }
 
-    /// A pass also follows new damage: there may be more, and the files that were set aside wait for it.
+    /// A pass also follows new damage: there may be more, and the files that were set aside wait
+    /// for it.
     fn is_due(&self, ended_at: Duration) -> bool {
         let Some(interval) = self.node.inner.config.storage.scrub_interval else { return false };
         let report = self.node.inner.shared.integrity.report.hold();
@@ -78,19 +80,28 @@ impl Scrubber {
     }
 
     fn pass(&self) -> ControlFlow<()> {
-        let tables =
-            self.node.hosted_keyspaces().map(|keyspace| keyspace.shard().group.persist_handle().len_bytes());
+        let tables = self
+            .node
+            .hosted_keyspaces()
+            .map(|keyspace| keyspace.shard().group.persist_handle().len_bytes());
         let segments = self.segments();
         let total_bytes: u64 = tables.chain(segments.iter().map(|(_, end)| *end)).sum();
-        let interval_s =
-            self.node.inner.config.storage.scrub_interval.map_or(1, |interval| interval.as_secs().max(1));
-        let bytes_per_s = (2 * total_bytes / interval_s).clamp(SLOWEST_BYTES_PER_S, FASTEST_BYTES_PER_S);
+        let interval_s = self
+            .node
+            .inner
+            .config
+            .storage
+            .scrub_interval
+            .map_or(1, |interval| interval.as_secs().max(1));
+        let bytes_per_s =
+            (2 * total_bytes / interval_s).clamp(SLOWEST_BYTES_PER_S, FASTEST_BYTES_PER_S);
         self.check_small_files();
         for segment in segments {
             self.check_segment(segment);
             self.pace(segment.1, bytes_per_s)?;
         }
-        let engine = self.node.inner.shared.integrity.engine.get().expect("the node has a data directory");
+        let engine =
+            self.node.inner.shared.integrity.engine.get().expect("the node has a data directory");
         if let Err(error) = engine.scrub(&mut |len_bytes| self.pace(len_bytes, bytes_per_s))? {
             self.on_error(&error);
         }
@@ -117,7 +128,9 @@ impl Scrubber {
             Ok(()) => {}
             // The log has deleted or reused the file meanwhile.
             Err(_) if self.segments().iter().all(|(sequence, _)| *sequence != segment.0) => {}
-            Err(error @ WalError::Disk(quorate_storage::DiskError::Failed { .. })) => self.on_error(&error),
+            Err(error @ WalError::Disk(quorate_storage::DiskError::Failed { .. })) => {
+                self.on_error(&error)
+            }
             Err(error) => {
                 self.on_damage(&error.to_string());
                 self.replace_segments();
@@ -176,15 +189,22 @@ impl Scrubber {
             return;
         }
         for dir in DataDir::parts(&self.dir).iter().chain([&self.dir]) {
-            for name in self.disk.list(dir).unwrap_or_default().iter().filter(|name| is_set_aside(name)) {
+            for name in
+                self.disk.list(dir).unwrap_or_default().iter().filter(|name| is_set_aside(name))
+            {
                 let path = dir.join(name);
-                match if path.is_dir() { std::fs::remove_dir_all(&path) } else { std::fs::remove_file(&path) }
-                {
+                match if path.is_dir() {
+                    std::fs::remove_dir_all(&path)
+                } else {
+                    std::fs::remove_file(&path)
+                } {
                     Ok(()) => tracing::info!(
                         ?path,
                         "deleted data that was set aside, because this node is repaired"
                     ),
-                    Err(error) => tracing::warn!(?path, %error, "cannot delete data that was set aside"),
+                    Err(error) => {
+                        tracing::warn!(?path, %error, "cannot delete data that was set aside")
+                    }
                 }
             }
         }

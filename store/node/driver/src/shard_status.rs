@@ -14,7 +14,8 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
                 "this replica is repaired"
             );
         }
-        let keyspace = if old.catching_up == status.catching_up { String::new() } else { shared.name() };
+        let keyspace =
+            if old.catching_up == status.catching_up { String::new() } else { shared.name() };
         log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |transfer| {
             let member = peer_directory
                 .members()
@@ -29,12 +30,18 @@ pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory:
 }
 
 /// Logs what has changed between two statuses of a leader. `name` returns the name of a member.
-fn log_catching_up(keyspace: &str, before: &[CatchUp], now: &[CatchUp], name: impl Fn(&CatchUp) -> String) {
+fn log_catching_up(
+    keyspace: &str,
+    before: &[CatchUp],
+    now: &[CatchUp],
+    name: impl Fn(&CatchUp) -> String,
+) {
     for one in now {
         let was = before.iter().find(|was| was.member == one.member);
         let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *one;
         let source = if one.snapshot.is_some() { "snapshot" } else { "log" };
-        let rates = |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
+        let rates =
+            |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
         if was.is_none() {
             tracing::info!(keyspace, member = name(one), lag, "a member is catching up");
         }
@@ -65,7 +72,8 @@ fn log_catching_up(keyspace: &str, before: &[CatchUp], now: &[CatchUp], name: im
             );
         }
     }
-    for was in before.iter().filter(|was| now.iter().all(|transfer| transfer.member != was.member)) {
+    for was in before.iter().filter(|was| now.iter().all(|transfer| transfer.member != was.member))
+    {
         tracing::info!(
             keyspace,
             member = name(was),

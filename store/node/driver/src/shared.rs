@@ -18,7 +18,9 @@ use quorate_kv::watch::{StreamId, WatchMessage};
 use quorate_kv::{Kv, View};
 use quorate_membership::{ClusterMetadata, TooOld, Withheld};
 use quorate_node::declaration::{Data, Keyspace};
-use quorate_node::{Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState};
+use quorate_node::{
+    Machine, RedisStatus, Replica, ReplicaStatus, ShardStatus, Staleness, StoredState,
+};
 use quorate_redis_data::DatabaseSize;
 use quorate_table::{MemoryTables, Persist, Tables};
 use quorate_trace::Tracer;
@@ -147,7 +149,8 @@ impl GroupShared {
         self.declaration.load().name.clone()
     }
 
-    /// Lets go of the tables, so that their memory and files are freed although clients still have this.
+    /// Lets go of the tables, so that their memory and files are freed although clients still have
+    /// this.
     pub fn release_data(&self) {
         self.view.store(no_keys());
         *self.stored.hold() = None;
@@ -168,7 +171,10 @@ impl GroupShared {
         let before = redis.replica.replace(status);
         drop(redis);
         let steps = |len_bytes: u64| len_bytes.div_ceil(PROGRESS_LEN_BYTES);
-        if before.as_ref().is_some_and(|before| steps(received_bytes) > steps(before.copied_len_bytes)) {
+        if before
+            .as_ref()
+            .is_some_and(|before| steps(received_bytes) > steps(before.copied_len_bytes))
+        {
             tracing::info!(
                 keyspace = self.name(),
                 received_bytes,
@@ -253,8 +259,8 @@ impl GroupShared {
         self.applied.send_replace(index);
     }
 
-    /// Whether the machine is reading a snapshot or deleting its copy. Meanwhile, it executes nothing. A snapshot with
-    /// a million members takes about a second.
+    /// Whether the machine is reading a snapshot or deleting its copy. Meanwhile, it executes
+    /// nothing. A snapshot with a million members takes about a second.
     pub fn is_reloading(&self) -> bool {
         self.is_reloading.load(Ordering::Relaxed)
     }
@@ -268,7 +274,8 @@ impl GroupShared {
     pub fn publish(&self, view: Arc<View>, clock_offset_ns: i64) {
         let applied = view.applied().0;
         let version = |auth: &quorate_kv::Auth| (auth.revision(), auth.is_enabled());
-        let changed = (version(view.auth()) != version(&self.auth.borrow())).then(|| view.auth().clone());
+        let changed =
+            (version(view.auth()) != version(&self.auth.borrow())).then(|| view.auth().clone());
         self.view.store(view);
         if let Some(auth) = changed {
             self.auth.send_replace(auth);
@@ -287,7 +294,8 @@ impl GroupShared {
         *self.persist.hold() = persist;
     }
 
-    /// The number of watchers that have not received all past events, as of the last step of the machine.
+    /// The number of watchers that have not received all past events, as of the last step of the
+    /// machine.
     pub fn slow_watchers(&self) -> u64 {
         self.slow_watchers.load(Ordering::Relaxed)
     }
@@ -302,7 +310,8 @@ impl GroupShared {
         let _ = self.diverged.set(index);
     }
 
-    /// Opens a watch stream and returns the receiver of its messages. The hub limits the unread messages.
+    /// Opens a watch stream and returns the receiver of its messages. The hub limits the unread
+    /// messages.
     pub fn open_stream(&self) -> (StreamId, mpsc::UnboundedReceiver<WatchMessage>) {
         let stream = StreamId(self.next_stream.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = mpsc::unbounded_channel();
@@ -377,8 +386,8 @@ impl NodeShared {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// The other members no longer respond to a removed node. So its clients should use another one now, and not wait
-    /// for a timeout.
+    /// The other members no longer respond to a removed node. So its clients should use another one
+    /// now, and not wait for a timeout.
     pub fn set_leaving(&self, is_leaving: bool) {
         self.is_leaving.store(is_leaving, Ordering::Relaxed);
         if is_leaving {
@@ -388,7 +397,8 @@ impl NodeShared {
 
     /// `seeds` must differ at each start of a node.
     pub fn new(config: &NodeConfig, me: NodeId, clock: Clock, seeds: &mut Rng) -> NodeShared {
-        let monitor = Arc::new(PeerMonitor::new(me, clock.now(), seeds.next_u64(), config.phi_threshold));
+        let monitor =
+            Arc::new(PeerMonitor::new(me, clock.now(), seeds.next_u64(), config.phi_threshold));
         NodeShared {
             waiters: Waiters::new(seeds.next_u64()),
             failure: watch::Sender::new(None),
@@ -421,16 +431,21 @@ impl NodeShared {
         self.has_log_failed.load(Ordering::SeqCst)
     }
 
-    /// Records a failure, after which the node must stop serving requests. Only the first failure counts, with one
-    /// exception: a node that continues with reduced function still stops when it is removed, or repairs its log.
+    /// Records a failure, after which the node must stop serving requests. Only the first failure
+    /// counts, with one exception: a node that continues with reduced function still stops when it
+    /// is removed, or repairs its log.
     pub fn fail(&self, failure: NodeFailure) {
         let is_log = matches!(failure, NodeFailure::Log { .. } | NodeFailure::Panicked { .. });
         self.has_log_failed.fetch_or(is_log, Ordering::SeqCst);
         self.failure.send_if_modified(|known| {
-            let goes_on = matches!(known, Some(NodeFailure::Log { .. } | NodeFailure::Diverged { .. }));
-            let is_repair =
-                matches!((&*known, &failure), (Some(NodeFailure::Log { .. }), NodeFailure::Restart { .. }));
-            let is_news = known.is_none() || is_repair || goes_on && matches!(failure, NodeFailure::Removed);
+            let goes_on =
+                matches!(known, Some(NodeFailure::Log { .. } | NodeFailure::Diverged { .. }));
+            let is_repair = matches!(
+                (&*known, &failure),
+                (Some(NodeFailure::Log { .. }), NodeFailure::Restart { .. })
+            );
+            let is_news =
+                known.is_none() || is_repair || goes_on && matches!(failure, NodeFailure::Removed);
             if is_news {
                 tracing::error!("{failure}");
                 *known = Some(failure);
@@ -452,7 +467,8 @@ pub enum NodeFailure {
     /// The state of a group can no longer be changed or trusted. The node must be stopped.
     #[error("keyspace {keyspace} had to stop on this node: {detail}")]
     Machine { keyspace: Arc<str>, detail: Arc<str> },
-    /// A thread has panicked, because of a bug. The node must be stopped, because its state may be wrong.
+    /// A thread has panicked, because of a bug. The node must be stopped, because its state may be
+    /// wrong.
     #[error(
         "the {part} thread of this node panicked, which is a bug: see the message above, and restart \
          the node"

@@ -55,7 +55,8 @@ impl SharedExecutor {
 
     /// Returns the next deadline, and whether the inbox is empty. `None` if the executor must stop.
     fn run_on_own_thread(&self) -> Option<(Time, bool)> {
-        let mut running = self.running.lock().expect("if another thread panics here, so does this one");
+        let mut running =
+            self.running.lock().expect("if another thread panics here, so does this one");
         let Running { executor, wakes_at, .. } = running.as_mut()?;
         if !executor.run_waiting() {
             return None;

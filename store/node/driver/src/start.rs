@@ -61,8 +61,8 @@ pub struct Running {
     threads: Threads,
 }
 
-/// Opens the data of a node and starts its threads. In a new cluster of several nodes, the declared keyspaces appear
-/// once it has a leader: see [`Handle::sync_catalog`].
+/// Opens the data of a node and starts its threads. In a new cluster of several nodes, the declared
+/// keyspaces appear once it has a leader: see [`Handle::sync_catalog`].
 ///
 /// # Errors
 /// [`StartError`]. Nothing is running then.
@@ -70,13 +70,15 @@ pub fn start(config: &NodeConfig) -> Result<Running, StartError> {
     start_on(config, &(Arc::new(RealDisk) as Arc<dyn Disk>))
 }
 
-/// Runs `load` on a thread that ends. The allocator returns freed memory to the system only through the thread that
-/// has allocated it, as long as that one exists, and the caller's thread may never allocate again.
+/// Runs `load` on a thread that ends. The allocator returns freed memory to the system only through
+/// the thread that has allocated it, as long as that one exists, and the caller's thread may never
+/// allocate again.
 fn on_own_thread<T: Send>(load: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     let span = tracing::Span::current();
     std::thread::scope(|scope| {
-        let builder =
-            std::thread::Builder::new().name("load".to_owned()).stack_size(crate::threads::STACK_LEN_BYTES);
+        let builder = std::thread::Builder::new()
+            .name("load".to_owned())
+            .stack_size(crate::threads::STACK_LEN_BYTES);
         let loaded = builder.spawn_scoped(scope, || span.in_scope(load))?.join();
         Ok(loaded.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
@@ -97,7 +99,8 @@ pub fn start_on(config: &NodeConfig, disk: &Arc<dyn Disk>) -> Result<Running, St
     let start = |identity| start_as(&identity, config.clone(), disk, security.clone());
     match NodeIdentity::find(&config, disk.as_ref(), &security, directory).and_then(start) {
         Err(StartError::Open(cause)) if cause.needs_new_member() => {
-            NodeIdentity::rejoin(&config, disk.as_ref(), &security, directory, cause).and_then(start)
+            NodeIdentity::rejoin(&config, disk.as_ref(), &security, directory, cause)
+                .and_then(start)
         }
         started => started,
     }
@@ -107,7 +110,8 @@ fn random() -> Result<u64, StartError> {
     getrandom::u64().map_err(|error| StartError::System(std::io::Error::other(error.to_string())))
 }
 
-/// Checks and records the address of the node, and that it belongs to a cluster. Returns the history of its directory.
+/// Checks and records the address of the node, and that it belongs to a cluster. Returns the
+/// history of its directory.
 fn take_place(
     config: &NodeConfig,
     own: &NodeIdentity,
@@ -119,8 +123,10 @@ fn take_place(
         unreachable!("the default keyspace has keys")
     };
     check_address(config, own, &history, default.view().members().present.get(&own.me), security)?;
-    if let Some(address) =
-        config.me().map(Member::peer_address).filter(|new| !new.is_empty() && *new != history.peer_address)
+    if let Some(address) = config
+        .me()
+        .map(Member::peer_address)
+        .filter(|new| !new.is_empty() && *new != history.peer_address)
     {
         opened
             .bootstrap
@@ -150,7 +156,12 @@ fn start_as(
     let (mut opened, engine) = on_own_thread(load).map_err(StartError::System)??;
     let history = take_place(&config, own, &mut opened, &security)?;
     if opened.catalog.awaited().is_none() {
-        crash_loop::record_skipped(&config, opened.catalog.declarations(), disk.as_ref(), &crash_recovery)?;
+        crash_loop::record_skipped(
+            &config,
+            opened.catalog.declarations(),
+            disk.as_ref(),
+            &crash_recovery,
+        )?;
     }
     let shared = Arc::new(NodeShared::new(&config, own.me, clock, &mut seeds));
     shared.has_crashed.store(crash_recovery.has_crashed, std::sync::atomic::Ordering::Relaxed);
@@ -164,20 +175,30 @@ fn start_as(
     opened.damage.iter().for_each(|damage| shared.integrity.on_damage(now_s, damage));
     let notifications = NotificationsFile::open(disk.clone(), config.data_dir.as_deref());
     shared.pubsub.restore(&notifications);
-    // A restored member may also have addresses to join, but there is no list yet that it could get there.
+    // A restored member may also have addresses to join, but there is no list yet that it could get
+    // there.
     let initial = if own.initial_voters.is_empty() { &[] } else { &config.members[..] };
     if let Machine::Keys(default) = &mut opened.groups[0].machine {
         let (keyspaces, _) = opened.catalog.declarations().seed(&config.declarations, own.me);
-        default.set_bootstrapper(Bootstrapper::new(initial.to_vec(), random()?.max(1), random()?, keyspaces));
+        default.set_bootstrapper(Bootstrapper::new(
+            initial.to_vec(),
+            random()?.max(1),
+            random()?,
+            keyspaces,
+        ));
     }
     let cluster = history.fork.unwrap_or(own.cluster);
     let peer_directory = PeerDirectory::new(own.me, &own.members, own.is_new).with_options(&config);
-    let peer_directory = Arc::new(peer_directory.with_history(history, shared.integrity.next_batch.clone()));
+    let peer_directory =
+        Arc::new(peer_directory.with_history(history, shared.integrity.next_batch.clone()));
     let is_alone = own.initial_voters.len() == 1 && own.is_new;
-    let handle =
-        Handle { inner: Arc::new(HandleInner::new(config, cluster, own.me, peer_directory, clock, shared)) };
-    let surroundings = Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds };
-    let reader = opened.log.wal().map(|wal| wal.reader()).filter(|_| opened.catalog.awaited().is_none());
+    let handle = Handle {
+        inner: Arc::new(HandleInner::new(config, cluster, own.me, peer_directory, clock, shared)),
+    };
+    let surroundings =
+        Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds };
+    let reader =
+        opened.log.wal().map(|wal| wal.reader()).filter(|_| opened.catalog.awaited().is_none());
     let mut running = Running::start(handle, opened, surroundings)?;
     reader.map_or(Ok(()), |reader| running.start_scrubber(disk.clone(), reader))?;
     let node = running.handle();
@@ -204,7 +225,10 @@ struct Surroundings {
 
 fn check_members(config: &NodeConfig) -> Result<(), StartError> {
     for (position, member) in config.members.iter().enumerate() {
-        if config.members[..position].iter().any(|other| other.name == member.name || other.id == member.id) {
+        if config.members[..position]
+            .iter()
+            .any(|other| other.name == member.name || other.id == member.id)
+        {
             return Err(StartError::MemberTwice { name: member.name.clone() });
         }
     }
@@ -243,7 +267,8 @@ fn follow_catalog(host: &Mutex<Option<(Host, CatalogFollower)>>, changes: &mpsc:
 fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle, catalog: &CatalogFollower) {
     executors.add_task(Box::pin(healing::run(handle.clone())));
     if let Some(awaited) = catalog.awaited() {
-        return executors.add_task(Box::pin(healing::await_catalog(handle.clone(), awaited.clone())));
+        return executors
+            .add_task(Box::pin(healing::await_catalog(handle.clone(), awaited.clone())));
     }
     executors.add_task(Box::pin(report_differences(handle.clone())));
     // The numbers of requests begin at a random one.
@@ -252,7 +277,11 @@ fn add_upkeep_tasks(executors: &mut Executors, handle: &Handle, catalog: &Catalo
 }
 
 impl Running {
-    fn start(handle: Handle, opened: Opened, surroundings: Surroundings) -> Result<Running, StartError> {
+    fn start(
+        handle: Handle,
+        opened: Opened,
+        surroundings: Surroundings,
+    ) -> Result<Running, StartError> {
         let Surroundings { listeners, security, crash_recovery, crash_file, notifications, seeds } =
             surroundings;
         let Opened { groups, replicas, log, bootstrap: first_start, catalog, .. } = opened;
@@ -264,16 +293,27 @@ impl Running {
         let shared_log = Arc::<SharedLog>::default();
         let (maintenance, maintenance_jobs) = maintenance_job::channel();
         let pool = Pool::start(node.clock, threads())?;
-        let disk = Workers { pool: pool.clone(), log: LogSender::new(shared_log.clone()), maintenance };
+        let disk =
+            Workers { pool: pool.clone(), log: LogSender::new(shared_log.clone()), maintenance };
         let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
         let (wake_catalog, changes) = mpsc::sync_channel(1);
         let peer_directory = node.peer_directory.clone();
         let executors = Arc::default();
-        let members_changed =
-            MembersChanged { peer_directory, shared: shared.clone(), catalog: wake_catalog, executors };
-        let executors =
-            Executors::new(&node, listeners, security.clone(), disk.clone(), members_changed.clone());
-        let mut host = Host { node: node.clone(), executors, pool, members_changed, crash_recovery, seeds };
+        let members_changed = MembersChanged {
+            peer_directory,
+            shared: shared.clone(),
+            catalog: wake_catalog,
+            executors,
+        };
+        let executors = Executors::new(
+            &node,
+            listeners,
+            security.clone(),
+            disk.clone(),
+            members_changed.clone(),
+        );
+        let mut host =
+            Host { node: node.clone(), executors, pool, members_changed, crash_recovery, seeds };
 
         let declarations = catalog.declarations().clone();
         let is_new = declarations.version() == 0;
@@ -318,7 +358,9 @@ impl Running {
         if let Some(monitors) = monitors {
             let stopped = running.stop_signal();
             let clock = node.clock;
-            running.threads.spawn("keepalive", move || send_keepalives(&monitors, clock, &stopped))?;
+            running
+                .threads
+                .spawn("keepalive", move || send_keepalives(&monitors, clock, &stopped))?;
         }
         Ok(running)
     }
@@ -331,15 +373,19 @@ impl Running {
     ) -> Result<(), StartError> {
         let node = self.handle.inner.clone();
         let shared = self.handle.inner.shared.clone();
-        let maintenance =
-            Maintenance::new(node.clone(), self.disk.log.clone(), log.wal().map(|wal| wal.reader()));
+        let maintenance = Maintenance::new(
+            node.clone(),
+            self.disk.log.clone(),
+            log.wal().map(|wal| wal.reader()),
+        );
         if let Some(reader) = log.wal().map(|wal| wal.reader()).filter(|_| self.may_serve()) {
             let handle = self.handle.clone();
             let sender = self.disk.log.clone();
             let stop = self.stop_backup.clone();
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             self.threads.spawn("backup", move || {
-                runtime.block_on(stop.run_until_cancelled(archiving::run(&handle, &sender, reader)));
+                runtime
+                    .block_on(stop.run_until_cancelled(archiving::run(&handle, &sender, reader)));
                 // A network file system can hang.
                 runtime.shutdown_background();
             })?;
@@ -363,7 +409,9 @@ impl Running {
     fn start_scrubber(&mut self, disk: Arc<dyn Disk>, reader: WalReader) -> std::io::Result<()> {
         let host = self.host.clone();
         let rewrite_gaps = Box::new(move || {
-            if let Some(Err(error)) = host.hold().as_mut().map(|(_, catalog)| catalog.rewrite_record()) {
+            if let Some(Err(error)) =
+                host.hold().as_mut().map(|(_, catalog)| catalog.rewrite_record())
+            {
                 tracing::error!(%error, "cannot repair the record of this run");
             }
         });
@@ -381,8 +429,8 @@ impl Running {
         self.threads.spawn("scrub", move || scrubber.run())
     }
 
-    /// False while the node fetches the tables of its default keyspace. It knows no users and no other keyspaces then,
-    /// and ends with [`NodeFailure::Restart`].
+    /// False while the node fetches the tables of its default keyspace. It knows no users and no
+    /// other keyspaces then, and ends with [`NodeFailure::Restart`].
     #[must_use]
     pub fn may_serve(&self) -> bool {
         self.host.hold().as_ref().is_some_and(|(_, catalog)| catalog.awaited().is_none())
@@ -406,14 +454,16 @@ impl Running {
         self.peer_address
     }
 
-    /// A report for each log entry at which this node has died, and which it is not past yet. It names the sender and
-    /// what an operator can do. The node has logged the same reports at its start.
+    /// A report for each log entry at which this node has died, and which it is not past yet. It
+    /// names the sender and what an operator can do. The node has logged the same reports at its
+    /// start.
     #[must_use]
     pub fn crash_reports(&self) -> Vec<String> {
         self.crash_file.iter().flat_map(|file| file.reports()).collect()
     }
 
-    /// Transfers all leaderships, so that clients need not wait for elections. Then stops all threads.
+    /// Transfers all leaderships, so that clients need not wait for elections. Then stops all
+    /// threads.
     pub async fn shut_down(self) {
         self.handle.announce_shutdown().await;
         let shards: Vec<_> = self
@@ -461,7 +511,8 @@ impl Drop for Running {
         self.threads.join();
         node.shared.waiters.close();
         self.handle.save_history(true);
-        let has_failed = !matches!(*node.shared.failure.borrow(), None | Some(NodeFailure::Restart { .. }));
+        let has_failed =
+            !matches!(*node.shared.failure.borrow(), None | Some(NodeFailure::Restart { .. }));
         if !has_failed && !node.shared.has_log_failed() {
             self.crash_file.iter().for_each(|file| file.end());
             if let Err(error) = catalog.end() {

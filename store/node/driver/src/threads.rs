@@ -4,7 +4,8 @@ use crate::shared::{NodeFailure, NodeShared};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-/// The stack size of a thread. Scripts convert deeply nested data. Only the used part takes up memory.
+/// The stack size of a thread. Scripts convert deeply nested data. Only the used part takes up
+/// memory.
 pub const STACK_LEN_BYTES: usize = 16 << 20;
 
 /// Running threads. If one of them panics, the node fails.
@@ -24,7 +25,11 @@ impl Threads {
     ///
     /// # Errors
     /// The system starts no thread.
-    pub fn spawn(&mut self, part: &'static str, body: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
+    pub fn spawn(
+        &mut self,
+        part: &'static str,
+        body: impl FnOnce() + Send + 'static,
+    ) -> std::io::Result<()> {
         self.running.retain(|thread| !thread.is_finished());
         let guard = PanicGuard { part, shared: self.shared.clone() };
         let guarded = move || {

@@ -1,7 +1,7 @@
 //! The connections that wait for the tickets of one state machine.
 //!
-//! **Idea:** for each ticket, an event loop has one task with one timer. So a commit wakes each thread once, however
-//! many of its connections wait.
+//! **Idea:** for each ticket, an event loop has one task with one timer. So a commit wakes each
+//! thread once, however many of its connections wait.
 
 use crate::clock::Clock;
 use quorate_node::{Ticket, TicketOutcome};
@@ -33,8 +33,10 @@ impl AwaitedTickets {
     pub fn outcome(&mut self, ticket: Ticket, clock: Clock, deadline: Time) -> Outcome {
         let handle = Handle::current();
         let event_loop = handle.id();
-        if let Some(awaited) =
-            self.0.iter().rfind(|awaited| awaited.ticket == ticket && awaited.event_loop == event_loop)
+        if let Some(awaited) = self
+            .0
+            .iter()
+            .rfind(|awaited| awaited.ticket == ticket && awaited.event_loop == event_loop)
         {
             return awaited.outcome.clone();
         }
@@ -43,8 +45,10 @@ impl AwaitedTickets {
         self.0.push(Awaited { ticket, event_loop, sender, outcome: outcome.clone() });
         let shared = outcome.clone();
         handle.spawn(async move {
-            let received = tokio::time::timeout_at(clock.instant(deadline + GRACE).into(), receiver).await;
-            let _ = shared.set(received.ok().and_then(Result::ok).unwrap_or(TicketOutcome::Unknown));
+            let received =
+                tokio::time::timeout_at(clock.instant(deadline + GRACE).into(), receiver).await;
+            let _ =
+                shared.set(received.ok().and_then(Result::ok).unwrap_or(TicketOutcome::Unknown));
         });
         outcome
     }

@@ -1,8 +1,8 @@
 //! Records the traced requests of an executor, from the inbox through the log to the state machine.
 //!
-//! The trace context is part of each entry, so a member records its steps for all traced entries, whichever member
-//! proposed them. The stored state between two steps is limited. With more traced requests at a time, some spans are
-//! missing.
+//! The trace context is part of each entry, so a member records its steps for all traced entries,
+//! whichever member proposed them. The stored state between two steps is limited. With more traced
+//! requests at a time, some spans are missing.
 
 use crate::clock::Clock;
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
@@ -55,8 +55,8 @@ impl TracedRequests {
         self.waiting.insert(parent.span, now);
     }
 
-    /// Entries are appended to the log of this member. The ones from its own clients have waited for a leader until
-    /// now.
+    /// Entries are appended to the log of this member. The ones from its own clients have waited
+    /// for a leader until now.
     pub fn on_append(&mut self, now: Time, group: GroupId, log: &LogWrite) -> Option<TracedAppend> {
         let mut contexts = Vec::new();
         for (entry, parent) in traced(&log.entries) {
@@ -80,7 +80,8 @@ impl TracedRequests {
     pub fn on_commit(&mut self, now: Time, group: GroupId, entries: &[Entry], leads: bool) {
         let role = SpanValue::String(if leads { "leader" } else { "follower" }.to_owned());
         for (entry, _) in traced(entries) {
-            let Some(Appended { parent, context, at }) = self.entries.remove(&(group, entry.index)) else {
+            let Some(Appended { parent, context, at }) = self.entries.remove(&(group, entry.index))
+            else {
                 continue;
             };
             let start = self.clock.instant(at);
@@ -98,7 +99,13 @@ impl TracedRequests {
     fn end_step(&self, parent: TraceContext, name: &'static str, start: Time, end: Time) {
         let start = self.clock.instant(start);
         let end = self.clock.instant(end);
-        self.tracer.end(self.tracer.span(self.tracer.child(parent), Some(parent.span), name, start, end));
+        self.tracer.end(self.tracer.span(
+            self.tracer.child(parent),
+            Some(parent.span),
+            name,
+            start,
+            end,
+        ));
     }
 }
 

@@ -1,10 +1,11 @@
 //! Shares the thread of Redis connections among their keyspaces.
 //!
-//! **Problem:** a connection executes its own requests, and an event loop runs all tasks that are ready before it looks
-//! at its sockets. So the client of a quiet keyspace would wait for the whole backlog of a flooded one.
+//! **Problem:** a connection executes its own requests, and an event loop runs all tasks that are
+//! ready before it looks at its sockets. So the client of a quiet keyspace would wait for the whole
+//! backlog of a flooded one.
 //!
-//! **Idea:** a keyspace has a short *turn*. After it, its connections wait in line, until the loop has served the
-//! others.
+//! **Idea:** a keyspace has a short *turn*. After it, its connections wait in line, until the loop
+//! has served the others.
 
 use crate::actors;
 use quorate_types::GroupId;
@@ -14,14 +15,15 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 
 const TURN: Duration = Duration::from_micros(500);
-/// No turn ends before the thread has done this much work: about 200 short commands. Waiting in line costs more than
-/// one.
+/// No turn ends before the thread has done this much work: about 200 short commands. Waiting in
+/// line costs more than one.
 const STEPS_MIN: u64 = 2_000;
 
 struct Turn {
     keyspace: GroupId,
     ends_at: Instant,
-    /// Its connections get the lock in the order of their arrival. `None` until a turn was too short.
+    /// Its connections get the lock in the order of their arrival. `None` until a turn was too
+    /// short.
     line: Option<Arc<Mutex<()>>>,
 }
 
@@ -34,7 +36,8 @@ thread_local! {
 
 fn with_turn<T>(keyspace: GroupId, now: Instant, work: impl FnOnce(&mut Turn) -> T) -> T {
     TURNS.with_borrow_mut(|turns| {
-        let position = turns.iter().position(|turn| turn.keyspace == keyspace).unwrap_or(turns.len());
+        let position =
+            turns.iter().position(|turn| turn.keyspace == keyspace).unwrap_or(turns.len());
         if position == turns.len() {
             turns.push(Turn { keyspace, ends_at: now + TURN, line: None });
         }
@@ -48,7 +51,8 @@ pub fn must_wait(keyspace: GroupId, now: Instant) -> bool {
         TURNS.with_borrow_mut(Vec::clear);
     }
     let has_line = |turn: &Turn| turn.line.as_ref().is_some_and(|line| Arc::strong_count(line) > 1);
-    STEPS.get() >= STEPS_MIN && with_turn(keyspace, now, |turn| now >= turn.ends_at || has_line(turn))
+    STEPS.get() >= STEPS_MIN
+        && with_turn(keyspace, now, |turn| now >= turn.ends_at || has_line(turn))
 }
 
 /// Counts the work of a request that this thread has executed.

@@ -22,7 +22,8 @@ pub(crate) struct Usage {
 pub(crate) struct Schedule(AtomicU64);
 
 impl Schedule {
-    /// Adds work that takes `cost_ns`, unless more than `ahead_max_ns` are used up already. Returns how much that is.
+    /// Adds work that takes `cost_ns`, unless more than `ahead_max_ns` are used up already. Returns
+    /// how much that is.
     pub fn add(&self, now_ns: u64, cost_ns: u64, ahead_max_ns: u64) -> Option<u64> {
         let add = |until: u64| (until < now_ns + ahead_max_ns).then(|| until.max(now_ns) + cost_ns);
         let before = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
@@ -42,12 +43,16 @@ impl Usage {
         self.requests.add(now.0, cost_ns, BURST_NS).map(drop).ok_or(OverQuota::Requests(rate))
     }
 
-    /// Counts a request that opens or closes a session. The quota allows `rate` sessions per second.
+    /// Counts a request that opens or closes a session. The quota allows `rate` sessions per
+    /// second.
     pub fn add_session_request(&self, now: Time, rate: u32, closes: bool) -> Result<(), OverQuota> {
         let cost_ns = NS_PER_S / u64::from(rate) / 2;
         // A client that could open a session can also close it.
         let burst_ns = if closes { 3 * BURST_NS } else { BURST_NS };
-        self.session_requests.add(now.0, cost_ns, burst_ns).map(drop).ok_or(OverQuota::Requests(rate))
+        self.session_requests
+            .add(now.0, cost_ns, burst_ns)
+            .map(drop)
+            .ok_or(OverQuota::Requests(rate))
     }
 
     pub fn on_declared(&self) {

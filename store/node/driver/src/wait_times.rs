@@ -2,10 +2,11 @@
 //!
 //! **Problem:** the warning that a request was slow does not help to find the reason.
 //!
-//! **Idea:** for each thing that a request can wait for, the longest wait of the last seconds is kept. A slow request
-//! is compared with these.
+//! **Idea:** for each thing that a request can wait for, the longest wait of the last seconds is
+//! kept. A slow request is compared with these.
 //!
-//! **Invariant:** recording is a single atomic maximum. Results are at most one [`WINDOW`] older than the current one.
+//! **Invariant:** recording is a single atomic maximum. Results are at most one [`WINDOW`] older
+//! than the current one.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -24,7 +25,8 @@ const IDLE: u64 = u64::MAX;
 /// The longest recent wait.
 pub struct LongestWait {
     start: Instant,
-    /// `window | µs`, for even and odd windows. The value of a newer window is always larger than that of an older one.
+    /// `window | µs`, for even and odd windows. The value of a newer window is always larger than
+    /// that of an older one.
     slots: [AtomicU64; 2],
 }
 
@@ -39,8 +41,10 @@ impl LongestWait {
     }
 
     fn note_at(&self, window: u64, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min((1 << MICROS_BITS) - 1);
-        self.slots[(window % 2) as usize].fetch_max(window << MICROS_BITS | micros, Ordering::Relaxed);
+        let micros =
+            u64::try_from(took.as_micros()).unwrap_or(u64::MAX).min((1 << MICROS_BITS) - 1);
+        self.slots[(window % 2) as usize]
+            .fetch_max(window << MICROS_BITS | micros, Ordering::Relaxed);
     }
 
     pub(crate) fn get(&self) -> Duration {
@@ -106,18 +110,20 @@ quorate_types::named! {
         Cpu = "CPU",
         /// The request or its response is large.
         Client = "client",
-        /// Nothing on this node. The reason is the leader, another peer, or a time without a leader.
+        /// Nothing on this node. The reason is the leader, another peer, or a time without a
+        /// leader.
         Elsewhere = "elsewhere",
     }
 }
 
 impl Evidence {
-    /// The most likely reason why a request took this long. `len_bytes` is the total size of the request and its
-    /// response.
+    /// The most likely reason why a request took this long. `len_bytes` is the total size of the
+    /// request and its response.
     #[must_use]
     pub fn cause(&self, took: Duration, len_bytes: usize) -> Cause {
         let cpu = self.executor_queue.max(self.apply_queue).max(self.apply).max(self.run_queue);
-        let waits = [(self.log_sync, Cause::Disk), (self.round_trip, Cause::Network), (cpu, Cause::Cpu)];
+        let waits =
+            [(self.log_sync, Cause::Disk), (self.round_trip, Cause::Network), (cpu, Cause::Cpu)];
         let blamed = waits.into_iter().filter(|(wait, _)| *wait >= took / BLAMED_FRACTION);
         match blamed.max_by_key(|(wait, _)| *wait) {
             Some((_, cause)) => cause,

@@ -1,11 +1,12 @@
 //! The requests that wait on this node for their completion, by number.
 //!
-//! Any thread registers requests. The apply thread completes writes and Redis requests, an executor completes all
-//! others. The numbers are spread over 16 lock stripes, so these threads seldom block each other.
+//! Any thread registers requests. The apply thread completes writes and Redis requests, an executor
+//! completes all others. The numbers are spread over 16 lock stripes, so these threads seldom block
+//! each other.
 //!
-//! **Problem:** completing a request from another thread wakes the thread of its client, which often costs more than
-//! the request. **Idea:** if several clients share a thread with its own event loop, one task on that thread completes
-//! all of them.
+//! **Problem:** completing a request from another thread wakes the thread of its client, which
+//! often costs more than the request. **Idea:** if several clients share a thread with its own
+//! event loop, one task on that thread completes all of them.
 
 use quorate_node::{RedisResponse, WriteResult};
 use quorate_types::{Lock, NO_WAITER, RequestFailure};
@@ -56,10 +57,15 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// Numbers start at `first`. It must be random at each start of the node, so that no number is used twice.
+    /// Numbers start at `first`. It must be random at each start of the node, so that no number is
+    /// used twice.
     #[must_use]
     pub fn new(first: u64) -> Self {
-        Waiters { first, next: AtomicU64::new(first), shards: std::array::from_fn(|_| Mutex::default()) }
+        Waiters {
+            first,
+            next: AtomicU64::new(first),
+            shards: std::array::from_fn(|_| Mutex::default()),
+        }
     }
 
     /// The number of the first request.
@@ -72,8 +78,8 @@ impl Waiters {
         self.shards[sequence as usize % SHARDS].hold()
     }
 
-    /// Registers a request. Returns its number, and the receiver of its completion. Dropping the guard forgets the
-    /// request.
+    /// Registers a request. Returns its number, and the receiver of its completion. Dropping the
+    /// guard forgets the request.
     pub fn register(&self) -> (Waiting<'_>, oneshot::Receiver<Completion>) {
         let mut sequence = self.next.fetch_add(1, Ordering::Relaxed);
         if sequence == NO_WAITER {
@@ -107,7 +113,8 @@ impl Waiters {
                 // The client may have disconnected at this moment.
                 None => drop(sender.send(completion)),
                 Some(event_loop) => {
-                    match by_event_loop.iter_mut().find(|(other, _)| other.id() == event_loop.id()) {
+                    match by_event_loop.iter_mut().find(|(other, _)| other.id() == event_loop.id())
+                    {
                         Some((_, all)) => all.push((sender, completion)),
                         None => by_event_loop.push((event_loop, vec![(sender, completion)])),
                     }
@@ -172,7 +179,8 @@ mod tests {
         let all: Vec<_> = (0..3).map(|_| waiters.register()).collect();
         let completions = all.iter().map(|(waiting, _)| (waiting.sequence, Completion::ReadReady));
         let completions: Vec<_> = completions.chain([(99, Completion::ReadReady)]).collect();
-        std::thread::scope(|scope| scope.spawn(|| waiters.complete_all(completions)).join()).unwrap();
+        std::thread::scope(|scope| scope.spawn(|| waiters.complete_all(completions)).join())
+            .unwrap();
         let mut count = 0;
         for (_, completion) in all {
             count += usize::from(matches!(completion.await, Ok(Completion::ReadReady)));
@@ -182,7 +190,11 @@ mod tests {
 
     #[tokio::test]
     async fn completions_for_one_thread_arrive_together() {
-        assert_eq!(tokio::spawn(arrived()).await.unwrap(), 3, "a task, whose thread runs others too");
+        assert_eq!(
+            tokio::spawn(arrived()).await.unwrap(),
+            3,
+            "a task, whose thread runs others too"
+        );
         assert_eq!(arrived().await, 3, "no task: there may be no thread for another one");
     }
 }

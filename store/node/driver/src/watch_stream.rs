@@ -1,8 +1,8 @@
 //! Watch streams for front ends.
 //!
-//! The requests on a stream go to the apply thread, which also has other work. So each stream has a limit for the size
-//! of its requests that the hub has not processed yet. At the limit, the front end waits, and further requests of the
-//! client stay in its connection.
+//! The requests on a stream go to the apply thread, which also has other work. So each stream has a
+//! limit for the size of its requests that the hub has not processed yet. At the limit, the front
+//! end waits, and further requests of the client stay in its connection.
 
 use crate::apply_thread::ApplyJob;
 use crate::shard_handle::ShardHandle;
@@ -35,8 +35,9 @@ impl WatchStream {
         self.sender.shard.group.close_stream(self.sender.stream);
     }
 
-    /// The next message. After the client has received it, its size must be reported with [`WatchSender::consumed`].
-    /// Otherwise, the stream stops when its window is full. `None` if the node stops, or the keyspace is retired.
+    /// The next message. After the client has received it, its size must be reported with
+    /// [`WatchSender::consumed`]. Otherwise, the stream stops when its window is full. `None` if
+    /// the node stops, or the keyspace is retired.
     pub async fn next(&mut self) -> Option<WatchMessage> {
         self.messages.recv().await
     }
@@ -51,18 +52,20 @@ pub struct WatchSender {
 }
 
 impl WatchSender {
-    /// Sends a request. The results arrive as messages. Waits while too many requests of the stream are unprocessed.
+    /// Sends a request. The results arrive as messages. Waits while too many requests of the stream
+    /// are unprocessed.
     pub async fn request(&self, request: WatchRequest) {
         let permit = self.capacity.clone().acquire_many_owned(permit_len_bytes(&request)).await;
         let input = MachineInput::Watch { stream: self.stream, request };
         self.shard.apply.send(ApplyJob { permit: permit.ok(), ..ApplyJob::new(input) });
     }
 
-    /// Like [`WatchSender::request`], but returns false and sends nothing if it would have to wait. The first request
-    /// of a new stream never has to.
+    /// Like [`WatchSender::request`], but returns false and sends nothing if it would have to wait.
+    /// The first request of a new stream never has to.
     #[must_use]
     pub fn try_request(&self, request: WatchRequest) -> bool {
-        let Ok(permit) = self.capacity.clone().try_acquire_many_owned(permit_len_bytes(&request)) else {
+        let Ok(permit) = self.capacity.clone().try_acquire_many_owned(permit_len_bytes(&request))
+        else {
             return false;
         };
         let input = MachineInput::Watch { stream: self.stream, request };
@@ -92,5 +95,6 @@ fn permit_len_bytes(request: &WatchRequest) -> u32 {
         WatchRequest::Create(spec) => spec.range.key.len() + spec.range.end.len(),
         WatchRequest::Cancel { .. } | WatchRequest::Progress | WatchRequest::Refuse(_) => 0,
     };
-    u32::try_from(REQUEST_LEN_BYTES + keys).map_or(REQUESTS_LEN_BYTES, |len| len.min(REQUESTS_LEN_BYTES))
+    u32::try_from(REQUEST_LEN_BYTES + keys)
+        .map_or(REQUESTS_LEN_BYTES, |len| len.min(REQUESTS_LEN_BYTES))
 }

@@ -2,7 +2,8 @@
 
 use quorate_driver::{Quorate, RedisOptions, Watched};
 use quorate_kv::{
-    Compare, CompareResult, CompareTarget, KeyRange, Operation, PutRequest, RangeRequest, TxnRequest,
+    Compare, CompareResult, CompareTarget, KeyRange, Operation, PutRequest, RangeRequest,
+    TxnRequest,
 };
 use quorate_node::declaration::{Change, Declarations, Keyspace};
 use quorate_redis_data::{Command, Request, Response};
@@ -26,7 +27,11 @@ async fn acknowledged_writes_survive_a_restart() {
     assert_eq!((pair.value, pair.mod_revision), (Bytes::from("2"), second));
     let all = KeyRange { key: Bytes::from_static(b"\0"), end: Bytes::from_static(b"\0") };
     assert_eq!(
-        store.range(RangeRequest { range: all, ..RangeRequest::default() }).await.expect("read").count,
+        store
+            .range(RangeRequest { range: all, ..RangeRequest::default() })
+            .await
+            .expect("read")
+            .count,
         2
     );
 }
@@ -112,15 +117,22 @@ async fn a_lost_log_is_detected() {
     }
     std::fs::remove_dir_all(dir.path().join("tables")).expect("removed");
     let error = Quorate::open(dir.path()).err().expect("refused").to_string();
-    assert!(error.contains("the log is missing"), "the log is also required without tables: {error}");
+    assert!(
+        error.contains("the log is missing"),
+        "the log is also required without tables: {error}"
+    );
 }
 
-/// Every kind of keyspace keeps its data without the file, and while it is deleted. A purge deletes its files.
+/// Every kind of keyspace keeps its data without the file, and while it is deleted. A purge deletes
+/// its files.
 #[tokio::test]
 async fn keyspaces_follow_the_catalog() {
     const KEYSPACES: [(&str, &str); 4] = [
         ("orders", "level = 'sequential'"),
-        ("players", "level = 'linearizable', data = 'redis', select = 1, shards = 2, durability = 'memory'"),
+        (
+            "players",
+            "level = 'linearizable', data = 'redis', select = 1, shards = 2, durability = 'memory'",
+        ),
         ("carts", "level = 'causal', data = 'redis', select = 2, writes = 1"),
         ("visits", "level = 'eventual', data = 'redis', select = 3, writes = 1"),
     ];
@@ -134,10 +146,12 @@ async fn keyspaces_follow_the_catalog() {
         if name == "orders" {
             return Reply::Integer(store.put("k", "v").await.expect("written").0 - 1);
         }
-        let command = Command::parse(vec![Bytes::from_static(b"INCR"), Bytes::from_static(b"k")], 0);
+        let command =
+            Command::parse(vec![Bytes::from_static(b"INCR"), Bytes::from_static(b"k")], 0);
         let keyspace = store.handle().keyspace(name).expect("it serves");
         let request = Request::Commands(vec![command.expect("a command")]);
-        match keyspace.execute_redis(request, RedisOptions::default()).await.expect("written").body {
+        match keyspace.execute_redis(request, RedisOptions::default()).await.expect("written").body
+        {
             Response::Replies(mut replies) => replies.remove(0),
             Response::Watching(_) => unreachable!("it is no WATCH"),
         }
@@ -146,7 +160,8 @@ async fn keyspaces_follow_the_catalog() {
     for (name, more) in KEYSPACES {
         let declared = Keyspace::parse_all(&format!("keyspace = [{{ name = '{name}', {more} }}]"));
         let declared = declared.expect("valid").remove(0);
-        let delete = |_: &Declarations| Ok(Change::Delete { name: name.to_owned(), until_s: u64::MAX });
+        let delete =
+            |_: &Declarations| Ok(Change::Delete { name: name.to_owned(), until_s: u64::MAX });
         let mut store = open();
         let id = store.handle().create_keyspace(&declared).await.expect("created").id;
         assert_eq!(count(&mut store, name).await, Reply::Integer(1), "{name}");

@@ -1,8 +1,8 @@
 //! Adds and removes members of a running cluster, through the public interface.
 
 use quorate_driver::{
-    Freshness, Keyspace, Member, NodeConfig, NodeFailure, RedisOptions, RequestFailure, RequestOptions,
-    RoutedResponse, Running, StartError, node_id, start,
+    Freshness, Keyspace, Member, NodeConfig, NodeFailure, RedisOptions, RequestFailure,
+    RequestOptions, RoutedResponse, Running, StartError, node_id, start,
 };
 use quorate_kv::{Command, KeyRange, Outcome, PutRequest, RangeRequest, Refusal};
 use quorate_membership::{MemberCommand, MemberRefusal};
@@ -41,7 +41,8 @@ fn config(dir: &Path, name: &str, address: &str, join: &[String]) -> NodeConfig 
 
 /// Linearizable keyspaces with these names, and a causal one.
 fn declare(names: &[&str]) -> Declarations {
-    let linearizable = |name: &&str| format!("[[keyspace]]\nname = \"{name}\"\nlevel = \"linearizable\"\n");
+    let linearizable =
+        |name: &&str| format!("[[keyspace]]\nname = \"{name}\"\nlevel = \"linearizable\"\n");
     let mut text: String = names.iter().map(linearizable).collect();
     text += "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2";
     Declarations::parse(&text).expect("valid")
@@ -53,9 +54,13 @@ async fn cart(node: &Running, line: &str) -> Reply {
     let command = quorate_redis_data::Command::parse(args.collect(), 0).expect("a command");
     let keyspace = crate::served(node, "carts");
     loop {
-        match keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default()).await
+        match keyspace
+            .execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default())
+            .await
         {
-            Ok(RoutedResponse { body: Response::Replies(mut replies), .. }) => return replies.remove(0),
+            Ok(RoutedResponse { body: Response::Replies(mut replies), .. }) => {
+                return replies.remove(0);
+            }
             Err(RequestFailure::Loading) => tokio::time::sleep(Duration::from_millis(50)).await,
             other => panic!("{line}: {other:?}"),
         }
@@ -107,9 +112,12 @@ async fn put(node: &Running, keyspace: &str, key: &str) {
 
 async fn count(node: &Running, keyspace: &str) -> i64 {
     let keyspace = crate::served(node, keyspace);
-    let view = keyspace.view(Freshness::Linearizable, RequestOptions::default()).await.expect("a view");
+    let view =
+        keyspace.view(Freshness::Linearizable, RequestOptions::default()).await.expect("a view");
     let range = KeyRange { key: Bytes::from_static(b"\0"), end: Bytes::from_static(b"\0") };
-    view.range(&RangeRequest { range, count_only: true, ..RangeRequest::default() }).expect("read").count
+    view.range(&RangeRequest { range, count_only: true, ..RangeRequest::default() })
+        .expect("read")
+        .count
 }
 
 /// Waits until `node` reports exactly these voters for all groups.
@@ -121,7 +129,10 @@ async fn settled(node: &Running, voters: &[NodeId]) {
             let members = &status.members;
             !members.is_joint() && members.learners().is_empty() && members.voters() == voters
         };
-        tokio::time::timeout(TIMEOUT, status.wait_for(wanted)).await.expect("in time").expect("it runs");
+        tokio::time::timeout(TIMEOUT, status.wait_for(wanted))
+            .await
+            .expect("in time")
+            .expect("it runs");
     }
 }
 
@@ -140,7 +151,10 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
 
     add(&n1, 22, &addresses[1]).await;
     let n2 = start(&config(dir.path(), "n2", &addresses[1], &addresses[..1])).expect("joins");
-    assert_eq!((n2.handle().node_id(), n2.handle().cluster_id()), (NodeId(22), n1.handle().cluster_id()));
+    assert_eq!(
+        (n2.handle().node_id(), n2.handle().cluster_id()),
+        (NodeId(22), n1.handle().cluster_id())
+    );
     let mut voters = vec![first, NodeId(22)];
     voters.sort_unstable();
     settled(&n1, &voters).await;
@@ -160,7 +174,10 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
     settled(&n2, &[NodeId(22), NodeId(33)]).await;
     let mut failure = n1.handle().failure();
     let is_reported = |failure: &Option<NodeFailure>| matches!(failure, Some(NodeFailure::Removed));
-    tokio::time::timeout(TIMEOUT, failure.wait_for(is_reported)).await.expect("in time").expect("it runs");
+    tokio::time::timeout(TIMEOUT, failure.wait_for(is_reported))
+        .await
+        .expect("in time")
+        .expect("it runs");
     drop(n1);
     for keyspace in [DEFAULT_KEYSPACE, "second"] {
         put(&n2, keyspace, "after").await;
@@ -171,16 +188,21 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
     // A removed node also learns of its removal after a restart.
     let back = start(&initial).expect("its data is its own");
     let mut failure = back.handle().failure();
-    tokio::time::timeout(TIMEOUT, failure.wait_for(is_reported)).await.expect("in time").expect("it runs");
+    tokio::time::timeout(TIMEOUT, failure.wait_for(is_reported))
+        .await
+        .expect("in time")
+        .expect("it runs");
 
-    // A member that joined restarts with its own data, even if no node responds at the `join` addresses.
+    // A member that joined restarts with its own data, even if no node responds at the `join`
+    // addresses.
     drop(n3);
     let n3 = start(&config(dir.path(), "n3", &addresses[2], &[free_address()])).expect("starts");
     assert_eq!(n3.handle().node_id(), NodeId(33));
     assert_eq!(count(&n3, DEFAULT_KEYSPACE).await, 3);
     assert_eq!(cart(&n3, "SCARD cart").await, Reply::Integer(3));
     let is_published = |n3: &Running| {
-        let names: Vec<String> = n3.handle().members().into_iter().map(|member| member.name).collect();
+        let names: Vec<String> =
+            n3.handle().members().into_iter().map(|member| member.name).collect();
         names == ["n2", "n3"]
     };
     let published = async {
@@ -192,10 +214,13 @@ async fn a_cluster_grows_from_one_to_three_and_removes_its_first_member() {
 
     // A new keyspace starts with the current members, not with the initial ones.
     drop((n2, n3));
-    let restarted = [("n2", &addresses[1]), ("n3", &addresses[2])]
-        .map(|(name, address)| start(&config(dir.path(), name, address, &addresses[..1])).expect("starts"));
+    let restarted = [("n2", &addresses[1]), ("n3", &addresses[2])].map(|(name, address)| {
+        start(&config(dir.path(), name, address, &addresses[..1])).expect("starts")
+    });
     create_third(&restarted[0]).await;
-    tokio::time::timeout(TIMEOUT, put(&restarted[0], "third", "first")).await.expect("it has a leader");
+    tokio::time::timeout(TIMEOUT, put(&restarted[0], "third", "first"))
+        .await
+        .expect("it has a leader");
     assert_eq!(count(&restarted[1], "third").await, 1);
 }
 
@@ -223,8 +248,8 @@ fn a_node_without_a_data_directory_cannot_join() {
     assert!(matches!(start(&joining), Err(StartError::JoinsWithoutData)));
 }
 
-/// The node does not know the newest member, which is now the leader. Only the lists of the other members contain its
-/// address.
+/// The node does not know the newest member, which is now the leader. Only the lists of the other
+/// members contain its address.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restarted_member_follows_a_leader_that_joined_in_the_meantime() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -237,7 +262,9 @@ async fn a_restarted_member_follows_a_leader_that_joined_in_the_meantime() {
             drop(joined.pop());
         }
         add(&n1, id, &addresses[at]).await;
-        joined.push(start(&config(dir.path(), name, &addresses[at], &addresses[..at])).expect("joins"));
+        joined.push(
+            start(&config(dir.path(), name, &addresses[at], &addresses[..at])).expect("joins"),
+        );
         voters.push(NodeId(id));
         voters.sort_unstable();
         settled(&n1, &voters).await;

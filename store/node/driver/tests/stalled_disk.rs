@@ -1,5 +1,5 @@
-//! Tests with real threads and a leader whose disk is stalled. Another node must become the leader, and clients' writes
-//! must not wait for that disk.
+//! Tests with real threads and a leader whose disk is stalled. Another node must become the leader,
+//! and clients' writes must not wait for that disk.
 
 use quorate_driver::{Keyspace, Member, NodeConfig, RequestOptions, Running, node_id, start_on};
 use quorate_kv::{Command, PutRequest};
@@ -28,7 +28,11 @@ impl Stall {
 
     fn wait(&self) {
         let is_stalled = self.is_stalled.lock().expect("nobody panics inside");
-        drop(self.changed.wait_while(is_stalled, |is_stalled| *is_stalled).expect("nobody panics inside"));
+        drop(
+            self.changed
+                .wait_while(is_stalled, |is_stalled| *is_stalled)
+                .expect("nobody panics inside"),
+        );
     }
 }
 
@@ -134,7 +138,8 @@ async fn leader(node: &Running, may: impl Fn(NodeId) -> bool) -> NodeId {
 }
 
 async fn put(node: &Running, key: &'static str) {
-    let put = PutRequest { key: key.into(), value: Bytes::from_static(b"v"), ..PutRequest::default() };
+    let put =
+        PutRequest { key: key.into(), value: Bytes::from_static(b"v"), ..PutRequest::default() };
     let written = default_of(node).execute(Command::Put(put), RequestOptions::default()).await;
     written.expect("an outcome").outcome.expect("not refused");
 }
@@ -144,16 +149,24 @@ async fn a_leader_with_a_stalled_disk_transfers_its_leadership() {
     let dir = tempfile::tempdir().expect("a directory");
     let cluster = start_cluster(dir.path());
     let first = leader(&cluster.nodes[0], |_| true).await;
-    let stalled =
-        cluster.nodes.iter().position(|node| node.handle().node_id() == first).expect("one of them");
+    let stalled = cluster
+        .nodes
+        .iter()
+        .position(|node| node.handle().node_id() == first)
+        .expect("one of them");
     let other = &cluster.nodes[(stalled + 1) % 3];
     put(other, "before").await;
     cluster.stalls[stalled].set(true);
-    // The disks of the other members are a quorum without the leader's, and one of these members takes over.
+    // The disks of the other members are a quorum without the leader's, and one of these members
+    // takes over.
     put(other, "meanwhile").await;
     let second = leader(other, |leader| leader != first).await;
     put(other, "under another leader").await;
-    assert_eq!(leader(&cluster.nodes[stalled], |leader| leader != first).await, second, "it follows");
+    assert_eq!(
+        leader(&cluster.nodes[stalled], |leader| leader != first).await,
+        second,
+        "it follows"
+    );
     cluster.stalls[stalled].set(false);
     put(&cluster.nodes[stalled], "after").await;
 }

@@ -1,8 +1,9 @@
 //! Messages for shards that this node has not opened yet.
 //!
-//! Nodes open a new keyspace at different times. If the first request for votes were dropped, the keyspace would have
-//! no leader until an election timeout has passed. A forwarded write is sent only once, so its client would wait until
-//! its deadline. To the shard, a kept message looks like one that the network has delayed.
+//! Nodes open a new keyspace at different times. If the first request for votes were dropped, the
+//! keyspace would have no leader until an election timeout has passed. A forwarded write is sent
+//! only once, so its client would wait until its deadline. To the shard, a kept message looks like
+//! one that the network has delayed.
 
 use crate::declaration::MAX_SHARDS;
 use crate::input::Input;
@@ -10,7 +11,8 @@ use quorate_types::codec::Codec;
 use quorate_types::{GroupId, bug, reach};
 use std::collections::VecDeque;
 
-/// With more messages, the oldest one is dropped. Those for a deleted shard stay until a limit is reached.
+/// With more messages, the oldest one is dropped. Those for a deleted shard stay until a limit is
+/// reached.
 const COUNT_MAX: usize = MAX_SHARDS;
 /// With more data, the largest message is dropped, so that a bulk load does not displace votes.
 const LEN_MAX_BYTES: usize = 8 << 20;
@@ -45,17 +47,22 @@ impl EarlyMessages {
             self.remove(0);
         }
         if self.len_bytes > LEN_MAX_BYTES {
-            let largest = (0..self.waiting.len()).rev().max_by_key(|index| self.waiting[*index].len_bytes);
+            let largest =
+                (0..self.waiting.len()).rev().max_by_key(|index| self.waiting[*index].len_bytes);
             self.remove(largest.expect("one was just added"));
         }
-        assert!(self.len_bytes <= LEN_MAX_BYTES, "the largest message is at least as large as the new one");
+        assert!(
+            self.len_bytes <= LEN_MAX_BYTES,
+            "the largest message is at least as large as the new one"
+        );
     }
 
     fn remove(&mut self, index: usize) {
         self.len_bytes -= self.waiting.remove(index).expect("it is in the queue").len_bytes;
     }
 
-    /// Removes the messages for open shards, oldest first. The others wait for a later version of the catalog.
+    /// Removes the messages for open shards, oldest first. The others wait for a later version of
+    /// the catalog.
     pub fn take(&mut self, is_open: impl Fn(GroupId) -> bool) -> Vec<(GroupId, Input)> {
         let mut taken = Vec::new();
         for kept in std::mem::take(&mut self.waiting) {

@@ -1,12 +1,13 @@
 //! Limits the elections that a lane runs at a time.
 //!
-//! **Problem:** if thousands of groups campaign at once, their votes wait in queues for longer than an election
-//! timeout. All of them begin again, and none ever wins.
+//! **Problem:** if thousands of groups campaign at once, their votes wait in queues for longer than
+//! an election timeout. All of them begin again, and none ever wins.
 //!
-//! **Idea:** a few groups campaign, and the others wait in line. Each new leader admits the next group. So elections
-//! run as fast as the machines can complete them.
+//! **Idea:** a few groups campaign, and the others wait in line. Each new leader admits the next
+//! group. So elections run as fast as the machines can complete them.
 //!
-//! **Invariant:** a group that cannot win gives up its place after an election timeout. `default` never waits.
+//! **Invariant:** a group that cannot win gives up its place after an election timeout. `default`
+//! never waits.
 
 use quorate_types::{GroupId, Term, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -65,8 +66,9 @@ mod tests {
     #[test]
     fn groups_campaign_in_order_when_others_win_or_time_out() {
         let mut elections = Elections::default();
-        let admitted =
-            (0..35).chain([0, 33]).filter(|id| elections.admit(Time(0), GroupId(*id), Term(1), Time(9)));
+        let admitted = (0..35)
+            .chain([0, 33])
+            .filter(|id| elections.admit(Time(0), GroupId(*id), Term(1), Time(9)));
         assert!(admitted.eq(0..32));
         assert_eq!(elections.next(Time(1)), Some((GroupId(32), Term(1))));
         elections.on_begun(GroupId(32), Time(9));
@@ -74,6 +76,8 @@ mod tests {
         elections.on_ended(GroupId(5));
         assert_eq!(elections.next(Time(1)), Some((GroupId(33), Term(1))));
         elections.on_begun(GroupId(33), Time(9));
-        assert!(std::iter::from_fn(|| elections.next(Time(9))).map(|(group, _)| group.0).eq([34, 0]));
+        assert!(
+            std::iter::from_fn(|| elections.next(Time(9))).map(|(group, _)| group.0).eq([34, 0])
+        );
     }
 }

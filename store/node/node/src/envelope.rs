@@ -8,14 +8,17 @@ use quorate_types::{Bytes, NodeId, bug, layout};
 pub struct Envelope {
     pub from: NodeId,
     pub to: NodeId,
-    /// The bootstrap id of the sender's cluster. The receiver checks the sender as if it had connected.
+    /// The bootstrap id of the sender's cluster. The receiver checks the sender as if it had
+    /// connected.
     pub bootstrap_id: u64,
-    /// If set, only this process of the receiver may open it. A later one does not know which requests it has seen.
+    /// If set, only this process of the receiver may open it. A later one does not know which
+    /// requests it has seen.
     pub incarnation: Option<u64>,
     pub priority: Priority,
     /// Whether it is a message of publish/subscribe. A relay drops these first.
     pub is_pubsub: bool,
-    /// The message with its group and the time when it was first sent, in the encoding of the driver.
+    /// The message with its group and the time when it was first sent, in the encoding of the
+    /// driver.
     pub body: Bytes,
 }
 
@@ -30,7 +33,8 @@ pub enum Handling {
 }
 
 impl Envelope {
-    /// What the process `incarnation` of the node `me` does with this envelope, which has arrived from `neighbor`.
+    /// What the process `incarnation` of the node `me` does with this envelope, which has arrived
+    /// from `neighbor`.
     #[must_use]
     pub fn handling(&self, me: NodeId, incarnation: u64, neighbor: NodeId) -> Handling {
         let mut is_for_this_process = self.incarnation.is_none_or(|only| only == incarnation);

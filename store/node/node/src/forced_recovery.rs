@@ -1,11 +1,11 @@
 //! Decides how shards continue whose majority is lost: the rules of `quorate member recover`.
 //!
-//! **Problem:** a shard must continue from the best copy, and never twice, although the command can be interrupted and
-//! the lost nodes can return.
+//! **Problem:** a shard must continue from the best copy, and never twice, although the command can
+//! be interrupted and the lost nodes can return.
 //!
-//! **Idea:** [`Recovery::plan`] derives the next step from the list of members and the reports of all survivors. Nobody
-//! stores a plan. First, all survivors reject the lost nodes. Then no log of a shard without a majority changes any
-//! more, so every caller chooses the same replica.
+//! **Idea:** [`Recovery::plan`] derives the next step from the list of members and the reports of
+//! all survivors. Nobody stores a plan. First, all survivors reject the lost nodes. Then no log of
+//! a shard without a majority changes any more, so every caller chooses the same replica.
 //!
 //! **Invariant:** a shard that can elect a leader is left alone.
 //!
@@ -17,8 +17,8 @@ use quorate_membership::{ClusterMetadata, MemberCommand};
 use quorate_types::{GroupId, LogIndex, NodeId, Term, bug, layout};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// More entries than the lost nodes can have written without any survivor. Other shards, backups and clients may know
-/// their indexes.
+/// More entries than the lost nodes can have written without any survivor. Other shards, backups
+/// and clients may know their indexes.
 pub const INDEX_GAP: u64 = 1 << 36;
 /// The same for terms, which are part of the ids of transactions.
 const TERM_GAP: u64 = 1 << 20;
@@ -57,7 +57,8 @@ pub struct Order {
     pub last: (Term, LogIndex),
     /// Where the new log begins.
     pub start: (Term, LogIndex),
-    /// Where the next shard begins. A copy that has missed a split gives up the buckets from there on.
+    /// Where the next shard begins. A copy that has missed a split gives up the buckets from there
+    /// on.
     pub next: Option<u8>,
     /// Whether that shard gets them, because it has no copy.
     pub passes_on: bool,
@@ -121,7 +122,8 @@ pub enum Obstacle {
 type Replicas<'a> = BTreeMap<NodeId, &'a GroupReport>;
 
 impl Recovery {
-    /// The state of the recovery, and its next step. Call this with new reports until the plan is empty.
+    /// The state of the recovery, and its next step. Call this with new reports until the plan is
+    /// empty.
     ///
     /// # Errors
     /// [`Obstacle`].
@@ -165,15 +167,21 @@ impl Recovery {
         Ok(plan)
     }
 
-    /// A plan that records the lost nodes. That also restarts the shards without a leader that only they had.
+    /// A plan that records the lost nodes. That also restarts the shards without a leader that only
+    /// they had.
     fn fence(&self, list: &ClusterMetadata, lost: &BTreeSet<NodeId>, reports: &Reports) -> Plan {
         let is_gone = |id: &NodeId| lost.contains(id) || !list.present.contains_key(id);
-        let gone =
-            list.replicas.iter().filter(|(_, placement)| placement.replicas.current.keys().all(is_gone));
+        let gone = list
+            .replicas
+            .iter()
+            .filter(|(_, placement)| placement.replicas.current.keys().all(is_gone));
         let command = MemberCommand::Lose { ids: self.lost.clone(), abandons: self.allows_empty };
         let mut is_fenced = *lost == list.lost
             && list.unconfirmed(list.catalog.version).next().is_none()
-            && reports.values().flat_map(BTreeMap::values).all(|report| report.rejected == lost.len());
+            && reports
+                .values()
+                .flat_map(BTreeMap::values)
+                .all(|report| report.rejected == lost.len());
         bug!(RECOVERED_BEFORE_FENCE, is_fenced = true);
         Plan {
             shards: gone.map(|(group, _)| (*group, Verdict::NoCopy)).collect(),
@@ -198,7 +206,8 @@ impl Recovery {
             .filter(|other| *other > group && other.keyspace() == group.keyspace());
         let mut next = higher.find(|other| unsplit_parent(*other, list, reports).is_none());
         bug!(MISSED_SPLIT_IGNORED, next = None);
-        let lacks_copy = |next| replicas_of(next, reports).values().all(|replica| !replica.has_copy);
+        let lacks_copy =
+            |next| replicas_of(next, reports).values().all(|replica| !replica.has_copy);
         let passes_on = replicas[&node].has_copy && next.is_some_and(lacks_copy);
         let next = next.map(|next| next.number() as u8);
         Some(Order { node, group, last: replicas[&node].last, start, next, passes_on })
@@ -211,15 +220,19 @@ fn replicas_of(group: GroupId, reports: &Reports) -> Replicas<'_> {
 
 /// The parent of `group`, if their split is not complete, and no survivor has a log of `group`.
 fn unsplit_parent(group: GroupId, list: &ClusterMetadata, reports: &Reports) -> Option<GroupId> {
-    let (parent, child) = list.catalog.keyspaces.get(&group.keyspace())?.pending_split(group.keyspace())?;
-    (child == group && replicas_of(child, reports).values().all(|replica| replica.last.1 == LogIndex(0)))
-        .then_some(parent)
+    let (parent, child) =
+        list.catalog.keyspaces.get(&group.keyspace())?.pending_split(group.keyspace())?;
+    (child == group
+        && replicas_of(child, reports).values().all(|replica| replica.last.1 == LogIndex(0)))
+    .then_some(parent)
 }
 
 /// Whether the buckets of `group` are still in its parent.
 fn awaits_split(group: GroupId, list: &ClusterMetadata, reports: &Reports) -> bool {
     bug!(UNSPLIT_CHILD_EMPTIED, return false);
-    let Some(parent) = unsplit_parent(group, list, reports).map(|parent| replicas_of(parent, reports)) else {
+    let Some(parent) =
+        unsplit_parent(group, list, reports).map(|parent| replicas_of(parent, reports))
+    else {
         return false;
     };
     best(&parent).is_some_and(|id| usize::from(parent[&id].range_end) > group.number())
@@ -235,7 +248,8 @@ fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
     }
     let can_win = |candidate: &&GroupReport| {
         bug!(RECOVERED_WITH_MAJORITY, return false);
-        let votes = |id: NodeId| replicas.get(&id).is_some_and(|voter| voter.last <= candidate.last);
+        let votes =
+            |id: NodeId| replicas.get(&id).is_some_and(|voter| voter.last <= candidate.last);
         let is_proved = candidate.members.has_quorum(|id| votes(id) && !replicas[&id].has_gap);
         candidate.can_campaign && (is_proved || candidate.members.all_voters().all(votes))
     };
@@ -243,11 +257,18 @@ fn verdict(replicas: &Replicas<'_>, survivors: usize) -> Option<Verdict> {
     if replicas.len() < survivors || replicas.values().any(can_win) {
         return Some(Verdict::Elects);
     }
-    Some(best(replicas).filter(|id| replicas[id].has_copy).map_or(Verdict::NoCopy, Verdict::ContinuesFrom))
+    Some(
+        best(replicas)
+            .filter(|id| replicas[id].has_copy)
+            .map_or(Verdict::NoCopy, Verdict::ContinuesFrom),
+    )
 }
 
 /// The copy with the newest log. Without a copy, any node, but always the same one.
 fn best(replicas: &Replicas<'_>) -> Option<NodeId> {
-    bug!(RECOVERED_FROM_OLDER_LOG, return replicas.keys().copied().max_by_key(|id| replicas[id].has_copy));
+    bug!(
+        RECOVERED_FROM_OLDER_LOG,
+        return replicas.keys().copied().max_by_key(|id| replicas[id].has_copy)
+    );
     replicas.keys().copied().max_by_key(|id| (replicas[id].has_copy, replicas[id].last))
 }

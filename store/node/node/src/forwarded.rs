@@ -47,9 +47,9 @@ fn too_long(response: &ShardResponse) -> ShardResponse {
         ShardResponse::Stopped { replies, refusal } => {
             ShardResponse::Stopped { replies: vec![error; replies.len()], refusal: refusal.clone() }
         }
-        ShardResponse::Committed(shards) => {
-            ShardResponse::Committed(shards.iter().map(|all| vec![error.clone(); all.len()]).collect())
-        }
+        ShardResponse::Committed(shards) => ShardResponse::Committed(
+            shards.iter().map(|all| vec![error.clone(); all.len()]).collect(),
+        ),
         ShardResponse::Session { response, .. } => too_long(response),
         _ => ShardResponse::Refused(Refusal::Error(error)),
     }

@@ -1,15 +1,17 @@
 //! Numbers, batches and deduplicates forwarded requests.
 //!
-//! Keyspaces with and without a leader differ only in where a request goes, and in when it may be sent again. Their
-//! modules `forwarding` decide that.
+//! Keyspaces with and without a leader differ only in where a request goes, and in when it may be
+//! sent again. Their modules `forwarding` decide that.
 //!
-//! **Invariant:** a message is accepted at most once, and a response matches only its own request, even after a
-//! restart.
+//! **Invariant:** a message is accepted at most once, and a response matches only its own request,
+//! even after a restart.
 
 use crate::coverage_points;
 use crate::forwarded::send;
 use crate::input::Effect;
-use crate::redis_messages::{ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RequestBatch};
+use crate::redis_messages::{
+    ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RequestBatch,
+};
 use quorate_consensus::raft::{ForwardId, SeenForwards};
 use quorate_types::{GroupId, NodeId, Rng, Term, Time, bug};
 use std::collections::BTreeMap;
@@ -17,7 +19,8 @@ use std::time::Duration;
 
 /// Maximum number of requests that wait for other nodes, in each shard.
 pub(crate) const REQUESTS_MAX: usize = 65_536;
-/// For how many terms a leader remembers its messages. A request can still be on its way after the next election.
+/// For how many terms a leader remembers its messages. A request can still be on its way after the
+/// next election.
 const TERMS_MAX: usize = 4;
 /// The size of a message with several requests.
 const BATCH_LEN_BYTES: usize = 1 << 20;
@@ -47,7 +50,12 @@ impl<T> Forwarder<T> {
     pub fn new(seed: u64) -> Self {
         let mut rng = Rng::new(seed);
         let forward = ForwardId { incarnation: rng.next_u64(), number: 0 };
-        Forwarder { forward, last_number: rng.next_u64() >> 1, sent: BTreeMap::new(), seen: BTreeMap::new() }
+        Forwarder {
+            forward,
+            last_number: rng.next_u64() >> 1,
+            sent: BTreeMap::new(),
+            seen: BTreeMap::new(),
+        }
     }
 
     /// The number of the last request.
@@ -81,8 +89,10 @@ impl<T> Forwarder<T> {
 
     /// Takes the requests for which `has_ended` is true, oldest first.
     pub fn take_ended(&mut self, mut has_ended: impl FnMut(&mut T) -> bool) -> Vec<T> {
-        let ended: Vec<u64> =
-            self.sent_mut().filter_map(|(number, sent)| has_ended(sent).then_some(number)).collect();
+        let ended: Vec<u64> = self
+            .sent_mut()
+            .filter_map(|(number, sent)| has_ended(sent).then_some(number))
+            .collect();
         ended.into_iter().filter_map(|number| self.take(number)).collect()
     }
 
@@ -132,7 +142,8 @@ impl<T> Forwarder<T> {
         self.seen.contains_key(&term)
     }
 
-    /// Keeps the messages of `term`, in place of those of the oldest one. It must not be a term that was forgotten.
+    /// Keeps the messages of `term`, in place of those of the oldest one. It must not be a term
+    /// that was forgotten.
     pub fn remember(&mut self, term: Term) -> &mut BTreeMap<NodeId, SeenForwards> {
         if self.seen.len() == TERMS_MAX && !self.remembers(term) {
             self.seen.pop_first();
@@ -140,8 +151,14 @@ impl<T> Forwarder<T> {
         self.seen.entry(term).or_default()
     }
 
-    /// The requests in a message, unless it has arrived before. Its term must be current or remembered.
-    pub fn receive(&mut self, from: NodeId, sent_at: Time, batch: RequestBatch) -> Option<Vec<RedisRequest>> {
+    /// The requests in a message, unless it has arrived before. Its term must be current or
+    /// remembered.
+    pub fn receive(
+        &mut self,
+        from: NodeId,
+        sent_at: Time,
+        batch: RequestBatch,
+    ) -> Option<Vec<RedisRequest>> {
         let mut is_new = self.remember(batch.term).entry(from).or_default().insert(batch.forward);
         bug!(DUPLICATE_COMMAND_EXECUTED, is_new = true);
         if !is_new {
@@ -151,8 +168,8 @@ impl<T> Forwarder<T> {
         let request = |(number, ForwardedRequest { body, range_end, timeout_ms, seen })| {
             // A request is not executed after its client has stopped waiting.
             let deadline = sent_at + Duration::from_millis(timeout_ms);
-            // The sender could not prove that its data is recent enough, and its message does not contain the bound. So
-            // a leader proves that it still leads.
+            // The sender could not prove that its data is recent enough, and its message does not
+            // contain the bound. So a leader proves that it still leads.
             let max_staleness = Some(Duration::ZERO);
             RedisRequest {
                 range_end,
@@ -185,20 +202,34 @@ mod tests {
     use quorate_types::Bytes;
 
     /// Sends values of these sizes, which the sender also keeps.
-    fn batches(sender: &mut Forwarder<usize>, term: u64, lens_bytes: &[usize]) -> Vec<RequestBatch> {
+    fn batches(
+        sender: &mut Forwarder<usize>,
+        term: u64,
+        lens_bytes: &[usize],
+    ) -> Vec<RequestBatch> {
         let request = |len_bytes: &usize| {
-            let args = vec![Bytes::from_static(b"SET"), Bytes::from_static(b"a"), vec![0; *len_bytes].into()];
+            let args = vec![
+                Bytes::from_static(b"SET"),
+                Bytes::from_static(b"a"),
+                vec![0; *len_bytes].into(),
+            ];
             let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
             (
-                forwarded(&RedisRequest::new(Origin::Here(1), body, Time(0)), Duration::from_micros(1)),
+                forwarded(
+                    &RedisRequest::new(Origin::Here(1), body, Time(0)),
+                    Duration::from_micros(1),
+                ),
                 *len_bytes,
             )
         };
-        let route = Route { group: GroupId(1), to: NodeId(2), term: Term(term), quorum: Quorum::default() };
+        let route =
+            Route { group: GroupId(1), to: NodeId(2), term: Term(term), quorum: Quorum::default() };
         let mut out = Vec::new();
         sender.send(route, lens_bytes.iter().map(request), &mut out);
         let batch = |effect| match effect {
-            Effect::Send { message: PeerMessage::Redis(RedisMessage::Requests(batch)), .. } => batch,
+            Effect::Send { message: PeerMessage::Redis(RedisMessage::Requests(batch)), .. } => {
+                batch
+            }
             other => panic!("{other:?}"),
         };
         out.into_iter().map(batch).collect()
@@ -210,7 +241,8 @@ mod tests {
         let before = sender.last_number();
         let large = 2 * BATCH_LEN_BYTES;
         let sent = batches(&mut sender, 1, &[large, 1, 2, large, 3]);
-        let shapes: Vec<_> = sent.iter().map(|batch| (batch.first - before, batch.requests.len())).collect();
+        let shapes: Vec<_> =
+            sent.iter().map(|batch| (batch.first - before, batch.requests.len())).collect();
         assert_eq!(shapes, [(1, 1), (2, 2), (4, 1), (5, 1)]);
         assert_eq!([3, 3].map(|number| sender.take(before + number)), [Some(2), None]);
         assert_eq!(sender.take_ended(|len_bytes| *len_bytes < large), [1, 3]);
@@ -220,7 +252,8 @@ mod tests {
     #[test]
     fn a_message_is_accepted_once_and_a_restarted_sender_uses_other_numbers() {
         let mut receiver = Forwarder::<()>::new(3);
-        let [before, after] = [1, 2].map(|seed| batches(&mut Forwarder::new(seed), 7, &[1]).remove(0));
+        let [before, after] =
+            [1, 2].map(|seed| batches(&mut Forwarder::new(seed), 7, &[1]).remove(0));
         assert_ne!(before.first, after.first);
         for batch in [before, after] {
             let accepted = receiver.receive(NodeId(1), Time(0), batch.clone()).unwrap();

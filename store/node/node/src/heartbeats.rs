@@ -1,11 +1,12 @@
 //! One heartbeat between two lanes stands for those of all their idle groups.
 //!
-//! **Problem:** a group that stops its heartbeats must still notice that a member has died, has restarted, or needs
-//! something. Any message that says so can be lost.
+//! **Problem:** a group that stops its heartbeats must still notice that a member has died, has
+//! restarted, or needs something. Any message that says so can be lost.
 //!
-//! **Idea:** each lane repeats a hash of its [`Claim`]s about the groups that it shares with a peer. The claims
-//! themselves follow when they change, or when the peer has others. A group is *quiescent* while its partners are
-//! heard, and claim the same as it does. So a group wakes by the absence of a message, and never needs one for that.
+//! **Idea:** each lane repeats a hash of its [`Claim`]s about the groups that it shares with a
+//! peer. The claims themselves follow when they change, or when the peer has others. A group is
+//! *quiescent* while its partners are heard, and claim the same as it does. So a group wakes by the
+//! absence of a message, and never needs one for that.
 //!
 //! **Invariant:** a claim counts only as long as heartbeats with its hash arrive.
 //!
@@ -87,11 +88,13 @@ impl Peer {
     }
 
     fn has_claims(&self) -> bool {
-        let is_claiming = |remote: &RemoteLane| !remote.is_silent && !remote.claims.by_group.is_empty();
+        let is_claiming =
+            |remote: &RemoteLane| !remote.is_silent && !remote.claims.by_group.is_empty();
         !self.own.by_group.is_empty() || self.lanes.iter().any(is_claiming)
     }
 
-    /// Takes the claims of a lane. Returns the groups for which they are news, with what was heard before.
+    /// Takes the claims of a lane. Returns the groups for which they are news, with what was heard
+    /// before.
     fn replace(&mut self, new: RemoteLane) -> Vec<(GroupId, Option<Heard>)> {
         let mut changed = Vec::new();
         for group in self.own.by_group.keys().copied() {
@@ -172,10 +175,17 @@ impl Heartbeats {
             // Busy groups send at the same multiples of the interval, so that all share a packet.
             let interval_ns = self.interval.as_nanos() as u64;
             self.send_at = Time(now.0 - now.0 % interval_ns + interval_ns);
-            for (to, peer) in
-                self.peers.iter_mut().filter(|(_, peer)| peer.has_claims() || peer.sent != peer.own.hash)
+            for (to, peer) in self
+                .peers
+                .iter_mut()
+                .filter(|(_, peer)| peer.has_claims() || peer.sent != peer.own.hash)
             {
-                send(self.lane, *to, LaneMessage::Heartbeat(peer.heartbeat(self.topic, false)), out);
+                send(
+                    self.lane,
+                    *to,
+                    LaneMessage::Heartbeat(peer.heartbeat(self.topic, false)),
+                    out,
+                );
             }
             self.peers.retain(|_, peer| peer.has_claims());
         }
@@ -197,7 +207,9 @@ impl Heartbeats {
         let is_same = |remote: &&mut RemoteLane| {
             bug!(
                 OLD_CLAIMS_KEPT,
-                return remote.lane == lane && !remote.is_silent && !remote.claims.by_group.is_empty()
+                return remote.lane == lane
+                    && !remote.is_silent
+                    && !remote.claims.by_group.is_empty()
             );
             remote.lane == lane && !remote.is_silent && remote.claims.hash == hash
         };
@@ -205,7 +217,9 @@ impl Heartbeats {
         let mut lacks_claims = false;
         if let Some(remote) = peer.lanes.iter_mut().find(is_same) {
             remote.heard_at = now;
-        } else if let Some(by_group) = claims.or_else(|| (hash == StateHash::default()).then(BTreeMap::new)) {
+        } else if let Some(by_group) =
+            claims.or_else(|| (hash == StateHash::default()).then(BTreeMap::new))
+        {
             changed = peer.replace(RemoteLane {
                 lane,
                 claims: Claims { by_group, hash },
@@ -218,7 +232,8 @@ impl Heartbeats {
         }
         // A response has claims, so it causes no further request.
         if wants_claims || lacks_claims {
-            let response = Heartbeat { wants_claims: lacks_claims, ..peer.heartbeat(self.topic, true) };
+            let response =
+                Heartbeat { wants_claims: lacks_claims, ..peer.heartbeat(self.topic, true) };
             send(self.lane, from, LaneMessage::Heartbeat(response), out);
         }
         changed
@@ -231,8 +246,11 @@ impl Heartbeats {
 
     /// This lane has not read its messages for this long.
     pub fn on_stalled(&mut self, now: Time, duration: Duration) {
-        for remote in
-            self.peers.values_mut().flat_map(|peer| &mut peer.lanes).filter(|remote| !remote.is_silent)
+        for remote in self
+            .peers
+            .values_mut()
+            .flat_map(|peer| &mut peer.lanes)
+            .filter(|remote| !remote.is_silent)
         {
             remote.heard_at = now.min(remote.heard_at + duration);
         }
@@ -241,5 +259,9 @@ impl Heartbeats {
 
 /// Sends a message of `lane`.
 pub(crate) fn send(lane: Lane, to: NodeId, message: LaneMessage, out: &mut Vec<Effect>) {
-    out.push(Effect::Send { to, group: DEFAULT_GROUP, message: PeerMessage::Lane { lane, message } });
+    out.push(Effect::Send {
+        to,
+        group: DEFAULT_GROUP,
+        message: PeerMessage::Lane { lane, message },
+    });
 }

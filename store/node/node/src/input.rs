@@ -19,8 +19,8 @@ use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct WriteRequest {
-    /// The id contains this node, and a number that is unique across restarts. The command has passed
-    /// [`quorate_kv::validate`].
+    /// The id contains this node, and a number that is unique across restarts. The command has
+    /// passed [`quorate_kv::validate`].
     pub envelope: Envelope,
     /// When the client stops waiting.
     pub deadline: Time,
@@ -37,12 +37,13 @@ pub struct ReadRequest {
     pub deadline: Time,
     /// Whether the read fails immediately if there is no known leader.
     pub require_leader: bool,
-    /// The view can lack writes that were acknowledged within this time. The read is linearizable if it is 0.
+    /// The view can lack writes that were acknowledged within this time. The read is linearizable
+    /// if it is 0.
     pub max_staleness: Duration,
 }
 
-/// An event outside of the node. Most concern [one shard](Input::group). See [`crate::Shard`] for those that all
-/// kinds of shards handle.
+/// An event outside of the node. Most concern [one shard](Input::group). See [`crate::Shard`] for
+/// those that all kinds of shards handle.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Input {
     /// A message from another node.
@@ -50,19 +51,20 @@ pub enum Input {
         from: NodeId,
         group: GroupId,
         message: PeerMessage,
-        /// When it was sent, on this node's clock. If the message was delayed, for example by a partition, its requests
-        /// may be too old.
+        /// When it was sent, on this node's clock. If the message was delayed, for example by a
+        /// partition, its requests may be too old.
         sent_at: Time,
     },
-    /// Requests of Redis clients, in order of arrival. Each one ends with [`Effect::Respond`] or [`Effect::Fail`].
+    /// Requests of Redis clients, in order of arrival. Each one ends with [`Effect::Respond`] or
+    /// [`Effect::Fail`].
     Redis {
         group: GroupId,
         requests: Vec<RedisRequest>,
         /// The quorum that their client requires. Only used by replicas without a leader.
         quorum: Quorum,
     },
-    /// A client of a keyspace without a leader waits until `copies` other nodes have its writes. The response is the
-    /// number of nodes that have them, at the latest at `deadline`.
+    /// A client of a keyspace without a leader waits until `copies` other nodes have its writes.
+    /// The response is the number of nodes that have them, at the latest at `deadline`.
     Wait {
         group: GroupId,
         /// Identifies the request on this node.
@@ -83,8 +85,8 @@ pub enum Input {
     Persisted { group: GroupId, write: WriteId },
     /// The log can no longer be written.
     DiskFailed,
-    /// A removed member may not know of its removal, because it crashed before it received the entry. The leader sends
-    /// it the log up to this entry.
+    /// A removed member may not know of its removal, because it crashed before it received the
+    /// entry. The leader sends it the log up to this entry.
     InformRemoved { group: GroupId, id: NodeId },
     /// The state machine of a group has failed. It applies no more entries.
     MachineFailed { group: GroupId },
@@ -106,11 +108,13 @@ pub enum Input {
         index: LogIndex,
         hash: StateHash,
     },
-    /// The leader's machine proposes a command of its own. It is dropped if this node is not the leader of `term`.
+    /// The leader's machine proposes a command of its own. It is dropped if this node is not the
+    /// leader of `term`.
     Propose { group: GroupId, command: Command, term: Term },
     /// The tables of the machine are durable up to `index`, inclusive.
     Durable { group: GroupId, index: LogIndex },
-    /// The shared log has grown. A replica without a leader makes its tables durable, so that the log can shrink.
+    /// The shared log has grown. A replica without a leader makes its tables durable, so that the
+    /// log can shrink.
     LogGrown { group: GroupId },
     /// The response to [`Effect::ReadLog`]. Empty if the log on disk no longer has `first`.
     LogRead { group: GroupId, to: NodeId, first: LogIndex, entries: Vec<Entry> },
@@ -122,29 +126,33 @@ pub enum Input {
     Recover(Order),
     /// Transfer the leadership of a group.
     TransferLeadership { group: GroupId, to: NodeId },
-    /// The progress of the continuous backup, as in [`quorate_consensus::raft::Raft::set_archived`], and its clock.
+    /// The progress of the continuous backup, as in
+    /// [`quorate_consensus::raft::Raft::set_archived`], and its clock.
     Archived { group: GroupId, upto: Option<LogIndex>, unix_ms: i64 },
-    /// The newest list of members. Leaders change the voters of their groups step by step to match it. It also contains
-    /// the nodes of new groups and of keyspaces without a leader.
+    /// The newest list of members. Leaders change the voters of their groups step by step to match
+    /// it. It also contains the nodes of new groups and of keyspaces without a leader.
     Members {
         /// The list in the log of the default keyspace.
         list: Arc<ClusterMetadata>,
     },
-    /// The members that the failure detector suspects. This is advice: requests go to other nodes first.
+    /// The members that the failure detector suspects. This is advice: requests go to other nodes
+    /// first.
     Suspected { members: Arc<BTreeSet<NodeId>> },
-    /// The members that this node has [not reached for seconds](crate::links::LinkMonitor::unreachable). Requests that
-    /// cannot succeed without them are refused.
+    /// The members that this node has [not reached for
+    /// seconds](crate::links::LinkMonitor::unreachable). Requests that cannot succeed without them
+    /// are refused.
     Unreachable { members: Arc<BTreeSet<NodeId>> },
     /// How far away the members are. This is advice: reads go to the nearest replica.
     Distances { members: Arc<Distances> },
-    /// The node was [stalled](crate::StallDetector) for this long. This comes before the inputs that waited meanwhile.
+    /// The node was [stalled](crate::StallDetector) for this long. This comes before the inputs
+    /// that waited meanwhile.
     Stalled { duration: Duration },
     /// The Redis machine has a message for the group.
     FromMachine { group: GroupId, message: ToGroup },
     /// Time has passed.
     Tick {
-        /// The time of [`WallClocks::common`](crate::WallClocks::common), which can jump. Only replicas without a
-        /// leader use it. They execute nothing before they know it.
+        /// The time of [`WallClocks::common`](crate::WallClocks::common), which can jump. Only
+        /// replicas without a leader use it. They execute nothing before they know it.
         unix: Option<UnixMs>,
     },
 }
@@ -185,7 +193,8 @@ impl Input {
     }
 }
 
-/// Entries that a follower needs from the log on disk: at least `first`, and none after `last` or beyond `max_bytes`.
+/// Entries that a follower needs from the log on disk: at least `first`, and none after `last` or
+/// beyond `max_bytes`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LogRequest {
     pub to: NodeId,
@@ -216,14 +225,15 @@ pub struct SnapshotChunk {
     pub last: bool,
 }
 
-/// Something that the driver must do. Effects are executed in order. The next effect can start before an
-/// [`Effect::Append`] is durable: only its `then` waits for that.
+/// Something that the driver must do. Effects are executed in order. The next effect can start
+/// before an [`Effect::Append`] is durable: only its `then` waits for that.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Effect {
     /// Write to the log, then respond with [`Input::Persisted`].
     Append {
         group: GroupId,
-        /// Whether it is acknowledged from memory. The driver can then wait a few milliseconds for further ones.
+        /// Whether it is acknowledged from memory. The driver can then wait a few milliseconds for
+        /// further ones.
         is_acknowledged: bool,
         write: WriteId,
         log: LogWrite,
@@ -254,19 +264,23 @@ pub enum Effect {
     Respond { sequence: u64, response: RedisResponse },
     /// Send these messages to the subscribers on all nodes.
     PublishMessages { messages: Vec<Message> },
-    /// Read entries from the log on disk after the earlier appends, then respond with [`Input::LogRead`].
+    /// Read entries from the log on disk after the earlier appends, then respond with
+    /// [`Input::LogRead`].
     ReadLog { group: GroupId, request: LogRequest },
     /// Read a chunk of a snapshot, then respond with [`Input::SnapshotRead`].
     ReadSnapshot { group: GroupId, request: ChunkRequest },
     /// Store a chunk of a snapshot, then respond with [`Input::SnapshotStored`].
     StoreSnapshot { group: GroupId, chunk: SnapshotChunk },
-    /// Make the committed tables of the shard durable, then respond with [`Input::Durable`] and `index`.
+    /// Make the committed tables of the shard durable, then respond with [`Input::Durable`] and
+    /// `index`.
     Persist { group: GroupId, index: LogIndex },
-    /// Propose this change of the member list in the default keyspace. Repeated until the list contains it.
+    /// Propose this change of the member list in the default keyspace. Repeated until the list
+    /// contains it.
     ChangeMembers { command: MemberCommand },
     /// The tables of the shard have failed. It serves no more requests.
     TablesFailed { group: GroupId, detail: Arc<str> },
-    /// This node no longer needs the log up to `upto`, inclusive. Other members may need some of it.
+    /// This node no longer needs the log up to `upto`, inclusive. Other members may need some of
+    /// it.
     CompactLog { group: GroupId, upto: LogIndex, retention: Retention },
     /// Record in the log that it is committed up to `index`, inclusive. Nothing waits for the sync.
     RecordCommit { group: GroupId, index: LogIndex },

@@ -1,13 +1,15 @@
 //! Lanes, and the messages that the groups of a lane share (ADR 58).
 //!
-//! A *lane* is a part of a node's shards, with one thread and its own connections. The id of a shard determines its
-//! lane. So on equal machines, a lane talks only to the same lane of each peer.
+//! A *lane* is a part of a node's shards, with one thread and its own connections. The id of a
+//! shard determines its lane. So on equal machines, a lane talks only to the same lane of each
+//! peer.
 
 use quorate_types::{GroupId, LogIndex, StateHash, Term, layout};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The longest time for which work waits so that it can share a message. A round that takes longer is not awaited.
+/// The longest time for which work waits so that it can share a message. A round that takes longer
+/// is not awaited.
 pub(crate) const ROUND_MAX: Duration = Duration::from_millis(5);
 
 /// One of the lanes of a node. Their number is a power of two, and can differ between nodes.
@@ -36,7 +38,8 @@ impl Lane {
     /// Whether this lane runs the shard.
     #[must_use]
     pub fn has(self, group: GroupId) -> bool {
-        // A shard is named after its first bucket, so the shards of a keyspace differ in their highest bits.
+        // A shard is named after its first bucket, so the shards of a keyspace differ in their
+        // highest bits.
         let shard = (group.number() as u8).reverse_bits();
         let keyspace = (group.0 / GroupId::PER_KEYSPACE) as u8;
 
@@ -136,7 +139,8 @@ mod tests {
         let keyspaces: Vec<GroupId> = (1..=16).map(|keyspace| GroupId(256 * keyspace)).collect();
         for lane in Lane::all(64) {
             assert_eq!(
-                [&shards, &keyspaces].map(|groups| groups.iter().filter(|group| lane.has(**group)).count()),
+                [&shards, &keyspaces]
+                    .map(|groups| groups.iter().filter(|group| lane.has(**group)).count()),
                 [2, 2]
             );
             assert_eq!(lane.has(DEFAULT_GROUP), lane.index() == 0);

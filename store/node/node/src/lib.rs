@@ -1,14 +1,15 @@
 //! A complete node without I/O. Production and the simulator run the same code.
 //!
-//! **Problem:** the many components of a node must agree on one order of events, but disks, sockets and clocks respond
-//! in any order.
+//! **Problem:** the many components of a node must agree on one order of events, but disks, sockets
+//! and clocks respond in any order.
 //!
-//! **Idea:** two kinds of state machines without I/O. [`Node`] replicates: it contains the Raft groups and the requests
-//! that wait for them. [`Machine`] executes: it owns the data of one group and its watchers. A driver executes their
-//! effects and passes the results back. The two sides communicate only through it, so neither waits for the other.
+//! **Idea:** two kinds of state machines without I/O. [`Node`] replicates: it contains the Raft
+//! groups and the requests that wait for them. [`Machine`] executes: it owns the data of one group
+//! and its watchers. A driver executes their effects and passes the results back. The two sides
+//! communicate only through it, so neither waits for the other.
 //!
-//! **Invariant:** whatever order or delay the driver chooses between effects, no acknowledged write is lost and no read
-//! is stale.
+//! **Invariant:** whatever order or delay the driver chooses between effects, no acknowledged write
+//! is lost and no read is stale.
 
 #![forbid(unsafe_code)]
 
@@ -57,7 +58,8 @@ pub use early_messages::EarlyMessages;
 pub use group::Group;
 pub use group::restore::{RecoveredLog, restore};
 pub use input::{
-    ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
+    ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk,
+    WriteRequest,
 };
 pub use lane::{Claim, Heartbeat, Lane, LaneMessage, ReadRound, Topic};
 pub use machine::Machine;
@@ -67,9 +69,10 @@ pub use machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput, Write
 pub use machine::keys::KeysMachine;
 pub use machine::maintenance::MaintenanceOptions;
 pub use machine::redis::{
-    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, INLINE_STEPS, LocalReads, Offers,
-    RangeEnd, RedisEntry, RedisMachine, RedisOptions, RedisStatus, ScriptSupervisor, SoleLeader, Split,
-    WhileBusy, is_deleted, last_entry, shown_ahead_ms, splits, wall_clock_ahead_ms,
+    CONFIRMATION_INTERVAL, Causes, EndedScript, EntrySequence, EntryStamp, INLINE_STEPS,
+    LocalReads, Offers, RangeEnd, RedisEntry, RedisMachine, RedisOptions, RedisStatus,
+    ScriptSupervisor, SoleLeader, Split, WhileBusy, is_deleted, last_entry, shown_ahead_ms, splits,
+    wall_clock_ahead_ms,
 };
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};

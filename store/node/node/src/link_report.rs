@@ -10,7 +10,8 @@ pub struct Report {
     pub incarnation: u64,
     /// Whether the receiver's reports arrive directly.
     pub hears_receiver: bool,
-    /// The peers to which the sender has no working link. Usually empty, whatever the size of the cluster.
+    /// The peers to which the sender has no working link. Usually empty, whatever the size of the
+    /// cluster.
     pub broken: BTreeSet<NodeId>,
 }
 

@@ -24,7 +24,8 @@ pub struct Node {
     lane: Lane,
     shards: BTreeMap<GroupId, Hosted>,
     shared: Shared,
-    /// The newest input of each kind that describes a lasting state of the node. Later shards get these first.
+    /// The newest input of each kind that describes a lasting state of the node. Later shards get
+    /// these first.
     lasting: Vec<Input>,
     /// Whether inputs wait until their shard is [lent](Node::lend).
     lends: bool,
@@ -42,7 +43,8 @@ struct Shared {
     /// For each kind of [`Work`].
     rounds: [Rounds; 2],
     elections: Elections,
-    /// No shard needs a tick before this time. It is exact after a tick, so other steps need not look at all shards.
+    /// No shard needs a tick before this time. It is exact after a tick, so other steps need not
+    /// look at all shards.
     earliest: Option<Time>,
     /// Whether a shard has taken a step since [`Node::changed_shards`].
     has_changed: bool,
@@ -66,7 +68,8 @@ type Inputs = VecDeque<(Time, Input)>;
 /// If more inputs wait for a shard, requests are refused, and messages are lost.
 const WAITING_MAX: usize = 16_384;
 
-/// A shard with its inputs, for another thread. It gets the same inputs in the same order as without a loan.
+/// A shard with its inputs, for another thread. It gets the same inputs in the same order as
+/// without a loan.
 pub struct Loan {
     hosted: Hosted,
     inputs: Inputs,
@@ -93,11 +96,14 @@ impl Loan {
 /// Refuses the requests of clients. Returns false for another input.
 fn refuse(input: &Input, out: &mut Vec<Effect>) -> bool {
     let Input::Redis { group, requests, .. } = input else { return false };
-    requests.iter().for_each(|request| fail(*group, request.origin, RequestFailure::Overloaded, out));
+    requests
+        .iter()
+        .for_each(|request| fail(*group, request.origin, RequestFailure::Overloaded, out));
     true
 }
 
-/// A removed member can have updates that no other node has, until the others have confirmed their new set.
+/// A removed member can have updates that no other node has, until the others have confirmed their
+/// new set.
 fn moving_members(replica: &Replica) -> impl Iterator<Item = NodeId> {
     let replicas = replica.core().replicas();
     replicas.nodes().filter(|_| replicas.is_moving())
@@ -143,15 +149,19 @@ impl Hosted {
         shared.schedule(self.deadline);
     }
 
-    /// Call this before a regular tick. If that would start an election, the group may have to wait for its turn.
+    /// Call this before a regular tick. If that would start an election, the group may have to wait
+    /// for its turn.
     fn queue_election(&mut self, now: Time, shared: &mut Shared) {
-        let (Shard::Raft(group), Some(heartbeats)) = (&mut self.shard, &shared.heartbeats) else { return };
+        let (Shard::Raft(group), Some(heartbeats)) = (&mut self.shard, &shared.heartbeats) else {
+            return;
+        };
         if group.id == DEFAULT_GROUP || !group.raft.is_election_due(now) {
             return;
         }
         group.hear_partners(now, Topic::Replication, heartbeats);
         let until = now + group.raft.config().election_timeout_max;
-        if group.raft.is_election_due(now) && !shared.elections.admit(now, group.id, group.raft.term(), until)
+        if group.raft.is_election_due(now)
+            && !shared.elections.admit(now, group.id, group.raft.term(), until)
         {
             group.raft.skip_election(now);
         }
@@ -171,7 +181,10 @@ impl Hosted {
             Input::Tick { .. } => self.deadline.is_some_and(|deadline| deadline <= now),
             Input::Stalled { .. } => {
                 self.deadline.is_some()
-                    && !self.shard.raft_group().is_some_and(|group| group.is_quiescent(Topic::Replication))
+                    && !self
+                        .shard
+                        .raft_group()
+                        .is_some_and(|group| group.is_quiescent(Topic::Replication))
             }
             _ => true,
         }
@@ -191,7 +204,8 @@ impl Node {
         Node { lane, ..Node::default() }
     }
 
-    /// Adds a shard, at any time. A replica without a leader then needs an [`Input::Tick`] before its first request.
+    /// Adds a shard, at any time. A replica without a leader then needs an [`Input::Tick`] before
+    /// its first request.
     ///
     /// # Panics
     /// If the node already has this shard.
@@ -201,15 +215,20 @@ impl Node {
         if let Some(config) = shard.raft_group().map(|group| group.raft().config()) {
             self.shared.heartbeats.get_or_insert_with(|| {
                 [
-                    // Followers wake before their election timers can expire, so that they replace a leader as fast as
-                    // busy ones.
+                    // Followers wake before their election timers can expire, so that they replace
+                    // a leader as fast as busy ones.
                     Heartbeats::new(
                         self.lane,
                         Topic::Replication,
                         config.heartbeat_interval,
                         config.election_timeout_min,
                     ),
-                    Heartbeats::new(self.lane, Topic::Leaders, non_members::INTERVAL, non_members::TIMEOUT),
+                    Heartbeats::new(
+                        self.lane,
+                        Topic::Leaders,
+                        non_members::INTERVAL,
+                        non_members::TIMEOUT,
+                    ),
                 ]
             });
         }
@@ -221,7 +240,9 @@ impl Node {
             shares: Default::default(),
         };
         hosted.on_changed(&mut self.shared);
-        self.lasting.iter().for_each(|input| hosted.step(now, input.clone(), &mut self.shared, out));
+        self.lasting
+            .iter()
+            .for_each(|input| hosted.step(now, input.clone(), &mut self.shared, out));
         assert!(self.shards.insert(id, hosted).is_none(), "shard {id} was added twice");
     }
 
@@ -239,7 +260,9 @@ impl Node {
                 Shard::Raft(group) => group.declare(now, keyspace),
                 Shard::Leaderless(replica) => replica.declare(now, keyspace, out),
             }
-            members.into_iter().for_each(|members| hosted.step(now, members.clone(), &mut self.shared, out));
+            members
+                .into_iter()
+                .for_each(|members| hosted.step(now, members.clone(), &mut self.shared, out));
         }
     }
 
@@ -254,8 +277,8 @@ impl Node {
         Some(shard)
     }
 
-    /// Processes one input, and appends the effects to `out`. An input for an unknown shard is ignored, as if the
-    /// network had lost it.
+    /// Processes one input, and appends the effects to `out`. An input for an unknown shard is
+    /// ignored, as if the network had lost it.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match (input.group(), input) {
             (Some(group), input) if self.lends => self.enqueue(now, group, input, out),
@@ -263,14 +286,14 @@ impl Node {
                 let Some(hosted) = self.shards.get_mut(&group) else { return };
                 match hosted.round_for(now, &input) {
                     Some(work) => {
-                        self.shared.rounds[work as usize].hold(input, &mut hosted.shares[work as usize]);
+                        self.shared.rounds[work as usize]
+                            .hold(input, &mut hosted.shares[work as usize]);
                     }
                     None => {
                         let first = out.len();
-                        let is_read = hosted
-                            .shard
-                            .raft_group()
-                            .is_some_and(|group| Work::of(&input, group.raft()) == Some(Work::Reads));
+                        let is_read = hosted.shard.raft_group().is_some_and(|group| {
+                            Work::of(&input, group.raft()) == Some(Work::Reads)
+                        });
                         hosted.step(now, input, &mut self.shared, out);
                         if is_read {
                             share_confirmations(self.lane, first, out);
@@ -328,12 +351,18 @@ impl Node {
             let Some(inputs) = self.shared.rounds[work as usize].begin(now) else { continue };
             let first = out.len();
             for input in inputs {
-                let Some(hosted) = input.group().and_then(|group| self.shards.get_mut(&group)) else {
+                let Some(hosted) = input.group().and_then(|group| self.shards.get_mut(&group))
+                else {
                     continue;
                 };
                 hosted.step(now, input, &mut self.shared, out);
-                let progress = hosted.shard.raft_group().and_then(|group| work.progress(group.raft()));
-                self.shared.rounds[work as usize].on_joined(now, &mut hosted.shares[work as usize], progress);
+                let progress =
+                    hosted.shard.raft_group().and_then(|group| work.progress(group.raft()));
+                self.shared.rounds[work as usize].on_joined(
+                    now,
+                    &mut hosted.shares[work as usize],
+                    progress,
+                );
             }
             if work == Work::Reads {
                 share_confirmations(self.lane, first, out);
@@ -364,7 +393,8 @@ impl Node {
     fn tick_heartbeats(&mut self, now: Time, out: &mut Vec<Effect>) {
         for topic in Topic::ALL {
             let Some(heartbeats) = &mut self.shared.heartbeats else { return };
-            let affected: BTreeSet<GroupId> = heartbeats[topic as usize].tick(now, out).into_iter().collect();
+            let affected: BTreeSet<GroupId> =
+                heartbeats[topic as usize].tick(now, out).into_iter().collect();
             affected.into_iter().for_each(|group| self.review(now, group, topic));
         }
     }
@@ -379,7 +409,8 @@ impl Node {
     /// A partner of a group has become silent, or claims something else.
     fn review(&mut self, now: Time, id: GroupId, topic: Topic) {
         let hosted = self.shards.get_mut(&id).expect("a removed group has no claims");
-        if let (Shard::Raft(group), Some(heartbeats)) = (&mut hosted.shard, &self.shared.heartbeats) {
+        if let (Shard::Raft(group), Some(heartbeats)) = (&mut hosted.shard, &self.shared.heartbeats)
+        {
             group.review(now, topic, heartbeats);
         }
         hosted.on_changed(&mut self.shared);
@@ -401,22 +432,32 @@ impl Node {
             sent_at: now,
         };
         match message {
-            LaneMessage::Keepalive => heartbeats[Topic::Replication as usize].on_keepalive(now, from, lane),
+            LaneMessage::Keepalive => {
+                heartbeats[Topic::Replication as usize].on_keepalive(now, from, lane)
+            }
             LaneMessage::Heartbeat(heartbeat) => {
                 let topic = heartbeat.topic;
-                for (id, before) in heartbeats[topic as usize].on_heartbeat(now, from, lane, heartbeat, out) {
-                    self.group_mut(id).into_iter().for_each(|group| group.hear(now, topic, from, before));
+                for (id, before) in
+                    heartbeats[topic as usize].on_heartbeat(now, from, lane, heartbeat, out)
+                {
+                    self.group_mut(id)
+                        .into_iter()
+                        .for_each(|group| group.hear(now, topic, from, before));
                     self.review(now, id, topic);
                 }
             }
             LaneMessage::Confirm(mut rounds) => {
                 rounds.retain(|read| {
-                    let is_confirmed =
-                        self.group_mut(read.group).is_some_and(|group| group.confirm(now, from, *read));
+                    let is_confirmed = self
+                        .group_mut(read.group)
+                        .is_some_and(|group| group.confirm(now, from, *read));
                     if !is_confirmed {
                         self.step(
                             now,
-                            of_group(*read, Body::Heartbeat { commit: read.commit, round: read.round }),
+                            of_group(
+                                *read,
+                                Body::Heartbeat { commit: read.commit, round: read.round },
+                            ),
                             out,
                         );
                     }
@@ -439,27 +480,31 @@ impl Node {
             return;
         }
         let inputs = self.waiting.entry(group).or_default();
-        let is_dropped =
-            inputs.len() >= WAITING_MAX && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
+        let is_dropped = inputs.len() >= WAITING_MAX
+            && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
         if !is_dropped {
             inputs.push_back((now, input));
         }
     }
 
-    /// From now on, shards take steps only in a [`Loan`]. A replica without a leader executes commands itself, which
-    /// must not delay other keyspaces.
+    /// From now on, shards take steps only in a [`Loan`]. A replica without a leader executes
+    /// commands itself, which must not delay other keyspaces.
     pub fn begin_lending(&mut self) {
         self.lends = true;
     }
 
-    /// Lends the shards for which inputs wait. [Return](Node::take_back) each before it is declared or removed.
+    /// Lends the shards for which inputs wait. [Return](Node::take_back) each before it is declared
+    /// or removed.
     pub fn lend(&mut self) -> Vec<Loan> {
         let ready: Vec<_> =
             self.waiting.keys().copied().filter(|group| self.shards.contains_key(group)).collect();
         let lend = |group| {
             let inputs = self.waiting.remove(&group).expect("they wait");
             let hosted = self.shards.remove(&group).expect("it is ready");
-            self.lent.insert(group, hosted.shard.replica().into_iter().flat_map(moving_members).collect());
+            self.lent.insert(
+                group,
+                hosted.shard.replica().into_iter().flat_map(moving_members).collect(),
+            );
             Loan { hosted, inputs, effects: Vec::new() }
         };
         ready.into_iter().map(lend).collect()
@@ -494,21 +539,26 @@ impl Node {
         self.shared.has_changed
     }
 
-    /// The shards that have taken a step since the last call. The status of the others has not changed.
+    /// The shards that have taken a step since the last call. The status of the others has not
+    /// changed.
     pub fn changed_shards(&mut self) -> impl Iterator<Item = &Shard> + '_ {
         self.shared.has_changed = false;
         let changed = |hosted: &mut Hosted| std::mem::take(&mut hosted.has_changed);
         self.shards.values_mut().filter_map(move |hosted| changed(hosted).then_some(&hosted.shard))
     }
 
-    /// The members and leaders that the shards of this node need. This determines which nodes can connect.
+    /// The members and leaders that the shards of this node need. This determines which nodes can
+    /// connect.
     #[must_use]
     pub fn needs(&self) -> GroupNeeds {
         let is_unknown = |group: &Group| group.is_elsewhere() && group.leader().1.is_none();
-        let known =
-            self.shards.iter().filter(|(_, hosted)| !hosted.shard.raft_group().is_some_and(is_unknown));
+        let known = self
+            .shards
+            .iter()
+            .filter(|(_, hosted)| !hosted.shard.raft_group().is_some_and(is_unknown));
         let groups = known.map(|(id, _)| *id).chain(self.lent.keys().copied()).collect();
-        let mut needs = GroupNeeds { members: Some(BTreeSet::new()), groups, ..GroupNeeds::default() };
+        let mut needs =
+            GroupNeeds { members: Some(BTreeSet::new()), groups, ..GroupNeeds::default() };
         self.groups().for_each(|group| add_needs(group, &mut needs));
         if let Some(members) = &mut needs.members {
             members.extend(self.replicas().flat_map(moving_members));
@@ -517,11 +567,15 @@ impl Node {
         needs
     }
 
-    /// The messages that keep the leaders of all groups in place while this node is [stalled](crate::StallDetector).
+    /// The messages that keep the leaders of all groups in place while this node is
+    /// [stalled](crate::StallDetector).
     pub fn keepalives(&self) -> impl Iterator<Item = (NodeId, GroupId, PeerMessage)> + '_ {
         let awake = self.groups().filter(|group| !group.is_quiescent(Topic::Replication));
         let of_groups = awake.flat_map(|group| {
-            group.raft.keepalives().map(|(to, message)| (to, group.id(), PeerMessage::Raft(message)))
+            group
+                .raft
+                .keepalives()
+                .map(|(to, message)| (to, group.id(), PeerMessage::Raft(message)))
         });
         let peers = self
             .shared
@@ -529,7 +583,11 @@ impl Node {
             .iter()
             .flat_map(|heartbeats| heartbeats[Topic::Replication as usize].peers());
         of_groups.chain(peers.map(|to| {
-            (to, DEFAULT_GROUP, PeerMessage::Lane { lane: self.lane, message: LaneMessage::Keepalive })
+            (
+                to,
+                DEFAULT_GROUP,
+                PeerMessage::Lane { lane: self.lane, message: LaneMessage::Keepalive },
+            )
         }))
     }
 
@@ -557,15 +615,19 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
             if group.needed_elsewhere().into_iter().next().is_some()
         );
         bug!(UNNEEDED_ELSEWHERE, return);
-        // This node forwards requests to them. And they may have been removed without learning of it.
+        // This node forwards requests to them. And they may have been removed without learning of
+        // it.
         return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));
     }
     let leader = group.raft.leader();
     let members = group.raft.possible_members();
-    let has_contact = if group.id == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
+    let has_contact =
+        if group.id == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
     *has_contact |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
     match (leader, &mut needs.members) {
-        (Some(leader), Some(all)) if !members.is_empty() => all.extend(members.into_iter().chain([leader])),
+        (Some(leader), Some(all)) if !members.is_empty() => {
+            all.extend(members.into_iter().chain([leader]))
+        }
         // Without members or a leader, the next leader may be a node that has joined since.
         _ => needs.members = None,
     }
@@ -578,7 +640,11 @@ fn share_confirmations(lane: Lane, first: usize, out: &mut Vec<Effect>) {
         let Effect::Send {
             to,
             group,
-            message: PeerMessage::Raft(Message { term, body: Body::Heartbeat { commit, round: round @ 1.. } }),
+            message:
+                PeerMessage::Raft(Message {
+                    term,
+                    body: Body::Heartbeat { commit, round: round @ 1.. },
+                }),
         } = *effect
         else {
             return false;

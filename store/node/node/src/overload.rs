@@ -1,9 +1,10 @@
 //! Refuses requests that have waited too long for the processor.
 //!
-//! **Problem:** a shard that gets more than it can execute serves each request after its client has given up.
+//! **Problem:** a shard that gets more than it can execute serves each request after its client has
+//! given up.
 //!
-//! **Idea:** a long wait is accepted during a burst. If it lasts, the requests that have waited too long are refused.
-//! That costs nearly nothing, so the others get the whole capacity, in time.
+//! **Idea:** a long wait is accepted during a burst. If it lasts, the requests that have waited too
+//! long are refused. That costs nearly nothing, so the others get the whole capacity, in time.
 //!
 //! Source: Nichols and Jacobson, *Controlling Queue Delay* (2012).
 
@@ -27,7 +28,8 @@ impl Overload {
         if waited <= WAIT_MAX {
             return false;
         }
-        let since = self.late.filter(|(_, last)| now.since(*last) < BURST).map_or(now, |(since, _)| since);
+        let since =
+            self.late.filter(|(_, last)| now.since(*last) < BURST).map_or(now, |(since, _)| since);
         self.late = Some((since, now));
         // What has arrived before the first long wait belongs to the burst.
         now.since(since) >= BURST.max(waited)
@@ -38,14 +40,17 @@ impl Overload {
 mod tests {
     use super::*;
 
-    /// Requests of 3 ms arrive at these times. Returns the arrival and the wait of each one that is executed.
+    /// Requests of 3 ms arrive at these times. Returns the arrival and the wait of each one that is
+    /// executed.
     fn executed(arrivals_ms: impl Iterator<Item = u64>) -> Vec<(u64, u64)> {
         let mut overload = Overload::default();
         let mut now_ms = 0;
         let mut executed = Vec::new();
         for arrival_ms in arrivals_ms {
             now_ms = arrival_ms.max(now_ms);
-            if !overload.refuses(Time(now_ms * 1_000_000), Duration::from_millis(now_ms - arrival_ms)) {
+            if !overload
+                .refuses(Time(now_ms * 1_000_000), Duration::from_millis(now_ms - arrival_ms))
+            {
                 executed.push((arrival_ms, now_ms - arrival_ms));
                 now_ms += 3;
             }
@@ -55,8 +60,9 @@ mod tests {
 
     #[test]
     fn three_times_the_capacity_gets_the_capacity_in_time() {
-        let in_time =
-            executed(0..12_000).into_iter().filter(|(at_ms, wait_ms)| *at_ms >= 3_000 && *wait_ms <= 400);
+        let in_time = executed(0..12_000)
+            .into_iter()
+            .filter(|(at_ms, wait_ms)| *at_ms >= 3_000 && *wait_ms <= 400);
         assert_eq!(in_time.count(), 3_000);
     }
 

@@ -27,7 +27,8 @@ pub enum PeerMessage {
         index: LogIndex,
         /// The hash of the state after that entry.
         hash: StateHash,
-        /// The version that the leader supports. Another release may hash the same data differently.
+        /// The version that the leader supports. Another release may hash the same data
+        /// differently.
         version: ClusterVersion,
     },
     /// Requests of Redis clients, and their responses.
@@ -38,7 +39,8 @@ pub enum PeerMessage {
     Probe(failure_detector::Message),
     /// Between the clients of publish/subscribe. No shard handles it.
     PubSub(pubsub::PeerMessage),
-    /// The sender's disk is almost full, so all nodes must reject writes that add data. No shard handles it.
+    /// The sender's disk is almost full, so all nodes must reject writes that add data. No shard
+    /// handles it.
     LowDisk {
         /// How many bytes of values one delete may remove.
         max_delete_len_bytes: u64,
@@ -49,11 +51,13 @@ pub enum PeerMessage {
         /// Whether the receiver must respond with its own time at once.
         wants_reply: bool,
     },
-    /// The history or status of a node for operators, in the encoding of the driver. No shard handles it.
+    /// The history or status of a node for operators, in the encoding of the driver. No shard
+    /// handles it.
     Monitoring { body: Bytes },
     /// The state of the sender's links. No shard handles it.
     Links(Report),
-    /// The sender's addresses for clients, for a node with which it cannot do the handshake. No shard handles it.
+    /// The sender's addresses for clients, for a node with which it cannot do the handshake. No
+    /// shard handles it.
     Introduction { client_urls: String },
     /// Another message, which takes a detour or is repeated. No shard handles it.
     Envelope(Envelope),
@@ -80,8 +84,12 @@ impl PeerMessage {
             | PeerMessage::Introduction { .. }
             | PeerMessage::WallClock { .. } => Priority::Urgent,
             PeerMessage::Envelope(envelope) => envelope.priority,
-            PeerMessage::Monitoring { body } if body.len() <= URGENT_LEN_MAX_BYTES => Priority::Urgent,
-            PeerMessage::Redis(_) | PeerMessage::PubSub(_) | PeerMessage::Monitoring { .. } => Priority::Bulk,
+            PeerMessage::Monitoring { body } if body.len() <= URGENT_LEN_MAX_BYTES => {
+                Priority::Urgent
+            }
+            PeerMessage::Redis(_) | PeerMessage::PubSub(_) | PeerMessage::Monitoring { .. } => {
+                Priority::Bulk
+            }
             PeerMessage::Leaderless(message) => match &message.body {
                 leaderless::Body::Updates { .. } | leaderless::Body::Rows(_) => Priority::Bulk,
                 _ => Priority::Urgent,
@@ -94,7 +102,9 @@ impl PeerMessage {
     pub fn data_len_bytes(&self) -> usize {
         match self {
             PeerMessage::Raft(message) => match &message.body {
-                raft::Body::Append { entries, .. } => entries.iter().map(raft::Entry::len_bytes).sum(),
+                raft::Body::Append { entries, .. } => {
+                    entries.iter().map(raft::Entry::len_bytes).sum()
+                }
                 raft::Body::Forward { proposals, .. } => {
                     proposals.iter().map(|proposal| proposal.command.len()).sum()
                 }
@@ -124,7 +134,8 @@ impl PeerMessage {
         )
     }
 
-    /// Whether a client waits for this message, and its protocol does not send it again if it is lost.
+    /// Whether a client waits for this message, and its protocol does not send it again if it is
+    /// lost.
     #[must_use]
     pub fn is_sent_once(&self) -> bool {
         self.is_request()
@@ -142,15 +153,20 @@ impl PeerMessage {
     /// Whether this is a message of publish/subscribe, also inside an envelope.
     #[must_use]
     pub fn is_pubsub(&self) -> bool {
-        matches!(self, PeerMessage::PubSub(_) | PeerMessage::Envelope(Envelope { is_pubsub: true, .. }))
+        matches!(
+            self,
+            PeerMessage::PubSub(_) | PeerMessage::Envelope(Envelope { is_pubsub: true, .. })
+        )
     }
 
-    /// Whether a node that gets this message no longer needs `earlier`: a replica acknowledges everything that it has.
+    /// Whether a node that gets this message no longer needs `earlier`: a replica acknowledges
+    /// everything that it has.
     #[must_use]
     pub fn replaces(&self, earlier: &PeerMessage) -> bool {
         let is_acknowledgment = |message: &PeerMessage| match message {
             PeerMessage::Leaderless(leaderless::Message {
-                body: leaderless::Body::Acknowledge(has), ..
+                body: leaderless::Body::Acknowledge(has),
+                ..
             }) => has.request.is_none(),
             _ => false,
         };
@@ -177,12 +193,16 @@ impl PeerMessage {
         }
     }
 
-    /// The responses to a request that could not be sent, because there is no connection to `self`'s receiver. No node
-    /// has accepted it, so it can be sent again. Empty for other messages.
+    /// The responses to a request that could not be sent, because there is no connection to
+    /// `self`'s receiver. No node has accepted it, so it can be sent again. Empty for other
+    /// messages.
     #[must_use]
     pub fn unsent(&self) -> Vec<PeerMessage> {
         match self {
-            PeerMessage::Raft(raft::Message { term, body: raft::Body::Forward { forward, proposals } }) => {
+            PeerMessage::Raft(raft::Message {
+                term,
+                body: raft::Body::Forward { forward, proposals },
+            }) => {
                 let ids = proposals.iter().map(|proposal| proposal.id).collect();
                 let reason = raft::Rejection::NotLeader { leader: None };
                 let body = raft::Body::ForwardRejected { forward: *forward, ids, reason };
@@ -191,7 +211,8 @@ impl PeerMessage {
             PeerMessage::Redis(RedisMessage::Requests(batch)) => {
                 let numbers = batch.first..batch.first + batch.requests.len() as u64;
                 let response = Err(RequestFailure::NoLeader);
-                let respond = |number| RedisMessage::Response { number, response: response.clone() };
+                let respond =
+                    |number| RedisMessage::Response { number, response: response.clone() };
                 numbers.map(respond).map(PeerMessage::Redis).collect()
             }
             _ => Vec::new(),
@@ -238,7 +259,9 @@ mod unix_ms {
     }
 
     pub fn decode(input: &mut Reader) -> Result<UnixMs, DecodeError> {
-        i64::try_from(input.varint()?).map(UnixMs).map_err(|_| DecodeError::Invalid { field: "wall clock" })
+        i64::try_from(input.varint()?)
+            .map(UnixMs)
+            .map_err(|_| DecodeError::Invalid { field: "wall clock" })
     }
 }
 

@@ -2,13 +2,13 @@
 //!
 //! **Problem:** "we use a CP store" says little about a single operation of a service.
 //!
-//! **Idea:** a declaration determines the guarantee of each operation, its round trips, and its behavior on both sides
-//! of a partition. So the whole plan is computed from the declarations.
+//! **Idea:** a declaration determines the guarantee of each operation, its round trips, and its
+//! behavior on both sides of a partition. So the whole plan is computed from the declarations.
 //!
 //! **Invariant:** there is one row per keyspace and operation, including refused operations.
 //!
-//! The PACELC class (Abadi 2012) has two parts. In a *p*artition, an operation preserves *a*vailability or
-//! *c*onsistency. *E*lse, it preserves *l*atency or *c*onsistency.
+//! The PACELC class (Abadi 2012) has two parts. In a *p*artition, an operation preserves
+//! *a*vailability or *c*onsistency. *E*lse, it preserves *l*atency or *c*onsistency.
 
 use crate::declaration::{DEFAULT_WRITE_QUORUM, Data, Declarations, Durability, Keyspace, Level};
 use quorate_redis_data::EvictionPolicy;
@@ -64,8 +64,13 @@ impl Operation {
         Operation::Watch,
         Operation::Lease,
     ];
-    pub const OF_REDIS: [Operation; 5] =
-        [Operation::Write, Operation::Read, Operation::BoundedRead, Operation::Transaction, Operation::Wait];
+    pub const OF_REDIS: [Operation; 5] = [
+        Operation::Write,
+        Operation::Read,
+        Operation::BoundedRead,
+        Operation::Transaction,
+        Operation::Wait,
+    ];
 
     /// The operations of Redis clients in a keyspace without a leader, which refuses some of them.
     pub const OF_REDIS_WITHOUT_LEADER: [Operation; 6] = [
@@ -102,8 +107,8 @@ quorate_types::named! {
     }
 }
 
-/// Network round trips between nodes in the normal case, in a cluster of three. The round trip of the client is not
-/// included.
+/// Network round trips between nodes in the normal case, in a cluster of three. The round trip of
+/// the client is not included.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct RoundTrips {
     /// If the client is connected to the leader.
@@ -156,7 +161,8 @@ impl Plan {
         Plan { keyspaces: declarations.iter().map(plan_keyspace).collect() }
     }
 
-    /// The plan as a text for people. Lines fit into 80 columns, unless a keyspace has a very long name.
+    /// The plan as a text for people. Lines fit into 80 columns, unless a keyspace has a very long
+    /// name.
     #[must_use]
     pub fn to_table(&self) -> String {
         let mut out = String::new();
@@ -173,8 +179,10 @@ impl Plan {
 }
 
 fn plan_keyspace(keyspace: &Keyspace) -> KeyspacePlan {
-    let row =
-        |operation: &Operation| Row { operation: *operation, guarantee: declared(keyspace, *operation) };
+    let row = |operation: &Operation| Row {
+        operation: *operation,
+        guarantee: declared(keyspace, *operation),
+    };
     let engine = match keyspace.level.has_leader() {
         true if keyspace.is_sharded() => "a Raft group for each shard",
         true => "a Raft group",
@@ -189,16 +197,20 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
     let of_level = guarantee(keyspace.level, operation);
     match operation {
         _ if keyspace.replicas.is_some() => {
-            // Other nodes forward requests to a replica. Each side of a partition can have too few replicas of a shard.
+            // Other nodes forward requests to a replica. Each side of a partition can have too few
+            // replicas of a shard.
             let whole = declared(&Keyspace { replicas: None, ..keyspace.clone() }, operation);
             let forwarded = |trips: RoundTrips| match keyspace.level.has_leader() {
-                true if operation == Operation::BoundedRead => RoundTrips { at_follower: 1, ..trips },
+                true if operation == Operation::BoundedRead => {
+                    RoundTrips { at_follower: 1, ..trips }
+                }
                 true => RoundTrips { at_follower: 2, ..trips },
                 false => RoundTrips { at_follower: trips.at_follower + 1, ..trips },
             };
             let side = whole.round_trips.map_or(whole.majority_side, |_| FEW);
             let round_trips = whole.round_trips.map(forwarded);
-            let basic = Guarantee { round_trips, majority_side: side, minority_side: side, ..whole };
+            let basic =
+                Guarantee { round_trips, majority_side: side, minority_side: side, ..whole };
             match operation {
                 _ if keyspace.level.has_leader() || !keyspace.reads_meet_writes() => basic,
                 Operation::Read => {
@@ -208,11 +220,15 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
                 _ => Guarantee { pacelc: Pacelc::ConsistentAlways, ..basic },
             }
         }
-        Operation::Get | Operation::Range | Operation::Read if keyspace.max_staleness_ms.is_some() => {
+        Operation::Get | Operation::Range | Operation::Read
+            if keyspace.max_staleness_ms.is_some() =>
+        {
             let minority_side = "serves reads until too stale";
             Guarantee { minority_side, pacelc: Pacelc::ConsistentWhenPartitioned, ..of_level }
         }
-        Operation::Write if keyspace.durability == Durability::Memory && keyspace.level.has_leader() => {
+        Operation::Write
+            if keyspace.durability == Durability::Memory && keyspace.level.has_leader() =>
+        {
             let guarantee = match keyspace.level {
                 Level::Linearizable => "linearizable, lost if a majority crashes",
                 _ => "one order, lost if a majority crashes",
@@ -221,17 +237,27 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
         }
         Operation::Read if keyspace.reads.is_some_and(|nodes| nodes > 1) => {
             let guarantee = "newest of what the asked nodes have";
-            Guarantee { guarantee, round_trips: COPY, majority_side: FEW, minority_side: FEW, ..of_level }
+            Guarantee {
+                guarantee,
+                round_trips: COPY,
+                majority_side: FEW,
+                minority_side: FEW,
+                ..of_level
+            }
         }
-        Operation::Write | Operation::Transaction if keyspace.writes == Some(1) => {
-            Guarantee { round_trips: NONE, majority_side: CONTINUES, minority_side: CONTINUES, ..of_level }
-        }
+        Operation::Write | Operation::Transaction if keyspace.writes == Some(1) => Guarantee {
+            round_trips: NONE,
+            majority_side: CONTINUES,
+            minority_side: CONTINUES,
+            ..of_level
+        },
         _ => of_level,
     }
 }
 
 const QUORUM: Option<RoundTrips> = Some(RoundTrips { at_leader: 1, at_follower: 2 });
-/// A follower requests the commit index from the leader. In a group of three, this also confirms the leader.
+/// A follower requests the commit index from the leader. In a group of three, this also confirms
+/// the leader.
 const READ_INDEX: Option<RoundTrips> = Some(RoundTrips { at_leader: 1, at_follower: 1 });
 /// Without a leader, each node sends its writes to the others.
 const COPY: Option<RoundTrips> = Some(RoundTrips { at_leader: 1, at_follower: 1 });
@@ -269,7 +295,13 @@ const fn refused(reason: &'static str) -> Guarantee {
     let guarantee = reason;
     let refused = "refused";
     let pacelc = Pacelc::ConsistentAlways;
-    Guarantee { guarantee, round_trips: None, majority_side: refused, minority_side: refused, pacelc }
+    Guarantee {
+        guarantee,
+        round_trips: None,
+        majority_side: refused,
+        minority_side: refused,
+        pacelc,
+    }
 }
 
 fn guarantee(level: Level, operation: Operation) -> Guarantee {
@@ -319,8 +351,11 @@ fn sequential(operation: Operation) -> Guarantee {
 
 /// The declared number of nodes must respond.
 fn eventual(operation: Operation) -> Guarantee {
-    let by_copies =
-        |guarantee| Guarantee { round_trips: COPY, majority_side: FEW, ..by_one_node(guarantee, FEW) };
+    let by_copies = |guarantee| Guarantee {
+        round_trips: COPY,
+        majority_side: FEW,
+        ..by_one_node(guarantee, FEW)
+    };
     match operation {
         Operation::Write => by_copies("concurrent writes merge"),
         Operation::Read => by_one_node("may be stale", CONTINUES),
@@ -331,7 +366,8 @@ fn eventual(operation: Operation) -> Guarantee {
 
 /// Every node accepts writes, on both sides of a partition.
 fn causal(operation: Operation) -> Guarantee {
-    let by_copies = |guarantee| Guarantee { round_trips: COPY, ..by_one_node(guarantee, CONTINUES) };
+    let by_copies =
+        |guarantee| Guarantee { round_trips: COPY, ..by_one_node(guarantee, CONTINUES) };
     match operation {
         Operation::Write => by_copies("causal order, concurrent writes merge"),
         Operation::Read => by_one_node("causal order, with the session's writes", CONTINUES),
@@ -357,8 +393,17 @@ If the leader is in the minority, the majority first elects another one.
 const REFUSED: &str = "Refused";
 
 fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
-    let Keyspace { name, level, data, select, max_staleness_ms, reads, replicas, leader_region, .. } =
-        &plan.keyspace;
+    let Keyspace {
+        name,
+        level,
+        data,
+        select,
+        max_staleness_ms,
+        reads,
+        replicas,
+        leader_region,
+        ..
+    } = &plan.keyspace;
     let clients = match (data, select) {
         (Data::Keys, _) => "etcd clients".to_owned(),
         (Data::Redis, None) => "Redis clients".to_owned(),
@@ -399,7 +444,8 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
     } else if let Some(nodes) = replicas {
         let _ = writeln!(out, "The data has {shards} shards, each on {nodes} nodes.");
     } else if plan.keyspace.is_sharded() {
-        let _ = writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
+        let _ =
+            writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
     }
     if plan.keyspace.local_conditions && !level.has_leader() {
         let _ = writeln!(
@@ -426,7 +472,8 @@ fn copies(keyspace: &Keyspace) -> String {
     }
 }
 
-/// Groups operations by their behavior in a partition. Neighbors with the same guarantees share a line.
+/// Groups operations by their behavior in a partition. Neighbors with the same guarantees share a
+/// line.
 fn write_rows(out: &mut String, rows: &[Row]) {
     let line = |same: &[Row]| {
         let names: Vec<_> = same.iter().map(|row| row.operation.name()).collect();
@@ -445,9 +492,15 @@ fn write_rows(out: &mut String, rows: &[Row]) {
     headings.sort_by_key(|heading| heading == REFUSED);
     for heading in headings {
         let _ = writeln!(out, "  {heading}");
-        for (names, guarantee) in lines.iter().filter(|(_, guarantee)| in_partition(guarantee) == heading) {
-            let _ =
-                writeln!(out, "    {names:<width$}  {:>7}  {}", round_trips(guarantee), guarantee.guarantee);
+        for (names, guarantee) in
+            lines.iter().filter(|(_, guarantee)| in_partition(guarantee) == heading)
+        {
+            let _ = writeln!(
+                out,
+                "    {names:<width$}  {:>7}  {}",
+                round_trips(guarantee),
+                guarantee.guarantee
+            );
         }
     }
 }
@@ -461,7 +514,10 @@ fn in_partition(guarantee: &Guarantee) -> String {
             format!("Partition: every node {majority_side} ({})", pacelc.name())
         }
         Some(_) => {
-            format!("Partition: majority {majority_side}, minority {minority_side} ({})", pacelc.name())
+            format!(
+                "Partition: majority {majority_side}, minority {minority_side} ({})",
+                pacelc.name()
+            )
         }
     }
 }
@@ -469,7 +525,9 @@ fn in_partition(guarantee: &Guarantee) -> String {
 fn round_trips(guarantee: &Guarantee) -> String {
     match guarantee.round_trips {
         None => String::new(),
-        Some(RoundTrips { at_leader, at_follower }) if at_leader == at_follower => format!("{at_leader} RTT"),
+        Some(RoundTrips { at_leader, at_follower }) if at_leader == at_follower => {
+            format!("{at_leader} RTT")
+        }
         Some(RoundTrips { at_leader, at_follower }) => format!("{at_leader}-{at_follower} RTT"),
     }
 }
@@ -482,7 +540,8 @@ mod tests {
     #[test]
     fn conditional_writes_agree_with_the_declaration() {
         for level in Level::ALL {
-            let offered = super::guarantee(level, Operation::ConditionalWrite).round_trips.is_some();
+            let offered =
+                super::guarantee(level, Operation::ConditionalWrite).round_trips.is_some();
             assert_eq!(offered, level.allows_conditional_writes(), "{level}");
         }
     }

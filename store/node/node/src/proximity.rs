@@ -5,7 +5,8 @@ use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The round trip to each member, in coarse steps, so that it rarely changes. Members that are missing have 0.
+/// The round trip to each member, in coarse steps, so that it rarely changes. Members that are
+/// missing have 0.
 pub type Distances = BTreeMap<NodeId, u32>;
 
 #[derive(Default)]
@@ -23,8 +24,9 @@ impl Proximity {
         replicas: impl Iterator<Item = NodeId>,
     ) {
         let region = list.present.get(&me).map(|member| &member.region);
-        let others =
-            replicas.filter_map(|id| list.present.get(&id)).filter(|member| Some(&member.region) != region);
+        let others = replicas
+            .filter_map(|id| list.present.get(&id))
+            .filter(|member| Some(&member.region) != region);
         self.in_other_regions = others.map(|member| member.id).collect();
     }
 

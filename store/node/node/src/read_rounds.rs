@@ -1,7 +1,8 @@
 //! Reads that wait for a read index, of etcd and Redis clients alike.
 //!
-//! Reads that arrive together share a *round*, which requests one read index. **Invariant:** the round of a read starts
-//! after the read has arrived. So once it is confirmed, the replica shows everything that was acknowledged before.
+//! Reads that arrive together share a *round*, which requests one read index. **Invariant:** the
+//! round of a read starts after the read has arrived. So once it is confirmed, the replica shows
+//! everything that was acknowledged before.
 
 use quorate_types::Time;
 use std::collections::BTreeMap;
@@ -36,7 +37,10 @@ impl<T> ReadRounds<T> {
     /// Lets reads wait for the round that has just started.
     pub fn hold(&mut self, now: Time, reads: Vec<T>) {
         self.len += reads.len();
-        assert!(self.rounds.insert(self.started, (now, reads)).is_none(), "these reads need a new round");
+        assert!(
+            self.rounds.insert(self.started, (now, reads)).is_none(),
+            "these reads need a new round"
+        );
     }
 
     /// The confirmation of a round counts for all earlier ones.
@@ -59,7 +63,8 @@ impl<T> ReadRounds<T> {
         self.rounds.iter().map(|(round, (at, _))| (*round, *at))
     }
 
-    /// Removes these rounds. Returns when the newest one started, if there is one, and all their reads.
+    /// Removes these rounds. Returns when the newest one started, if there is one, and all their
+    /// reads.
     pub fn take(&mut self, rounds: impl RangeBounds<u64> + Clone) -> (Option<Time>, Vec<T>) {
         let mut started_at = None;
         let mut taken = Vec::new();
@@ -87,7 +92,9 @@ mod tests {
     #[test]
     fn rounds_end_alone_or_together_and_the_newest_one_gives_the_time() {
         let mut rounds = ReadRounds::default();
-        for (at, reads) in [(10, vec!['a', 'b']), (20, vec!['c']), (30, vec![]), (40, vec!['d', 'e'])] {
+        for (at, reads) in
+            [(10, vec!['a', 'b']), (20, vec!['c']), (30, vec![]), (40, vec!['d', 'e'])]
+        {
             rounds.start();
             rounds.hold(Time(at), reads);
         }

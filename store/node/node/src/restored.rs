@@ -1,6 +1,7 @@
 //! Writes Redis data from a backup to the tables of a new cluster, before there is a log.
 //!
-//! Each node gets all shards. It deletes those that it does not keep when the cluster has placed them.
+//! Each node gets all shards. It deletes those that it does not keep when the cluster has placed
+//! them.
 
 use crate::declaration::{DATABASES_MAX, Keyspace};
 use crate::machine::redis::restored_rows;
@@ -58,12 +59,13 @@ impl RestoredRedis {
                 RESTORED_DOT,
             ),
         };
-        let shards = tables.into_iter().map(|tables| Shard { tables, data: data(), unwritten_len_bytes: 0 });
+        let shards =
+            tables.into_iter().map(|tables| Shard { tables, data: data(), unwritten_len_bytes: 0 });
         RestoredRedis { map: keyspace.shard_map(), shards: shards.collect() }
     }
 
-    /// Loads and compares a page with absolute times. Nodes that load the same pages get equal data. No key expires
-    /// before a node serves it.
+    /// Loads and compares a page with absolute times. Nodes that load the same pages get equal
+    /// data. No key expires before a node serves it.
     ///
     /// # Errors
     /// [`RestoredRedisError`].
@@ -76,7 +78,8 @@ impl RestoredRedis {
         Ok(())
     }
 
-    /// Makes the data durable, as the state after the entry with this index and term, and returns its hash.
+    /// Makes the data durable, as the state after the entry with this index and term, and returns
+    /// its hash.
     ///
     /// # Errors
     /// [`RestoredRedisError`] if the data is incomplete.
@@ -89,7 +92,10 @@ impl RestoredRedis {
         let mut found = Counts::default();
         self.shards.iter().for_each(|shard| found.add(&shard.dataset().counts()));
         if found != *expected {
-            return Err(RestoredRedisError::Miscounted { found: found.total(), expected: expected.total() });
+            return Err(RestoredRedisError::Miscounted {
+                found: found.total(),
+                expected: expected.total(),
+            });
         }
         let mut hash = StateHash::default();
         for mut shard in self.shards {
@@ -137,7 +143,9 @@ impl Shard {
         match response {
             TransferResponse::Different(key) => Err(RestoredRedisError::Different(key)),
             TransferResponse::Refused(reason) => Err(RestoredRedisError::Refused(reason)),
-            _ if self.unwritten_len_bytes >= UNWRITTEN_LEN_BYTES => Ok(self.write(LogIndex(0), Term(0))?),
+            _ if self.unwritten_len_bytes >= UNWRITTEN_LEN_BYTES => {
+                Ok(self.write(LogIndex(0), Term(0))?)
+            }
             _ => Ok(()),
         }
     }

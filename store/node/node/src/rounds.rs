@@ -1,13 +1,15 @@
 //! Lets the groups of a lane replicate together.
 //!
-//! **Problem:** a sync or a packet costs far more than its content. If each shard proposes whenever it has work, more
-//! shards mean more of both.
+//! **Problem:** a sync or a packet costs far more than its content. If each shard proposes whenever
+//! it has work, more shards mean more of both.
 //!
-//! **Idea:** while a *round* is in flight, the entries of all groups wait for the next one. So they share a write to
-//! the log, a packet for each peer, and its acknowledgment. Confirmations of reads have rounds of their own.
+//! **Idea:** while a *round* is in flight, the entries of all groups wait for the next one. So they
+//! share a write to the log, a packet for each peer, and its acknowledgment. Confirmations of reads
+//! have rounds of their own.
 //!
-//! **Invariant:** a round only delays inputs, by at most [`ROUND_MAX`]. It ends with its first group. A group whose
-//! last work took longer, because of a long link or a slow member, neither waits nor makes others wait.
+//! **Invariant:** a round only delays inputs, by at most [`ROUND_MAX`]. It ends with its first
+//! group. A group whose last work took longer, because of a long link or a slow member, neither
+//! waits nor makes others wait.
 
 use crate::coverage_points;
 use crate::input::Input;
@@ -30,7 +32,9 @@ impl Work {
     pub fn of(input: &Input, raft: &Raft) -> Option<Work> {
         let work = match input {
             Input::FromMachine { message: ToGroup::Propose { .. }, .. } => Work::Writes,
-            Input::FromMachine { message: ToGroup::ConfirmRead { term: Some(_), .. }, .. } => Work::Reads,
+            Input::FromMachine { message: ToGroup::ConfirmRead { term: Some(_), .. }, .. } => {
+                Work::Reads
+            }
             Input::Requests { writes, reads, .. }
                 if writes.is_empty() && reads.iter().all(|read| read.max_staleness.is_zero()) =>
             {
@@ -45,7 +49,9 @@ impl Work {
     pub fn progress(self, raft: &Raft) -> Option<(u64, u64)> {
         match self {
             // The machine proposes its next entry before it reports the last one as applied.
-            Work::Writes => (raft.role() == Role::Leader).then(|| (raft.last_index().0, raft.applied().0)),
+            Work::Writes => {
+                (raft.role() == Role::Leader).then(|| (raft.last_index().0, raft.applied().0))
+            }
             Work::Reads => raft.read_rounds(),
         }
     }
@@ -98,7 +104,8 @@ impl Rounds {
         (!self.waiting.is_empty()).then(|| self.ends_at.unwrap_or_default())
     }
 
-    /// The inputs of the next round, if it can begin. Call [`Rounds::on_joined`] after each of them.
+    /// The inputs of the next round, if it can begin. Call [`Rounds::on_joined`] after each of
+    /// them.
     pub fn begin(&mut self, now: Time) -> Option<Vec<Input>> {
         self.next_deadline().filter(|due| *due <= now)?;
         if self.waiting.len() > 1 {
@@ -111,7 +118,8 @@ impl Rounds {
 
     pub fn on_joined(&mut self, now: Time, share: &mut Share, progress: Option<(u64, u64)>) {
         share.waits_at = None;
-        if let Some((newest, _)) = progress.filter(|(newest, done)| done < newest && share.pace.is_quick(now))
+        if let Some((newest, _)) =
+            progress.filter(|(newest, done)| done < newest && share.pace.is_quick(now))
         {
             share.joined = Some((self.number, newest));
             self.ends_at = Some(now + ROUND_MAX);
@@ -128,7 +136,10 @@ impl Rounds {
         if done < newest {
             share.pace.on_begun(now, newest);
         }
-        if share.joined.take_if(|(_, number)| *number <= done).is_some_and(|(round, _)| round == self.number)
+        if share
+            .joined
+            .take_if(|(_, number)| *number <= done)
+            .is_some_and(|(round, _)| round == self.number)
         {
             self.ends_at = None;
         }

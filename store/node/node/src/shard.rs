@@ -1,10 +1,10 @@
 //! A shard of a keyspace on this node, with its replication protocol.
 //!
-//! **Problem:** keyspaces have different replication protocols, but share the node's threads, log, connections and
-//! clients.
+//! **Problem:** keyspaces have different replication protocols, but share the node's threads, log,
+//! connections and clients.
 //!
-//! **Idea:** each protocol is a variant of [`Shard`]. All variants have the same [`Input`]s and [`Effect`]s, so neither
-//! [`crate::Node`] nor a driver needs to know the protocol.
+//! **Idea:** each protocol is a variant of [`Shard`]. All variants have the same [`Input`]s and
+//! [`Effect`]s, so neither [`crate::Node`] nor a driver needs to know the protocol.
 //!
 //! Every shard handles these inputs:
 //!
@@ -29,16 +29,17 @@
 //! | [`Effect::Ignored`] | reports an invalid message |
 //!
 //! The types of the log, [`WriteId`](quorate_consensus::raft::WriteId) and
-//! [`LogWrite`](quorate_consensus::raft::LogWrite), come from the Raft crate, but any protocol can use them: write ids
-//! grow with each write, and an entry is an index, a number (Raft's term) and bytes. Only Raft uses `hard_state` and
-//! `reset`.
+//! [`LogWrite`](quorate_consensus::raft::LogWrite), come from the Raft crate, but any protocol can
+//! use them: write ids grow with each write, and an entry is an index, a number (Raft's term) and
+//! bytes. Only Raft uses `hard_state` and `reset`.
 //!
-//! [`Shard::Leaderless`] also takes [`Input::Durable`], [`Input::LogGrown`] and [`Input::Suspected`], and gives
-//! [`Effect::PublishMessages`], [`Effect::ChangeMembers`] and [`Effect::TablesFailed`].
+//! [`Shard::Leaderless`] also takes [`Input::Durable`], [`Input::LogGrown`] and
+//! [`Input::Suspected`], and gives [`Effect::PublishMessages`], [`Effect::ChangeMembers`] and
+//! [`Effect::TablesFailed`].
 //!
-//! All other inputs and effects are only for [`Shard::Raft`]. They connect it to its data, which is in a
-//! [`crate::Machine`] on another thread. Protocols that store their data themselves, on the thread of the node, do not
-//! need them.
+//! All other inputs and effects are only for [`Shard::Raft`]. They connect it to its data, which is
+//! in a [`crate::Machine`] on another thread. Protocols that store their data themselves, on the
+//! thread of the node, do not need them.
 
 use crate::group::Group;
 use crate::input::{Effect, Input};
@@ -50,7 +51,8 @@ use quorate_types::{GroupId, Time};
 pub enum Shard {
     /// A Raft group: a leader orders all writes.
     Raft(Box<Group>),
-    /// A replica that accepts writes itself, and merges those of other replicas. It also stores the data.
+    /// A replica that accepts writes itself, and merges those of other replicas. It also stores the
+    /// data.
     Leaderless(Box<Replica>),
 }
 

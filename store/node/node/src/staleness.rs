@@ -2,8 +2,8 @@
 //!
 //! **Problem:** a replica cannot know from its own data how much is missing.
 //!
-//! **Idea:** from time to time, it requests a read index. After it has applied the log up to this index, it has
-//! everything that was acknowledged before the request.
+//! **Idea:** from time to time, it requests a read index. After it has applied the log up to this
+//! index, it has everything that was acknowledged before the request.
 //!
 //! **Invariant:** staleness is measured from the request, not from its response.
 
@@ -24,7 +24,8 @@ impl Staleness {
         Staleness { complete_until }
     }
 
-    /// The replica has everything that was acknowledged before this time. `None` if this is unknown.
+    /// The replica has everything that was acknowledged before this time. `None` if this is
+    /// unknown.
     #[must_use]
     pub fn complete_until(self) -> Option<Time> {
         self.complete_until
@@ -36,8 +37,8 @@ impl Staleness {
         self.complete_until.is_some_and(|until| now.since(until) < max)
     }
 
-    /// Whether a read with the maximum staleness `max` can be served without the node. Otherwise, it goes to the node,
-    /// which then renews the confirmation in time.
+    /// Whether a read with the maximum staleness `max` can be served without the node. Otherwise,
+    /// it goes to the node, which then renews the confirmation in time.
     #[must_use]
     pub fn is_fresh(self, now: Time, max: Duration) -> bool {
         self.is_within(now, max / 2)

@@ -1,16 +1,17 @@
 //! Tells a busy node from a dead one.
 //!
-//! **Problem:** on a busy machine, a thread can wait for a processor for longer than an election timeout. Meanwhile it
-//! sends no heartbeats, and reads none. So its followers elect other leaders, and it believes that its own leaders are
-//! dead. These elections add to the load.
+//! **Problem:** on a busy machine, a thread can wait for a processor for longer than an election
+//! timeout. Meanwhile it sends no heartbeats, and reads none. So its followers elect other leaders,
+//! and it believes that its own leaders are dead. These elections add to the load.
 //!
-//! **Idea:** a thread that runs groups or reads their messages runs at a short interval. If it is late, it is
-//! *stalled*. Then another thread, which does nothing else, sends [keepalives](crate::Node::keepalives). Afterwards,
-//! [`Input::Stalled`](crate::Input::Stalled) takes the stall out of the timeouts. A node that has crashed sends
-//! nothing, so it is replaced as fast as ever.
+//! **Idea:** a thread that runs groups or reads their messages runs at a short interval. If it is
+//! late, it is *stalled*. Then another thread, which does nothing else, sends
+//! [keepalives](crate::Node::keepalives). Afterwards, [`Input::Stalled`](crate::Input::Stalled)
+//! takes the stall out of the timeouts. A node that has crashed sends nothing, so it is replaced as
+//! fast as ever.
 //!
-//! **Invariant:** the start of each wait counts as time, and so does everything beyond a limit. So a node that is
-//! always late still notices failures, and one that hangs loses its leaderships.
+//! **Invariant:** the start of each wait counts as time, and so does everything beyond a limit. So
+//! a node that is always late still notices failures, and one that hangs loses its leaderships.
 
 use quorate_types::Time;
 use std::time::Duration;
@@ -70,10 +71,12 @@ mod tests {
         let at = Time::from_millis;
         let detector = StallDetector::new(ms(50), ms(300));
         let ran_at = at(1_000);
-        let is_stalled = [999, 1_029, 1_030, 2_499, 2_500].map(|now| detector.is_stalled(at(now), ran_at));
+        let is_stalled =
+            [999, 1_029, 1_030, 2_499, 2_500].map(|now| detector.is_stalled(at(now), ran_at));
         assert_eq!(is_stalled, [false, false, true, true, false]);
-        let check =
-            |since, now, expect| assert_eq!(detector.stalled_for(at(now), at(since), ran_at), ms(expect));
+        let check = |since, now, expect| {
+            assert_eq!(detector.stalled_for(at(now), at(since), ran_at), ms(expect))
+        };
         check(1_000, 1_025, 0);
         check(1_000, 1_400, 370);
         check(1_300, 1_400, 100);

@@ -1,17 +1,20 @@
 //! The time on which the wall clocks of all members agree.
 //!
-//! **Problem:** in a keyspace without a leader, every node decides by its wall clock which keys have expired and which
-//! write is the last one. A node whose clock is ahead would delete keys that are still valid everywhere else.
+//! **Problem:** in a keyspace without a leader, every node decides by its wall clock which keys
+//! have expired and which write is the last one. A node whose clock is ahead would delete keys that
+//! are still valid everywhere else.
 //!
-//! **Idea:** the members regularly send each other their wall-clock time. A node knows when such a message was sent,
-//! with an error of half a round trip. So it knows the difference between each wall clock and its own monotonic clock.
-//! The median of all clocks is the *common time*. Replicas use it in place of their own clock. With an even number of
-//! clocks, it is the earlier one of the two in the middle, because keys that live too long do less harm.
+//! **Idea:** the members regularly send each other their wall-clock time. A node knows when such a
+//! message was sent, with an error of half a round trip. So it knows the difference between each
+//! wall clock and its own monotonic clock. The median of all clocks is the *common time*. Replicas
+//! use it in place of their own clock. With an even number of clocks, it is the earlier one of the
+//! two in the middle, because keys that live too long do less harm.
 //!
-//! **Invariant:** as long as most wall clocks are right, the common time is right, too. A clock that jumps does not
-//! move it.
+//! **Invariant:** as long as most wall clocks are right, the common time is right, too. A clock
+//! that jumps does not move it.
 //!
-//! **Source:** Mills et al., RFC 5905 (NTP): the message with the shortest round trip has the smallest error.
+//! **Source:** Mills et al., RFC 5905 (NTP): the message with the shortest round trip has the
+//! smallest error.
 
 use quorate_membership::ClusterMetadata;
 use quorate_redis_data::UnixMs;
@@ -21,7 +24,8 @@ use std::time::Duration;
 
 /// How often a node sends its time to the others.
 const SEND_INTERVAL: Duration = Duration::from_secs(1);
-/// A node that starts waits this long for the members, and then for their clocks. After that, it uses what it has.
+/// A node that starts waits this long for the members, and then for their clocks. After that, it
+/// uses what it has.
 const START_MAX: Duration = Duration::from_secs(1);
 /// A message that was in transit for longer does not count.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
@@ -50,7 +54,8 @@ impl Reading {
 pub struct WallClocks {
     me: NodeId,
     knows_members: bool,
-    /// When the time was first needed. Opening the data can take long, and must not use up [`START_MAX`].
+    /// When the time was first needed. Opening the data can take long, and must not use up
+    /// [`START_MAX`].
     waits_since: Option<Time>,
     sent_at: Option<Time>,
     /// The [`Reading::epoch_ms`] of this node's own wall clock.
@@ -99,22 +104,30 @@ impl WallClocks {
     /// The wall clock of `from` showed `unix` at some moment between `sent_at` and `now`.
     pub fn on_time(&mut self, sent_at: Time, now: Time, from: NodeId, unix: UnixMs) {
         let round_trip = now.since(sent_at);
-        let Some(known) = self.others.get_mut(&from).filter(|_| round_trip <= ROUND_TRIP_MAX) else { return };
+        let Some(known) = self.others.get_mut(&from).filter(|_| round_trip <= ROUND_TRIP_MAX)
+        else {
+            return;
+        };
         let error_ms = round_trip.as_millis() as i64 / 2 + 1;
-        let reading =
-            Reading { epoch_ms: unix.0.saturating_sub(ms(sent_at + round_trip / 2)), error_ms, at: now };
+        let reading = Reading {
+            epoch_ms: unix.0.saturating_sub(ms(sent_at + round_trip / 2)),
+            error_ms,
+            at: now,
+        };
         let is_better = known.is_none_or(|known| {
             let known_error_ms = known.error_ms(now);
             // If the readings contradict each other, the clock was changed.
             error_ms <= known_error_ms
-                || known.epoch_ms.abs_diff(reading.epoch_ms) > (error_ms + known_error_ms).unsigned_abs()
+                || known.epoch_ms.abs_diff(reading.epoch_ms)
+                    > (error_ms + known_error_ms).unsigned_abs()
         });
         if is_better {
             *known = Some(reading);
         }
     }
 
-    /// The members that must get this node's time now, and whether they must respond with theirs at once.
+    /// The members that must get this node's time now, and whether they must respond with theirs at
+    /// once.
     pub fn receivers(&mut self, now: Time) -> Vec<(NodeId, bool)> {
         let is_due = self.sent_at.is_none_or(|at| now.since(at) >= SEND_INTERVAL);
         if is_due {
@@ -124,14 +137,15 @@ impl WallClocks {
         others.filter(|(_, is_unknown)| is_due || *is_unknown).collect()
     }
 
-    /// The common time. `unix` is the time of this node's wall clock. `None` while a node that has just started waits
-    /// for the clocks of the others.
+    /// The common time. `unix` is the time of this node's wall clock. `None` while a node that has
+    /// just started waits for the clocks of the others.
     pub fn common(&mut self, now: Time, unix: UnixMs) -> Option<UnixMs> {
         self.own_epoch_ms = unix.0.saturating_sub(ms(now));
         bug!(OWN_CLOCK_TRUSTED, return Some(unix));
         let common_ms = self.common_epoch_ms();
         let is_starting = now.since(*self.waits_since.get_or_insert(now)) < START_MAX;
-        (!is_starting || self.is_confirmed(common_ms)).then(|| UnixMs(common_ms.saturating_add(ms(now))))
+        (!is_starting || self.is_confirmed(common_ms))
+            .then(|| UnixMs(common_ms.saturating_add(ms(now))))
     }
 
     /// Whether the unknown clocks cannot move the median by more than [`WRONG_MS`].
@@ -157,11 +171,13 @@ impl WallClocks {
         epochs[(epochs.len() - 1) / 2]
     }
 
-    /// How far each known clock is ahead of the common time, in milliseconds. Empty if this node knows only its own.
+    /// How far each known clock is ahead of the common time, in milliseconds. Empty if this node
+    /// knows only its own.
     #[must_use]
     pub fn ahead_ms(&self) -> BTreeMap<NodeId, i64> {
         let common_ms = self.common_epoch_ms();
-        let known = self.others.iter().filter_map(|(id, reading)| Some((*id, reading.as_ref()?.epoch_ms)));
+        let known =
+            self.others.iter().filter_map(|(id, reading)| Some((*id, reading.as_ref()?.epoch_ms)));
         let mut all: BTreeMap<NodeId, i64> = known.collect();
         if !all.is_empty() {
             all.insert(self.me, self.own_epoch_ms);
@@ -170,8 +186,8 @@ impl WallClocks {
         all
     }
 
-    /// The clocks that are wrong by more than a second, or right again, if that is new since the last call. With them,
-    /// how far they are ahead in milliseconds; 0 if they are right again.
+    /// The clocks that are wrong by more than a second, or right again, if that is new since the
+    /// last call. With them, how far they are ahead in milliseconds; 0 if they are right again.
     pub fn changed(&mut self) -> Vec<(NodeId, i64)> {
         let ahead_ms = self.ahead_ms();
         self.reported.retain(|id, _| ahead_ms.contains_key(id));
@@ -179,8 +195,11 @@ impl WallClocks {
         for (id, ahead_ms) in ahead_ms {
             let reported = self.reported.get(&id).copied().unwrap_or(0);
             let is_wrong = ahead_ms.abs() > WRONG_MS;
-            let is_new =
-                if is_wrong { reported.abs_diff(ahead_ms) > WRONG_MS.unsigned_abs() } else { reported != 0 };
+            let is_new = if is_wrong {
+                reported.abs_diff(ahead_ms) > WRONG_MS.unsigned_abs()
+            } else {
+                reported != 0
+            };
             // A clock that is wrong by almost exactly a second must not fill the log.
             if is_new && (is_wrong || ahead_ms.abs() < WRONG_MS / 2) {
                 let ahead_ms = if is_wrong { ahead_ms } else { 0 };
@@ -223,7 +242,8 @@ mod tests {
     }
 
     fn common_ms(clocks: &mut WallClocks, at_ms: i64, own_ahead_ms: i64) -> Option<i64> {
-        let common = clocks.common(Time::from_millis(at_ms as u64), UnixMs(UNIX_MS + at_ms + own_ahead_ms));
+        let common =
+            clocks.common(Time::from_millis(at_ms as u64), UnixMs(UNIX_MS + at_ms + own_ahead_ms));
         common.map(|common| common.0 - UNIX_MS - at_ms)
     }
 
@@ -238,7 +258,11 @@ mod tests {
             (&[0, 6_000, 20, 6_000], 20),
             (&[0, 6_000, 20, i64::MAX / 2, -30], 20),
         ] {
-            assert_eq!(common_ms(&mut clocks(ahead_ms), 10_020, ahead_ms[0]), Some(expect), "{ahead_ms:?}");
+            assert_eq!(
+                common_ms(&mut clocks(ahead_ms), 10_020, ahead_ms[0]),
+                Some(expect),
+                "{ahead_ms:?}"
+            );
         }
     }
 
@@ -258,10 +282,16 @@ mod tests {
         assert_eq!(common_ms(&mut clocks, 10_000, 6_000), None);
         assert_eq!(common_ms(&mut clocks, 10_900, 6_000), None);
         assert_eq!(common_ms(&mut clocks, 11_000, 6_000), Some(6_000), "it is alone");
-        assert_eq!(clocks.receivers(Time::from_millis(11_000)), [(NodeId(2), true), (NodeId(3), true)]);
+        assert_eq!(
+            clocks.receivers(Time::from_millis(11_000)),
+            [(NodeId(2), true), (NodeId(3), true)]
+        );
         receive(&mut clocks, 11_000, &[6_000, 0]);
         assert_eq!(clocks.receivers(Time::from_millis(11_100)), [(NodeId(3), true)]);
-        assert_eq!(clocks.receivers(Time::from_millis(12_000)), [(NodeId(2), false), (NodeId(3), true)]);
+        assert_eq!(
+            clocks.receivers(Time::from_millis(12_000)),
+            [(NodeId(2), false), (NodeId(3), true)]
+        );
     }
 
     #[test]

@@ -63,8 +63,8 @@ fn at(ms: u64) -> Time {
 #[test]
 fn a_lease_lasts_its_whole_ttl_after_an_idle_time() {
     let mut rig = Rig::new(at(0));
-    // There are no entries for ten minutes. Then this node becomes the leader, and the first lease is granted by an
-    // entry without a time.
+    // There are no entries for ten minutes. Then this node becomes the leader, and the first lease
+    // is granted by an entry without a time.
     rig.lead(at(600_000), 1);
     rig.apply(at(600_001), 1, Payload::NoOp);
     rig.grant(at(600_100), 1, 0);
@@ -91,5 +91,9 @@ fn a_new_leader_has_no_deadline_before_its_first_entry() {
     let mut rig = Rig::new(at(0));
     rig.grant(at(10), 1, 0);
     rig.lead(at(60_000), 2);
-    assert_eq!(rig.machine.next_deadline(), None, "there is nothing to do before its first entry is applied");
+    assert_eq!(
+        rig.machine.next_deadline(),
+        None,
+        "there is nothing to do before its first entry is applied"
+    );
 }

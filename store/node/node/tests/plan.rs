@@ -1,5 +1,5 @@
-//! The plan as text and as JSON, compared with golden files. `UPDATE=1 cargo test -p quorate-node --test all plan`
-//! rewrites them.
+//! The plan as text and as JSON, compared with golden files.
+//! `UPDATE=1 cargo test -p quorate-node --test all plan` rewrites them.
 
 use quorate_node::declaration::{Declarations, Level};
 use quorate_node::plan::Plan;
@@ -80,8 +80,14 @@ fn for_programs() {
 #[test]
 fn lines_fit_into_80_columns() {
     let data = ["keys\"\n", "redis\"\nselect = 15\n"];
-    let options =
-        ["", "max_staleness = '60000ms'", "durability = \"memory\"", "writes = 1", "writes = 3", "reads = 3"];
+    let options = [
+        "",
+        "max_staleness = '60000ms'",
+        "durability = \"memory\"",
+        "writes = 1",
+        "writes = 3",
+        "reads = 3",
+    ];
     for (level, data, option) in Level::ALL
         .iter()
         .flat_map(|level| data.iter().flat_map(move |data| options.map(|o| (level, data, o))))

@@ -1,12 +1,13 @@
-//! Three replicas without a leader: each one serves requests without the others, and all have the same data afterwards.
+//! Three replicas without a leader: each one serves requests without the others, and all have the
+//! same data afterwards.
 
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
 use quorate_membership::{ClusterMetadata, Member as Listed, MemberCommand};
 use quorate_node::bugs;
 use quorate_node::{
-    Effect, EntryGuard, Input, Node, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest, Replica,
-    ReplicaOptions, Shard, WallClocks,
+    Effect, EntryGuard, Input, Node, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest,
+    Replica, ReplicaOptions, Shard, WallClocks,
 };
 use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
@@ -47,7 +48,13 @@ struct Cluster {
     last: u64,
 }
 
-fn open(protocol: Config, engine: &MemoryEngine, entries: Vec<Entry>, now: Time, is_clean: bool) -> Replica {
+fn open(
+    protocol: Config,
+    engine: &MemoryEngine,
+    entries: Vec<Entry>,
+    now: Time,
+    is_clean: bool,
+) -> Replica {
     let seed = protocol.node.0;
     let options = ReplicaOptions {
         hash_seed: quorate_redis_data::HashSeed(7),
@@ -77,7 +84,8 @@ fn open(protocol: Config, engine: &MemoryEngine, entries: Vec<Entry>, now: Time,
 fn a_replica_without_the_merged_rows_in_its_log_is_rejected() {
     let version = [(ReplicaId { node: NodeId(2), incarnation: 1 }, 5)].into_iter().collect();
     let record = Record::RowsMerged(version).encoded();
-    let named = Entry { term: Term(1), index: LogIndex(1), payload: Payload::Command(record.into()) };
+    let named =
+        Entry { term: Term(1), index: LogIndex(1), payload: Payload::Command(record.into()) };
     let tables = MemoryEngine::default().open("carts").expect("memory");
     let recovered = RecoveredReplica {
         is_damaged: false,
@@ -166,22 +174,30 @@ impl Cluster {
                         inputs.push_back(Input::Persisted { group, write });
                     }
                     Effect::Send { to, message, .. } => self.sent.push_back((node, to, message)),
-                    Effect::Persist { group, index } => inputs.push_back(Input::Durable { group, index }),
-                    Effect::CompactLog { upto, .. } => member.log.retain(|entry| entry.index > upto),
+                    Effect::Persist { group, index } => {
+                        inputs.push_back(Input::Durable { group, index })
+                    }
+                    Effect::CompactLog { upto, .. } => {
+                        member.log.retain(|entry| entry.index > upto)
+                    }
                     Effect::Respond { sequence, response } => {
                         let mut body = response.body;
                         if let ShardResponse::Session { shown, response } = body {
                             self.shown.insert(sequence, shown);
                             body = *response;
                         }
-                        let ShardResponse::Replies(replies) = body else { panic!("nobody watches") };
+                        let ShardResponse::Replies(replies) = body else {
+                            panic!("nobody watches")
+                        };
                         self.outcomes.insert(sequence, Ok(replies));
                     }
                     Effect::Ignored { .. } => self.ignored += 1,
                     Effect::ChangeMembers { command } => {
                         self.list = Arc::new(self.list.apply(&command).expect("never refused"));
                     }
-                    Effect::Fail { sequence, failure } => drop(self.outcomes.insert(sequence, Err(failure))),
+                    Effect::Fail { sequence, failure } => {
+                        drop(self.outcomes.insert(sequence, Err(failure)))
+                    }
                     other => panic!("{other:?}"),
                 }
             }
@@ -196,10 +212,13 @@ impl Cluster {
             let unix_ms = 1_700_000_000_000 + (self.now.0 / 1_000_000) as i64;
             for node in self.members.keys().copied().collect::<Vec<_>>() {
                 self.step(node, Input::Members { list: self.list.clone() });
-                let show = |id: NodeId| UnixMs(unix_ms + if self.skewed == Some(id) { 3_600_000 } else { 0 });
+                let show = |id: NodeId| {
+                    UnixMs(unix_ms + if self.skewed == Some(id) { 3_600_000 } else { 0 })
+                };
                 let mut unix = Some(show(node));
                 if let Some(clocks) = self.clocks.get_mut(&node) {
-                    let others = NODES.map(NodeId).into_iter().filter(|id| !self.cut_off.contains(id));
+                    let others =
+                        NODES.map(NodeId).into_iter().filter(|id| !self.cut_off.contains(id));
                     let others = others.filter(|_| !self.cut_off.contains(&node));
                     others.for_each(|id| clocks.on_time(self.now, self.now, id, show(id)));
                     unix = clocks.common(self.now, show(node));
@@ -247,8 +266,9 @@ impl Cluster {
     }
 
     fn set_quota(&mut self, bytes: u64) {
-        let text =
-            format!("[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'causal'\nquota_bytes = {bytes}");
+        let text = format!(
+            "[[keyspace]]\nname = 'carts'\ndata = 'redis'\nlevel = 'causal'\nquota_bytes = {bytes}"
+        );
         let declared = quorate_node::declaration::Declarations::parse(&text).expect("valid");
         for member in self.members.values_mut() {
             member.replica.follow_gate(declared.get("carts").expect("declared"));
@@ -342,7 +362,8 @@ fn expiry_pauses_between_its_rounds_while_tombstones_fill_a_quota() {
     cluster.set_quota(100_000);
     let missing: Vec<String> = (0..100).map(|key| key.to_string()).collect();
     // Only node 1 deletes expired keys, and it writes nothing else.
-    let next_update = |cluster: &Cluster| cluster.members[&NodeId(1)].replica.core().next_dot().sequence;
+    let next_update =
+        |cluster: &Cluster| cluster.members[&NodeId(1)].replica.core().next_dot().sequence;
     let first_update = next_update(&cluster);
     for _ in 0..150 {
         assert_eq!(cluster.get(2, &format!("DEL {}", missing.join(" "))), Reply::Integer(0));
@@ -363,7 +384,8 @@ fn clocks_that_are_ahead_do_not_delete_keys() {
     assert_eq!(cluster.get(1, "EXISTS session"), Reply::Integer(1));
 }
 
-/// Returns what is left of a counter with a time to live after each node had a clock that was ahead.
+/// Returns what is left of a counter with a time to live after each node had a clock that was
+/// ahead.
 fn count_with_wrong_clocks() -> Reply {
     let mut cluster = Cluster::new();
     let compare = |id| {
@@ -405,9 +427,17 @@ fn a_write_waits_for_copies_while_other_replicas_may_respond() {
     cluster.cut_off = vec![NodeId(1)];
     let write = cluster.send_request(1, "SET key value");
     cluster.run(500);
-    assert_eq!(cluster.outcomes.get(&write), None, "no other node has it, but they may still respond");
+    assert_eq!(
+        cluster.outcomes.get(&write),
+        None,
+        "no other node has it, but they may still respond"
+    );
     cluster.run(1_000);
-    assert_eq!(cluster.outcomes.get(&write), Some(&Ok(vec![Reply::OK])), "now they count as unreachable");
+    assert_eq!(
+        cluster.outcomes.get(&write),
+        Some(&Ok(vec![Reply::OK])),
+        "now they count as unreachable"
+    );
 }
 
 #[test]
@@ -486,7 +516,11 @@ fn a_removed_node_first_sends_its_updates_to_others() {
     cluster.run(20);
     let late = cluster.send_request(3, "SADD cart pear");
     cluster.run(3_000);
-    assert_eq!(cluster.outcomes[&late], Err(RequestFailure::TooFewReplicas), "no other node would get it");
+    assert_eq!(
+        cluster.outcomes[&late],
+        Err(RequestFailure::TooFewReplicas),
+        "no other node would get it"
+    );
     assert!(!cluster.list.replicas[&GROUP].replicas.is_moving());
     for node in [1, 2] {
         assert_eq!(cluster.get(node, "SMEMBERS cart"), cluster.get(1, "SMEMBERS cart"));
@@ -499,7 +533,10 @@ fn unsupported_commands_are_refused_with_a_reason() {
     let mut cluster = Cluster::new();
     cluster.run(100);
     let Reply::Error(text) = cluster.get(1, "SETNX lock me") else { panic!("it was done") };
-    assert!(text.starts_with(b"ERR 'SETNX' was not done: this keyspace is declared causal, and"), "{text:?}");
+    assert!(
+        text.starts_with(b"ERR 'SETNX' was not done: this keyspace is declared causal, and"),
+        "{text:?}"
+    );
 }
 
 #[test]
@@ -512,7 +549,11 @@ fn reads_and_writes_need_as_many_nodes_as_declared() {
     cluster.run(100);
     assert_eq!(cluster.get(1, "SET key 1"), Reply::OK);
     for node in NODES {
-        assert_eq!(cluster.get(node, "GET key"), Reply::Bulk(Bytes::from_static(b"1")), "2 + 2 > 3");
+        assert_eq!(
+            cluster.get(node, "GET key"),
+            Reply::Bulk(Bytes::from_static(b"1")),
+            "2 + 2 > 3"
+        );
     }
     cluster.cut_off = vec![NodeId(3)];
     cluster.run(2_000);
@@ -552,8 +593,11 @@ fn a_client_can_set_the_quorum_of_a_request() {
     );
     cluster.run(1_000);
     for late in [quorum(Some(3), None), quorum(None, Some(9))] {
-        let request =
-            cluster.demand(1, request_of(if late.reads.is_some() { "GET key" } else { "SET key 3" }), late);
+        let request = cluster.demand(
+            1,
+            request_of(if late.reads.is_some() { "GET key" } else { "SET key 3" }),
+            late,
+        );
         cluster.run(if late.reads.is_some() { 1_100 } else { 10 });
         assert_eq!(cluster.outcomes[&request], Err(RequestFailure::TooFewReplicas));
     }
@@ -587,7 +631,11 @@ fn a_session_sees_no_older_data_on_another_node() {
     assert_eq!(cluster.outcomes[&read], Ok(vec![Reply::Bulk(Bytes::from_static(b"1"))]));
     let read = cluster.request(2, in_session(&seen, "GET key"));
     cluster.run(10);
-    assert!(cluster.shown[&read].is_empty(), "every node has it on disk: {:?}", cluster.shown[&read]);
+    assert!(
+        cluster.shown[&read].is_empty(),
+        "every node has it on disk: {:?}",
+        cluster.shown[&read]
+    );
 }
 
 /// The only node with an update is lost, and a session has seen this update.
@@ -642,7 +690,10 @@ fn an_invalid_update_is_not_merged() {
     let sent_at = cluster.now;
     cluster.step(NodeId(2), Input::Peer { from: NodeId(1), group: GROUP, message, sent_at });
     assert_eq!(cluster.ignored, 1);
-    assert!(!cluster.members[&NodeId(2)].replica.core().version().contains(dot), "it counts as a copy");
+    assert!(
+        !cluster.members[&NodeId(2)].replica.core().version().contains(dot),
+        "it counts as a copy"
+    );
     assert_eq!(cluster.get(1, "SET key value"), Reply::OK);
     assert_eq!(cluster.get(2, "GET key"), Reply::Bulk(Bytes::from_static(b"value")));
     cluster.run(2_000);
@@ -656,7 +707,12 @@ fn a_lent_shard_gets_its_inputs_in_their_order() {
     let now = cluster.now;
     let replica = cluster.members.remove(&NodeId(1)).expect("a member").replica;
     let read = |sequence| {
-        request_input(now, sequence, ShardRequest::Commands(vec![command("GET k")]), Quorum::default())
+        request_input(
+            now,
+            sequence,
+            ShardRequest::Commands(vec![command("GET k")]),
+            Quorum::default(),
+        )
     };
     let mut node = Node::default();
     let mut effects = Vec::new();

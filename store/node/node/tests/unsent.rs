@@ -1,11 +1,13 @@
-//! Requests that cannot be sent to the leader, because there is no connection, are repeated long before their deadline.
+//! Requests that cannot be sent to the leader, because there is no connection, are repeated long
+//! before their deadline.
 
 use quorate_consensus::raft::{
     Body, Config, Configuration, Message, ProposalId, Raft, Restored, SnapshotMeta,
 };
 use quorate_kv::{Command, Envelope};
 use quorate_node::{
-    Effect, Group, Input, Origin, PeerMessage, Quorum, RedisMessage, RedisRequest, SoleLeader, WriteRequest,
+    Effect, Group, Input, Origin, PeerMessage, Quorum, RedisMessage, RedisRequest, SoleLeader,
+    WriteRequest,
 };
 use quorate_redis_data::{Command as RedisCommand, ShardRequest};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, Term, Time};
@@ -14,8 +16,8 @@ const GROUP: GroupId = GroupId(1);
 const ME: NodeId = NodeId(1);
 const LEADER: NodeId = NodeId(2);
 
-/// A follower with a known leader gets `request`. Returns when it sends the request, and when it repeats it if no
-/// message leaves the node.
+/// A follower with a known leader gets `request`. Returns when it sends the request, and when it
+/// repeats it if no message leaves the node.
 fn sent_twice(request: Input, is_request: impl Fn(&PeerMessage) -> bool) -> (Option<Time>, Time) {
     let configuration = Configuration::of_voters((1..=3).map(NodeId).collect());
     let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
@@ -84,7 +86,11 @@ fn a_redis_command_is_sent_again() {
         is_repeated: false,
     };
     let request = Input::Redis { group: GROUP, requests: vec![request], quorum: Quorum::default() };
-    let is_query = |message: &PeerMessage| matches!(message, PeerMessage::Redis(RedisMessage::Requests(_)));
+    let is_query =
+        |message: &PeerMessage| matches!(message, PeerMessage::Redis(RedisMessage::Requests(_)));
     let (first, second) = sent_twice(request, is_query);
-    assert!(first == Some(Time::from_millis(1000)) && second <= Time::from_millis(1060), "{second:?}");
+    assert!(
+        first == Some(Time::from_millis(1000)) && second <= Time::from_millis(1060),
+        "{second:?}"
+    );
 }

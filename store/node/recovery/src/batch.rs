@@ -1,7 +1,7 @@
 //! Writes the changes of all groups to the log with one sync.
 //!
-//! **Invariant:** a message that promises durability leaves only after the sync of its write. Entries are deleted only
-//! after that sync, too.
+//! **Invariant:** a message that promises durability leaves only after the sync of its write.
+//! Entries are deleted only after that sync, too.
 
 use crate::log::Log;
 use quorate_consensus::raft::{LogWrite, Retention, WriteId};
@@ -32,7 +32,8 @@ pub struct Durable {
     pub then: Vec<(NodeId, GroupId, PeerMessage)>,
 }
 
-/// Follows the steps of [`Log::write_batch`]. A batch without an append needs no sync, and calls nothing.
+/// Follows the steps of [`Log::write_batch`]. A batch without an append needs no sync, and calls
+/// nothing.
 pub trait BatchObserver {
     fn on_sync_begun(&mut self) {}
 
@@ -44,7 +45,8 @@ impl Log {
     /// Makes these changes, and syncs at most once.
     ///
     /// # Errors
-    /// [`WalError`]; the log takes no more writes. Only what `observer` has got is known to be durable.
+    /// [`WalError`]; the log takes no more writes. Only what `observer` has got is known to be
+    /// durable.
     pub fn write_batch(
         &mut self,
         changes: Vec<LogChange>,
@@ -60,12 +62,16 @@ impl Log {
                     let durable = groups.entry(group).or_default();
                     durable.write = write;
                     for (to, message) in then {
-                        durable.then.retain(|(other, _, earlier)| *other != to || !message.replaces(earlier));
+                        durable.then.retain(|(other, _, earlier)| {
+                            *other != to || !message.replaces(earlier)
+                        });
                         durable.then.push((to, group, message));
                     }
                 }
                 LogChange::RecordCommit { group, index } => self.record_commit(group, index)?,
-                LogChange::Compact { group, upto, retention } => compactions.push((group, upto, retention)),
+                LogChange::Compact { group, upto, retention } => {
+                    compactions.push((group, upto, retention))
+                }
                 LogChange::Forget { group } => forgotten.push(group),
             }
         }

@@ -1,16 +1,19 @@
 //! Decides when an initial member may participate in its new cluster.
 //!
-//! **Problem:** a member that has lost its disk and starts with its old options does not know that it has voted before.
-//! Only the other members know that.
+//! **Problem:** a member that has lost its disk and starts with its old options does not know that
+//! it has voted before. Only the other members know that.
 //!
-//! **Idea:** before a new directory is used, the member sends its id to all other initial members. Each of them records
-//! the id durably and then confirms it. A member with a different recorded directory is rejected.
+//! **Idea:** before a new directory is used, the member sends its id to all other initial members.
+//! Each of them records the id durably and then confirms it. A member with a different recorded
+//! directory is rejected.
 //!
-//! **Invariant:** the participating members agree on each other's directories. A member that has completed the
-//! bootstrap was recorded by all others, and has recorded them. So a second directory of a member can only participate
-//! if no member is left that participated together with the first one.
+//! **Invariant:** the participating members agree on each other's directories. A member that has
+//! completed the bootstrap was recorded by all others, and has recorded them. So a second directory
+//! of a member can only participate if no member is left that participated together with the first
+//! one.
 //!
-//! Until then, the node neither accepts nor opens connections to its peers, so its vote reaches no other member.
+//! Until then, the node neither accepts nor opens connections to its peers, so its vote reaches no
+//! other member.
 
 use quorate_storage::{BootstrapRecord, DataDir, DataDirError, Disk, History};
 use quorate_types::{DirectoryId, NodeId, bug};
@@ -39,7 +42,8 @@ impl Bootstrap {
     /// Continues from the record in an existing directory.
     #[must_use]
     pub fn durable(disk: Arc<dyn Disk>, data_dir: DataDir) -> Self {
-        let record = data_dir.identity().map(|identity| identity.bootstrap.clone()).unwrap_or_default();
+        let record =
+            data_dir.identity().map(|identity| identity.bootstrap.clone()).unwrap_or_default();
         Bootstrap::new(record, Some((disk, data_dir)))
     }
 
@@ -90,7 +94,11 @@ impl Bootstrap {
     ///
     /// # Errors
     /// [`DataDirError`]. Nothing was recorded, and the request must not be confirmed.
-    pub fn on_request(&mut self, from: NodeId, directory: DirectoryId) -> Result<Registration, DataDirError> {
+    pub fn on_request(
+        &mut self,
+        from: NodeId,
+        directory: DirectoryId,
+    ) -> Result<Registration, DataDirError> {
         match self.record.members.get(&from).copied() {
             Some(known) if known == directory => Ok(Registration::Recorded),
             Some(DirectoryId(0)) if self.record.is_pending => {

@@ -2,9 +2,11 @@
 //!
 //! The caller repeats four steps, one version at a time:
 //! 1. [`CatalogFollower::follow`] makes the catalog durable, and opens new keyspaces.
-//! 2. The caller runs these, passes changed declarations to their shards, stops the shards of purged keyspaces, and
-//!    lets the log forget them. Clients get the new declarations from here on.
-//! 3. The caller waits until the log has synced all earlier writes. Some may have been acknowledged from memory.
+//! 2. The caller runs these, passes changed declarations to their shards, stops the shards of
+//!    purged keyspaces, and lets the log forget them. Clients get the new declarations from here
+//!    on.
+//! 3. The caller waits until the log has synced all earlier writes. Some may have been acknowledged
+//!    from memory.
 //! 4. [`CatalogFollower::finish`] deletes tables. Then the controller confirms the version.
 
 use crate::error::OpenError;
@@ -36,7 +38,8 @@ pub struct CatalogFollower {
     awaited: Option<AwaitedCatalog>,
 }
 
-/// What the default keyspace must have again, after its tables were lost, before the node can open other keyspaces.
+/// What the default keyspace must have again, after its tables were lost, before the node can open
+/// other keyspaces.
 #[derive(Clone, Debug)]
 pub struct AwaitedCatalog {
     pub(crate) index: LogIndex,
@@ -47,7 +50,8 @@ pub struct AwaitedCatalog {
 
 impl AwaitedCatalog {
     pub(crate) fn is_in(&self, list: &ClusterMetadata) -> bool {
-        list.catalog.version >= self.version && self.groups.iter().all(|group| list.catalog.has_had(*group))
+        list.catalog.version >= self.version
+            && self.groups.iter().all(|group| list.catalog.has_had(*group))
     }
 
     /// Whether the node can start again, once the tables with this view are durable.
@@ -127,23 +131,26 @@ impl CatalogFollower {
         &self.declarations
     }
 
-    /// Sets whether the cluster has a continuous backup. Then a shard that a split adds keeps its log for it.
+    /// Sets whether the cluster has a continuous backup. Then a shard that a split adds keeps its
+    /// log for it.
     pub fn set_backed_up(&mut self, is_backed_up: bool) {
         self.opener.is_backed_up = is_backed_up;
     }
 
     fn is_news(&self, list: &ClusterMetadata) -> bool {
-        // A purged keyspace leaves the catalog without a new version. That frees its database number.
+        // A purged keyspace leaves the catalog without a new version. That frees its database
+        // number.
         list.catalog.version > self.declarations.version()
             || list.catalog.version == self.declarations.version()
                 && list.catalog.keyspaces.len() < self.list.catalog.keyspaces.len()
     }
 
-    /// Begins to put the catalog of `list` in force. `default_tables` contain that list. Returns `None` if there is
-    /// nothing to do. For `now` and `seed`, see [`open`](crate::open).
+    /// Begins to put the catalog of `list` in force. `default_tables` contain that list. Returns
+    /// `None` if there is nothing to do. For `now` and `seed`, see [`open`](crate::open).
     ///
     /// # Errors
-    /// [`OpenError`], for example on a full disk. The old catalog stays in force, and the call can be repeated.
+    /// [`OpenError`], for example on a full disk. The old catalog stays in force, and the call can
+    /// be repeated.
     pub fn follow(
         &mut self,
         list: &Arc<ClusterMetadata>,
@@ -151,7 +158,10 @@ impl CatalogFollower {
         mut now: impl FnMut() -> Time,
         mut seed: impl FnMut() -> u64,
     ) -> Result<Option<CatalogUpdate>, OpenError> {
-        if self.awaited.is_some() || !self.is_news(list) || !list.is_followed_by(self.opener.plan.me) {
+        if self.awaited.is_some()
+            || !self.is_news(list)
+            || !list.is_followed_by(self.opener.plan.me)
+        {
             return Ok(None);
         }
         let declarations = Arc::new(Declarations::of_catalog(&list.catalog)?);
@@ -176,12 +186,14 @@ impl CatalogFollower {
                         .recorder
                         .iter()
                         .for_each(|recorder| recorder.on_open(keyspace));
-                    for child in keyspace.splits.iter().filter(|shard| !was.splits.contains(*shard)) {
+                    for child in keyspace.splits.iter().filter(|shard| !was.splits.contains(*shard))
+                    {
                         let id = keyspace.id.shard(child);
                         let me = self.opener.plan.me;
                         bug!(
                             CHILD_NOT_OPENED,
-                            if list.placement(id).is_some_and(|placed| !placed.nodes.contains(&me)) {
+                            if list.placement(id).is_some_and(|placed| !placed.nodes.contains(&me))
+                            {
                                 continue;
                             }
                         );
@@ -196,7 +208,13 @@ impl CatalogFollower {
                     altered.push(keyspace.clone());
                 }
                 // It has never run here, so it has no log to continue.
-                None => self.opener.open(keyspace, &mut Log::Memory, &mut shards, &mut now, &mut seed)?,
+                None => self.opener.open(
+                    keyspace,
+                    &mut Log::Memory,
+                    &mut shards,
+                    &mut now,
+                    &mut seed,
+                )?,
             }
         }
         bug!(DECLARATION_IGNORED, altered.clear());
@@ -234,7 +252,8 @@ impl CatalogFollower {
         let failed = |source| OpenError::Tables { keyspace: "that was purged".to_owned(), source };
         self.opener.engine.remove(&is_purged).map_err(failed)?;
         let unwritten = self.record(false, &self.declarations.clone())?;
-        // Only this record shows that a node which has lost its tables had confirmed a later version.
+        // Only this record shows that a node which has lost its tables had confirmed a later
+        // version.
         if unwritten.is_some() && self.declarations.version() > self.in_force.max(1) {
             return Ok(unwritten);
         }
@@ -249,7 +268,8 @@ impl CatalogFollower {
         self.is_unfinished
     }
 
-    /// The version of the catalog at the last successful [`CatalogFollower::finish`], or at the start.
+    /// The version of the catalog at the last successful [`CatalogFollower::finish`], or at the
+    /// start.
     #[must_use]
     pub fn in_force(&self) -> u64 {
         self.in_force
@@ -276,19 +296,25 @@ impl CatalogFollower {
     }
 
     /// Returns the error of a full disk if the node can run without the record.
-    fn record(&mut self, ended: bool, declarations: &Declarations) -> Result<Option<DiskError>, OpenError> {
+    fn record(
+        &mut self,
+        ended: bool,
+        declarations: &Declarations,
+    ) -> Result<Option<DiskError>, OpenError> {
         let mut catalog_version = declarations.version();
         bug!(CATALOG_VERSION_UNRECORDED, catalog_version = 0);
         let gaps = Gaps { ended, logs: self.opener.logs.clone(), catalog_version };
         if let Some((disk, dir)) = self.dir.as_ref().filter(|_| self.gaps.as_ref() != Some(&gaps)) {
             // After an error, the directory may have either record.
-            let same_logs = self.gaps.take().filter(|was| was.ended == ended && was.logs == gaps.logs);
+            let same_logs =
+                self.gaps.take().filter(|was| was.ended == ended && was.logs == gaps.logs);
             // A node must start on a full disk, unless a crash could go unnoticed.
-            let is_needed =
-                !gaps.logs.is_empty() || declarations.hosted().any(|keyspace| !keyspace.level.has_leader());
+            let is_needed = !gaps.logs.is_empty()
+                || declarations.hosted().any(|keyspace| !keyspace.level.has_leader());
             match gaps.write(disk.as_ref(), dir) {
                 Ok(()) => self.gaps = Some(gaps),
-                // The version alone must not delay a catalog, which may be a purge that frees the disk.
+                // The version alone must not delay a catalog, which may be a purge that frees the
+                // disk.
                 Err(full @ DiskError::Full { .. }) if !is_needed || same_logs.is_some() => {
                     reach!("recovery: a full disk had no room for the version of the catalog");
                     self.gaps = same_logs;
@@ -303,7 +329,8 @@ impl CatalogFollower {
 
 /// The Raft groups that acknowledge entries from memory.
 fn in_memory(declarations: &Declarations) -> impl Iterator<Item = GroupId> {
-    let is_in_memory =
-        |keyspace: &&Keyspace| keyspace.level.has_leader() && keyspace.durability == Durability::Memory;
+    let is_in_memory = |keyspace: &&Keyspace| {
+        keyspace.level.has_leader() && keyspace.durability == Durability::Memory
+    };
     declarations.hosted().filter(is_in_memory).flat_map(Keyspace::shards)
 }

@@ -5,7 +5,8 @@ use quorate_storage::{DataDirError, WalError};
 use quorate_table::TableError;
 use std::path::PathBuf;
 
-/// Why the data of a node could not be opened. The content of the directory was neither lost nor replaced.
+/// Why the data of a node could not be opened. The content of the directory was neither lost nor
+/// replaced.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// The directory belongs to another node, is in use, or has another version.
@@ -36,7 +37,9 @@ pub enum OpenError {
     )]
     IncompleteCopy { dir: PathBuf },
     /// A peer has refused this directory.
-    #[error("the other members know a later data directory of this member: this one is new, or an old copy")]
+    #[error(
+        "the other members know a later data directory of this member: this one is new, or an old copy"
+    )]
     Superseded,
     /// The only member has lost a part of the default keyspace.
     #[error(

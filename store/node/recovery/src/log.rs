@@ -99,12 +99,17 @@ impl Log {
         }
     }
 
-    /// This node no longer needs the entries of `group` up to and including `upto`. `retention` says which ones other
-    /// members need.
+    /// This node no longer needs the entries of `group` up to and including `upto`. `retention`
+    /// says which ones other members need.
     ///
     /// # Errors
     /// [`WalError`]; the log takes no more writes.
-    pub fn compact(&mut self, group: GroupId, upto: LogIndex, retention: Retention) -> Result<(), WalError> {
+    pub fn compact(
+        &mut self,
+        group: GroupId,
+        upto: LogIndex,
+        retention: Retention,
+    ) -> Result<(), WalError> {
         let Some(wal) = self.wal() else { return Ok(()) };
         wal.retain(group, retention);
         wal.compact(group, upto)

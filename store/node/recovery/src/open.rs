@@ -34,13 +34,14 @@ pub struct Opened {
     pub damage: Vec<String>,
 }
 
-/// Opens or creates the default keyspace, and opens the keyspaces in its catalog, in the directory `path` of `disk`.
-/// `open_engine` gets the directory of the tables, after the data directory was checked. `seed` is called once for each
-/// shard. `now` is called when a shard is ready, so that the time for opening does not count towards election timeouts.
+/// Opens or creates the default keyspace, and opens the keyspaces in its catalog, in the directory
+/// `path` of `disk`. `open_engine` gets the directory of the tables, after the data directory was
+/// checked. `seed` is called once for each shard. `now` is called when a shard is ready, so that
+/// the time for opening does not count towards election timeouts.
 ///
 /// # Errors
-/// [`OpenError`]. A new data directory may already have its identity and an empty log. In an existing one, nothing was
-/// lost or replaced.
+/// [`OpenError`]. A new data directory may already have its identity and an empty log. In an
+/// existing one, nothing was lost or replaced.
 pub fn open(
     plan: &Plan,
     disk: &Arc<dyn Disk>,
@@ -72,14 +73,16 @@ pub fn open(
     if let Some(place) = &recovered.doubtful {
         tracing::warn!(%place, "dropped the last batch of the log: a power failure has interrupted it, or the disk has damaged it. If it was acknowledged, only other members have its writes");
     }
-    // Each run writes this record once the log of the default keyspace is durable. If that is missing now, it was lost.
+    // Each run writes this record once the log of the default keyspace is durable. If that is
+    // missing now, it was lost.
     let gaps = Gaps::read(disk.as_ref(), path).map_err(DataDirError::from)?;
     if gaps.is_some() && recovered.groups.is_empty() {
         return Err(OpenError::LogMissing);
     }
     let mut plan = plan.clone();
     if is_superseded {
-        // The operator accepts this directory. That need not cost the writes that other members have.
+        // The operator accepts this directory. That need not cost the writes that other members
+        // have.
         plan.allows_data_loss = false;
         crate::copies::doubt_all(&mut wal, &mut recovered)?;
     }
@@ -102,8 +105,9 @@ pub fn open(
     open_keyspaces(opener, Log::durable(wal), bootstrap, Some(dir), now, seed)
 }
 
-/// Refuses a directory without a log or its extent, before [`Wal::open`] would create them. A new extent has no bound
-/// for the terms that were lost, so a later repair would let the member vote in these terms again.
+/// Refuses a directory without a log or its extent, before [`Wal::open`] would create them. A new
+/// extent has no bound for the terms that were lost, so a later repair would let the member vote in
+/// these terms again.
 fn require_log(disk: &dyn Disk, data_dir: &DataDir, plan: &Plan) -> Result<(), OpenError> {
     bug!(LOST_LOG_REPLACED, return Ok(()));
     let files = LogFiles::find(disk, &data_dir.log_dir())?;
@@ -115,7 +119,8 @@ fn require_log(disk: &dyn Disk, data_dir: &DataDir, plan: &Plan) -> Result<(), O
     }
 }
 
-/// Creates the default keyspace in memory. All data is lost when the node stops. For `now` and `seed`, see [`open`].
+/// Creates the default keyspace in memory. All data is lost when the node stops. For `now` and
+/// `seed`, see [`open`].
 ///
 /// # Errors
 /// [`OpenError::Timing`].
@@ -124,9 +129,20 @@ pub fn open_ephemeral(
     now: impl FnMut() -> Time,
     seed: impl FnMut() -> u64,
 ) -> Result<Opened, OpenError> {
-    let opener =
-        Opener::new(plan.clone(), Arc::new(MemoryEngine::default()), Recovered::default(), Gaps::default());
-    open_keyspaces(opener, Log::Memory, Bootstrap::in_memory(plan.bootstrap.clone()), None, now, seed)
+    let opener = Opener::new(
+        plan.clone(),
+        Arc::new(MemoryEngine::default()),
+        Recovered::default(),
+        Gaps::default(),
+    );
+    open_keyspaces(
+        opener,
+        Log::Memory,
+        Bootstrap::in_memory(plan.bootstrap.clone()),
+        None,
+        now,
+        seed,
+    )
 }
 
 fn open_keyspaces(
@@ -144,7 +160,9 @@ fn open_keyspaces(
     }
     let default = &mut shards.groups[0];
     check_sole_copy(default.group.raft())?;
-    let Machine::Keys(machine) = &mut default.machine else { unreachable!("the default keyspace has keys") };
+    let Machine::Keys(machine) = &mut default.machine else {
+        unreachable!("the default keyspace has keys")
+    };
     let list = machine.view().members().clone();
     let raft = default.group.raft();
     let awaited = AwaitedCatalog {
@@ -153,11 +171,19 @@ fn open_keyspaces(
         groups: opener.unopened_logs().collect(),
     };
     if raft.has_lost_state() || !awaited.is_in(&list) {
-        // The node would serve levels and keyspaces whose end it has confirmed, and would know no users.
+        // The node would serve levels and keyspaces whose end it has confirmed, and would know no
+        // users.
         log.sync()?;
         let damage = std::mem::take(&mut opener.damage);
         let catalog = CatalogFollower::awaiting(opener, awaited);
-        return Ok(Opened { groups: shards.groups, replicas: Vec::new(), log, bootstrap, catalog, damage });
+        return Ok(Opened {
+            groups: shards.groups,
+            replicas: Vec::new(),
+            log,
+            bootstrap,
+            catalog,
+            damage,
+        });
     }
     opener.hash_secret = list.hash_secret;
     if list.catalog.version > 0 && list.is_followed_by(opener.plan.me) {
@@ -165,7 +191,8 @@ fn open_keyspaces(
         let failed = |source| OpenError::Tables { keyspace: DEFAULT_KEYSPACE.to_owned(), source };
         machine.persist_handle().persist().map_err(failed)?;
         declarations = Declarations::of_catalog(&list.catalog)?;
-        default.keyspace = declarations.get(DEFAULT_KEYSPACE).expect("every catalog has it").clone();
+        default.keyspace =
+            declarations.get(DEFAULT_KEYSPACE).expect("every catalog has it").clone();
         machine.declare(&default.keyspace);
         default.group.set_up(&default.keyspace, opener.turns.clone());
     }
@@ -193,8 +220,7 @@ fn check_sole_copy(raft: &Raft) -> Result<(), OpenError> {
     } else if raft.has_lost_state() {
         Err(OpenError::NoCopy { lost: "the tables", advice: "Restore a backup" })
     } else if raft.is_damaged() || raft.loss().is_some_and(|loss| loss.is_certain) {
-        let advice =
-            "Restore a backup, or start once with --accept-lost-writes to continue from before the damage";
+        let advice = "Restore a backup, or start once with --accept-lost-writes to continue from before the damage";
         Err(OpenError::NoCopy { lost: "log entries", advice })
     } else {
         Ok(())

@@ -13,8 +13,8 @@ use quorate_kv::watch::WatchHub;
 use quorate_membership::HandoverTurns;
 use quorate_node::declaration::{DATABASES_MAX, DEFAULT_GROUP, Data, Durability, Keyspace};
 use quorate_node::{
-    EntryId, Group, KeysMachine, Machine, Offers, RangeEnd, RecoveredLog, RecoveredReplica, RedisMachine,
-    RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace,
+    EntryId, Group, KeysMachine, Machine, Offers, RangeEnd, RecoveredLog, RecoveredReplica,
+    RedisMachine, RedisOptions, Replica, ReplicaOptions, SoleLeader, StoredState, TableSpace,
 };
 use quorate_redis_data::HashSeed;
 use quorate_storage::wal::UNKNOWN_GROUPS;
@@ -40,7 +40,8 @@ struct OpenedMachine {
     range_end: RangeEnd,
 }
 
-/// All shards share one log, which knows what it has lost. So a shard without a log or a loss has never synced a write.
+/// All shards share one log, which knows what it has lost. So a shard without a log or a loss has
+/// never synced a write.
 pub(crate) struct Opener {
     pub(crate) plan: Plan,
     pub(crate) engine: Arc<dyn Engine>,
@@ -66,7 +67,12 @@ pub(crate) struct Opener {
 }
 
 impl Opener {
-    pub(crate) fn new(plan: Plan, engine: Arc<dyn Engine>, recovered: Recovered, gaps: Gaps) -> Opener {
+    pub(crate) fn new(
+        plan: Plan,
+        engine: Arc<dyn Engine>,
+        recovered: Recovered,
+        gaps: Gaps,
+    ) -> Opener {
         let Recovered { groups: mut recovered, compacted_terms, damage, .. } = recovered;
         Opener {
             unknown: recovered.remove(&UNKNOWN_GROUPS),
@@ -89,7 +95,8 @@ impl Opener {
         self.recovered.keys().copied()
     }
 
-    /// Adds the shards of `keyspace` to `shards`. What they append to `log` must be durable before they run.
+    /// Adds the shards of `keyspace` to `shards`. What they append to `log` must be durable before
+    /// they run.
     pub(crate) fn open(
         &mut self,
         keyspace: &Keyspace,
@@ -110,7 +117,10 @@ impl Opener {
         if keyspace.level.has_leader() {
             let seeds: Vec<u64> = ids.iter().map(|_| seed()).collect();
             let machines = self.with_repair(keyspace, &mut |this| {
-                ids.iter().zip(&seeds).map(|(id, seed)| this.machine(keyspace, *id, now, *seed)).collect()
+                ids.iter()
+                    .zip(&seeds)
+                    .map(|(id, seed)| this.machine(keyspace, *id, now, *seed))
+                    .collect()
             })?;
             for (id, machine) in ids.into_iter().zip(machines) {
                 shards.groups.push(self.group_of(keyspace, id, machine, log, now)?);
@@ -122,7 +132,9 @@ impl Opener {
             let tables = shard_tables::opened(&this.engine, keyspace).map_err(failed)?;
             ids.iter()
                 .zip(tables)
-                .map(|(id, tables)| this.replica(keyspace, *id, tables, now, seed()).map_err(failed))
+                .map(|(id, tables)| {
+                    this.replica(keyspace, *id, tables, now, seed()).map_err(failed)
+                })
                 .collect()
         })?;
         for (replica, write) in replicas {
@@ -135,7 +147,8 @@ impl Opener {
         Ok(())
     }
 
-    /// Calls `open`. If that meets damage, keeps only the shards whose rows can be read, and then none.
+    /// Calls `open`. If that meets damage, keeps only the shards whose rows can be read, and then
+    /// none.
     fn with_repair<T>(
         &mut self,
         keyspace: &Keyspace,
@@ -151,7 +164,9 @@ impl Opener {
             [&|old, new| shard_tables::copy_readable(keyspace, old, new, &on_lost), &|_, _| Ok(())];
         for salvage in salvages {
             let opened = open(self);
-            let Some(damage) = opened.as_ref().err().and_then(OpenError::table_damage) else { return opened };
+            let Some(damage) = opened.as_ref().err().and_then(OpenError::table_damage) else {
+                return opened;
+            };
             self.damage.push(damage);
             self.spaces.remove(&keyspace.id);
             let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
@@ -173,7 +188,8 @@ impl Opener {
         let recovered = self.recovered.get(&id).cloned().unwrap_or_default();
         let (_, last) = recovered.last();
         let RecoveredGroup { snapshot, mut entries, loss, .. } = recovered;
-        let usable = if stored < snapshot.index { 0 } else { Replica::usable_entries(&*tables, &entries)? };
+        let usable =
+            if stored < snapshot.index { 0 } else { Replica::usable_entries(&*tables, &entries)? };
         let is_cut = stored < snapshot.index || usable < entries.len();
         if is_cut {
             self.missing.hold().entry(id).or_default().merge(&Replica::traces(&*tables, &entries));
@@ -181,7 +197,8 @@ impl Opener {
         entries.truncate(usable);
         entries.retain(|entry| entry.index > stored);
         let mut write = LogWrite::default();
-        // The rows can also contain entries that the log has lost in a crash. The log continues after them.
+        // The rows can also contain entries that the log has lost in a crash. The log continues
+        // after them.
         if is_cut || stored > last {
             write.reset = Some(SnapshotMeta { index: stored, ..SnapshotMeta::default() });
             write.entries.clone_from(&entries);
@@ -206,8 +223,14 @@ impl Opener {
         let min_incarnation = self.plan.min_incarnation;
 
         let guard = self.plan.crash_recovery.guard(id, entries.len() as u64);
-        let recovered =
-            RecoveredReplica { tables, entries, may_lack_entries, is_damaged, min_incarnation, guard };
+        let recovered = RecoveredReplica {
+            tables,
+            entries,
+            may_lack_entries,
+            is_damaged,
+            min_incarnation,
+            guard,
+        };
         let mut replica = Replica::open(options, recovered, now(), seed)?;
         replica.follow_gate(keyspace);
         Ok((replica, write))
@@ -238,7 +261,9 @@ impl Opener {
         let range_end = RangeEnd::default();
         let machine = match keyspace.data {
             Data::Keys => self.keys_machine(keyspace, id, now, seed)?,
-            Data::Redis => self.redis_machine(keyspace, id, sole_leader.clone(), range_end.clone(), rng)?,
+            Data::Redis => {
+                self.redis_machine(keyspace, id, sole_leader.clone(), range_end.clone(), rng)?
+            }
         };
         Ok(OpenedMachine { machine, seed, redis_seed, sole_leader, range_end })
     }
@@ -279,7 +304,8 @@ impl Opener {
         restored.compacted_terms = self.compacted_terms.remove(&id).unwrap_or_default();
         let mut raft = Raft::new(config, restored, now(), seed);
         if let Machine::Keys(machine) = &machine {
-            self.is_backed_up |= machine.view().backup_settings().is_ok_and(|settings| !settings.is_empty());
+            self.is_backed_up |=
+                machine.view().backup_settings().is_ok_and(|settings| !settings.is_empty());
         }
         // The backup of a new shard continues that of its parent.
         let is_continued = had_log || keyspace.splits.contains(id.number());
@@ -302,7 +328,8 @@ impl Opener {
     ) -> Result<Machine, OpenError> {
         let name = || keyspace.name.clone();
         let space = TableSpace::new(self.engine.clone(), id.0.to_string());
-        let tables = space.open().map_err(|source| OpenError::Tables { keyspace: name(), source })?;
+        let tables =
+            space.open().map_err(|source| OpenError::Tables { keyspace: name(), source })?;
         let kv = Kv::open_with(tables, self.plan.machine)
             .map_err(|source| OpenError::Machine { keyspace: name(), source })?;
         kv.view().members().check_version()?;
@@ -323,8 +350,10 @@ impl Opener {
         let failed = |source| OpenError::Tables { keyspace: keyspace.name.clone(), source };
         let (tables, offers) = match self.spaces.entry(keyspace.id) {
             Entry::Occupied(space) => space.into_mut(),
-            Entry::Vacant(space) => space
-                .insert((shard_tables::sharded(&self.engine, keyspace).map_err(failed)?, Offers::default())),
+            Entry::Vacant(space) => space.insert((
+                shard_tables::sharded(&self.engine, keyspace).map_err(failed)?,
+                Offers::default(),
+            )),
         };
         let me = self.plan.me;
         let keyspace = keyspace.clone();
@@ -339,8 +368,11 @@ impl Opener {
             range_end,
             rng,
         };
-        let machine =
-            RedisMachine::open(ShardEngine::new(tables, group.number() as u8), offers.clone(), options);
+        let machine = RedisMachine::open(
+            ShardEngine::new(tables, group.number() as u8),
+            offers.clone(),
+            options,
+        );
         Ok(Machine::Redis(Box::new(machine.map_err(failed)?)))
     }
 
@@ -363,7 +395,8 @@ impl Opener {
             reset(log, id, snapshot.clone())?;
             return Ok(Restored { snapshot, ..Restored::default() });
         }
-        let RecoveredGroup { hard_state, mut snapshot, entries, commit, loss } = group.unwrap_or_default();
+        let RecoveredGroup { hard_state, mut snapshot, entries, commit, loss } =
+            group.unwrap_or_default();
         if id == DEFAULT_GROUP
             && snapshot == SnapshotMeta::default()
             && entries.is_empty()
@@ -387,8 +420,9 @@ impl Opener {
         Ok(restored)
     }
 
-    /// After a crash, a log that is acknowledged before it is synced may lack its end. The entries that other members
-    /// rely on are from its last term or earlier ones, so the node starts a new term at once.
+    /// After a crash, a log that is acknowledged before it is synced may lack its end. The entries
+    /// that other members rely on are from its last term or earlier ones, so the node starts a new
+    /// term at once.
     fn check_for_gap(
         &mut self,
         keyspace: &Keyspace,
@@ -400,7 +434,12 @@ impl Opener {
         let term = restored.hard_state.term;
         let is_in_memory = keyspace.durability == Durability::Memory;
         // The record can be unreadable.
-        let noted = self.gaps.logs.get(&id).copied().unwrap_or(Gap { complete_since: Term(0), is_in_memory });
+        let noted = self
+            .gaps
+            .logs
+            .get(&id)
+            .copied()
+            .unwrap_or(Gap { complete_since: Term(0), is_in_memory });
         let mut complete_since = match had_log {
             true if noted.is_in_memory && !self.gaps.ended => term.next(),
             // A log that was synced first has no new gap, even after a crash.
@@ -413,14 +452,18 @@ impl Opener {
                 "the node did not shut down cleanly: its most recent writes may be missing here until it gets them from other members"
             );
             restored.hard_state = HardState { term: complete_since, vote: None };
-            log.append(id, &LogWrite { hard_state: Some(restored.hard_state), ..LogWrite::default() })?;
+            log.append(
+                id,
+                &LogWrite { hard_state: Some(restored.hard_state), ..LogWrite::default() },
+            )?;
         }
         if self.plan.allows_data_loss {
             complete_since = Term(0);
         }
         restored.complete_since = complete_since;
         let last_term = restored.entries.last().map_or(restored.snapshot.term, |entry| entry.term);
-        // A log that is synced first now, and has its missing entries again, needs no record any more.
+        // A log that is synced first now, and has its missing entries again, needs no record any
+        // more.
         if is_in_memory || last_term < complete_since {
             self.logs.insert(id, Gap { complete_since, is_in_memory });
         }
@@ -443,8 +486,9 @@ fn accept_loss(
         log.append(id, &LogWrite { loss: Some(Loss::default()), ..LogWrite::default() })?;
     }
     let Restored { entries, applied, hard_state, committed, snapshot, .. } = restored;
-    let Some(kept) =
-        entries.iter().position(|entry| entry.index > *applied && entry.payload == Payload::Damaged)
+    let Some(kept) = entries
+        .iter()
+        .position(|entry| entry.index > *applied && entry.payload == Payload::Damaged)
     else {
         return Ok(());
     };

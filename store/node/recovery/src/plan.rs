@@ -21,8 +21,8 @@ pub struct Plan {
     pub members: Vec<NodeId>,
     /// The initial record of a new data directory.
     pub bootstrap: BootstrapRecord,
-    /// The lowest incarnation number for a replica without a leader. It must grow with each start, like the Unix time
-    /// in seconds.
+    /// The lowest incarnation number for a replica without a leader. It must grow with each start,
+    /// like the Unix time in seconds.
     pub min_incarnation: u32,
     /// A random number that identifies this [run](quorate_storage::Run).
     pub run_token: u64,
@@ -36,8 +36,9 @@ pub struct Plan {
     pub machine: KvOptions,
     /// The maximum size of a segment of the log.
     pub segment_bytes: u64,
-    /// Whether this node votes as if it had lost nothing, although a crash or its disk may have lost entries that it
-    /// had acknowledged. An operator sets this if the members that may still have these entries will never return.
+    /// Whether this node votes as if it had lost nothing, although a crash or its disk may have
+    /// lost entries that it had acknowledged. An operator sets this if the members that may still
+    /// have these entries will never return.
     pub allows_data_loss: bool,
     /// How the node handles log entries at which it may die.
     pub crash_recovery: CrashRecovery,

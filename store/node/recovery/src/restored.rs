@@ -1,13 +1,14 @@
 //! Creates a data directory from backups.
 //!
-//! **Problem:** the members of a restored cluster must start with equal data, and an incomplete directory must not be
-//! started.
+//! **Problem:** the members of a restored cluster must start with equal data, and an incomplete
+//! directory must not be started.
 //!
-//! **Idea:** each member gets the same backups. Each log starts after an entry that represents the whole backup and
-//! that no member has. First the tables are written, then the log, and finally the identity.
+//! **Idea:** each member gets the same backups. Each log starts after an entry that represents the
+//! whole backup and that no member has. First the tables are written, then the log, and finally the
+//! identity.
 //!
-//! **Invariant:** in a directory with an identity, tables and log are complete and durable. Without an identity, a node
-//! rejects the directory.
+//! **Invariant:** in a directory with an identity, tables and log are complete and durable. Without
+//! an identity, a node rejects the directory.
 
 use crate::plan::Plan;
 use crate::{runs, shard_tables};
@@ -52,10 +53,10 @@ pub enum RestoredData {
     Redis(StateHash),
 }
 
-/// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each of the `keyspaces`
-/// into the empty tables of its shards. They are among the
-/// `declarations`, which become the catalog. The other keyspaces are empty when the node starts. For
-/// `open_engine`, see [`crate::open`]. Returns the results of `fill` in the same order.
+/// Creates the data directory `path` for the node in `plan`. `fill` writes the initial data of each
+/// of the `keyspaces` into the empty tables of its shards. They are among the `declarations`, which
+/// become the catalog. The other keyspaces are empty when the node starts. For `open_engine`, see
+/// [`crate::open`]. Returns the results of `fill` in the same order.
 ///
 /// # Errors
 /// [`RestoreError`].
@@ -133,8 +134,9 @@ pub fn restore<T, E: std::error::Error + 'static>(
     Ok(filled)
 }
 
-/// The sum of these rows identifies the cluster of all members that start with this state. These accept only each
-/// other. They reject members that were restored from other backups, and members of the original cluster.
+/// The sum of these rows identifies the cluster of all members that start with this state. These
+/// accept only each other. They reject members that were restored from other backups, and members
+/// of the original cluster.
 fn restored_row(cluster: ClusterId, keyspace: &str, data: &RestoredData) -> RowHash {
     let (state, revision) = match data {
         RestoredData::Keys(kv) => (kv.state_hash(), kv.revision()),
@@ -142,14 +144,19 @@ fn restored_row(cluster: ClusterId, keyspace: &str, data: &RestoredData) -> RowH
     };
     let state = state.0.to_le_bytes();
     let revision = revision.0.to_le_bytes();
-    RowHash::new().part(&cluster.0.to_le_bytes()).part(keyspace.as_bytes()).part(&state).part(&revision)
+    RowHash::new()
+        .part(&cluster.0.to_le_bytes())
+        .part(keyspace.as_bytes())
+        .part(&state)
+        .part(&revision)
 }
 
 /// The metadata of a cluster whose default keyspace was restored as `kv`.
 fn metadata(plan: &Plan, declarations: &Declarations, kv: &Kv) -> ClusterMetadata {
     let (catalog, _) = Declarations::default().seed(declarations, plan.me);
     let mut metadata = ClusterMetadata::of_backup(&catalog).expect("it is the first change");
-    // Each node restores by itself, so this cannot be random. The hash covers the salts of all passwords.
+    // Each node restores by itself, so this cannot be random. The hash covers the salts of all
+    // passwords.
     metadata.hash_secret = kv.state_hash().0 as u64 ^ plan.cluster.0;
     metadata
 }

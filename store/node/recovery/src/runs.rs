@@ -1,11 +1,14 @@
 //! Recognizes a copy of a member's data directory.
 //!
-//! **Problem:** a copy has the id of the member, but not its latest votes and entries. Nothing in it shows that.
+//! **Problem:** a copy has the id of the member, but not its latest votes and entries. Nothing in
+//! it shows that.
 //!
-//! **Idea:** a directory lists its runs, and how far its log has got in each. Peers remember the latest one. They
-//! refuse a list that lacks it, and any other run while that one is still connected.
+//! **Idea:** a directory lists its runs, and how far its log has got in each. Peers remember the
+//! latest one. They refuse a list that lacks it, and any other run while that one is still
+//! connected.
 //!
-//! **Invariant:** a directory that has lost nothing is never refused as older, unless a copy has run in its place.
+//! **Invariant:** a directory that has lost nothing is never refused as older, unless a copy has
+//! run in its place.
 //!
 //! Source: ADR 52.
 
@@ -16,7 +19,8 @@ use std::time::Duration;
 
 /// How many runs a directory lists. A peer that has missed more of them accepts it.
 pub const RUNS_MAX: usize = 64;
-/// A run counts as ended if its connections are silent for this long. A machine that loses power does not close them.
+/// A run counts as ended if its connections are silent for this long. A machine that loses power
+/// does not close them.
 pub const SILENCE: Duration = Duration::from_secs(3);
 
 /// Why a process is not accepted as a member.
@@ -67,7 +71,8 @@ impl PeerRuns {
         self.seen.retain(|id, _| !is_removed(*id) || self.open.contains_key(id));
     }
 
-    /// Checks a process that lists these `runs`, the current one last. It is then the latest run of `from`.
+    /// Checks a process that lists these `runs`, the current one last. It is then the latest run of
+    /// `from`.
     ///
     /// # Errors
     /// [`RunRefusal`]; nothing has changed.
@@ -141,14 +146,25 @@ mod tests {
         assert_eq!(peer.admit(Time(0), MEMBER, &first), Ok(()));
         peer.on_connected(Time(0), MEMBER, 11);
         peer.on_heard(Time(0), MEMBER, 11, 50);
-        assert_eq!(peer.admit(Time(1), MEMBER, &started(&first, 12, 50)), Err(RunRefusal::SecondProcess));
+        assert_eq!(
+            peer.admit(Time(1), MEMBER, &started(&first, 12, 50)),
+            Err(RunRefusal::SecondProcess)
+        );
         let later = Time(0) + SILENCE;
         let mut copy = started(&first, 13, 49);
-        assert_eq!(peer.admit(later, MEMBER, &copy), Err(RunRefusal::OlderDisk), "from the same run");
+        assert_eq!(
+            peer.admit(later, MEMBER, &copy),
+            Err(RunRefusal::OlderDisk),
+            "from the same run"
+        );
         assert_eq!(peer.admit(later, MEMBER, &started(&first, 14, 50)), Ok(()));
         assert!(!peer.is_latest(MEMBER, 11));
         copy = started(&started(&copy, 15, 60), 16, 70);
-        assert_eq!(peer.admit(later, MEMBER, &copy), Err(RunRefusal::OlderDisk), "more starts do not help");
+        assert_eq!(
+            peer.admit(later, MEMBER, &copy),
+            Err(RunRefusal::OlderDisk),
+            "more starts do not help"
+        );
         override_peers(&mut copy, 0);
         assert_eq!(peer.admit(later, MEMBER, &started(&copy, 17, 70)), Ok(()));
     }

@@ -1,5 +1,5 @@
-//! The tables of each shard. The shards of a keyspace share one space, because each space needs files, buffers and
-//! threads.
+//! The tables of each shard. The shards of a keyspace share one space, because each space needs
+//! files, buffers and threads.
 
 use quorate_node::PAGE_TABLES;
 use quorate_node::declaration::{Data, Keyspace};
@@ -11,7 +11,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// The space of a keyspace that has shards, or can get some.
-pub(crate) fn sharded(engine: &Arc<dyn Engine>, keyspace: &Keyspace) -> Result<ShardedTables, TableError> {
+pub(crate) fn sharded(
+    engine: &Arc<dyn Engine>,
+    keyspace: &Keyspace,
+) -> Result<ShardedTables, TableError> {
     divide(keyspace, engine.open(&keyspace.id.0.to_string())?)
 }
 

@@ -5,7 +5,8 @@ use crate::opened::{OpenedGroup, OpenedReplica};
 use quorate_node::EntryId;
 
 /// # Errors
-/// [`OpenError::EntryApplied`] if the tables contain one of the entries. The replica would differ from the others.
+/// [`OpenError::EntryApplied`] if the tables contain one of the entries. The replica would differ
+/// from the others.
 pub fn check(
     entries: &[EntryId],
     groups: &[OpenedGroup],
@@ -14,12 +15,18 @@ pub fn check(
     for id in entries.iter().copied() {
         let (keyspace, is_applied) = match id {
             EntryId::Raft { group, index, .. } => {
-                let Some(opened) = groups.iter().find(|opened| opened.group.id() == group) else { continue };
+                let Some(opened) = groups.iter().find(|opened| opened.group.id() == group) else {
+                    continue;
+                };
                 let raft = opened.group.raft();
-                (&opened.keyspace.name, opened.machine.stored().at.index >= index && !raft.lacks_data())
+                (
+                    &opened.keyspace.name,
+                    opened.machine.stored().at.index >= index && !raft.lacks_data(),
+                )
             }
             EntryId::Update { group, dot } => {
-                let Some(opened) = replicas.iter().find(|opened| opened.replica.id() == group) else {
+                let Some(opened) = replicas.iter().find(|opened| opened.replica.id() == group)
+                else {
                     continue;
                 };
                 let keyspace = &opened.keyspace.name;

@@ -1,4 +1,5 @@
-//! A member never votes with two directories, in whatever order members start, crash and lose their disks.
+//! A member never votes with two directories, in whatever order members start, crash and lose their
+//! disks.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
@@ -81,8 +82,8 @@ impl Cluster {
         self.members[at] = Member::new(self.rng.next_u64());
     }
 
-    /// Sends the directory of `from` to `to`. If `arrives` is false, the response is lost. Returns whether `from` was
-    /// rejected.
+    /// Sends the directory of `from` to `to`. If `arrives` is false, the response is lost. Returns
+    /// whether `from` was rejected.
     fn register(&mut self, from: usize, to: usize, arrives: bool) -> bool {
         let sender = self.members[from].running.as_ref().filter(|sender| sender.is_pending());
         let Some(directory) = sender.map(Bootstrap::directory) else { return false };
@@ -101,11 +102,14 @@ impl Cluster {
 
     fn poll(&mut self, at: usize) {
         let member = &mut self.members[at];
-        if !member.participates && member.running.as_ref().is_some_and(|running| !running.is_pending()) {
+        if !member.participates
+            && member.running.as_ref().is_some_and(|running| !running.is_pending())
+        {
             member.participates = true;
             self.completed += 1;
         }
-        let participants: Vec<usize> = (0..MEMBERS).filter(|at| self.members[*at].participates).collect();
+        let participants: Vec<usize> =
+            (0..MEMBERS).filter(|at| self.members[*at].participates).collect();
         for one in &participants {
             for other in participants.iter().filter(|other| *other != one) {
                 let known = self.members[*one].recorded[*other];
@@ -139,7 +143,10 @@ fn no_member_participates_with_a_second_directory() {
         }
         completed += cluster.completed;
     }
-    assert_coverage!(completed > 50 && refused > 50, "{completed} were completed, {refused} were rejected");
+    assert_coverage!(
+        completed > 50 && refused > 50,
+        "{completed} were completed, {refused} were rejected"
+    );
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! Reads the rows of all shards.
 //!
-//! With leaders, they show one moment (ADR 0031). First, each leader logs a *barrier* and pauses. When all have done
-//! that, each one confirms that it has logged nothing since, and resumes. The replicas keep their rows as they were at
-//! the barrier, until the router releases them.
+//! With leaders, they show one moment (ADR 0031). First, each leader logs a *barrier* and pauses.
+//! When all have done that, each one confirms that it has logged nothing since, and resumes. The
+//! replicas keep their rows as they were at the barrier, until the router releases them.
 //!
 //! Without leaders, each shard is read from one state of one of its replicas.
 
@@ -15,13 +15,16 @@ use std::collections::BTreeSet;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The maximum number of attempts to pause the shards, and to read the rows of one shard from the start.
+/// The maximum number of attempts to pause the shards, and to read the rows of one shard from the
+/// start.
 const ATTEMPTS_MAX: u32 = 5;
-/// The maximum time between two attempts. It is random, so that two backups do not disturb each other again.
+/// The maximum time between two attempts. It is random, so that two backups do not disturb each
+/// other again.
 const RETRY_MAX_MS: u64 = 2_000;
 
 pub(crate) struct Backup {
-    /// The log index of each shard's barrier. Until the leader has confirmed it, it can be a later one.
+    /// The log index of each shard's barrier. Until the leader has confirmed it, it can be a later
+    /// one.
     barriers: Vec<LogIndex>,
     /// The shards that are left out.
     skipped: BTreeSet<usize>,
@@ -129,15 +132,22 @@ impl Backup {
 
     fn on_paused(&mut self, context: &mut Context<'_>) {
         // Other shards may be paused for another backup.
-        for call in context.take_calls().into_iter().filter(|call| call.outcome == Ok(ShardResponse::Done)) {
-            context.send(call.shard, ShardRequest::Barrier(BarrierRequest::Resume { upto: call.seen }));
+        for call in
+            context.take_calls().into_iter().filter(|call| call.outcome == Ok(ShardResponse::Done))
+        {
+            context.send(
+                call.shard,
+                ShardRequest::Barrier(BarrierRequest::Resume { upto: call.seen }),
+            );
         }
         self.state = BackupRound::Resume;
     }
 
     fn on_resumed(&mut self, context: &mut Context<'_>) -> End {
-        let barrier = |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
-        self.barriers = context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
+        let barrier =
+            |outcome| if let Ok(ShardResponse::Barrier(index)) = outcome { index } else { None };
+        self.barriers =
+            context.take_calls().into_iter().filter_map(|call| barrier(call.outcome)).collect();
         if self.barriers.len() == self.shards(context).len() {
             self.left = self.barriers.len();
             self.failures = 0;
@@ -157,12 +167,15 @@ impl Backup {
         if self.chunk == 0 {
             self.reader = context.random();
         }
-        // A transaction is decided in its last shard, so the caller knows each decision before it needs it.
+        // A transaction is decided in its last shard, so the caller knows each decision before it
+        // needs it.
         let shard = self.shard(context);
         let reader = self.reader;
         let chunk = self.chunk;
         let body = match self.barriers.get(self.left - 1) {
-            Some(&barrier) => ShardRequest::Barrier(BarrierRequest::Read { barrier, reader, chunk }),
+            Some(&barrier) => {
+                ShardRequest::Barrier(BarrierRequest::Read { barrier, reader, chunk })
+            }
             None => ShardRequest::ReadRows { backup: reader, chunk },
         };
         context.send(shard, body);
@@ -182,7 +195,12 @@ impl Backup {
                     self.failures = 0;
                     context.release_last();
                 }
-                context.out.push(Effect::Backup(Ok(BackupStep::Rows { shard, rows, is_first, is_last })));
+                context.out.push(Effect::Backup(Ok(BackupStep::Rows {
+                    shard,
+                    rows,
+                    is_first,
+                    is_last,
+                })));
                 context.pause_for_caller();
                 return Poll::Pending;
             }
@@ -194,7 +212,12 @@ impl Backup {
         self.try_again(context, BackupRound::Ready, failure)
     }
 
-    fn try_again(&mut self, context: &mut Context<'_>, state: BackupRound, failure: BackupFailure) -> End {
+    fn try_again(
+        &mut self,
+        context: &mut Context<'_>,
+        state: BackupRound,
+        failure: BackupFailure,
+    ) -> End {
         self.failures += 1;
         if self.failures == ATTEMPTS_MAX {
             return Poll::Ready(Err(failure));

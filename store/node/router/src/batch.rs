@@ -1,10 +1,11 @@
 //! Executes independent commands in all their shards at the same time.
 //!
-//! A shard can stop before the end of its commands: after a long reply, or at a script that needs something from
-//! another shard. Such a script continues alone, once all earlier commands of all shards are done. If a shard was
-//! split, its remaining commands are a pipeline of their own.
+//! A shard can stop before the end of its commands: after a long reply, or at a script that needs
+//! something from another shard. Such a script continues alone, once all earlier commands of all
+//! shards are done. If a shard was split, its remaining commands are a pipeline of their own.
 //!
-//! **Invariant:** each shard executes its commands once, and in order. There is no order between shards.
+//! **Invariant:** each shard executes its commands once, and in order. There is no order between
+//! shards.
 
 use crate::context::{Context, Rerouted, unexpected};
 use crate::coverage_points;
@@ -33,12 +34,14 @@ enum Continued {
 
 /// The commands for one shard.
 struct ShardQueue {
-    /// Those without an outcome. It is empty after they were sent, if the shard cannot stop before their end.
+    /// Those without an outcome. It is empty after they were sent, if the shard cannot stop before
+    /// their end.
     left: VecDeque<Command>,
     /// For each command, the position of the original one.
     positions: Vec<usize>,
     outcomes: Vec<Outcome>,
-    /// The maximum number of commands in the next request. It is 1 after a stop, because the next script may stop, too.
+    /// The maximum number of commands in the next request. It is 1 after a stop, because the next
+    /// script may stop, too.
     window: usize,
     /// Why the shard has stopped at the first of `left`.
     refusal: Option<Refusal>,
@@ -51,7 +54,13 @@ impl Batch {
             let outcomes = Vec::with_capacity(commands.len());
             (
                 shard,
-                ShardQueue { left: commands.into(), positions, outcomes, window: usize::MAX, refusal: None },
+                ShardQueue {
+                    left: commands.into(),
+                    positions,
+                    outcomes,
+                    window: usize::MAX,
+                    refusal: None,
+                },
             )
         };
         Batch {
@@ -84,7 +93,10 @@ impl Batch {
             context.round.shards = self.shards;
         }
         for call in context.take_calls() {
-            self.queues.get_mut(&call.shard).expect("it has sent the request").on_outcome(call.outcome);
+            self.queues
+                .get_mut(&call.shard)
+                .expect("it has sent the request")
+                .on_outcome(call.outcome);
         }
         for (shard, queue) in self.queues.iter_mut().filter(|(_, queue)| queue.is_ready()) {
             match context.limit_replies().refusal() {
@@ -96,12 +108,15 @@ impl Batch {
             return Poll::Pending;
         }
         let stopped = self.queues.iter_mut().filter(|(_, queue)| queue.refusal.is_some());
-        if let Some((shard, queue)) = stopped.min_by_key(|(_, queue)| queue.positions[queue.outcomes.len()]) {
+        if let Some((shard, queue)) =
+            stopped.min_by_key(|(_, queue)| queue.positions[queue.outcomes.len()])
+        {
             coverage_points::PIPELINE_CONTINUED.reach();
             let continued = match queue.refusal.take().expect("it has stopped") {
                 // This node knows no other shard yet, so the same one gets the commands again.
                 Refusal::Moved { .. }
-                    if context.routing.shards().range_end(*shard) == self.shards.range_end(*shard) =>
+                    if context.routing.shards().range_end(*shard)
+                        == self.shards.range_end(*shard) =>
                 {
                     None
                 }
@@ -110,7 +125,9 @@ impl Batch {
                 }
                 refusal => {
                     let command = queue.left.pop_front().expect("it has stopped at one");
-                    Some(Continued::Script(Box::new(Transaction::refused(*shard, command, refusal))))
+                    Some(Continued::Script(Box::new(Transaction::refused(
+                        *shard, command, refusal,
+                    ))))
                 }
             };
             self.continued = continued.map(|continued| (*shard, continued));

@@ -1,11 +1,11 @@
 //! Blocking commands, such as `BLPOP`.
 //!
-//! **Problem:** a client can disconnect at the moment when it is served. **Invariant:** then the element that was taken
-//! for it returns to its list, sorted set or stream.
+//! **Problem:** a client can disconnect at the moment when it is served. **Invariant:** then the
+//! element that was taken for it returns to its list, sorted set or stream.
 //!
-//! **Keys in several shards:** only one of them may serve the command. So it waits with a *probe* in each, which takes
-//! nothing. When one responds, the command runs as a transaction that does not block. An element that it has moved
-//! to another shard stays there.
+//! **Keys in several shards:** only one of them may serve the command. So it waits with a *probe*
+//! in each, which takes nothing. When one responds, the command runs as a transaction that does not
+//! block. An element that it has moved to another shard stays there.
 
 use crate::context::{Context, Stop, unexpected};
 use crate::fan_out::Outcome;
@@ -36,8 +36,8 @@ enum BlockingRound {
     Begin,
     /// The command has no `$` left.
     Resolved,
-    /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing after a new leader
-    /// gets it.
+    /// Replaces `$` in a read of streams with their last IDs, so that the command misses nothing
+    /// after a new leader gets it.
     LastEntries(Box<Transaction>),
     /// The only shard has the command.
     Waiting(CallId),
@@ -50,7 +50,12 @@ enum BlockingRound {
 
 impl Blocking {
     pub fn new(command: Command) -> Blocking {
-        Blocking { command, is_unblocked: false, is_disconnected: false, state: BlockingRound::Begin }
+        Blocking {
+            command,
+            is_unblocked: false,
+            is_disconnected: false,
+            state: BlockingRound::Begin,
+        }
     }
 
     pub fn unblock(&mut self, context: &mut Context<'_>) {
@@ -68,7 +73,10 @@ impl Blocking {
     pub fn disconnect(&mut self, context: &mut Context<'_>) -> bool {
         self.is_disconnected = true;
         self.unblock(context);
-        matches!(self.state, BlockingRound::Waiting(_) | BlockingRound::Requeue(_) | BlockingRound::Taking(_))
+        matches!(
+            self.state,
+            BlockingRound::Waiting(_) | BlockingRound::Requeue(_) | BlockingRound::Taking(_)
+        )
     }
 
     /// Returns the reply for the client.
@@ -81,7 +89,9 @@ impl Blocking {
                 match self.command.last_entries() {
                     commands if commands.is_empty() => BlockingRound::Resolved,
                     // The leader executes every transaction, whatever level the keyspace has.
-                    commands => BlockingRound::LastEntries(transaction(context, Vec::new(), commands)),
+                    commands => {
+                        BlockingRound::LastEntries(transaction(context, Vec::new(), commands))
+                    }
                 }
             }
             BlockingRound::LastEntries(transaction) => {
@@ -99,18 +109,20 @@ impl Blocking {
                 Err(Stop::Failed(RequestFailure::NotApplied)) => self.probe(context),
                 Err(Stop::Failed(failure)) => return Poll::Ready(Err(failure)),
             },
-            BlockingRound::Taking(transaction) => match ready!(transaction.advance(context)).map(taken) {
-                // An earlier key has changed.
-                Ok(None) => BlockingRound::Begin,
-                Ok(Some(Reply::Null | Reply::NullArray)) | Err(RequestFailure::NotApplied) => {
-                    self.probe(context)
+            BlockingRound::Taking(transaction) => {
+                match ready!(transaction.advance(context)).map(taken) {
+                    // An earlier key has changed.
+                    Ok(None) => BlockingRound::Begin,
+                    Ok(Some(Reply::Null | Reply::NullArray)) | Err(RequestFailure::NotApplied) => {
+                        self.probe(context)
+                    }
+                    Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
+                        BlockingRound::Requeue(Requeue::new(&self.command, reply))
+                    }
+                    Ok(Some(reply)) => return Poll::Ready(Ok(reply)),
+                    Err(failure) => return Poll::Ready(Err(failure)),
                 }
-                Ok(Some(reply)) if self.is_disconnected && self.command.has_taken(&reply) => {
-                    BlockingRound::Requeue(Requeue::new(&self.command, reply))
-                }
-                Ok(Some(reply)) => return Poll::Ready(Ok(reply)),
-                Err(failure) => return Poll::Ready(Err(failure)),
-            },
+            }
             BlockingRound::Probing(calls) => {
                 context.out.extend(calls.drain(..).map(Effect::Cancel));
                 if let Some(end) = self.after_probes(context) {
@@ -124,7 +136,9 @@ impl Blocking {
                     BlockingRound::Requeue(Requeue::new(&self.command, reply))
                 }
                 // With an integer, the leader has put the element back.
-                Ok(Some(Reply::Integer(_))) | Err(RequestFailure::NotApplied) if self.is_unblocked => {
+                Ok(Some(Reply::Integer(_))) | Err(RequestFailure::NotApplied)
+                    if self.is_unblocked =>
+                {
                     return Poll::Ready(Ok(Reply::NullArray));
                 }
                 Ok(Some(reply)) => return Poll::Ready(Ok(reply)),
@@ -139,11 +153,16 @@ impl Blocking {
     }
 
     fn begin(&self, context: &mut Context<'_>) -> BlockingRound {
-        assert!(!self.is_disconnected, "no further element is taken for a client that has disconnected");
+        assert!(
+            !self.is_disconnected,
+            "no further element is taken for a client that has disconnected"
+        );
         let commands = vec![self.command.clone()];
         if context.shards().are_together(self.command.keys()) {
-            let call = context
-                .send(plan::first_shard(context.shards(), &[], &commands), ShardRequest::Commands(commands));
+            let call = context.send(
+                plan::first_shard(context.shards(), &[], &commands),
+                ShardRequest::Commands(commands),
+            );
             context.out.extend(self.is_unblocked.then_some(Effect::Cancel(call)));
             BlockingRound::Waiting(call)
         } else if self.command.takes_from_first_key() {
@@ -154,11 +173,12 @@ impl Blocking {
         }
     }
 
-    /// Pops from the first key that exists, unless one before it changes. That key itself is not watched, so its
-    /// consumers do not conflict.
+    /// Pops from the first key that exists, unless one before it changes. That key itself is not
+    /// watched, so its consumers do not conflict.
     fn choose(&self, context: &mut Context<'_>, responses: Vec<ShardResponse>) -> BlockingRound {
         let versions = responses.into_iter().flat_map(plan::watched);
-        let mut versions: BTreeMap<_, _> = versions.map(|version| (version.key.clone(), version)).collect();
+        let mut versions: BTreeMap<_, _> =
+            versions.map(|version| (version.key.clone(), version)).collect();
         let mut empty = Vec::new();
         for watched in self.command.keys().filter_map(|key| versions.remove(key)) {
             if watched.version.is_there {
@@ -177,7 +197,8 @@ impl Blocking {
         if self.is_unblocked {
             return BlockingRound::Begin;
         }
-        let shards: ShardSet = self.command.awaited_keys().map(|key| context.shards().of(key)).collect();
+        let shards: ShardSet =
+            self.command.awaited_keys().map(|key| context.shards().of(key)).collect();
         let calls = shards
             .iter()
             .map(|shard| context.send(shard, ShardRequest::Commands(vec![self.command.probe()])))
@@ -199,7 +220,11 @@ impl Blocking {
     }
 }
 
-fn transaction(context: &Context<'_>, watched: Vec<Watched>, commands: Vec<Command>) -> Box<Transaction> {
+fn transaction(
+    context: &Context<'_>,
+    watched: Vec<Watched>,
+    commands: Vec<Command>,
+) -> Box<Transaction> {
     let plan = plan::transaction(context.shards(), &watched, &commands)
         .expect("with leaders, named keys have a plan");
     Box::new(Transaction::multi(plan, watched, commands))
@@ -263,7 +288,8 @@ impl Requeue {
         if self.is_sent {
             self.attempts += 1;
             context.refresh_shards();
-            let shard = plan::first_shard(context.shards(), &[], std::slice::from_ref(&self.command));
+            let shard =
+                plan::first_shard(context.shards(), &[], std::slice::from_ref(&self.command));
             context.send(
                 shard,
                 ShardRequest::Requeue { command: self.command.clone(), reply: self.reply.clone() },

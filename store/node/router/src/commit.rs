@@ -1,7 +1,7 @@
 //! Commits a transaction that each of its shards can execute by itself.
 //!
-//! The router splits the transaction, and the leader of its last shard coordinates two-phase commit (ADR 0026). Only
-//! the router decides which shard has a key.
+//! The router splits the transaction, and the leader of its last shard coordinates two-phase commit
+//! (ADR 0026). Only the router decides which shard has a key.
 
 use crate::context::{Context, Stop, unexpected};
 use crate::coverage_points;
@@ -29,7 +29,8 @@ fn split(
     let step = |commands| Step { watched: Vec::new(), commands };
     let mut steps: BTreeMap<usize, Step> =
         split.into_iter().map(|(shard, part)| (shard, step(part.commands))).collect();
-    for (shard, watched) in context.shards().group(watched.iter().cloned(), |watched| &watched.key) {
+    for (shard, watched) in context.shards().group(watched.iter().cloned(), |watched| &watched.key)
+    {
         bug!(
             WATCHED_SHARD_LEFT_OUT,
             if !steps.contains_key(&shard) {
@@ -73,7 +74,8 @@ impl Reads {
             ShardResponse::Replies(replies) => of_multi(replies),
             other => unexpected(&other),
         };
-        let replies: Vec<_> = context.take_responses()?.into_iter().map(replies).collect::<Result<_, _>>()?;
+        let replies: Vec<_> =
+            context.take_responses()?.into_iter().map(replies).collect::<Result<_, _>>()?;
         Ok(merge(&mut self.fan_out, self.shards.iter().copied().zip(replies)))
     }
 }
@@ -87,8 +89,8 @@ pub(crate) fn of_multi(mut replies: Vec<Reply>) -> Result<Vec<Reply>, Stop> {
 }
 
 impl Commit {
-    /// Sends a transaction to its coordinator. With `aborts_on_error`, nothing is done if any command fails. `lock`
-    /// identifies the locks that the router holds on its keys.
+    /// Sends a transaction to its coordinator. With `aborts_on_error`, nothing is done if any
+    /// command fails. `lock` identifies the locks that the router holds on its keys.
     pub fn send(
         context: &mut Context<'_>,
         watched: &[Watched],
@@ -100,9 +102,16 @@ impl Commit {
         let shards: Vec<usize> = steps.keys().copied().collect();
         let mut coordinator = shards.last();
         bug!(FIRST_SHARD_COORDINATES, coordinator = shards.first());
-        let transaction =
-            CrossShardTransaction { shards: context.shards().numbers, steps, aborts_on_error, lock };
-        context.send(coordinator.copied().unwrap_or(0), ShardRequest::Coordinate(Box::new(transaction)));
+        let transaction = CrossShardTransaction {
+            shards: context.shards().numbers,
+            steps,
+            aborts_on_error,
+            lock,
+        };
+        context.send(
+            coordinator.copied().unwrap_or(0),
+            ShardRequest::Coordinate(Box::new(transaction)),
+        );
         Commit { fan_out, shards }
     }
 

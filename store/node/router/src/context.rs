@@ -1,6 +1,7 @@
 //! The requests of one round, and the only way to send them.
 //!
-//! **Invariant:** every request to a shard passes [`Context::send`], and every response passes [`Round::complete`].
+//! **Invariant:** every request to a shard passes [`Context::send`], and every response passes
+//! [`Round::complete`].
 
 use crate::coverage_points;
 use crate::interface::{CallId, Effect, Routing, Session, ShardCall};
@@ -53,7 +54,8 @@ pub(crate) struct RoundRequest {
 pub(crate) struct Round {
     /// The shards that the current plan assumes.
     pub shards: ShardMap,
-    /// While commands of a shard that was split are routed again: its old range. Commands for all shards stay in it.
+    /// While commands of a shard that was split are routed again: its old range. Commands for all
+    /// shards stay in it.
     pub within: Option<std::ops::Range<u16>>,
     /// Since when shards refuse requests although this node has no newer map.
     stuck_since: Option<Time>,
@@ -101,7 +103,8 @@ impl Round {
         self.next_id - self.calls.len() as u64
     }
 
-    /// Records the outcome of a request, and adds what it shows to the session. Ignores those of earlier rounds.
+    /// Records the outcome of a request, and adds what it shows to the session. Ignores those of
+    /// earlier rounds.
     pub fn complete(
         &mut self,
         id: CallId,
@@ -110,7 +113,8 @@ impl Round {
         session: &mut Session,
     ) {
         let at = id.0.checked_sub(self.first_id()).and_then(|at| usize::try_from(at).ok());
-        let Some(call) = at.and_then(|at| self.calls.get_mut(at)).filter(|call| call.is_pending) else {
+        let Some(call) = at.and_then(|at| self.calls.get_mut(at)).filter(|call| call.is_pending)
+        else {
             return;
         };
         if let Ok(ShardResponse::Session { shown, response }) = outcome {
@@ -123,7 +127,8 @@ impl Round {
             }
             outcome = Ok(*response);
         }
-        // A long reply is dropped as soon as it arrives, because many shards can send one at the same time.
+        // A long reply is dropped as soon as it arrives, because many shards can send one at the
+        // same time.
         if let (Some(budget), Ok(response)) = (&mut self.budget, &mut outcome) {
             response.replies_mut().for_each(|reply| budget.keep(reply));
         }
@@ -144,7 +149,11 @@ impl Round {
 fn without_doubt(failure: RequestFailure, can_repeat: bool) -> RequestFailure {
     let mut is_certain = can_repeat;
     bug!(TIMEOUT_CALLED_NOT_APPLIED, is_certain = true);
-    if failure == RequestFailure::TimedOut && is_certain { RequestFailure::NotApplied } else { failure }
+    if failure == RequestFailure::TimedOut && is_certain {
+        RequestFailure::NotApplied
+    } else {
+        failure
+    }
 }
 
 /// Commands that are routed again after a split. They can need any of the other state machines.
@@ -173,8 +182,8 @@ impl Context<'_> {
         self.round.shards = self.routing.shards();
     }
 
-    /// Records a response. If it shows that this node cannot route the request yet, the round lasts a little longer.
-    /// After the timeout, the request fails.
+    /// Records a response. If it shows that this node cannot route the request yet, the round lasts
+    /// a little longer. After the timeout, the request fails.
     pub fn on_response(&mut self, call: CallId, body: ShardResponse, seen: LogIndex) {
         if let ShardResponse::Refused(Refusal::Moved { range_end, .. }) = body
             && call.0 >= self.round.first_id()
@@ -186,10 +195,17 @@ impl Context<'_> {
             let has = |map: ShardMap| map.numbers.contains(range_end.into());
             if has(new) != has(old) || new.is_sharded != old.is_sharded {
                 self.round.stuck_since = None;
-            } else if self.now.since(*self.round.stuck_since.get_or_insert(self.now)) < self.routing.timeout {
+            } else if self.now.since(*self.round.stuck_since.get_or_insert(self.now))
+                < self.routing.timeout
+            {
                 self.pause(MOVED_PAUSE);
             } else {
-                return self.round.complete(call, Err(RequestFailure::NotApplied), seen, self.session);
+                return self.round.complete(
+                    call,
+                    Err(RequestFailure::NotApplied),
+                    seen,
+                    self.session,
+                );
             }
         }
         self.round.complete(call, Ok(body), seen, self.session);
@@ -197,7 +213,8 @@ impl Context<'_> {
 
     /// A number that differs from node to node, and from round to round.
     pub fn random(&self) -> u64 {
-        Rng::new(Rng::new(self.routing.seed ^ self.round.next_id).next_u64() ^ self.now.0).next_u64()
+        Rng::new(Rng::new(self.routing.seed ^ self.round.next_id).next_u64() ^ self.now.0)
+            .next_u64()
     }
 
     /// When a blocking command times out. The first call starts its timeout.
@@ -217,7 +234,8 @@ impl Context<'_> {
             Some(command) => (self.blocks_until(command), true),
             None => (self.now + self.routing.timeout, have_leaders && body.runs_scripts()),
         };
-        // The shard responds to these in any case. Once a script has begun, it may take as long as it needs.
+        // The shard responds to these in any case. Once a script has begun, it may take as long as
+        // it needs.
         let give_up_at = if may_take_long { NEVER } else { deadline + GRACE };
         let id = CallId(self.round.next_id);
         let can_repeat = body.can_repeat();
@@ -245,17 +263,27 @@ impl Context<'_> {
             (self.session.seen, self.session.max_staleness)
         };
         let range_end = self.shards().range_end(shard);
-        self.out.push(Effect::Send(ShardCall { id, shard, body, range_end, deadline, seen, max_staleness }));
+        self.out.push(Effect::Send(ShardCall {
+            id,
+            shard,
+            body,
+            range_end,
+            deadline,
+            seen,
+            max_staleness,
+        }));
         id
     }
 
-    /// How stale the reads of this client may be, if it permits that and the keyspace has shards with leaders.
+    /// How stale the reads of this client may be, if it permits that and the keyspace has shards
+    /// with leaders.
     pub fn staleness_of_shards(&self) -> Option<Duration> {
         let ShardMap { is_sharded, have_leaders, .. } = self.shards();
         self.session.max_staleness.filter(|max| is_sharded && have_leaders && !max.is_zero())
     }
 
-    /// The log index and the maximum staleness for a request to one of several shards. Only plain reads can be stale.
+    /// The log index and the maximum staleness for a request to one of several shards. Only plain
+    /// reads can be stale.
     fn freshness(&mut self, shard: usize, body: &ShardRequest) -> (LogIndex, Option<Duration>) {
         if self.session.seen > LogIndex(0) && self.shards().have_leaders {
             // The first shard continues the log that the keyspace had without shards.
@@ -269,8 +297,9 @@ impl Context<'_> {
             .map_or((LogIndex(0), None), |seen| (seen, max))
     }
 
-    /// A replica renews its proof of freshness only when it is read. So now and then, all shards get an empty read,
-    /// before the first round. Otherwise, most reads of rarely used shards would wait for their leaders.
+    /// A replica renews its proof of freshness only when it is read. So now and then, all shards
+    /// get an empty read, before the first round. Otherwise, most reads of rarely used shards would
+    /// wait for their leaders.
     pub fn renew_proofs(&mut self) {
         let max = self.staleness_of_shards().filter(|max| *max >= REFRESHED_STALENESS_MIN);
         if max.is_some_and(|max| self.routing.is_refresh_due(self.now, max / 4)) {
@@ -292,7 +321,8 @@ impl Context<'_> {
         }
     }
 
-    /// Ends this round with the first response that `is_enough` accepts. The other requests count as timed out.
+    /// Ends this round with the first response that `is_enough` accepts. The other requests count
+    /// as timed out.
     pub fn end_round_with(&mut self, is_enough: fn(&ShardResponse) -> bool) {
         self.round.is_enough = Some(is_enough);
     }
@@ -309,16 +339,20 @@ impl Context<'_> {
 
     /// Takes the requests of the last round, in the order in which they were sent.
     pub fn take_calls(&mut self) -> Vec<RoundRequest> {
-        assert_eq!(self.round.pending, 0, "a round is evaluated only after all its requests have ended");
+        assert_eq!(
+            self.round.pending, 0,
+            "a round is evaluated only after all its requests have ended"
+        );
         self.round.is_enough = None;
         let calls = std::mem::take(&mut self.round.calls);
         if !self.shards().is_sharded {
-            self.session.seen = calls.iter().map(|call| call.seen).fold(self.session.seen, LogIndex::max);
+            self.session.seen =
+                calls.iter().map(|call| call.seen).fold(self.session.seen, LogIndex::max);
         } else if self.shards().have_leaders {
             for call in &calls {
-                call.outcome
-                    .iter()
-                    .for_each(|body| self.session.positions.on_response(call.shard, body, call.seen));
+                call.outcome.iter().for_each(|body| {
+                    self.session.positions.on_response(call.shard, body, call.seen)
+                });
             }
         }
         calls
@@ -345,14 +379,14 @@ impl Context<'_> {
         self.take_calls().into_iter().map(|call| accepted(call.outcome?)).collect()
     }
 
-    /// Remembers a request that releases something in a shard. It is sent by [`Context::release_all`], at the latest
-    /// when the router ends.
+    /// Remembers a request that releases something in a shard. It is sent by
+    /// [`Context::release_all`], at the latest when the router ends.
     pub fn release_later(&mut self, shard: usize, body: ShardRequest) {
         self.round.releases.push((shard, body));
     }
 
-    /// Sends the newest request of [`Context::release_later`], between two rounds. Nobody waits for its response.
-    /// Returns false if there is none.
+    /// Sends the newest request of [`Context::release_later`], between two rounds. Nobody waits for
+    /// its response. Returns false if there is none.
     pub fn release_last(&mut self) -> bool {
         let Some((shard, body)) = self.round.releases.pop() else { return false };
         self.send(shard, body);

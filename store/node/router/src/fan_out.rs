@@ -1,7 +1,8 @@
 //! Splits commands among the shards of a keyspace, and merges their replies.
 //!
-//! **Idea:** a command belongs to the shard of its keys. Commands that concern all keys fan out: each shard gets its
-//! own command, and their replies are merged. The same applies to the few commands that treat each key independently.
+//! **Idea:** a command belongs to the shard of its keys. Commands that concern all keys fan out:
+//! each shard gets its own command, and their replies are merged. The same applies to the few
+//! commands that treat each key independently.
 //!
 //! **Invariant:** each shard gets its commands in the order in which they arrived.
 
@@ -49,7 +50,8 @@ pub(crate) enum Merge {
     AnyKey,
     /// Arrays of values: the position of each one in the result.
     Positions(Vec<Vec<usize>>),
-    /// Pages of `SCAN` from these shards are joined until they have `count` keys. The `next` shard follows them.
+    /// Pages of `SCAN` from these shards are joined until they have `count` keys. The `next` shard
+    /// follows them.
     Pages {
         shards: Vec<usize>,
         next: Option<usize>,
@@ -62,19 +64,21 @@ impl Scope {
         if command.keys().next().is_some() {
             return Scope::Keys;
         }
-        let subcommand = command.arguments().get(1).map(|name| name.to_ascii_lowercase()).unwrap_or_default();
+        let subcommand =
+            command.arguments().get(1).map(|name| name.to_ascii_lowercase()).unwrap_or_default();
         match (command.spec().name, &subcommand[..]) {
             ("dbsize", _) => Scope::AllShards(Merge::Sum),
             ("keys", _) => Scope::AllShards(Merge::Concatenate),
             ("randomkey", _) => Scope::AllShards(Merge::AnyKey),
             ("scan", _) => Scope::Scan,
-            ("flushdb" | "flushall", _) | ("function", b"load" | b"delete" | b"flush" | b"restore") => {
-                Scope::AllShardsAtOnce
-            }
+            ("flushdb" | "flushall", _)
+            | ("function", b"load" | b"delete" | b"flush" | b"restore") => Scope::AllShardsAtOnce,
             ("script", b"load" | b"flush") => Scope::AllShards(Merge::Same),
             // `EVAL` stores its script only in its own shard.
             ("script", b"exists") => Scope::AllShards(Merge::AnyFlag),
-            ("script", b"show") | ("script" | "function", b"kill") => Scope::AllShards(Merge::AnySuccess),
+            ("script", b"show") | ("script" | "function", b"kill") => {
+                Scope::AllShards(Merge::AnySuccess)
+            }
             _ => Scope::AnyShard,
         }
     }
@@ -95,7 +99,9 @@ pub(crate) fn treats_keys_alone(command: &Command) -> bool {
         "del" | "exists" | "mget" | "touch" | "unlink" => true,
         "mset" => command.arguments().len() % 2 == 1,
         "msetex" => msetex_parts(command).is_some_and(|(_, options)| {
-            !options.iter().any(|option| [b"nx", b"xx"].iter().any(|name| option.eq_ignore_ascii_case(*name)))
+            !options
+                .iter()
+                .any(|option| [b"nx", b"xx"].iter().any(|name| option.eq_ignore_ascii_case(*name)))
         }),
         _ => false,
     }
@@ -124,7 +130,8 @@ pub(crate) fn refusal(shards: ShardMap, command: &Command) -> Option<Reply> {
     if !shards.is_sharded {
         return None;
     }
-    computed_keys_refusal(shards, command).or_else(|| (!shards.are_together(command.keys())).then(cross_slot))
+    computed_keys_refusal(shards, command)
+        .or_else(|| (!shards.are_together(command.keys())).then(cross_slot))
 }
 
 /// The commands for one shard.
@@ -183,40 +190,56 @@ impl FanOut {
                 };
                 shards.numbers.iter().filter(is_chosen).collect::<Vec<usize>>()
             };
-            let to_all =
-                |merge| Ok((merge, chosen().into_iter().map(|shard| (shard, command.clone())).collect()));
+            let to_all = |merge| {
+                Ok((merge, chosen().into_iter().map(|shard| (shard, command.clone())).collect()))
+            };
             // A script that only some shards have stored changes no result.
             let is_harmless = is_read || loads_script(&command);
-            let several = match if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard } {
+            let several = match if shards.is_sharded { scope_of(&command) } else { Scope::AnyShard }
+            {
                 Scope::AllShards(merge) => to_all(merge),
                 Scope::AllShardsAtOnce => to_all(Merge::Same),
                 Scope::Scan => scan(&command, shards.numbers, &chosen()),
-                Scope::Keys if treats_keys_alone(&command) && !shards.are_together(command.keys()) => {
+                Scope::Keys
+                    if treats_keys_alone(&command) && !shards.are_together(command.keys()) =>
+                {
                     Ok(by_key(&command, shards))
                 }
                 Scope::Keys | Scope::AnyShard => {
                     let shard = command.keys().next().map_or(0, |key| shards.of(key));
                     let refusal = refusal(shards, &command);
-                    sources.push(refusal.map_or_else(|| Source::One(add(shard, command)), Source::Known));
+                    sources.push(
+                        refusal.map_or_else(|| Source::One(add(shard, command)), Source::Known),
+                    );
                     continue;
                 }
             };
             sources.push(several.map_or_else(
                 Source::Known,
                 |(merge, commands): (Merge, Vec<(usize, Command)>)| {
-                    let shards = commands.into_iter().map(|(shard, command)| add(shard, command)).collect();
-                    Source::Several { shards, merge, is_read: is_harmless, command: Box::new(command) }
+                    let shards =
+                        commands.into_iter().map(|(shard, command)| add(shard, command)).collect();
+                    Source::Several {
+                        shards,
+                        merge,
+                        is_read: is_harmless,
+                        command: Box::new(command),
+                    }
                 },
             ));
         }
         (FanOut { sources, shards, rng: Rng::new(context.random()), remainders: Vec::new() }, split)
     }
 
-    /// The outcome of each original command. `outcomes` has those of each shard's commands, in order.
+    /// The outcome of each original command. `outcomes` has those of each shard's commands, in
+    /// order.
     ///
     /// # Panics
     /// If one is missing.
-    pub fn merge(&mut self, outcomes: impl IntoIterator<Item = (usize, Vec<Outcome>)>) -> Vec<Outcome> {
+    pub fn merge(
+        &mut self,
+        outcomes: impl IntoIterator<Item = (usize, Vec<Outcome>)>,
+    ) -> Vec<Outcome> {
         let mut outcomes: BTreeMap<usize, _> =
             outcomes.into_iter().map(|(shard, outcomes)| (shard, outcomes.into_iter())).collect();
         let mut next = |shard: usize| {
@@ -249,7 +272,10 @@ fn loads_script(command: &Command) -> bool {
 ///
 /// # Errors
 /// If one has failed. A write that other shards have executed has an unknown outcome.
-pub(crate) fn all_replies(outcomes: Vec<Outcome>, is_read: bool) -> Result<Vec<Reply>, RequestFailure> {
+pub(crate) fn all_replies(
+    outcomes: Vec<Outcome>,
+    is_read: bool,
+) -> Result<Vec<Reply>, RequestFailure> {
     // A shard reports this only once, so no other error may hide it.
     if outcomes.contains(&Ok(SESSION_LOST)) {
         return Ok(vec![SESSION_LOST; outcomes.len()]);
@@ -282,7 +308,12 @@ fn with_groups(command: &Command, groups: &[&[Bytes]]) -> Command {
 }
 
 /// The same command for the keys of those `asked` shards whose outcome is a failure.
-fn refused_keys(command: &Command, shards: ShardMap, asked: &[usize], outcomes: &[Outcome]) -> Command {
+fn refused_keys(
+    command: &Command,
+    shards: ShardMap,
+    asked: &[usize],
+    outcomes: &[Outcome],
+) -> Command {
     let failed = asked.iter().zip(outcomes).filter(|(_, outcome)| outcome.is_err());
     let failed: ShardSet = failed.map(|(shard, _)| *shard).collect();
     let groups = key_groups(command).filter(|group| failed.contains(shards.of(&group[0])));
@@ -297,7 +328,8 @@ fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>)
         let (positions, groups): (Vec<usize>, Vec<&[Bytes]>) = groups.into_iter().unzip();
         ((shard, with_groups(command, &groups)), positions)
     };
-    let (commands, positions) = shards.group(groups, |(_, group)| &group[0]).into_iter().map(own).unzip();
+    let (commands, positions) =
+        shards.group(groups, |(_, group)| &group[0]).into_iter().map(own).unzip();
     let merge = match name {
         "mget" => {
             bug!(VALUES_IN_SHARD_ORDER, return (Merge::Concatenate, commands));
@@ -309,8 +341,9 @@ fn by_key(command: &Command, shards: ShardMap) -> (Merge, Vec<(usize, Command)>)
     (merge, commands)
 }
 
-/// A cursor begins with a bucket, so it stays valid after a split. The scan visits
-/// the `chosen` shards in turn. At the start of a shard, it also reads the next ones, so that few keys need one call.
+/// A cursor begins with a bucket, so it stays valid after a split. The scan visits the `chosen`
+/// shards in turn. At the start of a shard, it also reads the next ones, so that few keys need one
+/// call.
 ///
 /// # Errors
 /// The reply, if the cursor is invalid or no shard is left.
@@ -323,16 +356,19 @@ fn scan(
     let cursor = scan_cursor(&arguments[1])?;
     let current = shards.owner((cursor >> CURSOR_BUCKET_SHIFT) as u8);
     let is_begun = cursor != start_of(current);
-    let mut later = chosen.iter().copied().filter(|shard| *shard > current || *shard == current && !is_begun);
+    let mut later =
+        chosen.iter().copied().filter(|shard| *shard > current || *shard == current && !is_begun);
     // A shard that was begun is finished, even if it is no longer chosen.
     let shards: Vec<usize> =
         if is_begun { vec![current] } else { later.by_ref().take(SCAN_SHARDS_MAX).collect() };
     if shards.is_empty() {
         return Err(page(0, Vec::new()));
     }
-    let count = arguments[2..].chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(b"count"));
     let count =
-        count.and_then(|option| usize::try_from(parse_integer(&option[1])?).ok()).unwrap_or(SCAN_COUNT);
+        arguments[2..].chunks_exact(2).rfind(|option| option[0].eq_ignore_ascii_case(b"count"));
+    let count = count
+        .and_then(|option| usize::try_from(parse_integer(&option[1])?).ok())
+        .unwrap_or(SCAN_COUNT);
 
     let commands = shards.iter().map(|shard| (*shard, command.clone())).collect();
     Ok((Merge::Pages { shards, next: later.next(), count }, commands))
@@ -376,14 +412,18 @@ impl Merge {
                 Reply::Array(replies.into_iter().map(items).reduce(either).unwrap_or_default())
             }
             Merge::Sum => {
-                let count = |reply: &Reply| if let Reply::Integer(count) = reply { *count } else { 0 };
+                let count =
+                    |reply: &Reply| if let Reply::Integer(count) = reply { *count } else { 0 };
                 Reply::Integer(replies.iter().map(count).sum())
             }
             Merge::Concatenate => Reply::Array(replies.into_iter().flat_map(items).collect()),
             Merge::Positions(positions) => {
                 let mut all = vec![Reply::Null; positions.iter().map(Vec::len).sum()];
                 for (positions, reply) in positions.into_iter().zip(replies) {
-                    positions.into_iter().zip(items(reply)).for_each(|(position, item)| all[position] = item);
+                    positions
+                        .into_iter()
+                        .zip(items(reply))
+                        .for_each(|(position, item)| all[position] = item);
                 }
                 Reply::Array(all)
             }
@@ -398,7 +438,8 @@ impl Merge {
                     if keys.len() >= count {
                         return page(start_of(shard), keys);
                     }
-                    let Ok([Reply::Bulk(cursor), found]) = <[Reply; 2]>::try_from(items(reply)) else {
+                    let Ok([Reply::Bulk(cursor), found]) = <[Reply; 2]>::try_from(items(reply))
+                    else {
                         continue;
                     };
                     keys.append(&mut items(found));

@@ -6,7 +6,9 @@ use crate::reply_budget::ReplyBudget;
 use crate::shard_map::{KnownShards, ShardMap};
 use crate::shard_positions::ShardPositions;
 use quorate_redis_data::pubsub::Message;
-use quorate_redis_data::{MemoryMeter, ProcessMemory, Request, Response, ShardRequest, ShardResponse};
+use quorate_redis_data::{
+    MemoryMeter, ProcessMemory, Request, Response, ShardRequest, ShardResponse,
+};
 use quorate_types::{Bytes, LogIndex, RequestFailure, ShardSet, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,8 +37,8 @@ pub struct Routing {
 }
 
 impl Routing {
-    /// `timeout` applies to each request to a shard. `seed` differs from node to node. Without a `meter`, only a fixed
-    /// limit applies to replies.
+    /// `timeout` applies to each request to a shard. `seed` differs from node to node. Without a
+    /// `meter`, only a fixed limit applies to replies.
     #[must_use]
     pub fn new(
         shards: ShardMap,
@@ -62,12 +64,14 @@ impl Routing {
         self.refreshed_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
     }
 
-    /// The catalog has changed. `shards` are known to exist, and this node can send requests to the `opened` ones.
+    /// The catalog has changed. `shards` are known to exist, and this node can send requests to the
+    /// `opened` ones.
     pub fn declare(&self, shards: ShardMap, opened: ShardSet) {
         self.shards.declare(shards, opened);
     }
 
-    /// The catalog says whether a job uses the keyspace. Leaders can learn of its end later than this node.
+    /// The catalog says whether a job uses the keyspace. Leaders can learn of its end later than
+    /// this node.
     pub fn set_in_job(&self, now: Time, is_in_job: bool) {
         let until = if is_in_job { u64::MAX } else { (now + 2 * self.timeout).0 };
         if is_in_job || self.fenced_until.load(Ordering::Relaxed) == u64::MAX {
@@ -75,7 +79,8 @@ impl Routing {
         }
     }
 
-    /// Whether a request needs a [`Retry`](crate::Retry), which costs a copy of it. Without one, a fence makes it fail.
+    /// Whether a request needs a [`Retry`](crate::Retry), which costs a copy of it. Without one, a
+    /// fence makes it fail.
     #[must_use]
     pub fn needs_retry(&self, now: Time, request: &Request) -> bool {
         // A blocking command can wait until a job begins.
@@ -92,25 +97,28 @@ impl Routing {
     #[must_use]
     pub fn reply_budget(&self) -> ReplyBudget {
         let process = self.meter.as_ref().and_then(|meter| meter.last_measured());
-        ReplyBudget::new(process.map_or(usize::MAX, ProcessMemory::replies_max_bytes).min(REPLIES_MAX_BYTES))
+        ReplyBudget::new(
+            process.map_or(usize::MAX, ProcessMemory::replies_max_bytes).min(REPLIES_MAX_BYTES),
+        )
     }
 }
 
-/// A session's position in a keyspace without a leader: for each shard, the updates that it has seen and that other
-/// nodes may lack.
+/// A session's position in a keyspace without a leader: for each shard, the updates that it has
+/// seen and that other nodes may lack.
 pub type SeenUpdates = BTreeMap<usize, VersionVector>;
 
 /// What a client has seen, and what it requires. The default is a new client without requirements.
 #[derive(Clone, Default, Debug)]
 pub struct Session {
-    /// The log index that the client has seen. Ignored with shards, because each one has its own log.
+    /// The log index that the client has seen. Ignored with shards, because each one has its own
+    /// log.
     pub seen: LogIndex,
     /// The same for each shard with a leader. The router adds what responses show.
     pub positions: ShardPositions,
     /// The maximum staleness of reads, if the client requests one.
     pub max_staleness: Option<Duration>,
-    /// What the client has seen, if it moves between the nodes of a keyspace without a leader. A replica first waits
-    /// for these updates. The router adds those that responses show.
+    /// What the client has seen, if it moves between the nodes of a keyspace without a leader. A
+    /// replica first waits for these updates. The router adds those that responses show.
     pub updates: Option<SeenUpdates>,
     /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards, in ascending order.
     pub only_shards: Option<Vec<usize>>,
@@ -120,12 +128,14 @@ pub struct Session {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct CallId(pub(crate) u64);
 
-/// What has happened. The first input is `Execute`, `Observe` or `Backup`, and none of them follows later.
+/// What has happened. The first input is `Execute`, `Observe` or `Backup`, and none of them follows
+/// later.
 #[derive(Debug)]
 pub enum Input {
     /// Execute the request of a client.
     Execute(Request),
-    /// Add everything to [`Session::updates`] that a read on this node would show now. The response has no replies.
+    /// Add everything to [`Session::updates`] that a read on this node would show now. The response
+    /// has no replies.
     Observe,
     /// Read the rows of all shards. The effects are [`Effect::Backup`].
     Backup {
@@ -142,8 +152,8 @@ pub enum Input {
     Continue,
     /// End a blocking command. Its reply is empty, unless it was served at this moment.
     Unblock,
-    /// The client has disconnected, and gets no response. The router can still have work: it puts back an element that
-    /// was taken for the client.
+    /// The client has disconnected, and gets no response. The router can still have work: it puts
+    /// back an element that was taken for the client.
     Disconnect,
     /// The next deadline has come.
     Tick,
@@ -188,9 +198,11 @@ pub struct RoutedResponse {
     pub body: Response,
     /// The log index that the client has seen now. 0 with shards.
     pub seen: LogIndex,
-    /// The commands of a pipeline that have failed while others have not, by position. Their replies are errors.
+    /// The commands of a pipeline that have failed while others have not, by position. Their
+    /// replies are errors.
     pub failures: Vec<(usize, RequestFailure)>,
-    /// Those of them that are done in part, and can be completed after a fence. Until then, their outcome is unknown.
+    /// Those of them that are done in part, and can be completed after a fence. Until then, their
+    /// outcome is unknown.
     pub remainders: Vec<(usize, Remainder)>,
 }
 
@@ -210,18 +222,21 @@ pub enum Warning {
          names of its keys"
     )]
     UndeclaredKeys,
-    #[error("an element was taken from a list for a client that had disconnected, and may be lost: {0}")]
+    #[error(
+        "an element was taken from a list for a client that had disconnected, and may be lost: {0}"
+    )]
     ElementLost(RequestFailure),
 }
 
-/// A step of a backup. The shards arrive one after the other, the last one first. With leaders, they show one moment.
+/// A step of a backup. The shards arrive one after the other, the last one first. With leaders,
+/// they show one moment.
 #[derive(Clone, PartialEq, Debug)]
 pub enum BackupStep {
-    /// The keyspace is not sharded, so this node has all data. Its rows are the backup once they contain this log
-    /// index. There is no further step.
+    /// The keyspace is not sharded, so this node has all data. Its rows are the backup once they
+    /// contain this log index. There is no further step.
     Local { upto: LogIndex },
-    /// The next chunk of the rows of a shard. After a failure, the first chunk arrives again, and the earlier ones are
-    /// void. The caller requests the next step with [`Input::Continue`].
+    /// The next chunk of the rows of a shard. After a failure, the first chunk arrives again, and
+    /// the earlier ones are void. The caller requests the next step with [`Input::Continue`].
     Rows { shard: usize, rows: Bytes, is_first: bool, is_last: bool },
     /// All shards were read.
     Done,
@@ -234,6 +249,8 @@ pub enum BackupFailure {
     Request(#[from] RequestFailure),
     #[error("not all shards paused within a second: try again when the cluster is less busy")]
     NoMoment,
-    #[error("a shard no longer has the rows of this backup, because its nodes have changed: try again")]
+    #[error(
+        "a shard no longer has the rows of this backup, because its nodes have changed: try again"
+    )]
     RowsGone,
 }

@@ -2,8 +2,8 @@
 
 use quorate_redis_data::{Command, Group};
 
-/// Whether the router must continue this command if its key is such a leaderboard. In a keyspace without shards, sorted
-/// sets do not pay for this.
+/// Whether the router must continue this command if its key is such a leaderboard. In a keyspace
+/// without shards, sorted sets do not pay for this.
 pub(crate) fn may_continue(command: &Command, is_sharded: bool) -> bool {
     match command.spec().group {
         Group::Leaderboard => true,

@@ -1,8 +1,9 @@
 //! Routes the requests of Redis clients to the shards of a keyspace.
 //!
-//! **Problem:** each shard has only its own keys, but clients expect one Redis. **Idea:** the node of the client runs a
-//! [`Router`] for each request. It sends requests to shards in *rounds*: all requests of a round at once, and the next
-//! round after their responses. Most requests need one round with one shard. So does a keyspace that is not sharded.
+//! **Problem:** each shard has only its own keys, but clients expect one Redis. **Idea:** the node
+//! of the client runs a [`Router`] for each request. It sends requests to shards in *rounds*: all
+//! requests of a round at once, and the next round after their responses. Most requests need one
+//! round with one shard. So does a keyspace that is not sharded.
 //!
 //! | module | what it routes |
 //! |---|---|
@@ -16,15 +17,15 @@
 //! | `leaderboard` | leaderboards whose players are in several shards |
 //! | `backup` | the rows of all shards |
 //!
-//! Each of them is a state machine with a function `advance`. It reads the responses of the last round, and either
-//! begins the next round or returns its result.
+//! Each of them is a state machine with a function `advance`. It reads the responses of the last
+//! round, and either begins the next round or returns its result.
 //!
 //! **Invariant:** a write is sent again only if its shard has responded that it did nothing.
 //!
 //! **Invariant:** the commands of a client for one key take effect in their order.
 //!
-//! **Splits:** a router plans with the shards that its node knows. Each request names the range that it assumes. A
-//! shard with another range refuses it, and the router plans again (ADR 0046).
+//! **Splits:** a router plans with the shards that its node knows. Each request names the range
+//! that it assumes. A shard with another range refuses it, and the router plans again (ADR 0046).
 //!
 //! Source: ADR 0036.
 
@@ -60,8 +61,8 @@ mod transaction;
 
 pub use coverage_points::COVERAGE_POINTS;
 pub use interface::{
-    BackupFailure, BackupStep, CallId, Effect, Input, RoutedResponse, Routing, SeenUpdates, Session,
-    ShardCall, Warning,
+    BackupFailure, BackupStep, CallId, Effect, Input, RoutedResponse, Routing, SeenUpdates,
+    Session, ShardCall, Warning,
 };
 pub use remainder::Remainder;
 pub use reply_budget::ReplyBudget;

@@ -1,27 +1,31 @@
-//! Commands that need the values of several shards of a keyspace at once, such as scripts and `RENAME`.
+//! Commands that need the values of several shards of a keyspace at once, such as scripts and
+//! `RENAME`.
 //!
-//! **Problem:** each shard has only its own keys. **Idea:** optimistic concurrency control, as clients do it with
-//! `WATCH`:
+//! **Problem:** each shard has only its own keys. **Idea:** optimistic concurrency control, as
+//! clients do it with `WATCH`:
 //!
 //! 1. Watch all keys.
 //! 2. Read their values, unless one has changed.
 //! 3. One shard evaluates the commands with these values, without changing anything: a *dry run*.
 //! 4. Write what they would change in a transaction, unless a key has changed.
 //!
-//! After a change, the steps begin again, and step 1 also *locks* the keys, one shard after the other. Other writers
-//! then wait, so nothing starves. A lock is only in the memory of a leader, and ends by itself.
+//! After a change, the steps begin again, and step 1 also *locks* the keys, one shard after the
+//! other. Other writers then wait, so nothing starves. A lock is only in the memory of a leader,
+//! and ends by itself.
 //!
-//! Step 3 can lack keys that a script does not declare, and replies to commands on large values, which step 2 has left
-//! in their shards. Then the steps 1 and 2 add these, and step 3 runs again (ADR 59).
+//! Step 3 can lack keys that a script does not declare, and replies to commands on large values,
+//! which step 2 has left in their shards. Then the steps 1 and 2 add these, and step 3 runs again
+//! (ADR 59).
 //!
 //! For an [`ElementMove`], step 2 reads only what decides it, and the router does step 3 itself.
 //!
-//! **Invariant:** all keys had the values of step 2 at one moment, between the steps 1 and 2. So commands that change
-//! nothing end after step 3.
+//! **Invariant:** all keys had the values of step 2 at one moment, between the steps 1 and 2. So
+//! commands that change nothing end after step 3.
 //!
 //! **Invariant:** only the versions decide whether an attempt counts. Locks make it likely.
 //!
-//! Source: ADR 0030. Thomson et al., *Calvin* (2012), §3.2.1, for keys that are only known after a first run.
+//! Source: ADR 0030. Thomson et al., *Calvin* (2012), §3.2.1, for keys that are only known after a
+//! first run.
 
 use crate::commit::{Commit, Reads};
 use crate::context::{Context, Stop, unexpected};
@@ -29,8 +33,8 @@ use crate::coverage_points;
 use crate::interface::Effect;
 use crate::{plan, script_search};
 use quorate_redis_data::{
-    Command, DryRun, DryRunInput, ElementMove, Lacking, LockId, MoveDecision, Refusal, ShardRequest,
-    ShardResponse, WHOLE_VALUES_MAX_BYTES, Watched, too_large,
+    Command, DryRun, DryRunInput, ElementMove, Lacking, LockId, MoveDecision, Refusal,
+    ShardRequest, ShardResponse, WHOLE_VALUES_MAX_BYTES, Watched, too_large,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Time, bug};
@@ -39,13 +43,15 @@ use std::task::Poll;
 
 /// How many keys a script can use without declaring them.
 const UNDECLARED_MAX: usize = 65_536;
-/// The maximum number of dry runs. A script needs one for each reply that it cannot continue without.
+/// The maximum number of dry runs. A script needs one for each reply that it cannot continue
+/// without.
 const RUNS_MAX: usize = 4_096;
-/// After this many, a script probably loops over a large value. Then it is cheaper to copy those up to this size
-/// for each run so far.
+/// After this many, a script probably loops over a large value. Then it is cheaper to copy those up
+/// to this size for each run so far.
 const RUNS_BEFORE_COPY: usize = 32;
 const COPIED_BYTES_PER_RUN: usize = 32 << 10;
-/// How long the first locks last. The time doubles with each attempt, because distant shards need more.
+/// How long the first locks last. The time doubles with each attempt, because distant shards need
+/// more.
 const FIRST_LOCK_MS: u64 = 1_000;
 
 /// A database and a key.
@@ -183,7 +189,9 @@ impl Optimistic {
                     script_search::begin(context, &name);
                     OptimisticRound::Search(name)
                 }
-                Err(Stop::Refused(Refusal::Incomplete(lacking))) => self.on_lacking(context, lacking)?,
+                Err(Stop::Refused(Refusal::Incomplete(lacking))) => {
+                    self.on_lacking(context, lacking)?
+                }
                 Err(stop) => return Poll::Ready(Err(stop)),
             },
             OptimisticRound::Search(name) => {
@@ -198,9 +206,11 @@ impl Optimistic {
                 match element.decide(&reads.replies(context)?) {
                     MoveDecision::Reply(reply) => return Poll::Ready(Ok(vec![reply])),
                     // The error of a single change is the reply.
-                    MoveDecision::Write(changes) => {
-                        OptimisticRound::MoveElement(self.commit(context, &changes, changes.len() > 1))
-                    }
+                    MoveDecision::Write(changes) => OptimisticRound::MoveElement(self.commit(
+                        context,
+                        &changes,
+                        changes.len() > 1,
+                    )),
                 }
             }
             OptimisticRound::MoveElement(mut commit) => {
@@ -212,7 +222,11 @@ impl Optimistic {
 
     /// The keys that the commands use.
     fn used_keys(&self) -> BTreeSet<Key> {
-        self.commands.iter().flat_map(Command::database_keys).chain(self.undeclared.iter().cloned()).collect()
+        self.commands
+            .iter()
+            .flat_map(Command::database_keys)
+            .chain(self.undeclared.iter().cloned())
+            .collect()
     }
 
     fn all_keys(&self) -> BTreeSet<Key> {
@@ -221,15 +235,16 @@ impl Optimistic {
         keys
     }
 
-    /// Begins an attempt with locks. All routers and coordinators lock shards in ascending order, so none of them waits
-    /// for another in a cycle.
+    /// Begins an attempt with locks. All routers and coordinators lock shards in ascending order,
+    /// so none of them waits for another in a cycle.
     fn lock(&mut self, context: &mut Context<'_>) -> OptimisticRound {
         coverage_points::KEYS_LOCKED.reach();
         context.release_all();
         self.versions.clear();
-        // Undeclared keys, such as the next job, are mostly others by now. Their locks would only stop the current
-        // holder.
-        if self.lock.is_none() && self.commands.iter().any(|command| command.first_key().is_some()) {
+        // Undeclared keys, such as the next job, are mostly others by now. Their locks would only
+        // stop the current holder.
+        if self.lock.is_none() && self.commands.iter().any(|command| command.first_key().is_some())
+        {
             self.undeclared.clear();
         }
         let duration_ms = self.lock.map_or(FIRST_LOCK_MS, |(_, last_ms)| last_ms.saturating_mul(2));
@@ -238,7 +253,11 @@ impl Optimistic {
         self.lock_next(context, keys)
     }
 
-    fn lock_next(&self, context: &mut Context<'_>, mut left: BTreeMap<usize, Vec<Key>>) -> OptimisticRound {
+    fn lock_next(
+        &self,
+        context: &mut Context<'_>,
+        mut left: BTreeMap<usize, Vec<Key>>,
+    ) -> OptimisticRound {
         if let Some(((shard, keys), (id, duration_ms))) = left.pop_first().zip(self.lock) {
             context.release_later(shard, ShardRequest::Unlock { id });
             context.send(shard, ShardRequest::Lock { id, keys, duration_ms });
@@ -247,8 +266,11 @@ impl Optimistic {
     }
 
     fn read(&mut self, context: &mut Context<'_>) -> Result<OptimisticRound, Stop> {
-        let versions: BTreeMap<(u16, &Bytes), &Watched> =
-            self.versions.iter().map(|version| ((version.database, &version.key), version)).collect();
+        let versions: BTreeMap<(u16, &Bytes), &Watched> = self
+            .versions
+            .iter()
+            .map(|version| ((version.database, &version.key), version))
+            .collect();
         let mut is_unchanged = self
             .watched
             .iter()
@@ -303,7 +325,10 @@ impl Optimistic {
                     },
                 );
             }
-            context.send(shard, ShardRequest::ReadValues { watched, keys, value_max_bytes, len_max_bytes });
+            context.send(
+                shard,
+                ShardRequest::ReadValues { watched, keys, value_max_bytes, len_max_bytes },
+            );
         }
     }
 
@@ -311,8 +336,10 @@ impl Optimistic {
         let calls = std::mem::take(&mut self.calls);
         let keys: BTreeSet<Key> = calls.iter().map(Command::database_key).collect();
         self.known.rehearsed.retain(|call| !keys.contains(&call.database_key()));
-        let versions =
-            self.versions.iter().filter(|version| keys.contains(&(version.database, version.key.clone())));
+        let versions = self
+            .versions
+            .iter()
+            .filter(|version| keys.contains(&(version.database, version.key.clone())));
         let mut versions = context.shards().group(versions.cloned(), |version| &version.key);
         for (shard, commands) in
             context.shards().group(calls, |call| call.first_key().expect("it uses a large key"))
@@ -341,7 +368,8 @@ impl Optimistic {
         Ok(())
     }
 
-    /// Gets what a dry run has lacked. The locks stay, because the names of new keys can depend on locked values.
+    /// Gets what a dry run has lacked. The locks stay, because the names of new keys can depend on
+    /// locked values.
     fn on_lacking(
         &mut self,
         context: &mut Context<'_>,
@@ -372,16 +400,23 @@ impl Optimistic {
 
     fn dry_run(&self, context: &mut Context<'_>) -> OptimisticRound {
         let shard = plan::first_shard(context.shards(), &[], &self.commands);
-        let input = DryRunInput { commands: self.commands.clone(), seed: self.seed, ..self.known.clone() };
+        let input =
+            DryRunInput { commands: self.commands.clone(), seed: self.seed, ..self.known.clone() };
         context.send(shard, ShardRequest::DryRun(Box::new(input)));
         OptimisticRound::DryRun
     }
 
-    fn commit(&mut self, context: &mut Context<'_>, changes: &[Command], aborts_on_error: bool) -> Commit {
+    fn commit(
+        &mut self,
+        context: &mut Context<'_>,
+        changes: &[Command],
+        aborts_on_error: bool,
+    ) -> Commit {
         bug!(CHANGES_UNWATCHED, self.versions.clear());
         bug!(UNDECLARED_UNWATCHED, {
-            self.versions
-                .retain(|watched| !self.undeclared.contains(&(watched.database, watched.key.clone())));
+            self.versions.retain(|watched| {
+                !self.undeclared.contains(&(watched.database, watched.key.clone()))
+            });
         });
         let lock = Some(self.lock.map_or(LockId(self.seed), |(id, _)| id));
         Commit::send(context, &self.versions, changes, aborts_on_error, lock)

@@ -1,10 +1,11 @@
 //! Executes commands that arrived together.
 //!
-//! **Idea:** successive commands that each shard can execute by itself form a batch. A command that needs several
-//! shards at once runs alone between two batches, because the commands around it may use the same keys.
+//! **Idea:** successive commands that each shard can execute by itself form a batch. A command that
+//! needs several shards at once runs alone between two batches, because the commands around it may
+//! use the same keys.
 //!
-//! **Invariant:** after a failure, nothing new begins. A write with an unknown outcome could overtake it, and each
-//! further step could wait for the same shard again.
+//! **Invariant:** after a failure, nothing new begins. A write with an unknown outcome could
+//! overtake it, and each further step could wait for the same shard again.
 
 use crate::batch::Batch;
 use crate::context::{Context, Rerouted};
@@ -69,30 +70,43 @@ impl Pipeline {
                 let left = batch.take_remainders().into_iter();
                 self.remainders.extend(left.map(|(at, remainder)| (done + at, remainder)));
             }
-            Some(Running::Alone(transaction)) => self.outcomes.push(ready!(transaction.advance(context))),
+            Some(Running::Alone(transaction)) => {
+                self.outcomes.push(ready!(transaction.advance(context)))
+            }
             Some(Running::Leaderboard(position, leaderboard)) => {
                 let outcome = ready!(leaderboard.advance(context));
                 self.has_leaderboard_failed |= outcome.is_err();
                 self.outcomes[*position] = outcome;
-                self.remainders.extend(leaderboard.remainder.take().map(|remainder| (*position, remainder)));
+                self.remainders
+                    .extend(leaderboard.remainder.take().map(|remainder| (*position, remainder)));
             }
             None => {}
         }
-        self.has_failed |= self.has_leaderboard_failed || self.outcomes[done..].iter().any(Result::is_err);
+        self.has_failed |=
+            self.has_leaderboard_failed || self.outcomes[done..].iter().any(Result::is_err);
         self.running = self.next_leaderboard(context).or_else(|| self.next_commands(context));
         let begins_commands = matches!(self.running, Some(Running::Batch(_) | Running::Alone(_)));
-        assert!(!(self.has_failed && begins_commands), "after a failure, no further command begins");
-        if self.running.is_some() { Poll::Pending } else { Poll::Ready(std::mem::take(&mut self.outcomes)) }
+        assert!(
+            !(self.has_failed && begins_commands),
+            "after a failure, no further command begins"
+        );
+        if self.running.is_some() {
+            Poll::Pending
+        } else {
+            Poll::Ready(std::mem::take(&mut self.outcomes))
+        }
     }
 
-    /// Continues a command whose shard has replied that the players of its leaderboard are elsewhere.
+    /// Continues a command whose shard has replied that the players of its leaderboard are
+    /// elsewhere.
     fn next_leaderboard(&mut self, context: &mut Context<'_>) -> Option<Running> {
         while let Some((position, command)) = self.leaderboards.pop_front() {
             let Ok(reply) = &mut self.outcomes[position] else { continue };
-            let created =
-                plan::declared_leaderboard(context.shards(), &command).filter(|_| *reply == Reply::OK);
+            let created = plan::declared_leaderboard(context.shards(), &command)
+                .filter(|_| *reply == Reply::OK);
             let is_new = created.is_some();
-            let Some(spread) = created.or_else(|| Spread::of(reply, &command.arguments()[1])) else {
+            let Some(spread) = created.or_else(|| Spread::of(reply, &command.arguments()[1]))
+            else {
                 continue;
             };
             match context.limit_replies().refusal().filter(|_| command.spec().is_read()) {
@@ -113,12 +127,17 @@ impl Pipeline {
     }
 
     fn next_commands(&mut self, context: &mut Context<'_>) -> Option<Running> {
-        assert!(self.leaderboards.is_empty(), "commands begin only after all earlier ones have ended");
+        assert!(
+            self.leaderboards.is_empty(),
+            "commands begin only after all earlier ones have ended"
+        );
         context.refresh_shards();
         let shards = context.shards();
         let first = self.left.front()?;
         let refusal = context.limit_replies().refusal().map(Ok);
-        if let Some(outcome) = self.has_failed.then_some(Err(RequestFailure::NotApplied)).or(refusal) {
+        if let Some(outcome) =
+            self.has_failed.then_some(Err(RequestFailure::NotApplied)).or(refusal)
+        {
             self.outcomes.resize(self.outcomes.len() + self.left.len(), outcome);
             return None;
         }
@@ -128,14 +147,20 @@ impl Pipeline {
             plan::alone(shards, command).filter(|plan| !may_be_stale || *plan != plan::Plan::Read)
         };
         if let Some(plan) = alone(first) {
-            return Some(Running::Alone(Box::new(Transaction::command(plan, self.left.pop_front()?))));
+            return Some(Running::Alone(Box::new(Transaction::command(
+                plan,
+                self.left.pop_front()?,
+            ))));
         }
-        // The commands for the shards of a leaderboard follow the batch. Later commands must see it created or dropped.
+        // The commands for the shards of a leaderboard follow the batch. Later commands must see it
+        // created or dropped.
         let ends_batch = |command: &Command| {
-            command.spec().name == "lb.drop" || plan::declared_leaderboard(shards, command).is_some()
+            command.spec().name == "lb.drop"
+                || plan::declared_leaderboard(shards, command).is_some()
         };
         let pairs = self.left.iter().zip(self.left.iter().skip(1));
-        let count = 1 + pairs.take_while(|(last, next)| !ends_batch(last) && alone(next).is_none()).count();
+        let count =
+            1 + pairs.take_while(|(last, next)| !ends_batch(last) && alone(next).is_none()).count();
         let mut commands: Vec<Command> = self.left.drain(..count).collect();
         bug!(PIPELINE_REORDERED, {
             if self.left.front().is_some_and(|next| alone(next).is_some()) && commands.len() > 1 {

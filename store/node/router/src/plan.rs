@@ -1,4 +1,5 @@
-//! Selects how a command or a transaction is executed. This depends only on its keys and on the shards.
+//! Selects how a command or a transaction is executed. This depends only on its keys and on the
+//! shards.
 
 use crate::context::unexpected;
 use crate::fan_out::{self, Scope};
@@ -34,7 +35,10 @@ pub(crate) fn only_shard(shards: ShardMap, commands: &[Command]) -> Option<usize
         return Some(0);
     }
     let [command] = commands else { return None };
-    let key = command.keys().next().filter(|_| !command.runs_script() && !needs_dry_run(shards, command))?;
+    let key = command
+        .keys()
+        .next()
+        .filter(|_| !command.runs_script() && !needs_dry_run(shards, command))?;
     fan_out::refusal(shards, command).is_none().then(|| shards.of(key))
 }
 
@@ -43,7 +47,8 @@ fn needs_dry_run(shards: ShardMap, command: &Command) -> bool {
     shards.have_leaders && shards.numbers != ShardSet::ONE && command.may_reach_other_slots()
 }
 
-/// The plan for a command of a pipeline, if it must run alone: after all earlier commands, and before all later ones.
+/// The plan for a command of a pipeline, if it must run alone: after all earlier commands, and
+/// before all later ones.
 pub(crate) fn alone(shards: ShardMap, command: &Command) -> Option<Plan> {
     if !shards.is_sharded || !shards.have_leaders {
         return None;
@@ -81,9 +86,11 @@ pub(crate) fn transaction(
         .iter()
         .find_map(|command| fan_out::computed_keys_refusal(shards, command))
         .map_or(Ok(()), Err)?;
-    let keys = watched.iter().map(|watched| &watched.key).chain(commands.iter().flat_map(Command::keys));
-    let needs_all =
-        |command: &&Command| !matches!(Scope::in_transaction(command), Scope::Keys | Scope::AnyShard);
+    let keys =
+        watched.iter().map(|watched| &watched.key).chain(commands.iter().flat_map(Command::keys));
+    let needs_all = |command: &&Command| {
+        !matches!(Scope::in_transaction(command), Scope::Keys | Scope::AnyShard)
+    };
     let of_all = commands.iter().find(needs_all);
     if of_all.is_none()
         && shards.are_together(keys)
@@ -115,7 +122,8 @@ fn across(shards: ShardMap, watched: &[Watched], commands: &[Command]) -> Plan {
             && (fan_out::treats_keys_alone(command) || shards.are_together(command.keys()))
     };
     // Only keys have versions, which prove that all shards were read at one moment.
-    let reads_keys = |command: &Command| command.spec().is_read() && command.keys().next().is_some();
+    let reads_keys =
+        |command: &Command| command.spec().is_read() && command.keys().next().is_some();
     if !commands.iter().all(can_split) {
         Plan::Optimistic
     } else if watched.is_empty() && commands.iter().all(reads_keys) {
@@ -127,7 +135,8 @@ fn across(shards: ShardMap, watched: &[Watched], commands: &[Command]) -> Plan {
 
 /// The shard of the first key, or shard 0 if there is none.
 pub(crate) fn first_shard(shards: ShardMap, watched: &[Watched], commands: &[Command]) -> usize {
-    let mut keys = commands.iter().flat_map(Command::keys).chain(watched.iter().map(|watched| &watched.key));
+    let mut keys =
+        commands.iter().flat_map(Command::keys).chain(watched.iter().map(|watched| &watched.key));
     keys.next().map_or(0, |key| shards.of(key))
 }
 

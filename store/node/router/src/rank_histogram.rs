@@ -37,8 +37,10 @@ impl RankHistogram {
         is_lowest_best: bool,
     ) -> RankHistogram {
         let shard = |items: Vec<Reply>| {
-            let scores = if let Some(Reply::Array(scores)) = items.get(1) { &scores[..] } else { &[] };
-            let score = |reply: &Reply| if let Reply::Double(score) = reply { Some(*score) } else { None };
+            let scores =
+                if let Some(Reply::Array(scores)) = items.get(1) { &scores[..] } else { &[] };
+            let score =
+                |reply: &Reply| if let Reply::Double(score) = reply { Some(*score) } else { None };
             Shard {
                 players: items.first().map_or(0, count),
                 scores: scores.iter().filter_map(score).collect(),
@@ -47,16 +49,19 @@ impl RankHistogram {
         RankHistogram { shards: steps.map(shard).collect(), is_lowest_best, taken_at: now }
     }
 
-    /// The rank of a score, the maximum error, the number of players, and the age of the histogram in milliseconds.
+    /// The rank of a score, the maximum error, the number of players, and the age of the histogram
+    /// in milliseconds.
     pub(crate) fn estimate(&self, now: Time, score: Double) -> Reply {
-        let is_better = |other: &Double| if self.is_lowest_best { *other < score } else { *other > score };
+        let is_better =
+            |other: &Double| if self.is_lowest_best { *other < score } else { *other > score };
         let mut least = 0;
         let mut most = 0;
         let mut players = 0;
         for shard in &self.shards {
             let rank = |step: usize| step * shard.players / shard.scores.len().max(1);
             let better = shard.scores.partition_point(is_better);
-            // All players up to the last known better score are ahead; those after the next known score are not.
+            // All players up to the last known better score are ahead; those after the next known
+            // score are not.
             least += if better == 0 { 0 } else { rank(better - 1) + 1 };
             most += rank(better);
             players += shard.players;
@@ -79,7 +84,10 @@ impl RankHistograms {
     /// The histogram, if it is fresh enough.
     pub(crate) fn get(&self, now: Time, leaderboard: &LeaderboardId) -> Option<Arc<RankHistogram>> {
         let histograms = self.0.hold();
-        histograms.get(leaderboard).filter(|histogram| now.since(histogram.taken_at) < AGE_MAX).cloned()
+        histograms
+            .get(leaderboard)
+            .filter(|histogram| now.since(histogram.taken_at) < AGE_MAX)
+            .cloned()
     }
 
     pub(crate) fn keep(
@@ -101,9 +109,9 @@ impl RankHistograms {
 
     /// The leaderboard `name` was deleted.
     pub(crate) fn forget(&self, database: u16, name: &Bytes) {
-        self.0
-            .hold()
-            .retain(|(cached_database, args), _| *cached_database != database || args.first() != Some(name));
+        self.0.hold().retain(|(cached_database, args), _| {
+            *cached_database != database || args.first() != Some(name)
+        });
     }
 }
 
@@ -113,15 +121,18 @@ mod tests {
 
     /// A shard with these scores, of which `steps` are known.
     fn shard(scores: &[i64], steps: usize) -> Vec<Reply> {
-        let known = (0..steps).map(|step| Reply::Double(scores[step * scores.len() / steps] as f64));
+        let known =
+            (0..steps).map(|step| Reply::Double(scores[step * scores.len() / steps] as f64));
         vec![Reply::count(scores.len()), Reply::Array(known.collect())]
     }
 
     #[test]
     fn an_estimate_is_as_far_off_as_it_says() {
-        let shards: Vec<Vec<i64>> =
-            (1..5).map(|shard| (0..97 * shard).map(|at| 1000 - at * at / (7 * shard)).collect()).collect();
-        let histogram = RankHistogram::new(Time(0), shards.iter().map(|scores| shard(scores, 16)), false);
+        let shards: Vec<Vec<i64>> = (1..5)
+            .map(|shard| (0..97 * shard).map(|at| 1000 - at * at / (7 * shard)).collect())
+            .collect();
+        let histogram =
+            RankHistogram::new(Time(0), shards.iter().map(|scores| shard(scores, 16)), false);
         let mut worst = 0;
         for score in -1500..1010 {
             let rank = 1 + shards.iter().flatten().filter(|other| **other > score).count();
@@ -130,7 +141,10 @@ mod tests {
             };
             let estimated = count(&reply[0]);
             let error = count(&reply[1]);
-            assert!(estimated.abs_diff(rank) <= error, "{score}: {estimated} ± {error}, not {rank}");
+            assert!(
+                estimated.abs_diff(rank) <= error,
+                "{score}: {estimated} ± {error}, not {rank}"
+            );
             worst = worst.max(error);
         }
         assert!(worst <= 970 / 16 / 2 + 4, "{worst}");
@@ -138,8 +152,14 @@ mod tests {
 
     #[test]
     fn without_players_everybody_is_first() {
-        let histogram =
-            RankHistogram::new(Time(0), [vec![Reply::count(0), Reply::Array(Vec::new())]].into_iter(), true);
-        assert_eq!(histogram.estimate(Time(0), 1.0), Reply::Array([1, 0, 0, 0].map(Reply::count).to_vec()));
+        let histogram = RankHistogram::new(
+            Time(0),
+            [vec![Reply::count(0), Reply::Array(Vec::new())]].into_iter(),
+            true,
+        );
+        assert_eq!(
+            histogram.estimate(Time(0), 1.0),
+            Reply::Array([1, 0, 0, 0].map(Reply::count).to_vec())
+        );
     }
 }

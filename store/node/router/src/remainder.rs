@@ -1,7 +1,7 @@
 //! What is left of a write that some shards have executed, and a fence has refused in the others.
 //!
-//! **Idea:** such a write treats each key or player by itself. So the rest is the same command with fewer arguments,
-//! and any set of shards can execute it.
+//! **Idea:** such a write treats each key or player by itself. So the rest is the same command with
+//! fewer arguments, and any set of shards can execute it.
 
 use quorate_redis_data::Command;
 use quorate_resp::Reply;
@@ -11,12 +11,14 @@ use quorate_types::RequestFailure;
 #[derive(Clone, PartialEq, Debug)]
 pub struct Remainder {
     pub(crate) command: Command,
-    /// The reply to the part that is done: a count, an array with a null for each element that is left, or `OK`.
+    /// The reply to the part that is done: a count, an array with a null for each element that is
+    /// left, or `OK`.
     pub(crate) partial: Reply,
 }
 
 impl Remainder {
-    /// Whether these outcomes of the parts of a write leave a remainder. None of them may be unknown.
+    /// Whether these outcomes of the parts of a write leave a remainder. None of them may be
+    /// unknown.
     pub(crate) fn is_left(outcomes: &[Result<Reply, RequestFailure>]) -> bool {
         let is_done_or_refused = |outcome: &Result<Reply, RequestFailure>| match outcome {
             Ok(reply) => !reply.is_error(),
@@ -33,7 +35,9 @@ pub(crate) fn whole_reply(partial: Reply, rest: Reply) -> Reply {
     match (partial, rest) {
         (Reply::Integer(done), Reply::Integer(rest)) => Reply::Integer(done + rest),
         (Reply::Array(mut all), Reply::Array(rest)) => {
-            for (gap, element) in all.iter_mut().filter(|element| **element == Reply::Null).zip(rest) {
+            for (gap, element) in
+                all.iter_mut().filter(|element| **element == Reply::Null).zip(rest)
+            {
                 *gap = element;
             }
             Reply::Array(all)

@@ -1,8 +1,9 @@
 //! Limits the replies that a node collects for one client, from several shards or requests.
 //!
-//! **Problem.** Each shard limits only its own replies. A pipeline or a leaderboard can query all shards at once, and a
-//! node buffers the replies until the last shard has responded. **Idea.** All these replies share one limit. Beyond it,
-//! no further command begins, and long replies of commands that had begun are dropped.
+//! **Problem.** Each shard limits only its own replies. A pipeline or a leaderboard can query all
+//! shards at once, and a node buffers the replies until the last shard has responded. **Idea.** All
+//! these replies share one limit. Beyond it, no further command begins, and long replies of
+//! commands that had begun are dropped.
 
 use quorate_resp::Reply;
 

@@ -1,13 +1,13 @@
 //! Repeats what a fence has refused.
 //!
-//! **Problem:** while a job switches a keyspace to other shards, the old ones refuse requests. A pipeline can be done
-//! in some of them already.
+//! **Problem:** while a job switches a keyspace to other shards, the old ones refuse requests. A
+//! pipeline can be done in some of them already.
 //!
-//! **Idea:** the node keeps a copy of the request, and sends the commands without an outcome again: to the same
-//! keyspace until the switch, and then to the new one. So the client only waits.
+//! **Idea:** the node keeps a copy of the request, and sends the commands without an outcome again:
+//! to the same keyspace until the switch, and then to the new one. So the client only waits.
 //!
-//! **Invariant:** a command is sent again only if nothing was done for it, and no earlier one has an unknown outcome.
-//! If a part of it is done, its [`Remainder`] takes its place.
+//! **Invariant:** a command is sent again only if nothing was done for it, and no earlier one has
+//! an unknown outcome. If a part of it is done, its [`Remainder`] takes its place.
 
 use crate::interface::RoutedResponse;
 use crate::remainder::{Remainder, whole_reply};
@@ -21,7 +21,8 @@ pub struct Retry {
     request: Request,
     /// For each command of a pipeline, once some of them are done.
     replies: Vec<Option<Reply>>,
-    /// The replies to the parts of commands that are done, with their positions. The oldest is first.
+    /// The replies to the parts of commands that are done, with their positions. The oldest is
+    /// first.
     partials: Vec<(usize, Reply)>,
     seen: LogIndex,
 }
@@ -52,8 +53,8 @@ impl Retry {
         (0..self.replies.len()).filter(|position| self.replies[*position].is_none())
     }
 
-    /// The next attempts go to another keyspace. Returns the response if that decides the request: the versions of
-    /// watched keys mean nothing there.
+    /// The next attempts go to another keyspace. Returns the response if that decides the request:
+    /// the versions of watched keys mean nothing there.
     pub fn on_replaced(&mut self) -> Option<RoutedResponse> {
         self.seen = LogIndex(0);
         let is_watching =
@@ -62,26 +63,31 @@ impl Retry {
         is_watching.then(|| RoutedResponse::new(body))
     }
 
-    /// Takes the outcome of an attempt. Returns the one for the client, or `None` if another attempt must follow.
+    /// Takes the outcome of an attempt. Returns the one for the client, or `None` if another
+    /// attempt must follow.
     pub fn on_outcome(&mut self, outcome: Outcome) -> Option<Outcome> {
         let response = match outcome {
             Err(RequestFailure::Fenced) => return None,
             Err(failure) => return Some(self.end_with(failure)),
             Ok(response) => response,
         };
-        let has_remainder = |position: usize| response.remainders.iter().any(|(at, _)| *at == position);
+        let has_remainder =
+            |position: usize| response.remainders.iter().any(|(at, _)| *at == position);
         let cause = |(at, failure): &(usize, RequestFailure)| {
             if has_remainder(*at) { RequestFailure::Fenced } else { *failure }
         };
         let failures = || response.failures.iter().map(cause);
         let is_repeated = failures().any(|failure| failure == RequestFailure::Fenced)
-            && failures()
-                .all(|failure| matches!(failure, RequestFailure::Fenced | RequestFailure::NotApplied));
+            && failures().all(|failure| {
+                matches!(failure, RequestFailure::Fenced | RequestFailure::NotApplied)
+            });
         if self.replies.is_empty() && !is_repeated {
             return Some(Ok(response));
         }
         bug!(PIPELINE_REPEATED_WHOLE, return None);
-        let RoutedResponse { body: Response::Replies(replies), seen, failures, remainders } = response else {
+        let RoutedResponse { body: Response::Replies(replies), seen, failures, remainders } =
+            response
+        else {
             unreachable!("only commands are done in part")
         };
         self.seen = self.seen.max(seen);
@@ -96,7 +102,9 @@ impl Retry {
         }
         failures.iter().for_each(|(at, _)| self.replies[sent[*at]] = None);
         for (at, Remainder { command, partial }) in remainders {
-            let Request::Commands(commands) = &mut self.request else { unreachable!("it was a pipeline") };
+            let Request::Commands(commands) = &mut self.request else {
+                unreachable!("it was a pipeline")
+            };
             commands[sent[at]] = command;
             self.partials.push((sent[at], partial));
         }
@@ -128,9 +136,16 @@ impl Retry {
                 }
             }
         }
-        let reply = |reply: Option<Reply>| reply.unwrap_or_else(|| Reply::error(format!("ERR {of_others}")));
+        let reply = |reply: Option<Reply>| {
+            reply.unwrap_or_else(|| Reply::error(format!("ERR {of_others}")))
+        };
         let replies = self.replies.drain(..).map(reply).collect();
-        RoutedResponse { body: Response::Replies(replies), seen: self.seen, failures, remainders: Vec::new() }
+        RoutedResponse {
+            body: Response::Replies(replies),
+            seen: self.seen,
+            failures,
+            remainders: Vec::new(),
+        }
     }
 }
 
@@ -141,7 +156,8 @@ mod tests {
     use quorate_types::Bytes;
 
     fn increments(keys: &[&'static str]) -> Request {
-        let command = |key: &&'static str| Command::parse(vec!["INCR".into(), Bytes::from(*key)], 0).unwrap();
+        let command =
+            |key: &&'static str| Command::parse(vec!["INCR".into(), Bytes::from(*key)], 0).unwrap();
         Request::Commands(keys.iter().map(command).collect())
     }
 
@@ -150,7 +166,8 @@ mod tests {
             Ok(number) => Reply::Integer(*number),
             Err(failure) => Reply::error(format!("ERR {failure}")),
         };
-        let failures = outcomes.iter().enumerate().filter_map(|(at, outcome)| Some((at, outcome.err()?)));
+        let failures =
+            outcomes.iter().enumerate().filter_map(|(at, outcome)| Some((at, outcome.err()?)));
         let body = Response::Replies(outcomes.iter().map(reply).collect());
         RoutedResponse { failures: failures.collect(), ..RoutedResponse::new(body) }
     }
@@ -159,12 +176,16 @@ mod tests {
     fn only_refused_commands_are_sent_again() {
         let mut retry = Retry::new(increments(&["a", "b", "c", "d"]));
         assert_eq!(retry.on_outcome(Err(RequestFailure::Fenced)), None);
-        let first = partly(&[Err(RequestFailure::Fenced), Ok(2), Err(RequestFailure::NotApplied), Ok(4)]);
+        let first =
+            partly(&[Err(RequestFailure::Fenced), Ok(2), Err(RequestFailure::NotApplied), Ok(4)]);
         assert_eq!(retry.on_outcome(Ok(first)), None);
         assert_eq!(retry.request(), increments(&["a", "c"]));
         assert_eq!(retry.on_outcome(Ok(partly(&[Ok(1)]))), None);
         assert_eq!(retry.request(), increments(&["c"]));
-        assert_eq!(retry.on_outcome(Ok(partly(&[Ok(3)]))), Some(Ok(partly(&[Ok(1), Ok(2), Ok(3), Ok(4)]))));
+        assert_eq!(
+            retry.on_outcome(Ok(partly(&[Ok(3)]))),
+            Some(Ok(partly(&[Ok(1), Ok(2), Ok(3), Ok(4)])))
+        );
     }
 
     #[test]
@@ -178,6 +199,9 @@ mod tests {
     fn a_timeout_keeps_the_replies_so_far() {
         let mut retry = Retry::new(increments(&["a", "b"]));
         assert_eq!(retry.on_outcome(Ok(partly(&[Ok(1), Err(RequestFailure::Fenced)]))), None);
-        assert_eq!(retry.end_with(RequestFailure::Fenced), Ok(partly(&[Ok(1), Err(RequestFailure::Fenced)])));
+        assert_eq!(
+            retry.end_with(RequestFailure::Fenced),
+            Ok(partly(&[Ok(1), Err(RequestFailure::Fenced)]))
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! The entry of the core: it selects the state machine for a request, and advances it after each round.
+//! The entry of the core: it selects the state machine for a request, and advances it after each
+//! round.
 
 use crate::backup::Backup;
 use crate::blocking::{Blocking, Requeue};
@@ -9,7 +10,9 @@ use crate::pipeline::Pipeline;
 use crate::plan::{self, Plan};
 use crate::strict::Strict;
 use crate::transaction::Transaction;
-use quorate_redis_data::{Command, Refusal, Request, Response, ShardRequest, ShardResponse, Step, Watched};
+use quorate_redis_data::{
+    Command, Refusal, Request, Response, ShardRequest, ShardResponse, Step, Watched,
+};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, RequestFailure, Time, bug};
 use std::sync::Arc;
@@ -151,7 +154,11 @@ impl Job {
         Job::Single { is_multi: false }
     }
 
-    fn of_transaction(context: &mut Context<'_>, watched: Vec<Watched>, commands: Vec<Command>) -> Job {
+    fn of_transaction(
+        context: &mut Context<'_>,
+        watched: Vec<Watched>,
+        commands: Vec<Command>,
+    ) -> Job {
         let shards = context.shards();
         // The keyspace has changed since the connection has merged them.
         if Command::are_merged(&commands) && (shards.is_sharded || !shards.have_leaders) {
@@ -160,7 +167,9 @@ impl Job {
         match plan::transaction(shards, &watched, &commands) {
             Err(refusal) => Job::Refused(refusal),
             // Only a script can need something from another shard.
-            Ok(Plan::Single(shard)) if !(shards.is_sharded && commands.iter().any(Command::runs_script)) => {
+            Ok(Plan::Single(shard))
+                if !(shards.is_sharded && commands.iter().any(Command::runs_script)) =>
+            {
                 context.send(shard, ShardRequest::Transaction { watched, commands });
                 Job::Single { is_multi: true }
             }
@@ -210,7 +219,8 @@ impl Job {
                 Err(Stop::Failed(failure)) => Err(failure),
             },
             Job::Observe => {
-                let outcomes = context.take_calls().into_iter().try_for_each(|call| call.outcome.map(drop));
+                let outcomes =
+                    context.take_calls().into_iter().try_for_each(|call| call.outcome.map(drop));
                 outcomes.map(|()| Response::Replies(Vec::new()))
             }
             Job::Pipeline(pipeline) => {
@@ -231,7 +241,12 @@ impl Job {
             Job::Backup(backup) => return backup.advance(context).map(Effect::Backup),
         };
         let seen = if context.shards().is_sharded { LogIndex(0) } else { context.session.seen };
-        Poll::Ready(Effect::Respond(body.map(|body| RoutedResponse { body, seen, failures, remainders })))
+        Poll::Ready(Effect::Respond(body.map(|body| RoutedResponse {
+            body,
+            seen,
+            failures,
+            remainders,
+        })))
     }
 }
 

@@ -1,8 +1,9 @@
 //! Finds a script that a shard lacks.
 //!
-//! **Problem:** `EVAL` stores its script only in the shard that runs it, but clients then use `EVALSHA` with any key.
-//! **Idea:** a shard that lacks a script does nothing, and says so. The router gets the text from another shard, and
-//! sends the commands again with `EVAL`.
+//! **Problem:** `EVAL` stores its script only in the shard that runs it, but clients then use
+//! `EVALSHA` with any key.
+//! **Idea:** a shard that lacks a script does nothing, and says so. The router gets the text from
+//! another shard, and sends the commands again with `EVAL`.
 //!
 //! **Invariant:** a client gets `NOSCRIPT` only if no shard has the script.
 
@@ -39,15 +40,21 @@ pub(crate) fn begin(context: &mut Context<'_>, name: &Bytes) {
 ///
 /// # Errors
 /// If it was not found, and a shard has not said whether it has the script. Nothing was changed.
-pub(crate) fn end(context: &mut Context<'_>, name: &Bytes, commands: &mut [Command]) -> Result<(), Stop> {
+pub(crate) fn end(
+    context: &mut Context<'_>,
+    name: &Bytes,
+    commands: &mut [Command],
+) -> Result<(), Stop> {
     let calls = context.take_calls();
     let found = calls.iter().find_map(|call| text(call.outcome.as_ref().ok()?));
     if found.is_some() {
         coverage_points::SCRIPT_FOUND.reach();
     } else if !calls.iter().all(|call| call.outcome.as_ref().is_ok_and(is_missing)) {
-        let refusal =
-            |outcome| if let Ok(ShardResponse::Refused(refusal)) = outcome { Some(refusal) } else { None };
-        let is_fenced = calls.iter().any(|call| matches!(call.outcome, Err(RequestFailure::Fenced)));
+        let refusal = |outcome| {
+            if let Ok(ShardResponse::Refused(refusal)) = outcome { Some(refusal) } else { None }
+        };
+        let is_fenced =
+            calls.iter().any(|call| matches!(call.outcome, Err(RequestFailure::Fenced)));
         let failure = if is_fenced { RequestFailure::Fenced } else { RequestFailure::NotApplied };
         let refusal = calls.into_iter().find_map(|call| refusal(call.outcome));
         return Err(refusal.map_or(failure.into(), Stop::Refused));

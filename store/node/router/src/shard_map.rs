@@ -6,8 +6,8 @@ use quorate_types::{BUCKETS, Bytes, ShardSet};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// The end of the range of a keyspace that is not sharded. Its shard executes some commands differently, so it differs
-/// from that of a single shard.
+/// The end of the range of a keyspace that is not sharded. Its shard executes some commands
+/// differently, so it differs from that of a single shard.
 pub const UNSHARDED: u16 = BUCKETS + 1;
 
 /// The shards of a keyspace.
@@ -39,7 +39,9 @@ impl ShardMap {
         };
         let mut parts = BTreeMap::new();
         for effect in values.effects {
-            for to in receivers(effect.database, effect.change.key().expect("an export has no flush")) {
+            for to in
+                receivers(effect.database, effect.change.key().expect("an export has no flush"))
+            {
                 parts.entry(to).or_insert_with(empty).effects.push(effect.clone());
             }
         }
@@ -95,7 +97,10 @@ impl GrowingSet {
     }
 
     fn add(&self, shards: ShardSet) {
-        self.0.iter().zip(shards.0).for_each(|(word, more)| _ = word.fetch_or(more, Ordering::AcqRel));
+        self.0
+            .iter()
+            .zip(shards.0)
+            .for_each(|(word, more)| _ = word.fetch_or(more, Ordering::AcqRel));
     }
 }
 
@@ -134,7 +139,8 @@ impl KnownShards {
     /// A shard has said where its range ends, so another one begins there.
     pub fn learn(&self, range_end: u16) {
         let opened = self.opened.get();
-        self.serving.add([range_end.into()].into_iter().filter(|shard| opened.contains(*shard)).collect());
+        self.serving
+            .add([range_end.into()].into_iter().filter(|shard| opened.contains(*shard)).collect());
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a connection has seen of each shard, so that its stale reads never go back (ADR 0048).
 //!
-//! **Invariant:** a position is only compared with the log of its own shard. A new shard needs none: its first state
-//! contains all that its parent has shown of its keys.
+//! **Invariant:** a position is only compared with the log of its own shard. A new shard needs
+//! none: its first state contains all that its parent has shown of its keys.
 
 use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_types::{LogIndex, bug, reach};

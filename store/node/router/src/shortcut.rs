@@ -1,4 +1,5 @@
-//! The way of most requests: one shard executes all of it, so it needs no [`Router`](crate::Router).
+//! The way of most requests: one shard executes all of it, so it needs no
+//! [`Router`](crate::Router).
 
 use crate::interface::Routing;
 use crate::plan::{self, Plan};
@@ -32,7 +33,10 @@ impl Routing {
         let shards = self.shards();
         let is_sharded = shards.is_sharded;
         // Stale reads of several shards renew the proofs of the others.
-        if !shards.have_leaders || is_sharded && max_staleness.is_some() || self.needs_retry(now, request) {
+        if !shards.have_leaders
+            || is_sharded && max_staleness.is_some()
+            || self.needs_retry(now, request)
+        {
             return None;
         }
         let shard = match request {
@@ -84,7 +88,8 @@ impl Shortcut {
         };
     }
 
-    /// The response for the client. The log index that it `shows` goes into `seen`, or with shards into `positions`.
+    /// The response for the client. The log index that it `shows` goes into `seen`, or with shards
+    /// into `positions`.
     #[inline]
     pub fn finish(
         self,

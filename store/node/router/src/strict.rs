@@ -1,8 +1,9 @@
 //! `EXEC.STRICT`: a transaction that does nothing if one of its commands fails.
 //!
-//! **Problem:** a consumer saves its position together with the effects of its messages. `EXEC` continues after an
-//! error, and a script copies the values of other shards. **Idea:** two-phase commit can abort after an error, even
-//! with one shard. A write to a leaderboard with shards becomes a write to each of them in the same transaction.
+//! **Problem:** a consumer saves its position together with the effects of its messages. `EXEC`
+//! continues after an error, and a script copies the values of other shards. **Idea:** two-phase
+//! commit can abort after an error, even with one shard. A write to a leaderboard with shards
+//! becomes a write to each of them in the same transaction.
 //!
 //! **Invariant:** either all commands succeed and take effect, or nothing is done.
 
@@ -50,11 +51,15 @@ impl Strict {
         commands: Vec<Command>,
     ) -> Result<Strict, Reply> {
         if !context.shards().have_leaders {
-            return Err(Reply::error("ERR EXEC.STRICT needs a linearizable or sequential keyspace"));
+            return Err(Reply::error(
+                "ERR EXEC.STRICT needs a linearizable or sequential keyspace",
+            ));
         }
         // A shard could not undo the others, or would not get them.
         if commands.iter().any(|command| command.runs_script() || command.keys().next().is_none()) {
-            return Err(Reply::error("ERR EXEC.STRICT takes only commands with keys, and no scripts"));
+            return Err(Reply::error(
+                "ERR EXEC.STRICT takes only commands with keys, and no scripts",
+            ));
         }
         let mut names = BTreeSet::new();
         names.extend(commands.iter().filter_map(leaderboard_of));
@@ -65,7 +70,11 @@ impl Strict {
             query
         };
         let queries = Batch::new(context, names.iter().map(query).collect());
-        Ok(Strict { watched, commands, state: StrictRound::Lookup(names.into_iter().collect(), queries) })
+        Ok(Strict {
+            watched,
+            commands,
+            state: StrictRound::Lookup(names.into_iter().collect(), queries),
+        })
     }
 
     /// Returns the reply for the client.
@@ -73,9 +82,11 @@ impl Strict {
         match &mut self.state {
             StrictRound::Lookup(names, queries) => {
                 let replies = all_replies(ready!(queries.advance(context)), true)?;
-                let spread =
-                    |(name, reply): (&Name, Reply)| Some((name.clone(), Spread::of(&reply, &name.1)?));
-                let spreads: BTreeMap<_, _> = names.iter().zip(replies).filter_map(spread).collect();
+                let spread = |(name, reply): (&Name, Reply)| {
+                    Some((name.clone(), Spread::of(&reply, &name.1)?))
+                };
+                let spreads: BTreeMap<_, _> =
+                    names.iter().zip(replies).filter_map(spread).collect();
                 match self.begin_commit(context, &spreads) {
                     Ok(state) => self.state = state,
                     Err(refusal) => return Poll::Ready(Ok(refusal)),
@@ -118,7 +129,8 @@ impl Strict {
     }
 }
 
-/// The reply to each command of the client. The transaction has committed, so an error only replaces a long reply.
+/// The reply to each command of the client. The transaction has committed, so an error only
+/// replaces a long reply.
 fn merge(splits: Vec<Option<PlayerSplit>>, replies: Vec<Reply>) -> Vec<Reply> {
     let mut replies = replies.into_iter();
     let reply = |split: Option<PlayerSplit>| match split {

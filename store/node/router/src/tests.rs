@@ -1,11 +1,12 @@
 //! Runs a router against scripted responses, and checks what it sends in each round.
 
 use crate::{
-    BackupFailure, BackupStep, CallId, Effect, Input, Retry, RoutedResponse, Router, Routing, Session,
-    ShardCall, ShardMap, Warning,
+    BackupFailure, BackupStep, CallId, Effect, Input, Retry, RoutedResponse, Router, Routing,
+    Session, ShardCall, ShardMap, Warning,
 };
 use quorate_redis_data::{
-    Command, Dataset, DryRun, Refusal, Request, Response, ShardRequest, ShardResponse, Step, UnixMs, Watched,
+    Command, Dataset, DryRun, Refusal, Request, Response, ShardRequest, ShardResponse, Step,
+    UnixMs, Watched,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, RequestFailure, ShardSet, Time};
@@ -22,13 +23,19 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 type Outcome = Result<ShardResponse, RequestFailure>;
 
 pub(crate) fn commands(lines: &str) -> Vec<Command> {
-    let parse = |line: &str| line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
+    let parse =
+        |line: &str| line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     lines.split("; ").map(|line| Command::parse(parse(line), 0).unwrap()).collect()
 }
 
 fn words(commands: &[Command]) -> String {
     let line = |command: &Command| {
-        command.arguments().iter().map(|word| String::from_utf8_lossy(word)).collect::<Vec<_>>().join(" ")
+        command
+            .arguments()
+            .iter()
+            .map(|word| String::from_utf8_lossy(word))
+            .collect::<Vec<_>>()
+            .join(" ")
     };
     commands.iter().map(line).collect::<Vec<_>>().join("; ")
 }
@@ -76,7 +83,12 @@ fn refused(refusal: Refusal) -> Outcome {
 }
 
 fn version(key: &'static str) -> Watched {
-    Watched { epoch: 1, database: 0, key: key.into(), version: Dataset::new(1).version(0, b"", UnixMs(0)) }
+    Watched {
+        epoch: 1,
+        database: 0,
+        key: key.into(),
+        version: Dataset::new(1).version(0, b"", UnixMs(0)),
+    }
 }
 
 #[expect(clippy::unnecessary_wraps, reason = "it is an outcome")]
@@ -158,15 +170,20 @@ impl Test {
 
     #[track_caller]
     fn ends_with<const N: usize>(&mut self, expect: [Reply; N]) {
-        assert_eq!(self.response().map(|response| response.body), Ok(Response::Replies(expect.into())));
+        assert_eq!(
+            self.response().map(|response| response.body),
+            Ok(Response::Replies(expect.into()))
+        );
     }
 
     #[track_caller]
     fn ends_with_error(&mut self, start: &str) {
         let body = self.response().unwrap().body;
-        let is_expected =
-            |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(start.as_bytes()));
-        assert!(matches!(&body, Response::Replies(replies) if is_expected(&replies[0])), "{body:?}");
+        let is_expected = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(start.as_bytes()));
+        assert!(
+            matches!(&body, Response::Replies(replies) if is_expected(&replies[0])),
+            "{body:?}"
+        );
     }
 }
 
@@ -190,26 +207,34 @@ fn stale_reads_of_shards_see_what_their_connection_has_seen() {
     let run = |session: &Session, lines| {
         Test::with(SHARDED, session.clone(), Input::Execute(Request::Commands(commands(lines))))
     };
-    let required =
-        |test: &Test| test.sent.iter().map(|call| (call.seen.0, call.max_staleness)).collect::<Vec<_>>();
-    let mut test = run(&Session { seen: LogIndex(3), max_staleness: max, ..Session::default() }, "set foo 1");
+    let required = |test: &Test| {
+        test.sent.iter().map(|call| (call.seen.0, call.max_staleness)).collect::<Vec<_>>()
+    };
+    let mut test =
+        run(&Session { seen: LogIndex(3), max_staleness: max, ..Session::default() }, "set foo 1");
     assert_eq!(required(&test), [(0, None)]);
     test.round(&["2 set foo 1"], [replies([Reply::OK])]);
     let mut test = run(test.router.session(), "mget foo bar; mset foo 2 bar 2; get bar");
     assert_eq!(required(&test), [(0, max), (7, max)]);
-    test.round(&["1 mget bar", "2 mget foo"], [replies([texts(&["b"])]), replies([texts(&["f"])])]).round(
-        &["2 commit [1: mset bar 2, 2: mset foo 2]"],
-        [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]))],
-    );
+    test.round(&["1 mget bar", "2 mget foo"], [replies([texts(&["b"])]), replies([texts(&["f"])])])
+        .round(
+            &["2 commit [1: mset bar 2, 2: mset foo 2]"],
+            [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]))],
+        );
     assert_eq!(required(&test), [(0, None)], "the position of the transaction is unknown");
-    test.round(&["1 get bar"], [replies([text("2")])]).ends_with([texts(&["f", "b"]), Reply::OK, text("2")]);
+    test.round(&["1 get bar"], [replies([text("2")])]).ends_with([
+        texts(&["f", "b"]),
+        Reply::OK,
+        text("2"),
+    ]);
     assert_eq!(required(&run(test.router.session(), "mget foo bar")), [(7, max), (0, None)]);
 }
 
 #[test]
 fn now_and_then_a_stale_read_refreshes_all_shards_without_waiting() {
     let get = || Input::Execute(Request::Commands(commands("get foo")));
-    let mut test = Test::with(SHARDED, Session { max_staleness: Some(TIMEOUT), ..Session::default() }, get());
+    let mut test =
+        Test::with(SHARDED, Session { max_staleness: Some(TIMEOUT), ..Session::default() }, get());
     let all = ["0 ", "1 ", "2 ", "3 ", "2 get foo"];
     for expect in [&all[..], &all[4..], &all[..]] {
         test.round(expect, [replies([Reply::Null])]).ends_with([Reply::Null]);
@@ -220,9 +245,19 @@ fn now_and_then_a_stale_read_refreshes_all_shards_without_waiting() {
 
 #[test]
 fn a_shard_that_does_not_respond_leaves_doubt_only_about_writes() {
-    assert_eq!(Test::pipeline(SHARDED, "set foo 1").wait().response(), Err(RequestFailure::TimedOut));
-    assert_eq!(Test::pipeline(SHARDED, "get foo").wait().response(), Err(RequestFailure::NotApplied));
-    assert_eq!(Test::pipeline(SHARDED, "eval x 1 foo").router.next_deadline(), None, "it may take long");
+    assert_eq!(
+        Test::pipeline(SHARDED, "set foo 1").wait().response(),
+        Err(RequestFailure::TimedOut)
+    );
+    assert_eq!(
+        Test::pipeline(SHARDED, "get foo").wait().response(),
+        Err(RequestFailure::NotApplied)
+    );
+    assert_eq!(
+        Test::pipeline(SHARDED, "eval x 1 foo").router.next_deadline(),
+        None,
+        "it may take long"
+    );
 }
 
 #[test]
@@ -240,13 +275,19 @@ fn commands_are_split_and_their_replies_merged() {
     let check = |line: &str, all: [Reply; 4], expect| {
         let sent = [0, 1, 2, 3].map(|shard| format!("{shard} {line}"));
         let sent: Vec<&str> = sent.iter().map(String::as_str).collect();
-        Test::pipeline(SHARDED, line).round(&sent, all.map(|reply| replies([reply]))).ends_with([expect]);
+        Test::pipeline(SHARDED, line)
+            .round(&sent, all.map(|reply| replies([reply])))
+            .ends_with([expect]);
     };
     let error = || Reply::error("ERR no");
     let flags = |flags: [bool; 2]| Reply::Array(flags.map(Reply::flag).into());
     check("dbsize", [1, 2, 3, 4].map(number), number(10));
     check("dbsize", [number(1), error(), number(1), number(1)], error());
-    check("keys *", [texts(&["a"]), texts(&[]), texts(&["b", "c"]), texts(&[])], texts(&["a", "b", "c"]));
+    check(
+        "keys *",
+        [texts(&["a"]), texts(&[]), texts(&["b", "c"]), texts(&[])],
+        texts(&["a", "b", "c"]),
+    );
     check("randomkey", [Reply::Null, text("a"), Reply::Null, Reply::Null], text("a"));
     check("script kill", [error(), error(), Reply::OK, error()], Reply::OK);
     let none = [false; 2];
@@ -273,7 +314,10 @@ fn a_scan_fills_its_page_from_the_next_shards() {
         .round(&["2 scan 549755813895"], [replies([page("0", &["c"])])])
         .ends_with([page("824633720832", &["c"])]);
     scan(Some(vec![64, 192]), "scan 0 count 1")
-        .round(&["1 scan 0 count 1", "3 scan 0 count 1"], last_two(page("0", &["a"]), page("0", &["b"])))
+        .round(
+            &["1 scan 0 count 1", "3 scan 0 count 1"],
+            last_two(page("0", &["a"]), page("0", &["b"])),
+        )
         .ends_with([page("824633720832", &["a"])]);
     scan(Some(Vec::new()), "scan 0; dbsize").ends_with([page("0", &[]), Reply::Integer(0)]);
     scan(None, "scan x").ends_with_error("ERR invalid cursor");
@@ -297,16 +341,22 @@ fn a_write_that_some_shards_have_done_has_an_unknown_outcome() {
     let done = || replies([Reply::Integer(1)]);
     let refusal = RequestFailure::TooFewReplicas;
     let failure = |outcomes| {
-        Test::pipeline(LEADERLESS, "del foo bar").round(&["1 del bar", "2 del foo"], outcomes).response()
+        Test::pipeline(LEADERLESS, "del foo bar")
+            .round(&["1 del bar", "2 del foo"], outcomes)
+            .response()
     };
     assert_eq!(failure([done(), Err(refusal)]), Err(RequestFailure::TimedOut));
     assert_eq!(failure([Err(refusal), Err(refusal)]), Err(refusal));
-    assert_eq!(failure([Err(RequestFailure::TimedOut), Err(refusal)]), Err(RequestFailure::TimedOut));
+    assert_eq!(
+        failure([Err(RequestFailure::TimedOut), Err(refusal)]),
+        Err(RequestFailure::TimedOut)
+    );
 }
 
 #[test]
 fn the_failure_of_a_shard_does_not_hide_that_a_session_has_lost_writes() {
-    let outcomes = [Err(RequestFailure::TooFewReplicas), replies([quorate_redis_data::SESSION_LOST])];
+    let outcomes =
+        [Err(RequestFailure::TooFewReplicas), replies([quorate_redis_data::SESSION_LOST])];
     Test::pipeline(LEADERLESS, "del foo bar")
         .round(&["1 del bar", "2 del foo"], outcomes)
         .ends_with_error("SESSIONLOST");
@@ -325,10 +375,15 @@ fn a_cross_shard_command_runs_between_its_neighbors_and_not_after_a_failure() {
         )
         .round(&["2 get foo"], [replies([text("2")])])
         .ends_with([Reply::OK, Reply::OK, Reply::OK, text("2")]);
-    let failures = begin().round(&first, [Err(RequestFailure::TimedOut), ok()]).response().unwrap().failures;
+    let failures =
+        begin().round(&first, [Err(RequestFailure::TimedOut), ok()]).response().unwrap().failures;
     assert_eq!(
         failures,
-        [(1, RequestFailure::TimedOut), (2, RequestFailure::NotApplied), (3, RequestFailure::NotApplied)]
+        [
+            (1, RequestFailure::TimedOut),
+            (2, RequestFailure::NotApplied),
+            (3, RequestFailure::NotApplied)
+        ]
     );
 }
 
@@ -391,14 +446,16 @@ fn postponed_commands_are_sent_again() {
 fn functions_change_in_all_shards_at_once() {
     let versions = || [0; 4].map(|_| Ok(ShardResponse::Watching(Vec::new())));
     let probe = ["0 Watch", "1 Watch", "2 Watch", "3 Watch"];
-    let all = "3 commit [0: function flush, 1: function flush, 2: function flush, 3: function flush]";
+    let all =
+        "3 commit [0: function flush, 1: function flush, 2: function flush, 3: function flush]";
     Test::pipeline(SHARDED, "function flush")
         .round(&probe, versions())
         .round(&[all], [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 4]))])
         .ends_with([Reply::OK]);
     let mut one_is_down = versions();
     one_is_down[2] = Err(RequestFailure::TimedOut);
-    let response = Test::multi(SHARDED, Vec::new(), "incr foo; dbsize").round(&probe, one_is_down).response();
+    let response =
+        Test::multi(SHARDED, Vec::new(), "incr foo; dbsize").round(&probe, one_is_down).response();
     assert_eq!(response, Err(RequestFailure::NotApplied));
 }
 
@@ -413,7 +470,8 @@ fn reads_lock_their_keys_after_two_changes() {
         );
     }
     let committed = ShardResponse::Committed(vec![vec![texts(&["b"])], vec![texts(&["f"])]]);
-    test.round(&["2 commit [1: mget bar, 2: mget foo]"], [Ok(committed)]).ends_with([texts(&["f", "b"])]);
+    test.round(&["2 commit [1: mget bar, 2: mget foo]"], [Ok(committed)])
+        .ends_with([texts(&["f", "b"])]);
 }
 
 #[test]
@@ -430,17 +488,25 @@ fn a_script_is_found_in_another_shard_although_a_third_one_is_down() {
     begin()
         .round(&search, [absent(), replies([text("code")])])
         .round(&["2 multi decr foo; eval code 1 foo"], []);
-    begin().round(&search, [0; 4].map(|_| absent())).round(&["2 multi decr foo; evalsha x 1 foo"], []);
+    begin()
+        .round(&search, [0; 4].map(|_| absent()))
+        .round(&["2 multi decr foo; evalsha x 1 foo"], []);
     let down = [absent(), absent(), absent(), Err(RequestFailure::TimedOut)];
     assert_eq!(begin().round(&search, down).response(), Err(RequestFailure::NotApplied));
 }
 
 /// Responds to the steps of `rename foo bar` up to its write, after the keys were watched.
 fn dry_run(test: &mut Test) -> &mut Test {
-    let result =
-        DryRun { replies: vec![Reply::OK], changes: commands("del foo; del bar"), messages: Vec::new() };
-    test.round(&["1 ReadValues", "2 ReadValues"], [0; 2].map(|_| Ok(ShardResponse::Values(Vec::new()))))
-        .round(&["2 DryRun rename foo bar"], [Ok(ShardResponse::DryRun(result))])
+    let result = DryRun {
+        replies: vec![Reply::OK],
+        changes: commands("del foo; del bar"),
+        messages: Vec::new(),
+    };
+    test.round(
+        &["1 ReadValues", "2 ReadValues"],
+        [0; 2].map(|_| Ok(ShardResponse::Values(Vec::new()))),
+    )
+    .round(&["2 DryRun rename foo bar"], [Ok(ShardResponse::DryRun(result))])
 }
 
 #[test]
@@ -482,13 +548,17 @@ fn an_element_moves_without_its_collection() {
     let wrong = Reply::error("WRONGTYPE");
     let read = |line, reads: [&str; 2], of_bar: &[&Reply], of_foo: &[&Reply]| {
         let mut test = Test::pipeline(SHARDED, line);
-        let outcomes =
-            [of_bar, of_foo].map(|all| replies([Reply::Array(all.iter().copied().cloned().collect())]));
-        test.round(&["1 Watch", "2 Watch"], [watching("bar"), watching("foo")]).round(&reads, outcomes);
+        let outcomes = [of_bar, of_foo]
+            .map(|all| replies([Reply::Array(all.iter().copied().cloned().collect())]));
+        test.round(&["1 Watch", "2 Watch"], [watching("bar"), watching("foo")])
+            .round(&reads, outcomes);
         test
     };
     let committed = |bar: &[&Reply], foo: &Reply| {
-        Ok(ShardResponse::Committed(vec![bar.iter().copied().cloned().collect(), vec![foo.clone()]]))
+        Ok(ShardResponse::Committed(vec![
+            bar.iter().copied().cloned().collect(),
+            vec![foo.clone()],
+        ]))
     };
     let line = "lmove foo bar left RIGHT";
     let reads = ["1 multi LLEN bar", "2 multi LINDEX foo 0"];
@@ -504,16 +574,24 @@ fn an_element_moves_without_its_collection() {
         .ends_with([one.clone()]);
     read(line, reads, &[&one], &[&one, &none]).ends_with([none.clone()]);
     read(line, reads, &[&wrong], &[&one, &none]).ends_with_error("WRONGTYPE");
-    read("lmpop 2 bar foo left count 2", ["1 multi EXISTS bar", "2 multi EXISTS foo"], &[&none], &[&one])
-        .round(&["2 commit [1: , 2: lmpop 1 foo left count 2]"], [committed(&[], &text("popped"))])
-        .ends_with([text("popped")]);
+    read(
+        "lmpop 2 bar foo left count 2",
+        ["1 multi EXISTS bar", "2 multi EXISTS foo"],
+        &[&none],
+        &[&one],
+    )
+    .round(&["2 commit [1: , 2: lmpop 1 foo left count 2]"], [committed(&[], &text("popped"))])
+    .ends_with([text("popped")]);
 }
 
 #[test]
 fn a_key_that_the_client_watches_ends_the_attempts() {
     let old = Watched { epoch: 0, ..version("b") };
     Test::multi(SHARDED, vec![old], "rename foo bar")
-        .round(&["0 Watch", "1 Watch", "2 Watch"], [watching("b"), watching("bar"), watching("foo")])
+        .round(
+            &["0 Watch", "1 Watch", "2 Watch"],
+            [watching("b"), watching("bar"), watching("foo")],
+        )
         .ends_with([Reply::NullArray]);
 }
 
@@ -535,10 +613,14 @@ fn a_script_without_declared_keys_moves_to_their_shard_once() {
 #[test]
 fn entries_of_several_streams_are_put_back_into_their_shards() {
     let command = commands("xreadgroup group g c block 0 streams bar foo > >").remove(0);
-    let reply =
-        Reply::Table(["bar", "foo"].map(|key| (text(key), Reply::Array(vec![texts(&["1-1"])]))).to_vec());
-    let mut test =
-        Test::with(SHARDED, Session::default(), Input::Execute(Request::Requeue { command, reply }));
+    let reply = Reply::Table(
+        ["bar", "foo"].map(|key| (text(key), Reply::Array(vec![texts(&["1-1"])]))).to_vec(),
+    );
+    let mut test = Test::with(
+        SHARDED,
+        Session::default(),
+        Input::Execute(Request::Requeue { command, reply }),
+    );
     test.round(&["2 Requeue"], [replies([Reply::Integer(1)])])
         .round(&["1 Requeue"], [replies([Reply::Integer(1)])]);
     assert!(test.router.is_idle());
@@ -611,7 +693,10 @@ fn commands_that_a_split_refuses_are_routed_again_within_the_old_range() {
     let mut test = Test::pipeline(HALVES, upper);
     test.routing.declare(HALVES, SHARDED.numbers);
     test.round(&["0 dbsize", &format!("2 {upper}")], [replies([number(10)]), moved(upper)])
-        .round(&["2 incr foo; dbsize", "3 dbsize"], [replies([number(7), number(20)]), replies([number(30)])])
+        .round(
+            &["2 incr foo; dbsize", "3 dbsize"],
+            [replies([number(7), number(20)]), replies([number(30)])],
+        )
         .round(
             &["3 commit [2: mset foo 1, 3: mset a 1]"],
             [Ok(ShardResponse::Committed(vec![vec![Reply::OK]; 2]))],
@@ -624,17 +709,24 @@ fn commands_that_a_split_refuses_are_routed_again_within_the_old_range() {
 fn a_request_waits_until_its_node_has_opened_the_new_shard() {
     let mut test = Test::pipeline(HALVES, "blpop a 60");
     let deadline = test.sent[0].deadline;
-    test.round(&["2 blpop a 60"], [moved("blpop a 60")]).wait().routing.declare(HALVES, SHARDED.numbers);
+    test.round(&["2 blpop a 60"], [moved("blpop a 60")])
+        .wait()
+        .routing
+        .declare(HALVES, SHARDED.numbers);
     test.round(&["2 blpop a 60"], [moved("blpop a 60")]);
     assert_eq!((test.sent[0].shard, test.sent[0].deadline), (192, deadline));
     let mut test = Test::pipeline(HALVES, "incr a");
     test.round(&["2 incr a"], [moved("incr a")]).wait();
     test.now = test.now + TIMEOUT;
-    assert_eq!(test.round(&["2 incr a"], [moved("incr a")]).response(), Err(RequestFailure::NotApplied));
+    assert_eq!(
+        test.round(&["2 incr a"], [moved("incr a")]).response(),
+        Err(RequestFailure::NotApplied)
+    );
 }
 
 fn strict(shards: ShardMap, lines: &str) -> Test {
-    let request = Request::Transaction { watched: Vec::new(), commands: commands(lines), is_strict: true };
+    let request =
+        Request::Transaction { watched: Vec::new(), commands: commands(lines), is_strict: true };
     Test::with(shards, Session::default(), Input::Execute(request))
 }
 
@@ -642,7 +734,9 @@ fn strict(shards: ShardMap, lines: &str) -> Test {
 fn a_strict_transaction_aborts_after_an_error_even_in_one_shard() {
     for shards in [UNSHARDED, SHARDED] {
         let mut test = strict(shards, "incr b; set b 1");
-        assert!(matches!(&test.sent[0].body, ShardRequest::Coordinate(sent) if sent.aborts_on_error));
+        assert!(
+            matches!(&test.sent[0].body, ShardRequest::Coordinate(sent) if sent.aborts_on_error)
+        );
         let error = refused(Refusal::Error(Reply::error("ERR no")));
         test.round(&["0 commit [0: incr b; set b 1]"], [error]).ends_with_error("ERR no");
     }
@@ -677,7 +771,8 @@ fn a_strict_transaction_that_has_committed_can_lose_a_long_reply() {
     .ends_with([Reply::Array(vec![dropped, Reply::OK])]);
 }
 
-/// Passes the response of a router that a fence has interrupted to a new [`Retry`], and checks what that sends.
+/// Passes the response of a router that a fence has interrupted to a new [`Retry`], and checks what
+/// that sends.
 #[track_caller]
 fn retry_after(test: &mut Test, lines: &str, expect: &str) -> Retry {
     let mut retry = Retry::new(Request::Commands(commands(lines)));
@@ -710,7 +805,10 @@ fn a_write_whose_remainder_fails_has_an_unknown_outcome() {
     let mut test = Test::pipeline(LEADERLESS, "mset a 1 b 2");
     test.round(&["0 mset b 2", "3 mset a 1"], [replies([Reply::OK]), Err(RequestFailure::Fenced)]);
     let mut retry = retry_after(&mut test, "mset a 1 b 2", "mset a 1");
-    assert_eq!(retry.end_with(RequestFailure::Fenced).unwrap().failures, [(0, RequestFailure::TimedOut)]);
+    assert_eq!(
+        retry.end_with(RequestFailure::Fenced).unwrap().failures,
+        [(0, RequestFailure::TimedOut)]
+    );
 }
 
 #[test]

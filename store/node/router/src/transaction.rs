@@ -1,8 +1,9 @@
 //! Executes `MULTI`, or one command, at one moment in all of its shards.
 //!
-//! **Reads need no locks and no log entries.** First, all shards report the versions of their keys. Then each one
-//! returns the values, unless a version has changed. So all keys had these values at the moment between the two rounds.
-//! If they change too often, the reads are committed like writes, which locks their keys.
+//! **Reads need no locks and no log entries.** First, all shards report the versions of their keys.
+//! Then each one returns the values, unless a version has changed. So all keys had these values at
+//! the moment between the two rounds. If they change too often, the reads are committed like
+//! writes, which locks their keys.
 
 use crate::commit::{Commit, Reads, of_multi};
 use crate::context::{Context, Stop, unexpected};
@@ -28,7 +29,8 @@ pub(crate) struct Transaction {
     /// Whether nothing is done if a command of `MULTI` fails.
     is_strict: bool,
     read_tries: u8,
-    /// Whether the commands declare no key, and were not sent to the shard of a key that they use yet.
+    /// Whether the commands declare no key, and were not sent to the shard of a key that they use
+    /// yet.
     may_move: bool,
     state: TransactionRound,
 }
@@ -63,8 +65,17 @@ impl Transaction {
         commands: Vec<Command>,
         is_multi: bool,
     ) -> Transaction {
-        let may_move = watched.is_empty() && commands.iter().all(|command| command.keys().next().is_none());
-        Transaction { watched, commands, is_multi, is_strict: false, read_tries: 0, may_move, state }
+        let may_move =
+            watched.is_empty() && commands.iter().all(|command| command.keys().next().is_none());
+        Transaction {
+            watched,
+            commands,
+            is_multi,
+            is_strict: false,
+            read_tries: 0,
+            may_move,
+            state,
+        }
     }
 
     pub fn multi(plan: Plan, watched: Vec<Watched>, commands: Vec<Command>) -> Transaction {
@@ -81,7 +92,12 @@ impl Transaction {
 
     /// Continues a script that its shard has refused.
     pub fn refused(shard: usize, command: Command, refusal: Refusal) -> Transaction {
-        Transaction::new(TransactionRound::Refused(shard, refusal), Vec::new(), vec![command], false)
+        Transaction::new(
+            TransactionRound::Refused(shard, refusal),
+            Vec::new(),
+            vec![command],
+            false,
+        )
     }
 
     /// Returns the reply for the client.
@@ -135,16 +151,18 @@ impl Transaction {
                 let refusal = refusal.clone();
                 self.on_refusal(context, shard, refusal)?
             }
-            TransactionRound::Single(shard) => match context.take_outcome().map_err(Stop::Failed)? {
-                ShardResponse::Replies(replies) if self.is_multi => {
-                    return Poll::Ready(of_multi(replies).map(Next::Done));
+            TransactionRound::Single(shard) => {
+                match context.take_outcome().map_err(Stop::Failed)? {
+                    ShardResponse::Replies(replies) if self.is_multi => {
+                        return Poll::Ready(of_multi(replies).map(Next::Done));
+                    }
+                    ShardResponse::Replies(replies) => return Poll::Ready(Ok(Next::Done(replies))),
+                    ShardResponse::Stopped { refusal, .. } | ShardResponse::Refused(refusal) => {
+                        TransactionRound::Refused(*shard, refusal)
+                    }
+                    other => unexpected(&other),
                 }
-                ShardResponse::Replies(replies) => return Poll::Ready(Ok(Next::Done(replies))),
-                ShardResponse::Stopped { refusal, .. } | ShardResponse::Refused(refusal) => {
-                    TransactionRound::Refused(*shard, refusal)
-                }
-                other => unexpected(&other),
-            },
+            }
             TransactionRound::Search(shard, name) => {
                 script_search::end(context, name, &mut self.commands)?;
                 TransactionRound::Begin(Plan::Single(*shard))
@@ -172,7 +190,9 @@ impl Transaction {
                 context.take_responses()?;
                 self.commit(context)
             }
-            TransactionRound::Commit(commit) => return Poll::Ready(commit.replies(context).map(Next::Done)),
+            TransactionRound::Commit(commit) => {
+                return Poll::Ready(commit.replies(context).map(Next::Done));
+            }
             TransactionRound::Optimistic(optimistic) => {
                 return optimistic.advance(context).map_ok(Next::Done);
             }
@@ -205,8 +225,11 @@ impl Transaction {
                 context.watch(self.commands.iter().flat_map(Command::database_keys));
                 TransactionRound::Versions
             }
-            // It locks whole shards. If one did not respond, the others would stay locked until the deadline.
-            Plan::Commit if self.commands.iter().any(|command| Scope::of(command) != Scope::Keys) => {
+            // It locks whole shards. If one did not respond, the others would stay locked until the
+            // deadline.
+            Plan::Commit
+                if self.commands.iter().any(|command| Scope::of(command) != Scope::Keys) =>
+            {
                 context.send_to_all(&ShardRequest::Watch(Vec::new()));
                 TransactionRound::Probe
             }
@@ -224,10 +247,20 @@ impl Transaction {
         // `MULTI` continues after an error, but half of a command must not take effect.
         let mut aborts_on_error = !self.is_multi || self.is_strict;
         bug!(STRICT_IGNORES_ERRORS, aborts_on_error = !self.is_multi);
-        TransactionRound::Commit(Commit::send(context, &self.watched, &self.commands, aborts_on_error, None))
+        TransactionRound::Commit(Commit::send(
+            context,
+            &self.watched,
+            &self.commands,
+            aborts_on_error,
+            None,
+        ))
     }
 
-    fn optimistic(&mut self, context: &Context<'_>, undeclared: Vec<(u16, Bytes)>) -> TransactionRound {
+    fn optimistic(
+        &mut self,
+        context: &Context<'_>,
+        undeclared: Vec<(u16, Bytes)>,
+    ) -> TransactionRound {
         let watched = std::mem::take(&mut self.watched);
         let commands = std::mem::take(&mut self.commands);
         let optimistic = Optimistic::new(context, watched, commands, undeclared, self.is_strict);
@@ -247,15 +280,20 @@ impl Transaction {
                 TransactionRound::Search(shard, name)
             }
             // All keys that it uses may be in that one shard.
-            Refusal::MissingKeys(keys) if std::mem::take(&mut self.may_move) => TransactionRound::Begin(
-                Plan::Single(keys.first().map_or(0, |(_, key)| context.shards().of(key))),
-            ),
+            Refusal::MissingKeys(keys) if std::mem::take(&mut self.may_move) => {
+                TransactionRound::Begin(Plan::Single(
+                    keys.first().map_or(0, |(_, key)| context.shards().of(key)),
+                ))
+            }
             Refusal::MissingKeys(keys) => {
                 coverage_points::UNDECLARED_KEYS.reach();
                 context.out.push(Effect::Warn(Warning::UndeclaredKeys));
                 self.optimistic(context, keys)
             }
-            Refusal::Changed | Refusal::Error(_) | Refusal::Incomplete(_) | Refusal::Moved { .. } => {
+            Refusal::Changed
+            | Refusal::Error(_)
+            | Refusal::Incomplete(_)
+            | Refusal::Moved { .. } => {
                 return Err(Stop::Refused(refusal));
             }
         })

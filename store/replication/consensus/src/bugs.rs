@@ -1,4 +1,5 @@
-//! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they find them.
+//! The known bugs of this crate, which tests [inject](mod@quorate_types::bug) to prove that they
+//! find them.
 
 quorate_types::bugs! {
     // Raft: elections.

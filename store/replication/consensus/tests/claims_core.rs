@@ -1,10 +1,11 @@
-//! Claims of the Raft paper ("raft") and the dissertation. The name of each test starts with the section.
+//! Claims of the Raft paper ("raft") and the dissertation. The name of each test starts with the
+//! section.
 
 use crate::support::lone::Lone;
 use crate::support::{Cluster, entries, id};
 use quorate_consensus::raft::{
-    Body, Config, Configuration, Effect, HardState, Input, Message, ProgressState, Raft, Restored, Role,
-    SnapshotMeta,
+    Body, Config, Configuration, Effect, HardState, Input, Message, ProgressState, Raft, Restored,
+    Role, SnapshotMeta,
 };
 use quorate_types::{LogIndex, NodeId, Term, Time};
 use std::time::Duration;
@@ -41,15 +42,30 @@ fn raft_5_2_a_vote_is_given_once_in_a_term_even_over_a_restart() {
     let mut cluster = Cluster::of_voters(3);
     let vote = Body::Vote { last_index: LogIndex(0), last_term: Term(0), transfer: false };
     let request_vote = |cluster: &mut Cluster, from| {
-        cluster.step(id(1), Input::Message { from, message: Message { term: Term(5), body: vote.clone() } });
+        cluster.step(
+            id(1),
+            Input::Message { from, message: Message { term: Term(5), body: vote.clone() } },
+        );
         cluster.network.pop_back().expect("a vote request gets a response").2.body
     };
-    assert_eq!(request_vote(&mut cluster, id(2)), Body::VoteReply { granted: true, gap_before: Term(0) });
-    assert_eq!(request_vote(&mut cluster, id(3)), Body::VoteReply { granted: false, gap_before: Term(0) });
+    assert_eq!(
+        request_vote(&mut cluster, id(2)),
+        Body::VoteReply { granted: true, gap_before: Term(0) }
+    );
+    assert_eq!(
+        request_vote(&mut cluster, id(3)),
+        Body::VoteReply { granted: false, gap_before: Term(0) }
+    );
     cluster.crash(id(1));
     cluster.restart(id(1));
-    assert_eq!(request_vote(&mut cluster, id(3)), Body::VoteReply { granted: false, gap_before: Term(0) });
-    assert_eq!(request_vote(&mut cluster, id(2)), Body::VoteReply { granted: true, gap_before: Term(0) });
+    assert_eq!(
+        request_vote(&mut cluster, id(3)),
+        Body::VoteReply { granted: false, gap_before: Term(0) }
+    );
+    assert_eq!(
+        request_vote(&mut cluster, id(2)),
+        Body::VoteReply { granted: true, gap_before: Term(0) }
+    );
 }
 
 #[test]
@@ -58,8 +74,12 @@ fn raft_5_2_election_timeouts_differ_from_member_to_member() {
         .map(|seed| {
             let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
             let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-            let raft =
-                Raft::new(Config::new(id(1)), Restored { snapshot, ..Restored::default() }, Time(0), seed);
+            let raft = Raft::new(
+                Config::new(id(1)),
+                Restored { snapshot, ..Restored::default() },
+                Time(0),
+                seed,
+            );
             raft.next_deadline().expect("a timer is always set")
         })
         .collect();
@@ -122,7 +142,8 @@ fn raft_5_3_a_late_append_does_not_shorten_the_log() {
     let mut cluster = Cluster::of_voters(3);
     cluster.elect(id(1));
     cluster.propose(id(1), "a");
-    let late = cluster.network.iter().find(|(_, to, _)| *to == id(2)).cloned().expect("it was sent");
+    let late =
+        cluster.network.iter().find(|(_, to, _)| *to == id(2)).cloned().expect("it was sent");
     cluster.propose(id(1), "b");
     cluster.deliver();
     cluster.step(id(2), Input::Message { from: id(1), message: late.2 });
@@ -155,7 +176,11 @@ fn raft_5_4_1_a_candidate_with_an_older_log_is_refused() {
         cluster.wait(Duration::from_millis(400));
         cluster.tick(id(1));
         cluster.deliver();
-        assert_eq!(cluster.leader() == Some(id(1)), expect, "candidate {candidate:?}, voter {voter:?}");
+        assert_eq!(
+            cluster.leader() == Some(id(1)),
+            expect,
+            "candidate {candidate:?}, voter {voter:?}"
+        );
     };
     check(&[1, 2], &[1, 2], true);
     check(&[1], &[1, 2], false);
@@ -190,7 +215,10 @@ fn raft_figure_2_a_response_waits_for_the_disk() {
     cluster.isolate(id(3));
     cluster.propose(id(1), "a");
     cluster.deliver();
-    assert_eq!((cluster.raft(id(2)).last_index(), cluster.raft(id(1)).commit()), (LogIndex(2), LogIndex(1)));
+    assert_eq!(
+        (cluster.raft(id(2)).last_index(), cluster.raft(id(1)).commit()),
+        (LogIndex(2), LogIndex(1))
+    );
     // The entry of a repeated message is already in memory. It must not be acknowledged either.
     cluster.tick(id(1));
     cluster.deliver();
@@ -240,7 +268,11 @@ fn raft_5_1_a_former_leader_learns_of_the_newer_term() {
     leader.effects.clear();
     let old = Message { term: Term(1), body: Body::Heartbeat { commit: LogIndex(0), round: 1 } };
     leader.step(Input::Message { from: id(3), message: old });
-    assert_eq!(leader.sent_to(3), [Body::HeartbeatReply { round: 0 }], "it informs members with older terms");
+    assert_eq!(
+        leader.sent_to(3),
+        [Body::HeartbeatReply { round: 0 }],
+        "it informs members with older terms"
+    );
 }
 
 #[test]
@@ -256,8 +288,9 @@ fn the_number_of_unapplied_entries_has_a_limit() {
         commit: LogIndex(40),
     };
     follower.step(Input::Message { from: id(2), message: Message { term: Term(1), body } });
-    let batches =
-        |lone: &Lone| lone.effects.iter().filter(|effect| matches!(effect, Effect::Apply { .. })).count();
+    let batches = |lone: &Lone| {
+        lone.effects.iter().filter(|effect| matches!(effect, Effect::Apply { .. })).count()
+    };
     assert_eq!(batches(&follower), 2, "25 bytes each, four at a time, up to 200 unapplied bytes");
     follower.step(Input::Applied { index: LogIndex(4) });
     assert_eq!(batches(&follower), 3);
@@ -272,8 +305,14 @@ fn a_leader_respects_the_window_of_each_follower() {
         leader.propose(sequence);
     }
     assert_eq!(leader.sent_to(2).len(), 3);
-    let state = leader.raft.progress().map(|(_, progress)| (progress.state(), progress.in_flight_appends()));
-    assert_eq!(state.collect::<Vec<_>>(), [(ProgressState::Replicate, 3), (ProgressState::Probe, 0)]);
+    let state = leader
+        .raft
+        .progress()
+        .map(|(_, progress)| (progress.state(), progress.in_flight_appends()));
+    assert_eq!(
+        state.collect::<Vec<_>>(),
+        [(ProgressState::Replicate, 3), (ProgressState::Probe, 0)]
+    );
     leader.effects.clear();
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(2) });
     let sizes: Vec<usize> = leader

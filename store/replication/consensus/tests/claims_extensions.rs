@@ -1,18 +1,21 @@
-//! Claims about leadership, reads, members and limits. The names start with the section of the Raft paper ("raft") or
-//! the dissertation.
+//! Claims about leadership, reads, members and limits. The names start with the section of the Raft
+//! paper ("raft") or the dissertation.
 
 use crate::support::lone::Lone;
 use crate::support::{Cluster, id};
 use quorate_consensus::raft::{
-    Body, Configuration, Contradiction, Effect, ForwardId, HardState, Input, Message, Payload, Proposal,
-    ProposalId, ReadId, Rejection, Restored, Role, SnapshotMeta,
+    Body, Configuration, Contradiction, Effect, ForwardId, HardState, Input, Message, Payload,
+    Proposal, ProposalId, ReadId, Rejection, Restored, Role, SnapshotMeta,
 };
 use quorate_types::{Bytes, LogIndex, Term};
 use std::time::Duration;
 
 fn responses(lone: &Lone) -> Vec<Effect> {
     let is_response = |effect: &&Effect| {
-        matches!(effect, Effect::ReadReady { .. } | Effect::ReadRejected { .. } | Effect::Rejected { .. })
+        matches!(
+            effect,
+            Effect::ReadReady { .. } | Effect::ReadRejected { .. } | Effect::Rejected { .. }
+        )
     };
     lone.effects.iter().filter(is_response).cloned().collect()
 }
@@ -64,7 +67,11 @@ fn dissertation_4_2_3_members_that_hear_from_a_leader_refuse_to_vote() {
         cluster.raft(id(2)).term()
     };
     assert_eq!(request_vote(&mut cluster, false), Term(1));
-    assert_eq!(request_vote(&mut cluster, true), Term(9), "except if the leader requested the election");
+    assert_eq!(
+        request_vote(&mut cluster, true),
+        Term(9),
+        "except if the leader requested the election"
+    );
 }
 
 #[test]
@@ -189,7 +196,8 @@ fn dissertation_4_2_1_a_learner_has_no_vote() {
 
 #[test]
 fn dissertation_4_3_a_joint_configuration_needs_both_majorities() {
-    let configuration = Configuration::new(vec![id(1), id(2), id(3)], vec![id(3), id(4), id(5)], Vec::new());
+    let configuration =
+        Configuration::new(vec![id(1), id(2), id(3)], vec![id(3), id(4), id(5)], Vec::new());
     let mut cluster = Cluster::new(&configuration, |_| ());
     cluster.isolate(id(4));
     cluster.isolate(id(5));
@@ -242,12 +250,16 @@ fn dissertation_6_4_a_lone_voter_serves_reads_at_once() {
 fn dissertation_6_4_a_follower_repeats_a_read_request_until_there_is_no_leader() {
     let mut follower = Lone::follower(&[]);
     let heartbeat = Body::Heartbeat { commit: LogIndex(0), round: 1 };
-    follower.step(Input::Message { from: id(2), message: Message { term: Term(1), body: heartbeat } });
+    follower
+        .step(Input::Message { from: id(2), message: Message { term: Term(1), body: heartbeat } });
     follower.step(Input::Read { id: ReadId(1) });
     follower.now = follower.now + Duration::from_millis(50);
     follower.step(Input::Tick);
-    let requests: Vec<Body> =
-        follower.sent_to(2).into_iter().filter(|body| matches!(body, Body::ReadIndex { .. })).collect();
+    let requests: Vec<Body> = follower
+        .sent_to(2)
+        .into_iter()
+        .filter(|body| matches!(body, Body::ReadIndex { .. }))
+        .collect();
     assert!(requests.len() == 2 && requests[0] == requests[1], "the same request twice");
     for _ in 0..4 {
         follower.now = follower.now + Duration::from_millis(300);
@@ -306,8 +318,10 @@ fn dissertation_6_4_1_a_restarted_member_respects_a_lease_that_it_forgot() {
 fn dissertation_6_4_1_a_newer_term_does_not_end_the_lease_of_a_leader() {
     let mut member = Lone::follower(&[]);
     let heartbeat = Body::Heartbeat { commit: LogIndex(0), round: 1 };
-    member.step(Input::Message { from: id(2), message: Message { term: Term(1), body: heartbeat } });
-    let late = Message { term: Term(2), body: Body::PreVoteReply { granted: false, gap_before: Term(0) } };
+    member
+        .step(Input::Message { from: id(2), message: Message { term: Term(1), body: heartbeat } });
+    let late =
+        Message { term: Term(2), body: Body::PreVoteReply { granted: false, gap_before: Term(0) } };
     member.step(Input::Message { from: id(3), message: late });
     assert_eq!(member.raft.term(), Term(2));
     let body = Body::Vote { last_index: LogIndex(9), last_term: Term(2), transfer: false };
@@ -319,7 +333,8 @@ fn dissertation_6_4_1_a_newer_term_does_not_end_the_lease_of_a_leader() {
 fn dissertation_10_2_1_the_leader_writes_and_sends_in_parallel() {
     let mut leader = settled_leader(|_| ());
     leader.propose(1);
-    let is_write = matches!(leader.effects.first(), Some(Effect::Append { then, .. }) if then.is_empty());
+    let is_write =
+        matches!(leader.effects.first(), Some(Effect::Append { then, .. }) if then.is_empty());
     assert!(is_write && leader.sent_to(2).len() == 1);
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(2) });
     assert_eq!(leader.raft.commit(), LogIndex(1), "its own copy does not count yet");
@@ -352,7 +367,10 @@ fn reads_beyond_the_limit_are_rejected() {
     for read in 1..=3 {
         leader.step(Input::Read { id: ReadId(read) });
     }
-    assert_eq!(responses(&leader), [Effect::ReadRejected { id: ReadId(3), reason: Rejection::Overloaded }]);
+    assert_eq!(
+        responses(&leader),
+        [Effect::ReadRejected { id: ReadId(3), reason: Rejection::Overloaded }]
+    );
     leader.hear(3, Body::ReadIndex { id: ReadId(99) });
     assert!(leader.sent_to(3).contains(&Body::ReadIndexReply { id: ReadId(99), index: None }));
 }
@@ -393,7 +411,8 @@ fn a_member_that_may_have_led_in_this_term_does_not_reject_a_forward() {
 fn a_rejection_is_processed_once() {
     let mut follower = Lone::follower(&[]);
     let heartbeat = Body::Heartbeat { commit: LogIndex(0), round: 1 };
-    follower.step(Input::Message { from: id(2), message: Message { term: Term(1), body: heartbeat } });
+    follower
+        .step(Input::Message { from: id(2), message: Message { term: Term(1), body: heartbeat } });
     follower.propose(1);
     let forward = follower.sent_to(2).iter().find_map(|body| match body {
         Body::Forward { forward, .. } => Some(*forward),
@@ -445,7 +464,8 @@ fn a_member_with_a_failed_disk_acknowledges_nothing() {
     };
     member.step(Input::Message { from: id(3), message: Message { term: Term(9), body: append } });
     let heartbeat = Body::Heartbeat { commit: LogIndex(0), round: 4 };
-    member.step(Input::Message { from: id(3), message: Message { term: Term(9), body: heartbeat } });
+    member
+        .step(Input::Message { from: id(3), message: Message { term: Term(9), body: heartbeat } });
     assert_eq!(member.sent_to(2), [Body::VoteReply { granted: false, gap_before: Term(0) }]);
     assert_eq!(member.sent_to(3), [Body::HeartbeatReply { round: 4 }]);
     assert!(!member.effects.iter().any(|effect| matches!(effect, Effect::Append { .. })));
@@ -454,13 +474,14 @@ fn a_member_with_a_failed_disk_acknowledges_nothing() {
     assert_eq!(responses(&member).len(), 2, "it rejects both");
 }
 
-/// Not from the papers: no member should start without its log. But if one does, its lost entries must not count for
-/// commits.
+/// Not from the papers: no member should start without its log. But if one does, its lost entries
+/// must not count for commits.
 #[test]
 fn a_follower_that_lost_its_log_counts_for_no_commit() {
     let mut leader = Lone::leader(&[1, 1]);
     let accepted = Body::AppendAccepted { matched: LogIndex(4) };
-    let denied = Body::AppendRejected { rejected: LogIndex(4), hint_index: LogIndex(0), hint_term: Term(0) };
+    let denied =
+        Body::AppendRejected { rejected: LogIndex(4), hint_index: LogIndex(0), hint_term: Term(0) };
     leader.propose(1);
     leader.hear(2, accepted.clone());
     leader.hear(2, denied.clone());
@@ -479,8 +500,8 @@ fn a_follower_that_lost_its_log_counts_for_no_commit() {
     assert_eq!(leader.raft.followers()[0], (id(2), LogIndex(4)), "the follower has the log again");
 }
 
-/// Not from the papers: a member that forgot its log may elect a leader without committed entries. A member that has
-/// them must neither follow that leader nor stop.
+/// Not from the papers: a member that forgot its log may elect a leader without committed entries.
+/// A member that has them must neither follow that leader nor stop.
 #[test]
 fn nobody_follows_a_leader_that_lacks_committed_entries() {
     let append = |previous: u64, terms: &[u64], commit| Body::Append {
@@ -497,7 +518,9 @@ fn nobody_follows_a_leader_that_lacks_committed_entries() {
         let is_report = |effect: &&Effect| matches!(effect, Effect::Contradicted { .. });
         let report = what.map(|what| Effect::Contradicted { from: id(3), what });
         assert_eq!(follower.effects.iter().find(is_report), report.as_ref());
-        assert!(what.is_none() || (follower.raft.term(), follower.raft.commit()) == (before, commit));
+        assert!(
+            what.is_none() || (follower.raft.term(), follower.raft.commit()) == (before, commit)
+        );
     };
     let committed = |index| Some(Contradiction::Committed(LogIndex(index)));
     let mut follower = Lone::follower(&[1, 1, 2]);
@@ -531,7 +554,10 @@ fn a_damaged_entry_is_repaired_only_by_one_of_its_term() {
     let hard_state = HardState { term: Term(2), vote: None };
     let mut member = Lone::new(Restored { hard_state, snapshot, entries, ..Restored::default() });
     for (term, stays_damaged) in [(1, true), (2, false)] {
-        member.hear(2, Body::RepairResponse { entries: crate::support::entries(&[1, term]).split_off(1) });
+        member.hear(
+            2,
+            Body::RepairResponse { entries: crate::support::entries(&[1, term]).split_off(1) },
+        );
         member.persist();
         assert_eq!(member.raft.is_damaged(), stays_damaged, "after an entry of term {term}");
     }

@@ -1,11 +1,11 @@
-//! Snapshots, compaction, and logs that do not match their state machine. Claims of the Raft paper ("raft") and faults
-//! that tests have found ("found").
+//! Snapshots, compaction, and logs that do not match their state machine. Claims of the Raft paper
+//! ("raft") and faults that tests have found ("found").
 
 use crate::support::lone::Lone;
 use crate::support::{entries, id};
 use quorate_consensus::raft::{
-    Body, Configuration, Effect, Entry, HardState, Input, LogWrite, Message, Payload, ProgressState,
-    Restored, Role, SnapshotMeta,
+    Body, Configuration, Effect, Entry, HardState, Input, LogWrite, Message, Payload,
+    ProgressState, Restored, Role, SnapshotMeta,
 };
 use quorate_types::{Bytes, LogIndex, Term};
 
@@ -59,22 +59,34 @@ fn raft_7_a_snapshot_replaces_a_different_log() {
         term: Term(2),
         configuration: follower.raft.configuration().clone(),
     };
-    let chunk = Body::SnapshotChunk { meta: meta.clone(), sequence: 0, data: Bytes::new(), last: true };
+    let chunk =
+        Body::SnapshotChunk { meta: meta.clone(), sequence: 0, data: Bytes::new(), last: true };
     follower.step(Input::Message { from: id(2), message: Message { term: Term(3), body: chunk } });
-    // While a snapshot replaces the state machine, the member accepts no entries and starts no election.
+    // While a snapshot replaces the state machine, the member accepts no entries and starts no
+    // election.
     let entries = vec![Entry { term: Term(3), index: LogIndex(1), payload: Payload::NoOp }];
-    let append =
-        Body::Append { previous_index: LogIndex(0), previous_term: Term(0), entries, commit: LogIndex(1) };
+    let append = Body::Append {
+        previous_index: LogIndex(0),
+        previous_term: Term(0),
+        entries,
+        commit: LogIndex(1),
+    };
     follower.step(Input::Message { from: id(2), message: Message { term: Term(3), body: append } });
     follower.effects.clear();
     follower.step(Input::SnapshotStored { index: LogIndex(2), sequence: 0 });
-    assert_eq!((follower.raft.first_index(), follower.raft.last_index()), (LogIndex(3), LogIndex(2)));
+    assert_eq!(
+        (follower.raft.first_index(), follower.raft.last_index()),
+        (LogIndex(3), LogIndex(2))
+    );
     let write = follower.effects.iter().find_map(|effect| match effect {
         Effect::Append { log, then, .. } => Some((log.clone(), then.clone())),
         _ => None,
     });
     let (log, then) = write.expect("the log on disk is reset");
-    assert_eq!(log, LogWrite { loss: None, reset: Some(meta), hard_state: None, entries: Vec::new() });
+    assert_eq!(
+        log,
+        LogWrite { loss: None, reset: Some(meta), hard_state: None, entries: Vec::new() }
+    );
     let installed = Body::SnapshotProgress { index: LogIndex(2), next: u64::MAX };
     assert_eq!(
         then,
@@ -85,8 +97,8 @@ fn raft_7_a_snapshot_replaces_a_different_log() {
 
 #[test]
 fn a_machine_ahead_of_its_log_applies_no_entry_twice() {
-    // Entries can be applied before they are durable. So after a crash, the log on disk can be shorter, or different at
-    // the end.
+    // Entries can be applied before they are durable. So after a crash, the log on disk can be
+    // shorter, or different at the end.
     let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
     let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
     let hard_state = HardState { term: Term(2), vote: None };
@@ -102,7 +114,8 @@ fn a_machine_ahead_of_its_log_applies_no_entry_twice() {
         committed: LogIndex(0),
     };
     let mut follower = Lone::new(restored);
-    let entry = |index, term| Entry { term: Term(term), index: LogIndex(index), payload: Payload::NoOp };
+    let entry =
+        |index, term| Entry { term: Term(term), index: LogIndex(index), payload: Payload::NoOp };
     let append = Body::Append {
         previous_index: LogIndex(1),
         previous_term: Term(1),
@@ -127,7 +140,8 @@ fn a_restart_keeps_a_log_whose_entries_are_all_compacted() {
     let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
     let snapshot = SnapshotMeta { index: LogIndex(2), term: Term(5), configuration };
     let hard_state = HardState { term: Term(5), vote: None };
-    let mut restored = Restored { hard_state, snapshot, applied: LogIndex(2), ..Restored::default() };
+    let mut restored =
+        Restored { hard_state, snapshot, applied: LogIndex(2), ..Restored::default() };
     restored.compacted_terms.push(LogIndex(2), Term(5));
     let mut raft = Lone::new(restored);
     raft.step(Input::Tick);
@@ -138,7 +152,11 @@ fn a_restart_keeps_a_log_whose_entries_are_all_compacted() {
 fn a_log_that_does_not_contain_the_snapshot_is_reset() {
     let configuration = Configuration::of_voters(vec![id(1), id(2), id(3)]);
     let check = |terms: &[u64], expect_last, expect_reset| {
-        let meta = SnapshotMeta { index: LogIndex(2), term: Term(5), configuration: configuration.clone() };
+        let meta = SnapshotMeta {
+            index: LogIndex(2),
+            term: Term(5),
+            configuration: configuration.clone(),
+        };
         let hard_state = HardState { term: Term(6), vote: None };
         let restored = Restored {
             lacks_data: false,
@@ -157,7 +175,11 @@ fn a_log_that_does_not_contain_the_snapshot_is_reset() {
             .effects
             .iter()
             .any(|effect| matches!(effect, Effect::Append { log, .. } if log.reset.is_some()));
-        assert_eq!((raft.raft.last_index(), is_reset), (LogIndex(expect_last), expect_reset), "{terms:?}");
+        assert_eq!(
+            (raft.raft.last_index(), is_reset),
+            (LogIndex(expect_last), expect_reset),
+            "{terms:?}"
+        );
     };
     check(&[5, 5, 6], 3, false);
     check(&[5, 5], 2, false);
@@ -165,7 +187,8 @@ fn a_log_that_does_not_contain_the_snapshot_is_reset() {
     check(&[5, 4, 4], 2, true);
 }
 
-/// A leader with a compacted log of 3 entries. It has sent member 3 a snapshot at 3, which has one chunk.
+/// A leader with a compacted log of 3 entries. It has sent member 3 a snapshot at 3, which has one
+/// chunk.
 fn leader_that_sent_a_snapshot() -> Lone {
     let mut leader = Lone::leader_with(&[1, 1], |config| config.max_log_tail_entries = 0);
     leader.hear(2, Body::AppendAccepted { matched: LogIndex(3) });
@@ -177,7 +200,13 @@ fn leader_that_sent_a_snapshot() -> Lone {
     assert!(leader.effects.contains(&Effect::ReadSnapshot { to: id(3), index: None, sequence: 0 }));
     let configuration = leader.raft.configuration().clone();
     let meta = SnapshotMeta { index: LogIndex(3), term: leader.raft.term(), configuration };
-    leader.step(Input::SnapshotRead { to: id(3), meta, sequence: 0, data: Bytes::new(), last: true });
+    leader.step(Input::SnapshotRead {
+        to: id(3),
+        meta,
+        sequence: 0,
+        data: Bytes::new(),
+        last: true,
+    });
     leader.effects.clear();
     leader
 }
@@ -199,7 +228,8 @@ fn found_a_snapshot_is_replaced_if_the_log_after_it_was_compacted() {
 fn found_a_late_response_during_a_snapshot_moves_the_next_index() {
     let mut leader = leader_that_sent_a_snapshot();
     leader.hear(3, Body::AppendAccepted { matched: LogIndex(2) });
-    let state = leader.raft.progress().map(|(_, progress)| (progress.state(), progress.next())).last();
+    let state =
+        leader.raft.progress().map(|(_, progress)| (progress.state(), progress.next())).last();
     assert_eq!(state, Some((ProgressState::Snapshot, LogIndex(3))));
 }
 
@@ -207,8 +237,12 @@ fn found_a_late_response_during_a_snapshot_moves_the_next_index() {
 fn found_entries_that_are_not_durable_are_not_compacted() {
     let mut follower = Lone::with(&[1], |config| config.max_log_tail_entries = 0);
     let entries = vec![Entry { term: Term(1), index: LogIndex(2), payload: Payload::NoOp }];
-    let append =
-        Body::Append { previous_index: LogIndex(1), previous_term: Term(1), entries, commit: LogIndex(2) };
+    let append = Body::Append {
+        previous_index: LogIndex(1),
+        previous_term: Term(1),
+        entries,
+        commit: LogIndex(2),
+    };
     follower.hear(2, append);
     follower.step(Input::Applied { index: LogIndex(2) });
     follower.step(Input::Compactable { index: LogIndex(2) });
@@ -252,18 +286,25 @@ fn leader_with_log_on_disk() -> Lone {
     leader
 }
 
-/// Member 3 has entries of the terms 1, 1, 2 and 2. The leader finds that two of them match, and reads the rest.
+/// Member 3 has entries of the terms 1, 1, 2 and 2. The leader finds that two of them match, and
+/// reads the rest.
 fn leader_that_reads_its_disk() -> Lone {
     let mut leader = leader_with_log_on_disk();
-    leader
-        .hear(3, Body::AppendRejected { rejected: LogIndex(4), hint_index: LogIndex(4), hint_term: Term(2) });
+    leader.hear(
+        3,
+        Body::AppendRejected { rejected: LogIndex(4), hint_index: LogIndex(4), hint_term: Term(2) },
+    );
     let previous_index = LogIndex(2);
     let previous_term = Term(1);
     let commit = LogIndex(5);
-    assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries: vec![], commit }]);
+    assert_eq!(
+        leader.sent_to(3),
+        [Body::Append { previous_index, previous_term, entries: vec![], commit }]
+    );
     leader.effects.clear();
     leader.hear(3, Body::AppendAccepted { matched: LogIndex(2) });
-    let read = Effect::ReadLog { to: id(3), first: LogIndex(3), last: LogIndex(5), max_bytes: 1 << 20 };
+    let read =
+        Effect::ReadLog { to: id(3), first: LogIndex(3), last: LogIndex(5), max_bytes: 1 << 20 };
     assert!(leader.effects.contains(&read), "{:?}", leader.effects);
     leader.effects.clear();
     leader
@@ -277,8 +318,14 @@ fn a_member_that_is_behind_gets_entries_from_the_disk() {
     let previous_index = LogIndex(2);
     let previous_term = Term(1);
     let commit = LogIndex(5);
-    assert_eq!(leader.sent_to(3), [Body::Append { previous_index, previous_term, entries, commit }]);
-    assert_eq!(leader.raft.catching_up().iter().map(|follower| follower.lag).collect::<Vec<_>>(), [3]);
+    assert_eq!(
+        leader.sent_to(3),
+        [Body::Append { previous_index, previous_term, entries, commit }]
+    );
+    assert_eq!(
+        leader.raft.catching_up().iter().map(|follower| follower.lag).collect::<Vec<_>>(),
+        [3]
+    );
     leader.hear(3, Body::AppendAccepted { matched: LogIndex(5) });
     assert_eq!(leader.raft.catching_up(), []);
 }
@@ -305,7 +352,11 @@ fn the_disk_keeps_what_members_need_and_less_for_stalled_ones() {
         leader.step(Input::Compactable { index: LogIndex(5) });
         let retention = leader.raft.retention().clone();
         assert_eq!(leader.sent_to(2).last(), Some(&Body::Retain { retention: retention.clone() }));
-        retention.0.iter().find(|need| need.member == id(3)).map(|need| (need.after.0, need.is_stalled))
+        retention
+            .0
+            .iter()
+            .find(|need| need.member == id(3))
+            .map(|need| (need.after.0, need.is_stalled))
     };
     assert_eq!([1_000, 61_000].map(&mut need_at), [Some((2, false)), Some((2, true))]);
 }
@@ -353,7 +404,11 @@ fn a_large_chunk_gets_more_time_before_it_is_repeated() {
         leader.hear(2, Body::HeartbeatReply { round: 0 });
         leader.step(Input::Tick);
         assert_eq!(
-            leader.sent_to(3).iter().filter(|body| matches!(body, Body::SnapshotChunk { .. })).count(),
+            leader
+                .sent_to(3)
+                .iter()
+                .filter(|body| matches!(body, Body::SnapshotChunk { .. }))
+                .count(),
             chunks
         );
     }
@@ -371,7 +426,8 @@ fn a_voter_that_needs_a_snapshot_does_not_campaign() {
     }
 }
 
-/// The leader of an idle group sends only heartbeats to a member that had all entries before its restart.
+/// The leader of an idle group sends only heartbeats to a member that had all entries before its
+/// restart.
 #[test]
 fn found_a_voter_that_needs_a_snapshot_requests_it_after_a_heartbeat() {
     for lacks_data in [false, true] {
@@ -380,7 +436,8 @@ fn found_a_voter_that_needs_a_snapshot_requests_it_after_a_heartbeat() {
         let mut member = Lone::new(Restored { lacks_data, snapshot, ..Restored::default() });
         let body = Body::Heartbeat { commit: LogIndex(0), round: 1 };
         member.step(Input::Message { from: id(2), message: Message { term: Term(1), body } });
-        let is_request = |body: &Body| matches!(body, Body::SnapshotProgress { index: LogIndex(0), .. });
+        let is_request =
+            |body: &Body| matches!(body, Body::SnapshotProgress { index: LogIndex(0), .. });
         assert_eq!(member.sent_to(2).iter().any(is_request), lacks_data);
     }
 }
@@ -394,8 +451,14 @@ fn found_a_voter_that_needs_a_snapshot_takes_one_at_its_commit_index() {
     let hard_state = HardState { term: Term(1), vote: None };
     let entries = entries(&[1, 1]);
     let committed = LogIndex(2);
-    let restored =
-        Restored { lacks_data: true, hard_state, snapshot, entries, committed, ..Restored::default() };
+    let restored = Restored {
+        lacks_data: true,
+        hard_state,
+        snapshot,
+        entries,
+        committed,
+        ..Restored::default()
+    };
     let mut member = Lone::new(restored);
     let body = Body::SnapshotChunk { meta, sequence: 0, data: Bytes::new(), last: true };
     member.step(Input::Message { from: id(2), message: Message { term: Term(1), body } });

@@ -1,5 +1,5 @@
-//! Members that may have lost acknowledged entries. This happens if a member acknowledges entries from memory and then
-//! crashes.
+//! Members that may have lost acknowledged entries. This happens if a member acknowledges entries
+//! from memory and then crashes.
 
 use crate::support::{Cluster, id};
 use quorate_consensus::raft::Role;

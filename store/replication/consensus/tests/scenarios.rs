@@ -1,7 +1,8 @@
-//! Scenarios with small groups. Text files contain the commands and everything that is written, sent and returned.
+//! Scenarios with small groups. Text files contain the commands and everything that is written,
+//! sent and returned.
 //!
-//! A line without indentation is a command. The indented lines after it are its output. `UPDATE=1` rewrites the output;
-//! read the difference before you commit it.
+//! A line without indentation is a command. The indented lines after it are its output. `UPDATE=1`
+//! rewrites the output; read the difference before you commit it.
 //!
 //! ```text
 //! members 1 2 3 [outgoing 3 4 5] [learners 6]   tail N (entries kept after compaction, for the next `members`)
@@ -91,7 +92,9 @@ impl Scenario {
             ["compact", id] => cluster.compact(node(id)),
             ["propose", id, command] => cluster.propose(node(id), command),
             ["read", id, read] => cluster.read(node(id), number(read)),
-            ["transfer", from, to] => cluster.step(node(from), Input::TransferLeadership { to: node(to) }),
+            ["transfer", from, to] => {
+                cluster.step(node(from), Input::TransferLeadership { to: node(to) })
+            }
             ["show"] => return show(cluster),
             _ => panic!("`{line}` is not a command"),
         }
@@ -134,7 +137,8 @@ fn run_all(scenario: &str) -> String {
 fn scenarios_have_the_recorded_output() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scenarios");
     let files = std::fs::read_dir(directory).expect("the directory exists");
-    let mut paths: Vec<_> = files.map(|file| file.expect("the directory is readable").path()).collect();
+    let mut paths: Vec<_> =
+        files.map(|file| file.expect("the directory is readable").path()).collect();
     paths.sort();
     assert!(!paths.is_empty(), "there are scenarios");
     for path in paths {
@@ -143,8 +147,10 @@ fn scenarios_have_the_recorded_output() {
         if std::env::var_os("UPDATE").is_some() {
             std::fs::write(&path, output).expect("the file is writable");
         } else {
-            let differs_at =
-                output.lines().zip(scenario.lines()).position(|(output, written)| output != written);
+            let differs_at = output
+                .lines()
+                .zip(scenario.lines())
+                .position(|(output, written)| output != written);
             let line = differs_at.unwrap_or(output.lines().count().min(scenario.lines().count()));
             let now = output.lines().nth(line);
             let then = scenario.lines().nth(line);

@@ -1,12 +1,13 @@
-//! The encoding of messages and log entries: round trips, golden files of each kind, and invalid input.
+//! The encoding of messages and log entries: round trips, golden files of each kind, and invalid
+//! input.
 //!
-//! The golden files in `fixtures/` record the layout. Every later version must be able to read them. `UPDATE=1` writes
-//! missing files, but never changes one.
+//! The golden files in `fixtures/` record the layout. Every later version must be able to read
+//! them. `UPDATE=1` writes missing files, but never changes one.
 
 use proptest::prelude::*;
 use quorate_consensus::raft::{
-    Body, Configuration, Entry, ForwardId, HardState, Message, Payload, Proposal, ProposalId, ReadId,
-    Rejection, SnapshotMeta,
+    Body, Configuration, Entry, ForwardId, HardState, Message, Payload, Proposal, ProposalId,
+    ReadId, Rejection, SnapshotMeta,
 };
 use quorate_types::codec::{Codec, DecodeError, decode_whole};
 use quorate_types::{Bytes, LogIndex, NodeId, Term};
@@ -49,7 +50,8 @@ fn forward_id() -> impl Strategy<Value = ForwardId> {
 
 fn rejection() -> impl Strategy<Value = Rejection> {
     prop_oneof![
-        proptest::option::of(1..u64::MAX).prop_map(|id| Rejection::NotLeader { leader: id.map(NodeId) }),
+        proptest::option::of(1..u64::MAX)
+            .prop_map(|id| Rejection::NotLeader { leader: id.map(NodeId) }),
         Just(Rejection::Overloaded),
         Just(Rejection::Transferring),
         Just(Rejection::DiskFailed),
@@ -67,18 +69,21 @@ fn meta() -> impl Strategy<Value = SnapshotMeta> {
 /// An `Append` as a leader can send it, in the term of its last entry.
 fn append() -> impl Strategy<Value = Message> {
     let entries = proptest::collection::vec((0..3u64, payload()), 0..5);
-    (0..1u64 << 40, 0..1u64 << 40, entries, 0..1u64 << 40).prop_map(|(index, term, list, commit)| {
-        let previous_index = LogIndex(index);
-        let previous_term = Term(term);
-        let mut last = (previous_index, previous_term);
-        let mut entries = Vec::new();
-        for (rise, payload) in list {
-            last = (last.0.next(), Term(last.1.0 + rise));
-            entries.push(Entry { index: last.0, term: last.1, payload });
-        }
-        let body = Body::Append { previous_index, previous_term, entries, commit: LogIndex(commit) };
-        Message { term: last.1, body }
-    })
+    (0..1u64 << 40, 0..1u64 << 40, entries, 0..1u64 << 40).prop_map(
+        |(index, term, list, commit)| {
+            let previous_index = LogIndex(index);
+            let previous_term = Term(term);
+            let mut last = (previous_index, previous_term);
+            let mut entries = Vec::new();
+            for (rise, payload) in list {
+                last = (last.0.next(), Term(last.1.0 + rise));
+                entries.push(Entry { index: last.0, term: last.1, payload });
+            }
+            let body =
+                Body::Append { previous_index, previous_term, entries, commit: LogIndex(commit) };
+            Message { term: last.1, body }
+        },
+    )
 }
 
 fn election_body() -> impl Strategy<Value = Body> {
@@ -101,16 +106,17 @@ fn election_body() -> impl Strategy<Value = Body> {
 fn leader_body() -> impl Strategy<Value = Body> {
     prop_oneof![
         position().prop_map(|(matched, _)| Body::AppendAccepted { matched }),
-        (position(), position()).prop_map(|((rejected, _), (hint_index, hint_term))| Body::AppendRejected {
-            rejected,
-            hint_index,
-            hint_term
+        (position(), position()).prop_map(|((rejected, _), (hint_index, hint_term))| {
+            Body::AppendRejected { rejected, hint_index, hint_term }
         }),
-        (position(), any::<u64>()).prop_map(|((commit, _), round)| Body::Heartbeat { commit, round }),
+        (position(), any::<u64>())
+            .prop_map(|((commit, _), round)| Body::Heartbeat { commit, round }),
         any::<u64>().prop_map(|round| Body::HeartbeatReply { round }),
-        (meta(), any::<u64>(), data(), any::<bool>())
-            .prop_map(|(meta, sequence, data, last)| Body::SnapshotChunk { meta, sequence, data, last }),
-        (position(), any::<u64>()).prop_map(|((index, _), next)| Body::SnapshotProgress { index, next }),
+        (meta(), any::<u64>(), data(), any::<bool>()).prop_map(|(meta, sequence, data, last)| {
+            Body::SnapshotChunk { meta, sequence, data, last }
+        }),
+        (position(), any::<u64>())
+            .prop_map(|((index, _), next)| Body::SnapshotProgress { index, next }),
     ]
 }
 
@@ -121,23 +127,26 @@ fn request_body() -> impl Strategy<Value = Body> {
     );
     let ids = proptest::collection::vec(proposal_id(), 0..4);
     prop_oneof![
-        (forward_id(), proposals).prop_map(|(forward, proposals)| Body::Forward { forward, proposals }),
+        (forward_id(), proposals)
+            .prop_map(|(forward, proposals)| Body::Forward { forward, proposals }),
         (forward_id(), ids, rejection()).prop_map(|(forward, ids, reason)| Body::ForwardRejected {
             forward,
             ids,
             reason
         }),
         any::<u64>().prop_map(|id| Body::ReadIndex { id: ReadId(id) }),
-        (any::<u64>(), proptest::option::of(position())).prop_map(|(id, index)| Body::ReadIndexReply {
-            id: ReadId(id),
-            index: index.map(|(index, _)| index)
+        (any::<u64>(), proptest::option::of(position())).prop_map(|(id, index)| {
+            Body::ReadIndexReply { id: ReadId(id), index: index.map(|(index, _)| index) }
         }),
     ]
 }
 
 fn message() -> impl Strategy<Value = Message> {
     let body = prop_oneof![election_body(), leader_body(), request_body()];
-    prop_oneof![append(), (any::<u64>(), body).prop_map(|(term, body)| Message { term: Term(term), body })]
+    prop_oneof![
+        append(),
+        (any::<u64>(), body).prop_map(|(term, body)| Message { term: Term(term), body })
+    ]
 }
 
 proptest! {
@@ -239,7 +248,11 @@ fn golden_messages() -> Vec<(&'static str, Message)> {
         ("append_accepted", Body::AppendAccepted { matched: last_index }),
         (
             "append_rejected",
-            Body::AppendRejected { rejected: LogIndex(301), hint_index: last_index, hint_term: last_term },
+            Body::AppendRejected {
+                rejected: LogIndex(301),
+                hint_index: last_index,
+                hint_term: last_term,
+            },
         ),
         ("heartbeat", Body::Heartbeat { commit: last_index, round: 17 }),
         ("heartbeat_reply", Body::HeartbeatReply { round: 17 }),
@@ -247,7 +260,10 @@ fn golden_messages() -> Vec<(&'static str, Message)> {
         ("snapshot_progress", Body::SnapshotProgress { index: last_index, next: u64::MAX }),
         (
             "forward",
-            Body::Forward { forward, proposals: vec![Proposal { id, command: Bytes::from_static(b"put") }] },
+            Body::Forward {
+                forward,
+                proposals: vec![Proposal { id, command: Bytes::from_static(b"put") }],
+            },
         ),
         ("forward_rejected", Body::ForwardRejected { forward, ids: vec![id], reason }),
         ("read_index", Body::ReadIndex { id: ReadId(77) }),

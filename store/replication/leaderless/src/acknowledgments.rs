@@ -1,14 +1,16 @@
 //! What the other replicas have: how many copies an update has, and which updates are stable.
 //!
-//! Problem: a client wants to know that its write survives. And a tombstone can be deleted only when no older write
-//! can arrive any more. Idea: every replica regularly announces its version. An update is *replicated* when enough
-//! replicas have it. It is *stable* when all replicas have it, and this replica has everything that they had then. An
-//! update that conflicts with a stable one was made before its writer knew the stable one. So its writer had it when
-//! it acknowledged the stable one, and so it is here.
+//! Problem: a client wants to know that its write survives. And a tombstone can be deleted only
+//! when no older write can arrive any more. Idea: every replica regularly announces its version. An
+//! update is *replicated* when enough replicas have it. It is *stable* when all replicas have it,
+//! and this replica has everything that they had then. An update that conflicts with a stable one
+//! was made before its writer knew the stable one. So its writer had it when it acknowledged the
+//! stable one, and so it is here.
 //!
 //! **Invariant:** an update is stable only if it is on the disk of every replica.
 //!
-//! Source: Baquero, Almeida, Shoker: "Pure operation-based replicated data types" (2017), causal stability.
+//! Source: Baquero, Almeida, Shoker: "Pure operation-based replicated data types" (2017), causal
+//! stability.
 
 use crate::Leaderless;
 use crate::config::Durability;
@@ -20,8 +22,9 @@ use quorate_types::{NodeId, Time, VersionVector, bug, reach};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A write that needs a number of copies is accepted while enough replicas lag by at most this many response timeouts.
-/// An overload then slows writes down, and a larger one gets them rejected before clients stop waiting.
+/// A write that needs a number of copies is accepted while enough replicas lag by at most this many
+/// response timeouts. An overload then slows writes down, and a larger one gets them rejected
+/// before clients stop waiting.
 pub(crate) const MAX_LAG_TIMEOUTS: u32 = 3;
 
 /// What is known of another replica.
@@ -137,7 +140,8 @@ impl Leaderless {
         peer.epoch = peer.epoch.max(Some(epoch));
         peer.version.merge(&has.version);
         peer.durable.merge(&has.durable);
-        // Not the latest time so far: a clock that was ahead for a moment must not let keys expire later.
+        // Not the latest time so far: a clock that was ahead for a moment must not let keys expire
+        // later.
         peer.unix_ms = has.unix_ms;
         bug!(STABLE_IN_MEMORY, peer.durable.merge(&has.version));
         if let Some(request) = has.request {
@@ -149,11 +153,20 @@ impl Leaderless {
     }
 
     /// Announces this replica's version to `to`.
-    pub(crate) fn acknowledge(&self, to: NodeId, request: Option<RequestId>, out: &mut Vec<Effect>) {
+    pub(crate) fn acknowledge(
+        &self,
+        to: NodeId,
+        request: Option<RequestId>,
+        out: &mut Vec<Effect>,
+    ) {
         let durable = self.log.journal.durable().clone();
         let unix_ms = self.log.journal.durable_until(self.unix_ms);
         let version = self.copied_here().clone();
-        self.send(to, Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms }), out);
+        self.send(
+            to,
+            Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms }),
+            out,
+        );
     }
 
     pub(crate) fn acknowledge_to_all(&self, out: &mut Vec<Effect>) {
@@ -167,10 +180,13 @@ impl Leaderless {
         self.announce_at = self.announce_at.min(self.now + self.config.retry_interval);
     }
 
-    /// Announces this replica's version to all, repeats requests that may be lost, and reports stable updates.
+    /// Announces this replica's version to all, repeats requests that may be lost, and reports
+    /// stable updates.
     pub(crate) fn announce(&mut self, out: &mut Vec<Effect>) {
-        // All replicas of a node wake it at the same moments, so that their messages travel together.
-        let interval_ns = u64::try_from(self.config.announce_interval.as_nanos()).unwrap_or(u64::MAX);
+        // All replicas of a node wake it at the same moments, so that their messages travel
+        // together.
+        let interval_ns =
+            u64::try_from(self.config.announce_interval.as_nanos()).unwrap_or(u64::MAX);
         self.announce_at = Time((self.now.0 / interval_ns + 1).saturating_mul(interval_ns));
         if !self.has_data() {
             return;
@@ -211,15 +227,15 @@ impl Leaderless {
         })
     }
 
-    /// Whether writes wait for a copy on `node`. They do not wait for one that is active but lacks an update for too
-    /// long: it may not hear this replica, its disk may be slow, or it may be catching up. So no write waits longer
-    /// than `response_timeout`.
+    /// Whether writes wait for a copy on `node`. They do not wait for one that is active but lacks
+    /// an update for too long: it may not hear this replica, its disk may be slow, or it may be
+    /// catching up. So no write waits longer than `response_timeout`.
     pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         self.is_keeping_up(node, self.config.response_timeout)
     }
 
-    /// Whether `node` is active, and has every update that this replica made `max_lag` ago. A new replica takes no
-    /// copies until it has data; then it announces its version.
+    /// Whether `node` is active, and has every update that this replica made `max_lag` ago. A new
+    /// replica takes no copies until it has data; then it announces its version.
     fn is_keeping_up(&self, node: NodeId, max_lag: Duration) -> bool {
         let Some(peer) = self.peers.get(&node) else { return true };
         let has_data = peer.epoch.is_some() || self.replicas.current.contains_key(&node);
@@ -234,7 +250,8 @@ impl Leaderless {
 
     /// Whether a message of `node` has arrived lately.
     pub(crate) fn is_active(&self, node: NodeId) -> bool {
-        let is_recent = |peer: &Peer| self.now.since(peer.last_contact) < self.config.response_timeout;
+        let is_recent =
+            |peer: &Peer| self.now.since(peer.last_contact) < self.config.response_timeout;
         self.peers.get(&node).is_none_or(is_recent)
     }
 
@@ -260,19 +277,23 @@ impl Leaderless {
         self.copied_to(node).and_then(|version| version.get(self.replica)).unwrap_or(0)
     }
 
-    /// Whether a write can be accepted and replicated now. If not, the caller rejects it before it evaluates it.
-    /// `quorum` is the number that the client demands, if it does. Then fewer are not enough, even if the keyspace is
-    /// not strict.
+    /// Whether a write can be accepted and replicated now. If not, the caller rejects it before it
+    /// evaluates it. `quorum` is the number that the client demands, if it does. Then fewer are not
+    /// enough, even if the keyspace is not strict.
     #[must_use]
     pub fn accepts_writes(&self, quorum: Option<usize>) -> bool {
         let is_strict = self.config.is_strict || quorum.is_some();
         let quorum = quorum.unwrap_or(self.config.write_quorum);
         let max_lag = MAX_LAG_TIMEOUTS * self.config.response_timeout;
-        let is_replicable = || self.replicas.has_quorum(|_| quorum, |node| self.is_keeping_up(node, max_lag));
+        let is_replicable =
+            || self.replicas.has_quorum(|_| quorum, |node| self.is_keeping_up(node, max_lag));
         // No other replica would receive a write from a node that has left the cluster.
         let is_member = !self.replicas.removed.contains(&self.replica.node);
-        let can_write =
-            self.has_data() && !self.is_starting() && !self.is_stopped && is_member && self.has_capacity();
+        let can_write = self.has_data()
+            && !self.is_starting()
+            && !self.is_stopped
+            && is_member
+            && self.has_capacity();
         can_write && (!is_strict || is_replicable())
     }
 
@@ -295,8 +316,9 @@ impl Leaderless {
         };
         let here = self.copied_by(self.replica.node);
         let candidates = self.copied().filter(|sequence| *sequence <= here);
-        let replicated = candidates
-            .filter(|sequence| self.replicas.has_quorum(needed, |node| self.copied_by(node) >= *sequence));
+        let replicated = candidates.filter(|sequence| {
+            self.replicas.has_quorum(needed, |node| self.copied_by(node) >= *sequence)
+        });
         let sequence = replicated.max().unwrap_or(0);
         if sequence > self.replicated {
             self.replicated = sequence;
@@ -312,9 +334,9 @@ impl Leaderless {
         assert!(self.config.is_strict || !is_late, "a write waits for a replica that lags");
     }
 
-    /// Reports which updates are stable: those that were on every disk at one moment, once everything is here that was
-    /// on any disk at that moment. Later updates do not matter. Otherwise, nothing would ever be stable while others
-    /// write and one link is slow.
+    /// Reports which updates are stable: those that were on every disk at one moment, once
+    /// everything is here that was on any disk at that moment. Later updates do not matter.
+    /// Otherwise, nothing would ever be stable while others write and one link is slow.
     pub(crate) fn report_stable(&mut self, out: &mut Vec<Effect>) {
         if self.stable_updates.next.is_none() {
             self.stable_updates.next = self.common_now();
@@ -336,8 +358,8 @@ impl Leaderless {
         }
     }
 
-    /// What the disks of all replicas have, as far as this replica knows. `None` if one of them has not announced it in
-    /// this epoch, or may still take updates of an earlier incarnation.
+    /// What the disks of all replicas have, as far as this replica knows. `None` if one of them has
+    /// not announced it in this epoch, or may still take updates of an earlier incarnation.
     fn common_now(&self) -> Option<DurableVersions> {
         let mut version = self.log.journal.durable().clone();
         let mut all = VersionVector::new();

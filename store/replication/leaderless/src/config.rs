@@ -13,35 +13,36 @@ pub enum Durability {
     Memory,
 }
 
-/// The settings of a core. Start with [`Config::new`] and change what is different. `durability`, `write_quorum` and
-/// `read_quorum` give their guarantees once they are equal on all replicas.
+/// The settings of a core. Start with [`Config::new`] and change what is different. `durability`,
+/// `write_quorum` and `read_quorum` give their guarantees once they are equal on all replicas.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub node: NodeId,
     pub durability: Durability,
     /// W: an update is replicated when this many replicas have a copy, or all if there are fewer.
     pub write_quorum: usize,
-    /// Whether a write needs `write_quorum` even if fewer replicas are reachable. If not, copies on all reachable
-    /// replicas are enough.
+    /// Whether a write needs `write_quorum` even if fewer replicas are reachable. If not, copies on
+    /// all reachable replicas are enough.
     pub is_strict: bool,
     /// R: how many replicas a read needs, including this one, or all if there are fewer.
     pub read_quorum: usize,
     /// How often a replica announces its version.
     pub announce_interval: Duration,
-    /// How often it does so while a write or a read waits. Also the delay before a missing update is fetched, because
-    /// it is usually on its way.
+    /// How often it does so while a write or a read waits. Also the delay before a missing update
+    /// is fetched, because it is usually on its way.
     pub retry_interval: Duration,
-    /// After this time without a message, a replica counts as unreachable. A read without enough responses fails, and
-    /// a fetch is repeated.
+    /// After this time without a message, a replica counts as unreachable. A read without enough
+    /// responses fails, and a fetch is repeated.
     pub response_timeout: Duration,
     /// Bytes of updates in one message. A larger update is sent alone.
     pub max_message_bytes: usize,
-    /// Bytes of updates that are kept in memory for replicas that lack them. A replica that lacks older ones gets
-    /// rows.
+    /// Bytes of updates that are kept in memory for replicas that lack them. A replica that lacks
+    /// older ones gets rows.
     pub max_recent_bytes: usize,
     /// Bytes of updates that wait for their causes. More are dropped and fetched later.
     pub max_waiting_bytes: usize,
-    /// Bytes of updates that are not yet durable in the log. Beyond this, the replica accepts no more updates.
+    /// Bytes of updates that are not yet durable in the log. Beyond this, the replica accepts no
+    /// more updates.
     pub max_unsynced_bytes: usize,
 }
 
@@ -99,7 +100,8 @@ pub enum InvalidConfig {
     NodeIsZero,
     /// This number must be above 0.
     Zero { field: &'static str },
-    /// `response_timeout` is not above `announce_interval`: replicas that work would count as unreachable.
+    /// `response_timeout` is not above `announce_interval`: replicas that work would count as
+    /// unreachable.
     ResponseTimeoutTooShort,
 }
 
@@ -133,7 +135,13 @@ mod tests {
         check(|_| (), Ok(()));
         check(|c| c.node = NodeId(0), Err(InvalidConfig::NodeIsZero));
         check(|c| c.write_quorum = 0, Err(InvalidConfig::Zero { field: "write_quorum" }));
-        check(|c| c.retry_interval = Duration::ZERO, Err(InvalidConfig::Zero { field: "retry_interval" }));
-        check(|c| c.response_timeout = c.announce_interval, Err(InvalidConfig::ResponseTimeoutTooShort));
+        check(
+            |c| c.retry_interval = Duration::ZERO,
+            Err(InvalidConfig::Zero { field: "retry_interval" }),
+        );
+        check(
+            |c| c.response_timeout = c.announce_interval,
+            Err(InvalidConfig::ResponseTimeoutTooShort),
+        );
     }
 }

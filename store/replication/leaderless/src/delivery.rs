@@ -1,13 +1,14 @@
 //! Delivering updates in causal order.
 //!
-//! Problem: messages are lost and reordered, but no replica may show an effect without its cause. Idea: an update lists
-//! the updates that its writer had delivered before, and waits until all of them are here. So the delivered updates are
-//! always complete up to one number per replica.
+//! Problem: messages are lost and reordered, but no replica may show an effect without its cause.
+//! Idea: an update lists the updates that its writer had delivered before, and waits until all of
+//! them are here. So the delivered updates are always complete up to one number per replica.
 //!
 //! **Invariant:** `version` contains an update only together with its causes.
 //!
-//! Source: Birman, Schiper, Stephenson: "Lightweight causal and atomic group multicast" (1991), §5.1. Difference: a
-//! missing cause is fetched from the replica that sent the update, because that replica has it.
+//! Source: Birman, Schiper, Stephenson: "Lightweight causal and atomic group multicast" (1991),
+//! §5.1. Difference: a missing cause is fetched from the replica that sent the update, because that
+//! replica has it.
 
 use crate::config::{Config, Durability};
 use crate::coverage_points;
@@ -42,8 +43,10 @@ impl Waiting {
 
     /// Takes out an update whose causes are all in `version`.
     fn take_deliverable(&mut self, version: &VersionVector) -> Option<Update> {
-        let next =
-            |(replica, sequence): (ReplicaId, u64)| Dot { replica, sequence: sequence.saturating_add(1) };
+        let next = |(replica, sequence): (ReplicaId, u64)| Dot {
+            replica,
+            sequence: sequence.saturating_add(1),
+        };
         let is_deliverable = |dot: &Dot| {
             let waiting = self.updates.get(dot);
             waiting.is_some_and(|(_, update)| version.includes(&update.dependencies))
@@ -66,7 +69,8 @@ impl Waiting {
     fn check_invariants(&self, version: &VersionVector, max_bytes: usize) {
         assert!(self.len_bytes <= max_bytes, "memory is bounded");
         for (dot, (_, update)) in &self.updates {
-            let is_next = version.get(dot.replica).is_some_and(|sequence| dot.sequence == sequence + 1);
+            let is_next =
+                version.get(dot.replica).is_some_and(|sequence| dot.sequence == sequence + 1);
             assert!(!version.contains(*dot), "{dot} is here and waits");
             assert!(!is_next || !version.includes(&update.dependencies), "{dot} waits for nothing");
         }
@@ -107,7 +111,13 @@ impl CausalLog {
             }
         }
         let journal = Journal::new(last, version.clone());
-        CausalLog { journal, version, written: VersionVector::new(), recent, waiting: Waiting::default() }
+        CausalLog {
+            journal,
+            version,
+            written: VersionVector::new(),
+            recent,
+            waiting: Waiting::default(),
+        }
     }
 
     pub(crate) fn version(&self) -> &VersionVector {
@@ -134,8 +144,8 @@ impl CausalLog {
         self.waiting.updates.values().next().map(|(from, _)| *from)
     }
 
-    /// Drops the waiting updates that `node` has made. It may have forgotten them, and asks what is known here. If not,
-    /// they come again.
+    /// Drops the waiting updates that `node` has made. It may have forgotten them, and asks what is
+    /// known here. If not, they come again.
     pub(crate) fn drop_waiting_of(&mut self, node: NodeId) {
         if self.waiting.updates.keys().any(|dot| dot.replica.node == node) {
             self.waiting.retain(|_, dot| dot.replica.node != node);
@@ -208,7 +218,10 @@ impl Leaderless {
         let mut updates = Vec::with_capacity(new.len());
         for NewUpdate { time, body } in new {
             let made_at = Timestamp { time, replica: self.replica };
-            assert!(made_at.unix_ms() >= self.unix_ms, "a write's time is not from before the last tick");
+            assert!(
+                made_at.unix_ms() >= self.unix_ms,
+                "a write's time is not from before the last tick"
+            );
             let dependencies = std::mem::take(&mut dependencies);
             let update = Update { dot: self.next_dot(), time, dependencies, body };
             self.log.deliver(update.clone());
@@ -232,14 +245,19 @@ impl Leaderless {
         self.announce_soon();
     }
 
-    pub(crate) fn on_updates(&mut self, from: NodeId, request: Option<RequestId>, updates: Vec<Update>) {
+    pub(crate) fn on_updates(
+        &mut self,
+        from: NodeId,
+        request: Option<RequestId>,
+        updates: Vec<Update>,
+    ) {
         if request.is_some() {
             self.fetcher.on_response(updates.iter().map(Update::len_bytes).sum());
         }
         if !self.has_capacity() {
             coverage_points::LOG_FULL.reach();
-            // Requested again soon, not only when the response counts as lost: a slow disk must not stop a replica that
-            // catches up for a second each time.
+            // Requested again soon, not only when the response counts as lost: a slow disk must not
+            // stop a replica that catches up for a second each time.
             return request.into_iter().for_each(|request| self.on_fetched(request, false));
         }
         let before = self.log.version.clone();
@@ -266,9 +284,9 @@ impl Leaderless {
         self.log.merge_rows(version);
     }
 
-    /// Records that an incarnation exists. Its node may have lost updates of the earlier one. If another replica has
-    /// delivered them, they spread from there. Otherwise nobody may deliver them any more, because tombstones that
-    /// are newer may be deleted already.
+    /// Records that an incarnation exists. Its node may have lost updates of the earlier one. If
+    /// another replica has delivered them, they spread from there. Otherwise nobody may deliver
+    /// them any more, because tombstones that are newer may be deleted already.
     pub(crate) fn learn(&mut self, replica: ReplicaId) {
         if self.log.version.get(replica).is_some() {
             return;
@@ -284,10 +302,11 @@ impl Leaderless {
         self.log.journal.stage(Record::Incarnation(replica));
     }
 
-    /// Writes the records of this step to the log, delivers updates to the state, and acknowledges them to their
-    /// writers.
+    /// Writes the records of this step to the log, delivers updates to the state, and acknowledges
+    /// them to their writers.
     pub(crate) fn flush(&mut self, out: &mut Vec<Effect>) {
-        let Some((position, records)) = self.log.journal.flush(&self.log.version, self.unix_ms) else {
+        let Some((position, records)) = self.log.journal.flush(&self.log.version, self.unix_ms)
+        else {
             return;
         };
         let others = records.iter().filter_map(|record| match record {
@@ -295,7 +314,8 @@ impl Leaderless {
             _ => None,
         });
         let updates: Vec<Update> = others.collect();
-        let writers: BTreeSet<NodeId> = updates.iter().map(|update| update.dot.replica.node).collect();
+        let writers: BTreeSet<NodeId> =
+            updates.iter().map(|update| update.dot.replica.node).collect();
         let mut then = Vec::new();
         for writer in writers.into_iter().filter(|node| self.peers.contains_key(node)) {
             match self.config.durability {

@@ -1,14 +1,16 @@
 //! Catching up with other replicas.
 //!
-//! Problem: messages get lost, and a replica may have been away for days. Idea: a replica that lacks something sends
-//! its own version to a replica that has it, and gets the rest. It gets updates if they are still in memory there,
-//! and otherwise rows of the state. There is no other way to catch up, and nothing is sent twice on suspicion.
+//! Problem: messages get lost, and a replica may have been away for days. Idea: a replica that
+//! lacks something sends its own version to a replica that has it, and gets the rest. It gets
+//! updates if they are still in memory there, and otherwise rows of the state. There is no other
+//! way to catch up, and nothing is sent twice on suspicion.
 //!
-//! **Invariant:** rows count only for the open request, and only if their state has everything that was reported as
-//! stable here. Nothing more is reported as stable until they are merged. So rows cannot bring back data whose
-//! tombstone is deleted here.
+//! **Invariant:** rows count only for the open request, and only if their state has everything that
+//! was reported as stable here. Nothing more is reported as stable until they are merged. So rows
+//! cannot bring back data whose tombstone is deleted here.
 //!
-//! Source: Petersen et al.: "Flexible update propagation for weakly consistent replication" (Bayou, 1997).
+//! Source: Petersen et al.: "Flexible update propagation for weakly consistent replication" (Bayou,
+//! 1997).
 
 use crate::Leaderless;
 use crate::coverage_points;
@@ -19,8 +21,8 @@ use std::time::Duration;
 
 /// After this many requests without a response, another replica is tried.
 const MAX_ATTEMPTS: u32 = 5;
-/// The timeout for the next response grows by one second per this many bytes of the last one. Otherwise, repeated
-/// responses would fill a slow link.
+/// The timeout for the next response grows by one second per this many bytes of the last one.
+/// Otherwise, repeated responses would fill a slow link.
 const SLOWEST_BYTES_PER_S: usize = 128 << 10;
 
 /// The state of catching up.
@@ -29,8 +31,8 @@ pub(crate) struct Fetcher {
     /// When the next request is sent; `None` if nothing is missing.
     due: Option<Time>,
     open: Option<Open>,
-    /// The search for a source starts here, so that the next request goes to another one if this one does not
-    /// respond.
+    /// The search for a source starts here, so that the next request goes to another one if this
+    /// one does not respond.
     first_choice: NodeId,
     /// The size of the last response, even if it came too late. 0 once nothing is missing.
     response_len_bytes: usize,
@@ -60,7 +62,9 @@ enum Chunk {
 impl Fetcher {
     /// Whether some of another replica's rows have arrived, and not all of them are merged.
     pub(crate) fn has_rows(&self) -> bool {
-        self.open.as_ref().is_some_and(|open| open.fetch.sequence > 0 || open.chunk != Chunk::Wanted)
+        self.open
+            .as_ref()
+            .is_some_and(|open| open.fetch.sequence > 0 || open.chunk != Chunk::Wanted)
     }
 
     /// A response of this size has arrived.
@@ -74,7 +78,8 @@ impl Fetcher {
 
     /// Closes a request that has no rows yet, and returns its source. The next one is sent soon.
     pub(crate) fn take_open(&mut self, request: RequestId) -> Option<NodeId> {
-        // A request that was repeated can be answered in several ways: once rows have begun to arrive, only they count.
+        // A request that was repeated can be answered in several ways: once rows have begun to
+        // arrive, only they count.
         let is_wanted = |open: &mut Open| {
             open.fetch.request == request && open.fetch.sequence == 0 && open.chunk == Chunk::Wanted
         };
@@ -95,8 +100,8 @@ impl Fetcher {
 
 /// The replica that catches up.
 impl Leaderless {
-    /// How often this replica has merged rows since it last had all updates. Each round brings what was written during
-    /// the previous one. So the number keeps growing if writes outrun the link.
+    /// How often this replica has merged rows since it last had all updates. Each round brings what
+    /// was written during the previous one. So the number keeps growing if writes outrun the link.
     #[must_use]
     pub fn row_rounds(&self) -> u32 {
         self.fetcher.rounds
@@ -140,9 +145,16 @@ impl Leaderless {
             }
             None => {
                 self.fetcher.first_choice = NodeId(source.0.wrapping_add(1));
-                let version = if self.has_data() { self.log.version().clone() } else { VersionVector::new() };
+                let version =
+                    if self.has_data() { self.log.version().clone() } else { VersionVector::new() };
                 let fetch = Fetch { request: self.new_request(), version, sequence: 0 };
-                Open { source, fetch, attempts: 1, chunk: Chunk::Wanted, state: (0, VersionVector::new()) }
+                Open {
+                    source,
+                    fetch,
+                    attempts: 1,
+                    chunk: Chunk::Wanted,
+                    state: (0, VersionVector::new()),
+                }
             }
         };
         self.send_fetch(open, out);
@@ -155,21 +167,26 @@ impl Leaderless {
             let has_all = !self.has_data() && self.replicas.current.contains_key(node);
             has_all
                 || Some(*node) == waited_for
-                || self.peers.get(node).is_some_and(|peer| !self.log.version().includes(&peer.version))
+                || self
+                    .peers
+                    .get(node)
+                    .is_some_and(|peer| !self.log.version().includes(&peer.version))
         };
-        let order = |node: &NodeId| (!self.is_reachable(*node), *node < self.fetcher.first_choice, *node);
+        let order =
+            |node: &NodeId| (!self.is_reachable(*node), *node < self.fetcher.first_choice, *node);
         self.others().filter(has_more).min_by_key(order)
     }
 
     fn send_fetch(&mut self, open: Open, out: &mut Vec<Effect>) {
         self.send(open.source, Body::Fetch(open.fetch.clone()), out);
-        let transfer = Duration::from_secs((self.fetcher.response_len_bytes / SLOWEST_BYTES_PER_S) as u64);
+        let transfer =
+            Duration::from_secs((self.fetcher.response_len_bytes / SLOWEST_BYTES_PER_S) as u64);
         self.fetcher.due = Some(self.now + self.config.response_timeout + transfer);
         self.fetcher.open = Some(open);
     }
 
-    /// The updates of a response are delivered. If they helped and more is missing, the next request is sent
-    /// immediately.
+    /// The updates of a response are delivered. If they helped and more is missing, the next
+    /// request is sent immediately.
     pub(crate) fn on_fetched(&mut self, request: RequestId, has_helped: bool) {
         if let Some(source) = self.fetcher.take_open(request)
             && has_helped
@@ -179,7 +196,8 @@ impl Leaderless {
         }
     }
 
-    /// `source` has sent everything that is missing here. If it once had more, its disk has lost that.
+    /// `source` has sent everything that is missing here. If it once had more, its disk has lost
+    /// that.
     pub(crate) fn has_everything_of(&mut self, source: NodeId) {
         let Some(peer) = self.peers.get_mut(&source) else { return };
         if !self.log.version().includes(&peer.version) {
@@ -214,7 +232,8 @@ impl Leaderless {
             open.state = (rows.state, rows.version.clone());
         }
         if open.state.0 != rows.state {
-            // The source has selected a state twice, because the request arrived twice or the source restarted.
+            // The source has selected a state twice, because the request arrived twice or the
+            // source restarted.
             coverage_points::ROWS_OF_TWO_STATES.reach();
             self.fetcher.open = None;
             self.fetcher.due = Some(self.now);
@@ -256,19 +275,22 @@ impl Leaderless {
     pub(crate) fn on_fetch(&self, from: NodeId, fetch: Fetch, out: &mut Vec<Effect>) {
         // Later chunks are requested with the version that the replica had at first.
         let is_first = fetch.sequence == 0;
-        // A replica without any data gets all rows. Any other one has what is stable, unless its disk has lost it.
-        let mut is_outdated =
-            is_first && !fetch.version.is_empty() && !fetch.version.includes(self.stable_updates.version());
+        // A replica without any data gets all rows. Any other one has what is stable, unless its
+        // disk has lost it.
+        let mut is_outdated = is_first
+            && !fetch.version.is_empty()
+            && !fetch.version.includes(self.stable_updates.version());
         bug!(OUTDATED_STATE_KEPT, is_outdated = false);
         if is_outdated {
             return self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
         }
         if fetch.version.is_empty() {
-            // The rows lack the tombstones of these updates, so the receiver must also be able to recognize replicas
-            // that need them.
+            // The rows lack the tombstones of these updates, so the receiver must also be able to
+            // recognize replicas that need them.
             self.send(from, Body::Acknowledge(self.stable_here(fetch.request)), out);
         }
-        let missing = || self.log.recent().missing_in(&fetch.version, self.config.max_message_bytes);
+        let missing =
+            || self.log.recent().missing_in(&fetch.version, self.config.max_message_bytes);
         match is_first.then(missing).flatten() {
             Some(updates) => {
                 self.send(from, Body::Updates { request: Some(fetch.request), updates }, out);

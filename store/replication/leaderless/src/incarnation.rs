@@ -1,15 +1,16 @@
 //! Chooses a replica's incarnation after a start, and handles a disk that has lost data.
 //!
-//! Problem: nothing in a data directory shows that it is an old copy, for example from a snapshot of a virtual machine.
-//! A replica that starts from one has forgotten updates that others have, and the tombstones that they have deleted
-//! since. If it continued to count its updates where the copy ends, two updates would have the same dot. Idea:
-//! - It continues its incarnation only after a clean shutdown, and if all others confirm that they know no more of it.
-//!   Otherwise it begins one with a number that it has never used.
-//! - If it lacks updates that were on every disk, it replaces its state with the rows of another replica. It keeps only
-//!   those of its own updates that the other one lacks.
+//! Problem: nothing in a data directory shows that it is an old copy, for example from a snapshot
+//! of a virtual machine. A replica that starts from one has forgotten updates that others have, and
+//! the tombstones that they have deleted since. If it continued to count its updates where the copy
+//! ends, two updates would have the same dot. Idea:
+//! - It continues its incarnation only after a clean shutdown, and if all others confirm that they
+//!   know no more of it. Otherwise it begins one with a number that it has never used.
+//! - If it lacks updates that were on every disk, it replaces its state with the rows of another
+//!   replica. It keeps only those of its own updates that the other one lacks.
 //!
-//! **Invariant:** no dot is used twice, and a replica has every update that is stable on another one, or replaces its
-//! state.
+//! **Invariant:** no dot is used twice, and a replica has every update that is stable on another
+//! one, or replaces its state.
 
 use crate::coverage_points;
 use crate::input::Effect;
@@ -18,8 +19,8 @@ use crate::reads::Waiter;
 use crate::{Data, Leaderless};
 use quorate_types::{NodeId, ReplicaId, VersionVector, bug};
 
-/// The incarnation in which `node` starts, and the one that it may have to begin instead. See [`Recovered`] for the
-/// last two arguments.
+/// The incarnation in which `node` starts, and the one that it may have to begin instead. See
+/// [`Recovered`] for the last two arguments.
 ///
 /// [`Recovered`]: crate::Recovered
 pub(crate) fn at_start(
@@ -40,8 +41,9 @@ pub(crate) fn at_start(
 }
 
 impl Leaderless {
-    /// Whether this replica does not know yet how it numbers its updates. It takes no writes until then, for at most
-    /// [`crate::Config::response_timeout`] after it has learned of the other replicas.
+    /// Whether this replica does not know yet how it numbers its updates. It takes no writes until
+    /// then, for at most [`crate::Config::response_timeout`] after it has learned of the other
+    /// replicas.
     #[must_use]
     pub fn is_starting(&self) -> bool {
         self.next_incarnation.is_some()
@@ -54,12 +56,13 @@ impl Leaderless {
         }
     }
 
-    /// Continues the incarnation if all others have confirmed it, or begins the next one if they do not respond in
-    /// time.
+    /// Continues the incarnation if all others have confirmed it, or begins the next one if they do
+    /// not respond in time.
     pub(crate) fn choose_incarnation(&mut self) {
         let Some(next) = self.next_incarnation else { return };
         let Some(read) = self.reads.query_for(&Waiter::Start) else { return };
-        let mut is_confirmed = self.has_response(read) && self.log.version().includes(&read.version);
+        let mut is_confirmed =
+            self.has_response(read) && self.log.version().includes(&read.version);
         bug!(INCARNATION_UNCONFIRMED, is_confirmed = true);
         if is_confirmed {
             self.end_start();
@@ -80,20 +83,24 @@ impl Leaderless {
         self.log.begin(next);
     }
 
-    /// What to do if `version` contains updates of this incarnation that are not here, or a later incarnation: the disk
-    /// has lost durable data. A replica that has not made any updates yet begins a new incarnation. Otherwise it stops,
-    /// because its updates may have the dots of others.
+    /// What to do if `version` contains updates of this incarnation that are not here, or a later
+    /// incarnation: the disk has lost durable data. A replica that has not made any updates yet
+    /// begins a new incarnation. Otherwise it stops, because its updates may have the dots of
+    /// others.
     pub(crate) fn has_lost_data(&mut self, version: &VersionVector, out: &mut Vec<Effect>) -> bool {
         let node = self.replica.node;
         let newest = version.newest_incarnation(node).unwrap_or(0);
-        let has_lost =
-            version.get(self.replica) > Some(self.own_sequence()) || newest > self.replica.incarnation;
+        let has_lost = version.get(self.replica) > Some(self.own_sequence())
+            || newest > self.replica.incarnation;
         if !has_lost {
             return false;
         }
         let next = self.next_incarnation.or((self.own_sequence() == 0).then_some(self.replica));
         if let Some(next) = next {
-            self.begin_incarnation(ReplicaId { node, incarnation: next.incarnation.max(newest + 1) });
+            self.begin_incarnation(ReplicaId {
+                node,
+                incarnation: next.incarnation.max(newest + 1),
+            });
             return false;
         }
         self.is_stopped = true;
@@ -101,15 +108,15 @@ impl Leaderless {
         true
     }
 
-    /// Whether this replica lacks updates that were on every disk. Others may have deleted tombstones that it needs, so
-    /// its state must be replaced before it serves clients again.
+    /// Whether this replica lacks updates that were on every disk. Others may have deleted
+    /// tombstones that it needs, so its state must be replaced before it serves clients again.
     #[must_use]
     pub fn is_outdated(&self) -> bool {
         self.data == Data::Outdated
     }
 
-    /// The disk has lost updates or rows. Like an outdated replica, this one replaces its state before it serves
-    /// clients.
+    /// The disk has lost updates or rows. Like an outdated replica, this one replaces its state
+    /// before it serves clients.
     pub fn on_damaged(&mut self) {
         bug!(DAMAGED_REPLICA_SERVES, return);
         self.data = Data::Outdated;
@@ -128,7 +135,8 @@ impl Leaderless {
         })
     }
 
-    /// Tells a replica that lacks stable updates which ones there are, instead of sending what it lacks.
+    /// Tells a replica that lacks stable updates which ones there are, instead of sending what it
+    /// lacks.
     pub(crate) fn stable_here(&self, request: RequestId) -> Acknowledgment {
         let version = self.stable_updates.version().clone();
         let durable = self.stable_updates.version().clone();

@@ -1,8 +1,8 @@
 //! Tracks the content of the log, and how much of it is durable.
 //!
-//! Problem: an acknowledgment is a promise about the disk, but the core cannot wait for a disk. Idea: the records of
-//! one step are one write, together with the messages that depend on it. Writes become durable in order, and each one
-//! remembers the version that is durable with it.
+//! Problem: an acknowledgment is a promise about the disk, but the core cannot wait for a disk.
+//! Idea: the records of one step are one write, together with the messages that depend on it.
+//! Writes become durable in order, and each one remembers the version that is durable with it.
 //!
 //! **Invariant:** a crash cannot take away anything in `durable`.
 
@@ -22,8 +22,8 @@ pub(crate) struct Journal {
     staged: Vec<Record>,
     last: LogIndex,
     persisted: LogIndex,
-    /// The position of the record of this incarnation or of the newest epoch. No message is sent before that is
-    /// durable.
+    /// The position of the record of this incarnation or of the newest epoch. No message is sent
+    /// before that is durable.
     silent_until: LogIndex,
     in_flight: VecDeque<Write>,
     /// The sum of `in_flight`.
@@ -36,7 +36,15 @@ impl Journal {
     pub(crate) fn new(last: LogIndex, durable: VersionVector) -> Self {
         let staged = Vec::new();
         let in_flight = VecDeque::new();
-        Journal { staged, last, persisted: last, silent_until: last, in_flight, unsynced_bytes: 0, durable }
+        Journal {
+            staged,
+            last,
+            persisted: last,
+            silent_until: last,
+            in_flight,
+            unsynced_bytes: 0,
+            durable,
+        }
     }
 
     /// The last position that was handed out.
@@ -53,7 +61,8 @@ impl Journal {
         &self.durable
     }
 
-    /// All own updates from before this time are durable, if later ones are not from before `unix_ms`.
+    /// All own updates from before this time are durable, if later ones are not from before
+    /// `unix_ms`.
     pub(crate) fn durable_until(&self, unix_ms: i64) -> i64 {
         self.in_flight.front().map_or(unix_ms, |write| write.unix_ms.min(unix_ms))
     }
@@ -74,7 +83,11 @@ impl Journal {
     }
 
     /// Hands out what is staged, and its first position. With it, `version` becomes durable.
-    pub(crate) fn flush(&mut self, version: &VersionVector, unix_ms: i64) -> Option<(LogIndex, Vec<Record>)> {
+    pub(crate) fn flush(
+        &mut self,
+        version: &VersionVector,
+        unix_ms: i64,
+    ) -> Option<(LogIndex, Vec<Record>)> {
         if self.staged.is_empty() {
             return None;
         }
@@ -83,7 +96,12 @@ impl Journal {
         self.last = LogIndex(self.last.0 + records.len() as u64);
         let len_bytes = records.iter().map(Record::len_bytes).sum();
         self.unsynced_bytes += len_bytes;
-        self.in_flight.push_back(Write { last: self.last, len_bytes, version: version.clone(), unix_ms });
+        self.in_flight.push_back(Write {
+            last: self.last,
+            len_bytes,
+            version: version.clone(),
+            unix_ms,
+        });
         Some((first, records))
     }
 

@@ -1,15 +1,15 @@
 //! Leaderless replication with causal delivery.
 //!
-//! Problem: every replica accepts writes, even during a network partition. Eventually, all replicas must show the same
-//! data, and no replica may show an effect without its cause.
+//! Problem: every replica accepts writes, even during a network partition. Eventually, all replicas
+//! must show the same data, and no replica may show an effect without its cause.
 //!
-//! Idea: each replica numbers its updates, and an update names what its writer had seen. A replica delivers an update
-//! only after its causes. So one [`VersionVector`] describes exactly what a replica has. Everything else follows from
-//! these vectors: what to fetch, how many copies an update has, whether a read is fresh, and when a tombstone can be
-//! deleted.
+//! Idea: each replica numbers its updates, and an update names what its writer had seen. A replica
+//! delivers an update only after its causes. So one [`VersionVector`] describes exactly what a
+//! replica has. Everything else follows from these vectors: what to fetch, how many copies an
+//! update has, whether a read is fresh, and when a tombstone can be deleted.
 //!
-//! The crate does not know what updates mean. The state above merges them, and this merge must be commutative,
-//! associative and idempotent. Then replicas with equal versions have equal states.
+//! The crate does not know what updates mean. The state above merges them, and this merge must be
+//! commutative, associative and idempotent. Then replicas with equal versions have equal states.
 //!
 //! **Invariants:**
 //! - A version contains an update only together with its causes.
@@ -100,8 +100,15 @@ impl Leaderless {
     #[must_use]
     pub fn new(config: Config, recovered: Recovered, now: Time, seed: u64) -> Self {
         assert_eq!(config.validate(), Ok(()), "the configuration was checked by the caller");
-        let Recovered { version, position, mut replicas, stable, records, may_lack_records, min_incarnation } =
-            recovered;
+        let Recovered {
+            version,
+            position,
+            mut replicas,
+            stable,
+            records,
+            may_lack_records,
+            min_incarnation,
+        } = recovered;
         for record in &records {
             if let Record::Replicas(newer) = record {
                 replicas = newer.clone();
@@ -109,7 +116,8 @@ impl Leaderless {
         }
         let mut log = CausalLog::recover(version, position, records, &config);
         let node = config.node;
-        let data = if has_data(&replicas, log.version(), node) { Data::Present } else { Data::Missing };
+        let data =
+            if has_data(&replicas, log.version(), node) { Data::Present } else { Data::Missing };
         let (replica, next_incarnation) =
             incarnation::at_start(node, log.version(), may_lack_records, min_incarnation);
         if next_incarnation.is_none() {
@@ -139,14 +147,15 @@ impl Leaderless {
         }
     }
 
-    /// Uses other quorums or another durability from the next step on. The other settings must stay the same.
+    /// Uses other quorums or another durability from the next step on. The other settings must stay
+    /// the same.
     pub fn reconfigure(&mut self, config: Config) {
         self.config = config;
     }
 
-    /// Sets whether stable updates are needed without delay, because tombstones take much memory. Then the replica
-    /// acknowledges each sync to all others, and checks each acknowledgment. So it learns of them as soon as their
-    /// writer, which goes on to accept more.
+    /// Sets whether stable updates are needed without delay, because tombstones take much memory.
+    /// Then the replica acknowledges each sync to all others, and checks each acknowledgment. So it
+    /// learns of them as soon as their writer, which goes on to accept more.
     pub fn set_hurried(&mut self, is_hurried: bool) {
         self.is_hurried = is_hurried;
     }
@@ -159,8 +168,10 @@ impl Leaderless {
         self.now = self.now.max(now);
         self.recent_writes.on_time(self.now, MAX_LAG_TIMEOUTS * self.config.response_timeout);
         let is_sync = matches!(input, Input::Persisted { .. });
-        let is_acknowledgment =
-            matches!(input, Input::Message { message: Message { body: Body::Acknowledge(_), .. }, .. });
+        let is_acknowledgment = matches!(
+            input,
+            Input::Message { message: Message { body: Body::Acknowledge(_), .. }, .. }
+        );
         match input {
             Input::Read { id, quorum } => self.reads.push(id, quorum),
             _ if self.is_stopped => return,
@@ -192,7 +203,8 @@ impl Leaderless {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let read = self.reads.deadline();
-        let next = [Some(self.announce_at), self.fetcher.deadline(), read].into_iter().flatten().min();
+        let next =
+            [Some(self.announce_at), self.fetcher.deadline(), read].into_iter().flatten().min();
         next.filter(|_| !self.is_stopped)
     }
 
@@ -223,8 +235,11 @@ impl Leaderless {
                 Body::Acknowledge(has) if self.fetcher.is_open(has.request) => {
                     self.stable_updates.raise(&has.version);
                 }
-                // Others ignore this replica if they know a later incarnation, which its disk has lost.
-                Body::Acknowledge(has) if self.is_outdated() => _ = self.has_lost_data(&has.version, out),
+                // Others ignore this replica if they know a later incarnation, which its disk has
+                // lost.
+                Body::Acknowledge(has) if self.is_outdated() => {
+                    _ = self.has_lost_data(&has.version, out)
+                }
                 _ => {}
             }
             return;
@@ -246,8 +261,8 @@ impl Leaderless {
         Message { incarnation: self.replica.incarnation, epoch: self.replicas.epoch, body }
     }
 
-    /// Sends a message, unless a crash could still make this replica forget its incarnation or the newest epoch.
-    /// After such a crash it would use dots twice.
+    /// Sends a message, unless a crash could still make this replica forget its incarnation or the
+    /// newest epoch. After such a crash it would use dots twice.
     fn send(&self, to: NodeId, body: Body, out: &mut Vec<Effect>) {
         let mut may_send = !self.log.journal.is_silent();
         bug!(INCARNATION_UNSYNCED, may_send = true);
@@ -271,8 +286,8 @@ impl Leaderless {
     }
 }
 
-/// Where the request numbers start. They must be new after each start, so that late responses to old requests do not
-/// count.
+/// Where the request numbers start. They must be new after each start, so that late responses to
+/// old requests do not count.
 fn first_request(seed: u64) -> u64 {
     bug!(REQUEST_NUMBERS_RESTARTED, return 0);
     Rng::new(seed).next_u64() >> 1
@@ -292,13 +307,15 @@ impl Leaderless {
         Dot { replica: self.replica, sequence: self.own_sequence() + 1 }
     }
 
-    /// The delivered updates and the known incarnations. The driver stores this with the rows: see [`Recovered`].
+    /// The delivered updates and the known incarnations. The driver stores this with the rows: see
+    /// [`Recovered`].
     #[must_use]
     pub fn version(&self) -> &VersionVector {
         self.log.version()
     }
 
-    /// The updates that were reported as stable. The driver stores this with the rows: see [`Recovered`].
+    /// The updates that were reported as stable. The driver stores this with the rows: see
+    /// [`Recovered`].
     #[must_use]
     pub fn stable(&self) -> &VersionVector {
         self.stable_updates.version()
@@ -310,13 +327,15 @@ impl Leaderless {
         self.log.journal.durable()
     }
 
-    /// The last position of the log. The driver stores this with the rows, and can then delete the log up to here.
+    /// The last position of the log. The driver stores this with the rows, and can then delete the
+    /// log up to here.
     #[must_use]
     pub fn position(&self) -> LogIndex {
         self.log.journal.last()
     }
 
-    /// Whether this replica can serve clients. A new one cannot until it has copied the data of another.
+    /// Whether this replica can serve clients. A new one cannot until it has copied the data of
+    /// another.
     #[must_use]
     pub fn has_data(&self) -> bool {
         self.data == Data::Present

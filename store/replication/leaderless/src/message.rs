@@ -9,8 +9,8 @@ pub struct Update {
     pub dot: Dot,
     /// When it was made: see [`quorate_types::HybridClock`].
     pub time: u64,
-    /// What its writer had delivered since its previous update. The update also depends on that previous one, and so
-    /// on everything before.
+    /// What its writer had delivered since its previous update. The update also depends on that
+    /// previous one, and so on everything before.
     pub dependencies: VersionVector,
     /// Opaque to this crate.
     pub body: Bytes,
@@ -30,11 +30,13 @@ impl Update {
 pub enum Record {
     /// This update was delivered, after its causes.
     Update(Update),
-    /// This incarnation exists. Messages of earlier ones are rejected from here on, even after a restart.
+    /// This incarnation exists. Messages of earlier ones are rejected from here on, even after a
+    /// restart.
     Incarnation(ReplicaId),
     /// This replica knows these replicas. From here on it uses no older set, even after a restart.
     Replicas(Replicas),
-    /// The rows on this disk contain these updates, which came as another replica's rows. The log does not have them.
+    /// The rows on this disk contain these updates, which came as another replica's rows. The log
+    /// does not have them.
     RowsMerged(VersionVector),
 }
 
@@ -48,7 +50,8 @@ impl Record {
     }
 }
 
-/// Identifies a request among all that a replica ever sends. So a late response never counts for a newer request.
+/// Identifies a request among all that a replica ever sends. So a late response never counts for a
+/// newer request.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug)]
 pub struct RequestId(pub u64);
 
@@ -70,23 +73,26 @@ pub enum Body {
     Acknowledge(Acknowledgment),
     /// Requests the receiver's version. The response is [`Body::Acknowledge`].
     Query { request: RequestId },
-    /// Requests the updates that the sender lacks. The response is [`Body::Updates`] or [`Body::Rows`].
+    /// Requests the updates that the sender lacks. The response is [`Body::Updates`] or
+    /// [`Body::Rows`].
     Fetch(Fetch),
-    /// A chunk of the sender's state, for a replica that lacks updates that are no longer in the sender's memory.
+    /// A chunk of the sender's state, for a replica that lacks updates that are no longer in the
+    /// sender's memory.
     Rows(Rows),
 }
 
-/// The version of a replica. It is sent when updates of others are durable, in response to a [`Body::Query`], and
-/// regularly.
+/// The version of a replica. It is sent when updates of others are durable, in response to a
+/// [`Body::Query`], and regularly.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Acknowledgment {
     pub request: Option<RequestId>,
     /// The updates that have a copy on the sender.
     pub version: VersionVector,
-    /// The updates that are on the sender's disk. Different from `version` only if the keyspace acknowledges from
-    /// memory.
+    /// The updates that are on the sender's disk. Different from `version` only if the keyspace
+    /// acknowledges from memory.
     pub durable: VersionVector,
-    /// `durable` contains every update that the sender has made, or will make, with an earlier time.
+    /// `durable` contains every update that the sender has made, or will make, with an earlier
+    /// time.
     pub unix_ms: i64,
 }
 
@@ -94,7 +100,8 @@ pub struct Acknowledgment {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetch {
     pub request: RequestId,
-    /// The sender's version. It is empty if the sender has no data at all, and then the response must be rows.
+    /// The sender's version. It is empty if the sender has no data at all, and then the response
+    /// must be rows.
     pub version: VersionVector,
     /// The next chunk of [`Rows`] that the sender wants; 0 in the first request.
     pub sequence: u64,
@@ -107,7 +114,8 @@ pub struct Rows {
     pub request: RequestId,
     /// The position of this chunk: 0, 1, 2, …
     pub sequence: u64,
-    /// A random number for each state that is sent. Chunks with different numbers do not belong together.
+    /// A random number for each state that is sent. Chunks with different numbers do not belong
+    /// together.
     pub state: u64,
     /// The version of the state.
     pub version: VersionVector,

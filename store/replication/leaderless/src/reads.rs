@@ -1,13 +1,15 @@
 //! Reads that query several replicas.
 //!
-//! Problem: a replica may lack a write that was acknowledged elsewhere. Idea: ask other replicas for their versions,
-//! and serve the read when all of that is here. If R + W > N, at least one of R replicas has every write that had W
-//! copies before the read. One query serves all reads that wait.
+//! Problem: a replica may lack a write that was acknowledged elsewhere. Idea: ask other replicas
+//! for their versions, and serve the read when all of that is here. If R + W > N, at least one of R
+//! replicas has every write that had W copies before the read. One query serves all reads that
+//! wait.
 //!
-//! **Invariant:** a query serves only reads that came before it, and a response counts only for the query that it
-//! answers.
+//! **Invariant:** a query serves only reads that came before it, and a response counts only for the
+//! query that it answers.
 //!
-//! Source: DeCandia et al.: "Dynamo" (2007), §4.5. Difference: replicas compare one version vector for all keys.
+//! Source: DeCandia et al.: "Dynamo" (2007), §4.5. Difference: replicas compare one version vector
+//! for all keys.
 
 use crate::Leaderless;
 use crate::coverage_points;
@@ -62,7 +64,8 @@ impl Reads {
         self.open.values().map(|read| read.deadline).min()
     }
 
-    /// Drops all queries, because the set of replicas has changed. Their reads wait for the next one.
+    /// Drops all queries, because the set of replicas has changed. Their reads wait for the next
+    /// one.
     pub(crate) fn restart(&mut self) {
         for read in std::mem::take(&mut self.open).into_values() {
             if let Waiter::Clients(reads) = read.waiter {
@@ -81,7 +84,8 @@ impl Leaderless {
     pub(crate) fn start_read(&mut self, waiter: Waiter, out: &mut Vec<Effect>) {
         let responded = BTreeSet::from([self.replica.node]);
         let version = VersionVector::new();
-        let read = Read { waiter, responded, version, deadline: self.now + self.config.response_timeout };
+        let read =
+            Read { waiter, responded, version, deadline: self.now + self.config.response_timeout };
         let request = self.new_request();
         if !self.has_response(&read) {
             self.query(request, &read, out);
@@ -90,15 +94,17 @@ impl Leaderless {
         self.reads.open.insert(request, read);
     }
 
-    /// Starts a query for the reads that wait for one, unless an earlier one is still open: its responses may be older
-    /// than these reads.
+    /// Starts a query for the reads that wait for one, unless an earlier one is still open: its
+    /// responses may be older than these reads.
     fn start_next_reads(&mut self, out: &mut Vec<Effect>) {
-        let is_open = self.reads.open.values().any(|read| matches!(read.waiter, Waiter::Clients(_)));
+        let is_open =
+            self.reads.open.values().any(|read| matches!(read.waiter, Waiter::Clients(_)));
         if is_open || self.reads.next.is_empty() {
             return;
         }
         let reads = std::mem::take(&mut self.reads.next);
-        // A partitioned replica fails the read at once. Its clients need not wait for responses that will not come.
+        // A partitioned replica fails the read at once. Its clients need not wait for responses
+        // that will not come.
         let is_possible = |(_, quorum): &(ReadId, usize)| {
             self.replicas.has_quorum(|_| *quorum, |node| self.is_active(node))
         };
@@ -137,7 +143,12 @@ impl Leaderless {
     }
 
     /// `from` had `version` after the request was made.
-    pub(crate) fn on_response(&mut self, from: NodeId, request: RequestId, version: &VersionVector) {
+    pub(crate) fn on_response(
+        &mut self,
+        from: NodeId,
+        request: RequestId,
+        version: &VersionVector,
+    ) {
         let Some(mut read) = self.reads.open.remove(&request) else { return };
         if !self.has_response(&read) {
             read.responded.insert(from);
@@ -146,29 +157,36 @@ impl Leaderless {
         self.reads.open.insert(request, read);
     }
 
-    /// Completes reads that have everything they need, and reads that have timed out. Then the next ones start.
+    /// Completes reads that have everything they need, and reads that have timed out. Then the next
+    /// ones start.
     pub(crate) fn finish_reads(&mut self, out: &mut Vec<Effect>) {
         if self.is_stopped || !self.has_data() {
             self.reads.restart();
-            return out.extend(self.reads.next.drain(..).map(|(id, _)| Effect::ReadUnavailable { id }));
+            return out
+                .extend(self.reads.next.drain(..).map(|(id, _)| Effect::ReadUnavailable { id }));
         }
         self.start_next_reads(out);
         for (request, mut read) in std::mem::take(&mut self.reads.open) {
-            let here =
-                if read.waiter == Waiter::Arrival { self.log.journal.durable() } else { self.log.version() };
+            let here = if read.waiter == Waiter::Arrival {
+                self.log.journal.durable()
+            } else {
+                self.log.version()
+            };
             let mut is_here = here.includes(&read.version);
             bug!(READ_WITHOUT_FETCHING, is_here = true);
             if let Waiter::Clients(reads) = &mut read.waiter
                 && is_here
             {
-                let ready =
-                    reads.extract_if(.., |(_, quorum)| self.has_read_quorum(&read.responded, *quorum));
+                let ready = reads
+                    .extract_if(.., |(_, quorum)| self.has_read_quorum(&read.responded, *quorum));
                 out.extend(ready.map(|(id, _)| Effect::ReadReady { id }));
             }
             let is_done = is_here && self.has_response(&read);
             match read.waiter {
                 Waiter::Start => drop(self.reads.open.insert(request, read)),
-                _ if !is_done && read.deadline > self.now => drop(self.reads.open.insert(request, read)),
+                _ if !is_done && read.deadline > self.now => {
+                    drop(self.reads.open.insert(request, read))
+                }
                 Waiter::Clients(reads) if !reads.is_empty() => {
                     coverage_points::READ_TIMED_OUT.reach();
                     out.extend(reads.into_iter().map(|(id, _)| Effect::ReadUnavailable { id }));

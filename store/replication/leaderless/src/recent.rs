@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 /// The buffer never shrinks below this many updates.
 const KEPT_LEN: usize = 512;
 
-/// **Invariant:** this contains every delivered update that is not in `before`, in the order of delivery.
+/// **Invariant:** this contains every delivered update that is not in `before`, in the order of
+/// delivery.
 pub(crate) struct Recent {
     updates: VecDeque<Update>,
     len_bytes: usize,
@@ -52,9 +53,13 @@ impl Recent {
         self.before.merge(version);
     }
 
-    /// The first updates that a replica with `version` lacks: at least one, then up to `max_bytes`. `None` if it
-    /// lacks older ones, or has no data at all.
-    pub(crate) fn missing_in(&self, version: &VersionVector, max_bytes: usize) -> Option<Vec<Update>> {
+    /// The first updates that a replica with `version` lacks: at least one, then up to `max_bytes`.
+    /// `None` if it lacks older ones, or has no data at all.
+    pub(crate) fn missing_in(
+        &self,
+        version: &VersionVector,
+        max_bytes: usize,
+    ) -> Option<Vec<Update>> {
         if version.is_empty() || !version.includes(&self.before) {
             return None;
         }
@@ -71,7 +76,9 @@ impl Recent {
     pub(crate) fn check_invariants(&self, version: &VersionVector) {
         assert!(self.len_bytes <= self.max_bytes, "memory is bounded");
         let mut all = self.before.clone();
-        all.merge(&self.updates.iter().map(|update| (update.dot.replica, update.dot.sequence)).collect());
+        all.merge(
+            &self.updates.iter().map(|update| (update.dot.replica, update.dot.sequence)).collect(),
+        );
         assert!(
             all.includes(version) && version.includes(&all),
             "each update is here or known to be missing"

@@ -1,11 +1,13 @@
 //! The nodes that store the data, and how that set changes.
 //!
-//! Problem: when nodes join or leave, their data must move first, and no acknowledged write may get lost meanwhile.
-//! Idea: the member list, outside this protocol, has one [`Placement`] for each set of data. First the new nodes copy
-//! the data, in addition to the old ones, so that no write waits for a copy on a node without data. Then the old and
-//! the new nodes both count. The old ones are dropped when the new ones report that they have everything.
+//! Problem: when nodes join or leave, their data must move first, and no acknowledged write may get
+//! lost meanwhile. Idea: the member list, outside this protocol, has one [`Placement`] for each set
+//! of data. First the new nodes copy the data, in addition to the old ones, so that no write waits
+//! for a copy on a node without data. Then the old and the new nodes both count. The old ones are
+//! dropped when the new ones report that they have everything.
 //!
-//! **Invariant:** each change has a later epoch, and a node that leaves comes back as a new replica without data.
+//! **Invariant:** each change has a later epoch, and a node that leaves comes back as a new replica
+//! without data.
 
 use quorate_types::{NodeId, bug};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,8 +20,8 @@ pub struct Epoch(pub u64);
 /// Nodes that store the data, each with the epoch in which it started without data.
 pub type Members = BTreeMap<NodeId, Epoch>;
 
-/// The nodes that store the data. While data moves, there are two sets, and copies and responses are needed in each of
-/// them.
+/// The nodes that store the data. While data moves, there are two sets, and copies and responses
+/// are needed in each of them.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Replicas {
     pub epoch: Epoch,
@@ -27,7 +29,8 @@ pub struct Replicas {
     pub current: Members,
     /// The nodes that will have it. Equal to `current` if no data moves.
     pub next: Members,
-    /// Nodes of `current` that have left the cluster for good, so that nobody waits for them for long.
+    /// Nodes of `current` that have left the cluster for good, so that nobody waits for them for
+    /// long.
     pub removed: BTreeSet<NodeId>,
 }
 
@@ -68,21 +71,23 @@ impl Replicas {
         self.current.get(&node).or_else(|| self.next.get(&node)).copied()
     }
 
-    /// Whether the old set can only be dropped after a report of `node`. New replicas must report. If there are none,
-    /// any replica that stays can.
+    /// Whether the old set can only be dropped after a report of `node`. New replicas must report.
+    /// If there are none, any replica that stays can.
     pub(crate) fn must_report(&self, node: NodeId) -> bool {
         let is_new = !self.current.contains_key(&node);
         self.is_moving() && self.next.contains_key(&node) && (is_new || self.is_shrinking())
     }
 
-    /// Whether `counts` is true for enough nodes of each set. `needed` returns how many nodes of a set are enough.
+    /// Whether `counts` is true for enough nodes of each set. `needed` returns how many nodes of a
+    /// set are enough.
     pub(crate) fn has_quorum(
         &self,
         needed: impl Fn(&Members) -> usize,
         counts: impl Fn(NodeId) -> bool,
     ) -> bool {
-        let is_enough =
-            |set: &Members| set.keys().filter(|node| counts(**node)).count() >= needed(set).min(set.len());
+        let is_enough = |set: &Members| {
+            set.keys().filter(|node| counts(**node)).count() >= needed(set).min(set.len())
+        };
         bug!(OLD_SET_IGNORED, return is_enough(&self.next));
         is_enough(&self.current) && is_enough(&self.next)
     }
@@ -92,8 +97,8 @@ impl Replicas {
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Placement {
     pub replicas: Replicas,
-    /// The nodes that should eventually store the data. `replicas.next` also has the old ones until the new ones have
-    /// copied it.
+    /// The nodes that should eventually store the data. `replicas.next` also has the old ones until
+    /// the new ones have copied it.
     pub target: BTreeSet<NodeId>,
     /// The nodes that have reported their arrival in this epoch.
     pub arrived: BTreeSet<NodeId>,
@@ -106,19 +111,25 @@ impl Placement {
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Placement {
         let target: BTreeSet<NodeId> = nodes.into_iter().collect();
-        Placement { replicas: Replicas::fixed(target.iter().copied()), target, ..Placement::default() }
+        Placement {
+            replicas: Replicas::fixed(target.iter().copied()),
+            target,
+            ..Placement::default()
+        }
     }
 
     /// All data is lost. Starts again on `nodes`, empty.
     pub fn start_anew(&mut self, nodes: BTreeSet<NodeId>) {
         let epoch = Epoch(self.replicas.epoch.0 + 1);
         let current: Members = nodes.iter().map(|node| (*node, epoch)).collect();
-        self.replicas = Replicas { epoch, next: current.clone(), current, removed: BTreeSet::new() };
+        self.replicas =
+            Replicas { epoch, next: current.clone(), current, removed: BTreeSet::new() };
         self.target = nodes;
         self.arrived.clear();
     }
 
-    /// From now on, the data should be on `nodes`. `is_removed` is true for nodes that have left the cluster for good.
+    /// From now on, the data should be on `nodes`. `is_removed` is true for nodes that have left
+    /// the cluster for good.
     pub fn move_to(&mut self, nodes: &BTreeSet<NodeId>, is_removed: impl Fn(NodeId) -> bool) {
         let current = &self.replicas.current;
         let removed = current.keys().copied().filter(|node| is_removed(*node)).collect();
@@ -143,8 +154,8 @@ impl Placement {
         }
     }
 
-    /// `node` has reported [`crate::Effect::Arrived`]. After the last report, either the copying is complete, or the
-    /// old set is dropped. Late reports change nothing.
+    /// `node` has reported [`crate::Effect::Arrived`]. After the last report, either the copying is
+    /// complete, or the old set is dropped. Late reports change nothing.
     pub fn on_arrived(&mut self, node: NodeId, epoch: Epoch) {
         if epoch != self.replicas.epoch || !self.replicas.must_report(node) {
             return;
@@ -157,7 +168,8 @@ impl Placement {
         if next.keys().eq(&self.target) {
             let epoch = Epoch(epoch.0 + 1);
             let next = next.clone();
-            self.replicas = Replicas { epoch, current: next.clone(), next, removed: BTreeSet::new() };
+            self.replicas =
+                Replicas { epoch, current: next.clone(), next, removed: BTreeSet::new() };
             self.arrived.clear();
         } else {
             self.change(self.target.clone(), self.replicas.removed.clone());
@@ -187,7 +199,10 @@ mod tests {
         let check = |placement: &Placement, epoch, current: &[u64], next: &[u64]| {
             let replicas = &placement.replicas;
             assert_eq!(replicas.epoch, Epoch(epoch));
-            assert!(replicas.current.keys().eq(&nodes(current)) && replicas.next.keys().eq(&nodes(next)));
+            assert!(
+                replicas.current.keys().eq(&nodes(current))
+                    && replicas.next.keys().eq(&nodes(next))
+            );
         };
         placement.move_to(&nodes(&[1, 2, 3]), |_| false);
         check(&placement, 0, &[1, 2, 3], &[1, 2, 3]);
@@ -207,7 +222,11 @@ mod tests {
         assert_eq!(placement.replicas.since(NodeId(4)), Some(Epoch(1)));
         placement.start_anew(nodes(&[1, 6]));
         check(&placement, 4, &[1, 6], &[1, 6]);
-        assert_eq!(placement.replicas.since(NodeId(1)), Some(Epoch(4)), "what it has does not count");
+        assert_eq!(
+            placement.replicas.since(NodeId(1)),
+            Some(Epoch(4)),
+            "what it has does not count"
+        );
     }
 
     #[test]

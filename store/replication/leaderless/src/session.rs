@@ -1,11 +1,13 @@
 //! Tracks the updates that a client's session has seen, and checks whether a replica has them.
 //!
-//! Problem: a client that changes replicas must not see less than before. Idea: it remembers the version that it was
-//! shown, and another replica serves it only after it has these updates. Updates that are on every replica's disk need
-//! not be remembered, so a session remembers little while all is well.
+//! Problem: a client that changes replicas must not see less than before. Idea: it remembers the
+//! version that it was shown, and another replica serves it only after it has these updates.
+//! Updates that are on every replica's disk need not be remembered, so a session remembers little
+//! while all is well.
 //!
-//! "Every replica" means those of one epoch. A node that has left may lack the updates that were not remembered. So a
-//! session also remembers the epoch, and a replica serves it only if it still belongs to the replicas then.
+//! "Every replica" means those of one epoch. A node that has left may lack the updates that were
+//! not remembered. So a session also remembers the epoch, and a replica serves it only if it still
+//! belongs to the replicas then.
 //!
 //! Source: Terry et al.: "Session guarantees for weakly consistent replicated data" (1994).
 
@@ -17,7 +19,8 @@ use quorate_types::{NodeId, ReplicaId, VersionVector};
 const EPOCH: ReplicaId = ReplicaId { node: NodeId(0), incarnation: 0 };
 
 impl Leaderless {
-    /// What a session must remember: the delivered updates that another replica may lack, and the epoch.
+    /// What a session must remember: the delivered updates that another replica may lack, and the
+    /// epoch.
     #[must_use]
     pub fn spreading_version(&self) -> VersionVector {
         let is_everywhere = |(replica, sequence): &(ReplicaId, u64)| {
@@ -32,8 +35,8 @@ impl Leaderless {
         version
     }
 
-    /// Whether this replica has everything that a session has seen, as far as it still exists. An update is gone if its
-    /// replica is gone and no other replica has it.
+    /// Whether this replica has everything that a session has seen, as far as it still exists. An
+    /// update is gone if its replica is gone and no other replica has it.
     #[must_use]
     pub fn covers(&self, seen: &VersionVector) -> bool {
         let covers = |(replica, sequence): (ReplicaId, u64)| {
@@ -47,16 +50,17 @@ impl Leaderless {
         seen.iter().all(covers)
     }
 
-    /// Whether a session has seen updates that this replica lacks. If the replica [covers](Self::covers) the session,
-    /// they are lost.
+    /// Whether a session has seen updates that this replica lacks. If the replica
+    /// [covers](Self::covers) the session, they are lost.
     #[must_use]
     pub fn lacks(&self, seen: &VersionVector) -> bool {
         let here = |replica| self.log.version().get(replica).unwrap_or(0);
         seen.iter().any(|(replica, sequence)| replica != EPOCH && here(replica) < sequence)
     }
 
-    /// Whether no replica has or will make updates of `replica` after this one. A version that a peer announced before
-    /// it knew that the incarnation is over does not count: it could still receive more.
+    /// Whether no replica has or will make updates of `replica` after this one. A version that a
+    /// peer announced before it knew that the incarnation is over does not count: it could still
+    /// receive more.
     fn is_gone(&self, replica: ReplicaId, sequence: u64) -> bool {
         let ReplicaId { node, incarnation } = replica;
         let has_left = self.replicas.since(node).is_none();
@@ -68,6 +72,8 @@ impl Leaderless {
                 && is_over(&peer.version)
                 && peer.version.get(replica).unwrap_or(0) <= sequence
         };
-        is_over(self.log.version()) && !self.replicas.is_moving() && self.peers.values().all(lacks_more)
+        is_over(self.log.version())
+            && !self.replicas.is_moving()
+            && self.peers.values().all(lacks_more)
     }
 }

@@ -1,10 +1,10 @@
 //! The encoding of messages and log records.
 //!
-//! Each value starts with a byte that names its kind and, with it, its layout; a kind's layout never changes once it
-//! has shipped.
+//! Each value starts with a byte that names its kind and, with it, its layout; a kind's layout
+//! never changes once it has shipped.
 //!
-//! **Invariant:** decoding what was encoded gives an equal value; decoding anything else gives an error or a
-//! well-formed value.
+//! **Invariant:** decoding what was encoded gives an equal value; decoding anything else gives an
+//! error or a well-formed value.
 //!
 //! ```text
 //! message:   kind u8 · incarnation · epoch · the body's fields
@@ -13,8 +13,8 @@
 //! placement: replicas · target · arrived · [replication factor]
 //! ```
 //!
-//! Numbers are varints, byte strings carry their length ([`quorate_types::codec`]). A request is 0 where there is
-//! none.
+//! Numbers are varints, byte strings carry their length ([`quorate_types::codec`]). A request is 0
+//! where there is none.
 
 use crate::message::{Acknowledgment, Body, Fetch, Message, Record, RequestId, Rows, Update};
 use crate::replicas::{Epoch, Placement, Replicas};
@@ -78,7 +78,8 @@ impl Codec for Update {
         self.body.encode(out);
     }
 
-    /// An update is at least its replica's first, and does not name that replica's earlier ones: they are implied.
+    /// An update is at least its replica's first, and does not name that replica's earlier ones:
+    /// they are implied.
     fn decode(input: &mut Reader) -> Result<Self, DecodeError> {
         let dot = Dot { replica: input.read()?, sequence: input.read()? };
         let time = HybridClock::decode_time(input)?;
@@ -93,7 +94,8 @@ impl Codec for Update {
     }
 }
 
-/// The replication factor is at the end, if there is one. So a placement must be the last value of the input.
+/// The replication factor is at the end, if there is one. So a placement must be the last value of
+/// the input.
 impl Codec for Placement {
     fn encode(&self, out: &mut Vec<u8>) {
         self.replicas.encode(out);

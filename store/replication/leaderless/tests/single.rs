@@ -1,8 +1,8 @@
 //! Tests of a single replica at its limits, without a simulation.
 
 use quorate_leaderless::{
-    Acknowledgment, Body, Config, Effect, Epoch, Fetch, Input, Leaderless, Message, NewUpdate, ReadId,
-    Recovered, Replicas, RequestId, Update,
+    Acknowledgment, Body, Config, Effect, Epoch, Fetch, Input, Leaderless, Message, NewUpdate,
+    ReadId, Recovered, Replicas, RequestId, Update,
 };
 use quorate_types::{Bytes, Dot, NodeId, ReplicaId, Time, VersionVector};
 use std::time::Duration;
@@ -45,7 +45,12 @@ fn receive(core: &mut Leaderless, at_ms: u64, from: NodeId, body: Body) -> Vec<E
 }
 
 /// `from` announces these updates.
-fn acknowledge(core: &mut Leaderless, at_ms: u64, from: NodeId, has: &[(ReplicaId, u64)]) -> Vec<Effect> {
+fn acknowledge(
+    core: &mut Leaderless,
+    at_ms: u64,
+    from: NodeId,
+    has: &[(ReplicaId, u64)],
+) -> Vec<Effect> {
     let version: VersionVector = has.iter().copied().collect();
     let has = Acknowledgment { request: None, durable: version.clone(), version, unix_ms: 1000 };
     receive(core, at_ms, from, Body::Acknowledge(has))
@@ -91,7 +96,10 @@ fn a_write_needs_its_copies_as_long_as_others_are_reachable() {
         }
         write(&mut core, 0);
         let position = core.position();
-        assert!(!is_replicated(&step(&mut core, 1, Input::Persisted { position })), "one copy is not enough");
+        assert!(
+            !is_replicated(&step(&mut core, 1, Input::Persisted { position })),
+            "one copy is not enough"
+        );
         assert_eq!(core.copied().filter(|upto| *upto == 1).count(), 1);
         let alone = step(&mut core, 2000, Input::Tick { unix_ms: 3000 });
         assert_eq!(is_replicated(&alone), !is_strict, "nobody else is reachable");
@@ -188,7 +196,10 @@ fn a_read_fails_if_nobody_responds() {
     assert!(failed.contains(&Effect::ReadUnavailable { id }));
     // From now on, this replica knows that it is partitioned.
     let id = ReadId(2);
-    assert_eq!(step(&mut core, at_ms, Input::Read { id, quorum: 2 }), [Effect::ReadUnavailable { id }]);
+    assert_eq!(
+        step(&mut core, at_ms, Input::Read { id, quorum: 2 }),
+        [Effect::ReadUnavailable { id }]
+    );
 }
 
 #[test]
@@ -206,8 +217,8 @@ fn one_query_serves_all_reads_that_came_before_it() {
         };
         (effects.iter().filter_map(ready).collect::<Vec<_>>(), query(&effects))
     };
-    let first =
-        query(&step(&mut core, 0, Input::Read { id: ReadId(1), quorum: 2 })).expect("the others are queried");
+    let first = query(&step(&mut core, 0, Input::Read { id: ReadId(1), quorum: 2 }))
+        .expect("the others are queried");
     for id in 2..=LAST {
         assert_eq!(
             query(&step(&mut core, 0, Input::Read { id: ReadId(id), quorum: 2 })),
@@ -217,7 +228,11 @@ fn one_query_serves_all_reads_that_came_before_it() {
     }
     let (ready, second) = respond(&mut core, B, first);
     assert_eq!(ready, [1]);
-    assert_eq!(respond(&mut core, C, first), (vec![], None), "the response is older than the other reads");
+    assert_eq!(
+        respond(&mut core, C, first),
+        (vec![], None),
+        "the response is older than the other reads"
+    );
     let (ready, third) = respond(&mut core, C, second.expect("the others are queried again"));
     assert_eq!((ready, third), ((2..=LAST).collect(), None));
 }
@@ -237,7 +252,10 @@ fn a_request_is_repeated_before_another_replica_is_tried() {
         }));
     }
     let (to_b, to_c) = requests.split_at(5);
-    assert!(to_b.iter().all(|request| *request == to_b[0]), "the same request is repeated: {to_b:?}");
+    assert!(
+        to_b.iter().all(|request| *request == to_b[0]),
+        "the same request is repeated: {to_b:?}"
+    );
     assert_eq!((to_b[0].0, to_c[0].0), (B, C));
 }
 
@@ -277,7 +295,12 @@ fn what_a_slow_log_did_not_take_is_requested_again_soon() {
         for (_, body) in sent(&effects) {
             let Body::Fetch(fetch) = body else { continue };
             requests.push(at_ms);
-            receive(&mut core, at_ms, B, Body::Updates { request: Some(fetch.request), updates: Vec::new() });
+            receive(
+                &mut core,
+                at_ms,
+                B,
+                Body::Updates { request: Some(fetch.request), updates: Vec::new() },
+            );
         }
     }
     assert_eq!(requests, [100, 200, 300, 400], "not only when a response counts as lost");
@@ -293,7 +316,12 @@ fn a_read_waits_for_as_many_replicas_as_it_demands() {
     let respond = |core: &mut Leaderless, from| {
         let version = VersionVector::new();
         let durable = VersionVector::new();
-        receive(core, 0, from, Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms: 1000 }))
+        receive(
+            core,
+            0,
+            from,
+            Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms: 1000 }),
+        )
     };
     assert!(!respond(&mut core, B).contains(&Effect::ReadReady { id: ReadId(2) }));
     assert!(respond(&mut core, C).contains(&Effect::ReadReady { id: ReadId(2) }));
@@ -313,7 +341,8 @@ fn an_arrival_is_reported_again_only_after_seconds() {
         let mut effects = step(&mut core, at_ms, Input::Tick { unix_ms: 1000 });
         for (from, request) in [B, C].into_iter().zip([query(&effects); 2]) {
             let none = VersionVector::new();
-            let has = Acknowledgment { request, version: none.clone(), durable: none, unix_ms: 1000 };
+            let has =
+                Acknowledgment { request, version: none.clone(), durable: none, unix_ms: 1000 };
             effects.extend(receive(&mut core, at_ms, from, Body::Acknowledge(has)));
         }
         reports += effects.iter().filter(|effect| matches!(effect, Effect::Arrived { .. })).count();
@@ -348,10 +377,19 @@ fn a_request_after_a_large_response_gets_more_time() {
                 let dot = Dot { replica: replica(B, 1), sequence: 2 };
                 let body = vec![0; 512 << 10].into();
                 let updates = vec![Update { dot, time: 2, dependencies: Default::default(), body }];
-                receive(&mut core, at_ms, B, Body::Updates { request: Some(fetch.request), updates });
+                receive(
+                    &mut core,
+                    at_ms,
+                    B,
+                    Body::Updates { request: Some(fetch.request), updates },
+                );
             }
             requests.push(at_ms);
         }
     }
-    assert_eq!(requests.len(), 2, "the second request is repeated after five seconds: {requests:?}");
+    assert_eq!(
+        requests.len(),
+        2,
+        "the second request is repeated after five seconds: {requests:?}"
+    );
 }

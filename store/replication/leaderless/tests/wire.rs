@@ -1,7 +1,8 @@
-//! The encoding of messages and log records: round trips, golden files of every kind, and random input.
+//! The encoding of messages and log records: round trips, golden files of every kind, and random
+//! input.
 //!
-//! The golden files in `fixtures/` pin the layout: every later version must read them. `UPDATE=1` writes missing ones
-//! and never changes one.
+//! The golden files in `fixtures/` pin the layout: every later version must read them. `UPDATE=1`
+//! writes missing ones and never changes one.
 
 use proptest::prelude::*;
 use quorate_leaderless::{
@@ -16,7 +17,8 @@ fn decode(bytes: impl Into<Bytes>) -> Result<Message, DecodeError> {
 }
 
 fn replica() -> impl Strategy<Value = ReplicaId> {
-    (1..5u64, 1..u32::MAX).prop_map(|(node, incarnation)| ReplicaId { node: NodeId(node), incarnation })
+    (1..5u64, 1..u32::MAX)
+        .prop_map(|(node, incarnation)| ReplicaId { node: NodeId(node), incarnation })
 }
 
 fn version() -> impl Strategy<Value = VersionVector> {
@@ -43,15 +45,15 @@ fn body() -> impl Strategy<Value = Body> {
     prop_oneof![
         (maybe(), proptest::collection::vec(update(), 0..4))
             .prop_map(|(request, updates)| Body::Updates { request, updates }),
-        (maybe(), version(), version(), any::<i64>()).prop_map(|(request, version, durable, unix_ms)| {
-            Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms })
-        }),
+        (maybe(), version(), version(), any::<i64>()).prop_map(
+            |(request, version, durable, unix_ms)| {
+                Body::Acknowledge(Acknowledgment { request, version, durable, unix_ms })
+            }
+        ),
         request().prop_map(|request| Body::Query { request }),
-        (request(), version(), any::<u64>()).prop_map(|(request, version, sequence)| Body::Fetch(Fetch {
-            request,
-            version,
-            sequence
-        })),
+        (request(), version(), any::<u64>()).prop_map(|(request, version, sequence)| Body::Fetch(
+            Fetch { request, version, sequence }
+        )),
         (request(), any::<u64>(), any::<u64>(), version(), data(), any::<bool>()).prop_map(
             |(request, sequence, state, version, data, is_last)| {
                 Body::Rows(Rows { request, sequence, state, version, data, is_last })
@@ -68,7 +70,8 @@ fn message() -> impl Strategy<Value = Message> {
     })
 }
 
-/// Of three replicas, one has left for good and two are new, which have copied the data. One of these has arrived.
+/// Of three replicas, one has left for good and two are new, which have copied the data. One of
+/// these has arrived.
 fn moving() -> Placement {
     let mut placement = Placement::new([1, 2, 300].map(NodeId));
     placement.move_to(&[1, 2, 4, 5].map(NodeId).into_iter().collect(), |node| node == NodeId(300));
@@ -114,7 +117,8 @@ fn an_update_that_could_never_be_delivered_is_refused() {
     let replica = ReplicaId { node: NodeId(1), incarnation: 1 };
     let check = |sequence, time, after: Option<u64>| {
         let dependencies = after.map(|sequence| (replica, sequence)).into_iter().collect();
-        let update = Update { dot: Dot { replica, sequence }, time, dependencies, body: Bytes::new() };
+        let update =
+            Update { dot: Dot { replica, sequence }, time, dependencies, body: Bytes::new() };
         decode_whole::<Record>(Record::Update(update).encoded().into()).is_ok()
     };
     assert!(check(1, 1, None));
@@ -151,7 +155,8 @@ fn golden_files_of_every_kind_are_read_and_written_alike() {
         durable: VersionVector::new(),
         unix_ms: -1,
     };
-    let rows = Rows { request, sequence: 2, state: 300, version: version.clone(), data, is_last: true };
+    let rows =
+        Rows { request, sequence: 2, state: 300, version: version.clone(), data, is_last: true };
     let messages = [
         ("updates", Body::Updates { request: Some(request), updates: vec![update.clone()] }),
         ("acknowledge", Body::Acknowledge(has)),
@@ -170,7 +175,10 @@ fn golden_files_of_every_kind_are_read_and_written_alike() {
         ("update", Record::Update(update)),
         ("incarnation", Record::Incarnation(replica(2, 3))),
         ("replicas", Record::Replicas(moving().replicas)),
-        ("rows_merged", Record::RowsMerged([(replica(1, 2), 300), (replica(4, 1), 0)].into_iter().collect())),
+        (
+            "rows_merged",
+            Record::RowsMerged([(replica(1, 2), 300), (replica(4, 1), 0)].into_iter().collect()),
+        ),
     ];
     for (name, record) in records {
         let bytes = Bytes::from(record.encoded());

@@ -2,8 +2,8 @@
 //!
 //! **Problem:** a copy of the disks has the settings of the backup, and writes to the same bucket.
 //!
-//! **Idea:** a node commits a random token before it writes, and its manifests name all recent ones. A copy commits
-//! other tokens than its original, so their lists fork.
+//! **Idea:** a node commits a random token before it writes, and its manifests name all recent
+//! ones. A copy commits other tokens than its original, so their lists fork.
 
 use quorate_types::{NodeId, layout};
 use std::collections::BTreeSet;
@@ -14,7 +14,8 @@ const TOKENS_MAX: usize = 256;
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct BackupWriters {
     pub tokens: Tokens,
-    /// The members that cannot write to the bucket. They lead no shard if most of its other replicas can.
+    /// The members that cannot write to the bucket. They lead no shard if most of its other
+    /// replicas can.
     pub cut_off: BTreeSet<NodeId>,
 }
 
@@ -68,7 +69,8 @@ impl Tokens {
     /// Whether `earlier` is the start of this list, as far as that is not forgotten.
     #[must_use]
     pub fn continues(&self, earlier: &Tokens) -> bool {
-        let is_forgotten = earlier.forgotten.saturating_add(earlier.recent.len() as u64) <= self.forgotten;
+        let is_forgotten =
+            earlier.forgotten.saturating_add(earlier.recent.len() as u64) <= self.forgotten;
         is_forgotten || earlier.newest().is_some_and(|token| self.recent.contains(&token))
     }
 }

@@ -1,12 +1,15 @@
-//! Evens out the bytes and the load of the members, over all keyspaces whose [usage](crate::Usage) is known.
+//! Evens out the bytes and the load of the members, over all keyspaces whose [usage](crate::Usage)
+//! is known.
 //!
-//! **Problem:** shards differ in size and load, and both change all the time. Every move costs time and bandwidth.
+//! **Problem:** shards differ in size and load, and both change all the time. Every move costs time
+//! and bandwidth.
 //!
-//! **Idea:** a replica moves if that lowers the sum of the squared sizes and loads of the members by a clear margin.
-//! The fullest member gives first. Leaders move by the same rule, with their number in place of the bytes.
+//! **Idea:** a replica moves if that lowers the sum of the squared sizes and loads of the members
+//! by a clear margin. The fullest member gives first. Leaders move by the same rule, with their
+//! number in place of the bytes.
 //!
-//! **Invariant:** each move lowers that sum, so moves end, and only other reports can undo them. No move costs a shard
-//! a region.
+//! **Invariant:** each move lowers that sum, so moves end, and only other reports can undo them. No
+//! move costs a shard a region.
 
 use crate::even_placement::Candidate;
 use crate::list::ClusterMetadata;
@@ -14,9 +17,11 @@ use crate::usage::Usage;
 use quorate_types::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The size of an average member of weight 1. Also its load, or a minimum for each role if this is more.
+/// The size of an average member of weight 1. Also its load, or a minimum for each role if this is
+/// more.
 const AVERAGE: i128 = 1 << 20;
-/// The minimum for leaders. With short commands, a node needs about one core to receive and replicate this load.
+/// The minimum for leaders. With short commands, a node needs about one core to receive and
+/// replicate this load.
 const LEADER_LOAD_PERMILLE: i128 = 100;
 /// The minimum for replicas, whose moves cost more.
 const REPLICA_LOAD_PERMILLE: i128 = 500;
@@ -60,7 +65,8 @@ impl Holder<'_> {
         }
         let gain = |at: usize| {
             let half = cost[at] / 2;
-            let difference = (self.total[at] - half) / self.weight - (to.total[at] + half) / to.weight;
+            let difference =
+                (self.total[at] - half) / self.weight - (to.total[at] + half) / to.weight;
             cost[at] * (difference - MARGIN.max(half / 2 / self.weight))
         };
         gain(0) + gain(1)
@@ -83,17 +89,24 @@ impl ClusterMetadata {
     ) {
         let mut holders = BTreeMap::new();
         for Candidate { node, region, weight } in candidates {
-            holders.insert(*node, Holder { region, weight: (*weight).max(1).into(), total: [0; 2] });
+            holders
+                .insert(*node, Holder { region, weight: (*weight).max(1).into(), total: [0; 2] });
         }
-        let alive: Vec<NodeId> = holders.keys().copied().filter(|node| !self.dead.contains(node)).collect();
+        let alive: Vec<NodeId> =
+            holders.keys().copied().filter(|node| !self.dead.contains(node)).collect();
         let costs = self.costs(placed, role, alive.iter().map(|node| holders[node].weight).sum());
         for (at, cost) in &costs {
-            placed[*at].1.iter().for_each(|node| _ = holders.entry(*node).and_modify(|load| load.add(*cost)));
+            placed[*at]
+                .1
+                .iter()
+                .for_each(|node| _ = holders.entry(*node).and_modify(|load| load.add(*cost)));
         }
         let mut givers = alive.clone();
         let mut moves = 0;
         while moves < MOVES_MAX {
-            givers.sort_by_key(|node| holders[node].total.iter().sum::<i128>() / holders[node].weight);
+            givers.sort_by_key(|node| {
+                holders[node].total.iter().sum::<i128>() / holders[node].weight
+            });
             let Some(&from) = givers.last() else { return };
             let mut best = None;
             for (at, cost) in costs.iter().filter(|(at, _)| placed[*at].1.contains(&from)) {
@@ -102,10 +115,14 @@ impl ClusterMetadata {
                 let neighbors = |node: &NodeId| {
                     nodes
                         .iter()
-                        .filter(|other| **other != from && holders[other].region == holders[node].region)
+                        .filter(|other| {
+                            **other != from && holders[other].region == holders[node].region
+                        })
                         .count()
                 };
-                for to in alive.iter().filter(|to| (is_new || movable == Movable::All) && !nodes.contains(to))
+                for to in alive
+                    .iter()
+                    .filter(|to| (is_new || movable == Movable::All) && !nodes.contains(to))
                 {
                     let gain = holders[&from].gain(&holders[to], *cost, role);
                     if gain > 0 && can_hold(*group, *to) && neighbors(to) <= neighbors(&from) {
@@ -133,11 +150,17 @@ impl ClusterMetadata {
     }
 
     /// The position and the cost of each measured group, on members with this total weight.
-    fn costs(&self, placed: &[(GroupId, BTreeSet<NodeId>)], role: Role, weight: i128) -> Vec<(usize, Cost)> {
+    fn costs(
+        &self,
+        placed: &[(GroupId, BTreeSet<NodeId>)],
+        role: Role,
+        weight: i128,
+    ) -> Vec<(usize, Cost)> {
         let measured = placed.iter().enumerate().filter(|(_, (group, _))| self.is_measured(*group));
         let costs = measured.map(|(at, (group, _))| {
             let usage = self.usage[group];
-            let size = if role == Role::Leader { 1 } else { usage.len_bytes.max(Usage::LEN_MIN_BYTES) };
+            let size =
+                if role == Role::Leader { 1 } else { usage.len_bytes.max(Usage::LEN_MIN_BYTES) };
             (at, [size.into(), usage.busy_permille.into()])
         });
         let costs: Vec<(usize, Cost)> = costs.collect();
@@ -149,7 +172,8 @@ impl ClusterMetadata {
             Role::Leader => [2 * sum(0), sum(1).max(LEADER_LOAD_PERMILLE * weight)],
             Role::Replica => [sum(0), sum(1).max(REPLICA_LOAD_PERMILLE * weight)],
         };
-        let relative = |cost: Cost| [0, 1].map(|part| cost[part] * AVERAGE * weight / sums[part].max(1));
+        let relative =
+            |cost: Cost| [0, 1].map(|part| cost[part] * AVERAGE * weight / sums[part].max(1));
         costs.iter().map(|(at, cost)| (*at, relative(*cost))).collect()
     }
 }
@@ -167,14 +191,22 @@ mod tests {
         Member { region, ..Member::new(NodeId(id), &format!("n{id}"), &format!("host{id}:1")) }
     }
 
-    fn cluster(members: impl Iterator<Item = Member>, keyspaces: u32, shards: u16) -> ClusterMetadata {
-        let add =
-            |list: ClusterMetadata, at| list.apply(&declare(&list, 256 * at, shards, true, Some(3))).unwrap();
+    fn cluster(
+        members: impl Iterator<Item = Member>,
+        keyspaces: u32,
+        shards: u16,
+    ) -> ClusterMetadata {
+        let add = |list: ClusterMetadata, at| {
+            list.apply(&declare(&list, 256 * at, shards, true, Some(3))).unwrap()
+        };
         (1..=keyspaces).fold(ClusterMetadata::of(members, 7), add)
     }
 
     /// `usage` returns MiB and thousandths.
-    fn report(list: &ClusterMetadata, mut usage: impl FnMut(GroupId) -> (u64, u16)) -> ClusterMetadata {
+    fn report(
+        list: &ClusterMetadata,
+        mut usage: impl FnMut(GroupId) -> (u64, u16),
+    ) -> ClusterMetadata {
         let shards = list.groups.keys().map(|group| {
             let (mib, busy_permille) = usage(*group);
             (*group, Usage { len_bytes: mib << 20, busy_permille, hot_bucket: None })
@@ -196,7 +228,8 @@ mod tests {
 
     /// The bytes of the fullest member, in percent of its fair share.
     fn fullest(list: &ClusterMetadata) -> u64 {
-        let bytes = |id| list.shards_placed_on(id).map(|group| list.usage[&group].len_bytes).sum::<u64>();
+        let bytes =
+            |id| list.shards_placed_on(id).map(|group| list.usage[&group].len_bytes).sum::<u64>();
         let weight = |id| u64::from(list.present[&id].weight.max(1));
         let alive = || list.voters().filter(|id| !list.dead.contains(id));
         let fair = alive().map(bytes).sum::<u64>() / alive().map(weight).sum::<u64>();
@@ -204,7 +237,8 @@ mod tests {
     }
 
     fn moves(before: &ClusterMetadata, after: &ClusterMetadata) -> usize {
-        let nodes = |list: &ClusterMetadata, group: &GroupId| list.placement(*group).unwrap().nodes.clone();
+        let nodes =
+            |list: &ClusterMetadata, group: &GroupId| list.placement(*group).unwrap().nodes.clone();
         before.groups.keys().map(|group| (&nodes(after, group) - &nodes(before, group)).len()).sum()
     }
 
@@ -215,18 +249,23 @@ mod tests {
             let mut rng = Rng::new(seed);
             let regions = 1 + seed % 2 * 2;
             let (keyspaces, shards) = [(1, 16), (16, 1), (4, 8)][seed as usize % 3];
-            let weighted = |id| Member { weight: 1 + u16::from(seed > 11 && id < 4), ..member(id, regions) };
+            let weighted =
+                |id| Member { weight: 1 + u16::from(seed > 11 && id < 4), ..member(id, regions) };
             let list = cluster((1..=9).map(weighted), keyspaces, shards);
             let list = report(&list, |_| (100 + rng.below(900), 0));
             fullest_by_count = fullest_by_count.max(fullest(&list));
             let list = settle(list);
             assert!(fullest(&list) <= 130, "seed {seed}: {}", fullest(&list));
             for placement in list.groups.keys().filter_map(|group| list.placement(*group)) {
-                let used: BTreeSet<u64> = placement.nodes.iter().map(|node| node.0 % regions).collect();
+                let used: BTreeSet<u64> =
+                    placement.nodes.iter().map(|node| node.0 % regions).collect();
                 assert_eq!((placement.nodes.len(), used.len() as u64), (3, regions));
                 assert!(placement.nodes.contains(&placement.leader));
             }
-            assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())), Ok(list));
+            assert_eq!(
+                ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())),
+                Ok(list)
+            );
         }
         assert_coverage!(fullest_by_count > 150);
     }
@@ -251,10 +290,13 @@ mod tests {
     #[test]
     fn busy_shards_get_leaders_of_their_own() {
         let list = cluster((1..=6).map(|id| member(id, 1)), 1, 32);
-        let led = list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == NodeId(1));
+        let led =
+            list.groups.keys().filter(|group| list.placement(**group).unwrap().leader == NodeId(1));
         let busy: Vec<GroupId> = led.copied().take(4).collect();
-        let list = settle(report(&list, |group| (500, if busy.contains(&group) { 550 } else { 0 })));
-        let leaders: BTreeSet<_> = busy.iter().map(|group| list.placement(*group).unwrap().leader).collect();
+        let list =
+            settle(report(&list, |group| (500, if busy.contains(&group) { 550 } else { 0 })));
+        let leaders: BTreeSet<_> =
+            busy.iter().map(|group| list.placement(*group).unwrap().leader).collect();
         assert_eq!(leaders.len(), 4);
         assert!(fullest(&list) <= 125);
     }

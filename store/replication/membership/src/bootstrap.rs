@@ -1,8 +1,9 @@
 //! Recording the initial members and keyspaces.
 //!
-//! The initial members of a cluster know each other from their start options, which are in no log. So the first leader
-//! of the default keyspace proposes the member list, together with the keyspaces of its configuration. From then on,
-//! the list replaces the start options of all members.
+//! The initial members of a cluster know each other from their start options, which are in no log.
+//! So the first leader of the default keyspace proposes the member list, together with the
+//! keyspaces of its configuration. From then on, the list replaces the start options of all
+//! members.
 
 use crate::catalog::CatalogChange;
 use crate::command::MemberCommand;
@@ -13,8 +14,8 @@ use std::time::Duration;
 
 /// After this time without a result, the command is proposed again.
 const RETRY: Duration = Duration::from_millis(500);
-/// Later waits are up to this many times shorter. With a fixed wait, the command could always meet another periodic
-/// entry, and not fit beside it within the limit of uncommitted bytes.
+/// Later waits are up to this many times shorter. With a fixed wait, the command could always meet
+/// another periodic entry, and not fit beside it within the limit of uncommitted bytes.
 const SHORTER_MAX: u32 = 5;
 
 /// Proposes the initial members and keyspaces. By default there is nothing to record.
@@ -28,9 +29,15 @@ pub struct Bootstrapper {
 }
 
 impl Bootstrapper {
-    /// This node was started with `members`, none if it joined a running cluster. Both numbers are random.
+    /// This node was started with `members`, none if it joined a running cluster. Both numbers are
+    /// random.
     #[must_use]
-    pub fn new(members: Vec<Member>, bootstrap_id: u64, hash_secret: u64, keyspaces: CatalogChange) -> Self {
+    pub fn new(
+        members: Vec<Member>,
+        bootstrap_id: u64,
+        hash_secret: u64,
+        keyspaces: CatalogChange,
+    ) -> Self {
         let is_initial = !members.is_empty();
         let command = is_initial.then_some(MemberCommand::Bootstrap {
             members,
@@ -48,7 +55,12 @@ impl Bootstrapper {
     }
 
     /// The command to propose now, if this node `leads` the default keyspace's group.
-    pub fn step(&mut self, now: Time, leads: bool, list: &ClusterMetadata) -> Option<MemberCommand> {
+    pub fn step(
+        &mut self,
+        now: Time,
+        leads: bool,
+        list: &ClusterMetadata,
+    ) -> Option<MemberCommand> {
         if !list.present.is_empty() {
             self.command = None;
         }

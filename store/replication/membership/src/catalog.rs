@@ -1,12 +1,14 @@
 //! The catalog: which keyspaces the cluster has.
 //!
-//! **Problem:** all nodes must agree on the keyspaces, also a node that was away when they changed. And some changes
-//! are complete only when no node acts on the old state any more.
+//! **Problem:** all nodes must agree on the keyspaces, also a node that was away when they changed.
+//! And some changes are complete only when no node acts on the old state any more.
 //!
-//! **Idea:** the catalog is part of the list of members. A change names the version that its proposer has checked it
-//! against, so replicas need not understand declarations. Each member confirms the version that it has put in force.
+//! **Idea:** the catalog is part of the list of members. A change names the version that its
+//! proposer has checked it against, so replicas need not understand declarations. Each member
+//! confirms the version that it has put in force.
 //!
-//! **Invariant:** an id is never used twice. A purged keyspace stays listed until all members have stopped serving it.
+//! **Invariant:** an id is never used twice. A purged keyspace stays listed until all members have
+//! stopped serving it.
 
 use crate::gate::Gate;
 use crate::job::{Job, JobId, MemberStep};
@@ -39,12 +41,14 @@ pub struct CatalogEntry {
     /// The one of them whose split is not complete: it may not exist yet, or lack a quorum.
     pub splitting: Option<u8>,
     pub has_leader: bool,
-    /// Whether a large cluster keeps it on [a few members](crate::VOTERS_MAX), even without `replication_factor`.
+    /// Whether a large cluster keeps it on [a few members](crate::VOTERS_MAX), even without
+    /// `replication_factor`.
     pub is_placeable: bool,
     pub leader_region: Option<String>,
     /// The declared number of replicas of each shard.
     pub replication_factor: Option<u8>,
-    /// The last change of this keyspace that is complete only when all members have confirmed it; 0 if there is none.
+    /// The last change of this keyspace that is complete only when all members have confirmed it; 0
+    /// if there is none.
     pub awaited_version: u64,
     pub gate: Gate,
 }

@@ -50,15 +50,17 @@ impl CatalogChange {
 }
 
 impl ClusterMetadata {
-    /// The members that may still act on a catalog before `version`. A member that has never been started does not:
-    /// see [`ClusterMetadata::is_followed_by`].
+    /// The members that may still act on a catalog before `version`. A member that has never been
+    /// started does not: see [`ClusterMetadata::is_followed_by`].
     pub fn unconfirmed(&self, version: u64) -> impl Iterator<Item = NodeId> + '_ {
-        let started = self.present.values().filter(|member| member.has_started()).map(|member| member.id);
+        let started =
+            self.present.values().filter(|member| member.has_started()).map(|member| member.id);
         started.filter(move |id| self.catalog.confirmed.get(id).copied().unwrap_or(0) < version)
     }
 
-    /// Whether node `id` may act on this catalog. A new member replays the log, with catalogs whose replacement has not
-    /// waited for it. So it ignores those before its first start. A catalog without members comes from a backup.
+    /// Whether node `id` may act on this catalog. A new member replays the log, with catalogs whose
+    /// replacement has not waited for it. So it ignores those before its first start. A catalog
+    /// without members comes from a backup.
     #[must_use]
     pub fn is_followed_by(&self, id: NodeId) -> bool {
         bug!(OLD_CATALOG_FOLLOWED, return true);
@@ -66,15 +68,18 @@ impl ClusterMetadata {
         self.present.is_empty() || member.is_some_and(crate::Member::has_started)
     }
 
-    /// Records the first voters or replicas of these keyspaces, changes their number, or forgets them.
+    /// Records the first voters or replicas of these keyspaces, changes their number, or forgets
+    /// them.
     pub(crate) fn start_keyspaces(
         &mut self,
         ids: impl Iterator<Item = GroupId>,
         first_candidate: NodeId,
         silent: &[NodeId],
     ) {
-        let voters: Vec<NodeId> = self.voting_candidates().iter().map(|candidate| candidate.node).collect();
-        let responding: Vec<NodeId> = voters.iter().copied().filter(|id| !silent.contains(id)).collect();
+        let voters: Vec<NodeId> =
+            self.voting_candidates().iter().map(|candidate| candidate.node).collect();
+        let responding: Vec<NodeId> =
+            voters.iter().copied().filter(|id| !silent.contains(id)).collect();
         // The default keyspace, which has the first ids, starts with the members themselves.
         for id in ids.filter(|id| id.0 >= GroupId::PER_KEYSPACE) {
             let entry = &self.catalog.keyspaces[&id];
@@ -92,7 +97,8 @@ impl ClusterMetadata {
                 self.start_replicas(&groups, &voters, factor);
             } else if let Some(factor) = factor {
                 let is_new = !self.groups.contains_key(&id);
-                let nodes = if is_new && responding.len() >= factor.into() { &responding } else { &voters };
+                let nodes =
+                    if is_new && responding.len() >= factor.into() { &responding } else { &voters };
                 self.start_placed_groups(&groups, nodes, factor);
             } else {
                 let voters = self.configuration(GroupId(0)).unwrap_or_default().voters().to_vec();
@@ -104,7 +110,8 @@ impl ClusterMetadata {
         }
     }
 
-    /// Forgets purged keyspaces that no member serves any more, and the confirmations of removed members.
+    /// Forgets purged keyspaces that no member serves any more, and the confirmations of removed
+    /// members.
     pub(crate) fn clean_catalog(&mut self) {
         let mut keyspaces = std::mem::take(&mut self.catalog.keyspaces);
         keyspaces.retain(|id, entry| {
@@ -114,7 +121,10 @@ impl ClusterMetadata {
             assert!(*id <= self.catalog.last_id, "the id of a purged keyspace is never used again");
             self.unconfirmed(entry.awaited_version).next().is_some()
         });
-        bug!(KEYSPACE_ID_REUSED, self.catalog.last_id = keyspaces.keys().copied().max().unwrap_or_default());
+        bug!(
+            KEYSPACE_ID_REUSED,
+            self.catalog.last_id = keyspaces.keys().copied().max().unwrap_or_default()
+        );
         self.catalog.keyspaces = keyspaces;
         self.catalog.confirmed.retain(|id, _| self.present.contains_key(id));
     }
@@ -165,7 +175,10 @@ pub(crate) mod tests {
     }
 
     fn of_two() -> ClusterMetadata {
-        ClusterMetadata::of([1, 2].map(|id| Member::new(NodeId(id), "n", &format!("host{id}:1"))), 7)
+        ClusterMetadata::of(
+            [1, 2].map(|id| Member::new(NodeId(id), "n", &format!("host{id}:1"))),
+            7,
+        )
     }
 
     #[test]
@@ -227,7 +240,10 @@ pub(crate) mod tests {
             assert_eq!(list.unconfirmed(2).next(), Some(NodeId(member)));
             list = list.apply(&MemberCommand::Confirm { id: NodeId(member), version: 2 }).unwrap();
             assert!(list.catalog.is_purged(GroupId(257)));
-            assert_eq!(list.apply(&declare(&list, id.0, 1, true, None)), Err(MemberRefusal::CatalogChanged));
+            assert_eq!(
+                list.apply(&declare(&list, id.0, 1, true, None)),
+                Err(MemberRefusal::CatalogChanged)
+            );
         }
         assert!(list.catalog.keyspaces.is_empty());
     }
@@ -236,10 +252,16 @@ pub(crate) mod tests {
     fn a_new_member_follows_the_catalog_once_changes_wait_for_it() {
         let id = NodeId(3);
         let list = of_two();
-        let added = list.apply(&MemberCommand::Add { member: Member::new(id, "", "host3:1") }).unwrap();
-        let started = added.apply(&MemberCommand::Publish { member: Member::new(id, "n3", "") }).unwrap();
-        let check =
-            |list: &ClusterMetadata| (list.is_followed_by(id), list.unconfirmed(1).any(|other| other == id));
-        assert_eq!([&list, &added, &started].map(check), [(false, false), (false, false), (true, true)]);
+        let added =
+            list.apply(&MemberCommand::Add { member: Member::new(id, "", "host3:1") }).unwrap();
+        let started =
+            added.apply(&MemberCommand::Publish { member: Member::new(id, "n3", "") }).unwrap();
+        let check = |list: &ClusterMetadata| {
+            (list.is_followed_by(id), list.unconfirmed(1).any(|other| other == id))
+        };
+        assert_eq!(
+            [&list, &added, &started].map(check),
+            [(false, false), (false, false), (true, true)]
+        );
     }
 }

@@ -90,7 +90,9 @@ pub(crate) fn attributes(id: NodeId, input: &mut Reader) -> Result<Member, Decod
 
 #[cfg(test)]
 mod tests {
-    use crate::{CatalogChange, CatalogEntry, ClusterVersion, KeyspaceState, Member, MemberCommand};
+    use crate::{
+        CatalogChange, CatalogEntry, ClusterVersion, KeyspaceState, Member, MemberCommand,
+    };
     use quorate_leaderless::Epoch;
     use quorate_types::codec::{Codec, decode_whole};
     use quorate_types::{GroupId, NodeId};
@@ -136,7 +138,8 @@ mod tests {
             job: None,
             members: None,
         };
-        let change = [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 0, 0, 1, 3, 2];
+        let change =
+            [1, 0xac, 0x02, 1, 0x80, 0x02, 1, b'd', 3, 9, 4, 0, 0, 0, 0, 0, 1, 0, 0, 1, 3, 2];
         // An open gate, neither a job nor a change of members, and one silent member.
         let change = [&change[..], &[1, 0, 0, 0, 0, 0, 0, 1, 2]].concat();
         check(&MemberCommand::from(keyspaces.clone()), &[&[67], &change]);
@@ -153,12 +156,18 @@ mod tests {
         check(&MemberCommand::Add { member: member.clone() }, &[&[61], &encoded]);
         check(&MemberCommand::Remove { id }, &[&[62, 0xac, 0x02]]);
         check(&MemberCommand::Mark { id, is_dead: true }, &[&[70, 0xac, 0x02, 1]]);
-        check(&MemberCommand::Lose { ids: [id].into(), abandons: true }, &[&[73, 1, 0xac, 0x02, 1]]);
+        check(
+            &MemberCommand::Lose { ids: [id].into(), abandons: true },
+            &[&[73, 1, 0xac, 0x02, 1]],
+        );
         check(&MemberCommand::Abandon { id }, &[&[71, 0xac, 0x02]]);
         check(&MemberCommand::Update { id, peer_urls: urls }, &[&[63, 0xac, 0x02, 1, 1, b'u']]);
         check(&MemberCommand::Promote { id }, &[&[64, 0xac, 0x02]]);
         let usage = crate::Usage { len_bytes: 9, busy_permille: 70, hot_bucket: Some(3) };
-        check(&MemberCommand::Report { shards: [(GroupId(5), usage)].into() }, &[&[59, 1, 5, 9, 70, 1, 3]]);
+        check(
+            &MemberCommand::Report { shards: [(GroupId(5), usage)].into() },
+            &[&[59, 1, 5, 9, 70, 1, 3]],
+        );
         check(&MemberCommand::Rebalance, &[&[58]]);
         let member = Member { region: "eu".to_owned(), weight: 2, ..member };
         let place = [2, b'e', b'u', 2];

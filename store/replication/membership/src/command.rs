@@ -22,7 +22,8 @@ pub enum MemberCommand {
     /// Records the initial members and keyspaces. Does nothing if there is a list already.
     Bootstrap {
         members: Vec<Member>,
-        /// The random number that identifies this cluster ([`crate::ClusterMetadata::bootstrap_id`]).
+        /// The random number that identifies this cluster
+        /// ([`crate::ClusterMetadata::bootstrap_id`]).
         bootstrap_id: u64,
         /// Another random number. A restored cluster keeps the one that it has.
         hash_secret: u64,
@@ -36,8 +37,8 @@ pub enum MemberCommand {
     Backup(WriterChange),
     /// A member has put this version of the catalog in force. A late report changes nothing.
     Confirm { id: NodeId, version: u64 },
-    /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`]. A late report
-    /// changes nothing.
+    /// A member has all data of a leaderless keyspace: see [`quorate_leaderless::Effect::Arrived`].
+    /// A late report changes nothing.
     Arrived { group: GroupId, id: NodeId, epoch: Epoch },
     /// A quorum of a new shard has its data on disk. A late report changes nothing.
     SplitCompleted { child: GroupId },
@@ -49,21 +50,22 @@ pub enum MemberCommand {
     Add { member: Member },
     /// Removes a member for good: its id is never accepted again.
     Remove { id: NodeId },
-    /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has. They start again,
-    /// empty, on other members. Then the member can be removed.
+    /// Gives up the data of leaderless keyspaces, or of their shards, that only this member has.
+    /// They start again, empty, on other members. Then the member can be removed.
     Abandon { id: NodeId },
-    /// Sets or ends the mark of a [dead](crate::ClusterMetadata::dead) member. Does nothing if a third of the members
-    /// would be marked.
+    /// Sets or ends the mark of a [dead](crate::ClusterMetadata::dead) member. Does nothing if a
+    /// third of the members would be marked.
     Mark { id: NodeId, is_dead: bool },
-    /// Removes members, unless that is done, and records them as [lost](crate::ClusterMetadata::lost). The catalog gets
-    /// a new version, so that each member confirms when it has this on disk. `abandons`: as
-    /// [`MemberCommand::Abandon`].
+    /// Removes members, unless that is done, and records them as
+    /// [lost](crate::ClusterMetadata::lost). The catalog gets a new version, so that each member
+    /// confirms when it has this on disk. `abandons`: as [`MemberCommand::Abandon`].
     Lose { ids: BTreeSet<NodeId>, abandons: bool },
     /// Changes where a member's peers reach it.
     Update { id: NodeId, peer_urls: Vec<String> },
     /// Gives a learner a vote.
     Promote { id: NodeId },
-    /// A member that has started publishes everything but its peer URLs and whether it is a learner.
+    /// A member that has started publishes everything but its peer URLs and whether it is a
+    /// learner.
     Publish { member: Member },
 }
 
@@ -103,8 +105,8 @@ impl From<CatalogChange> for MemberCommand {
 }
 
 impl MemberCommand {
-    /// The next change that makes `listed`, an entry of the list, match the member's own settings, if one is needed.
-    /// Fields that are empty in `own` stay as they are.
+    /// The next change that makes `listed`, an entry of the list, match the member's own settings,
+    /// if one is needed. Fields that are empty in `own` stay as they are.
     #[must_use]
     pub fn to_update(listed: &Member, own: &Member) -> Option<MemberCommand> {
         let or = |announced: &Vec<String>, listed: &Vec<String>| {
@@ -117,8 +119,14 @@ impl MemberCommand {
         }
         let client_urls = or(&own.client_urls, &listed.client_urls);
         let is_learner = listed.is_learner;
-        let member =
-            Member { id, peer_urls, replaces: listed.replaces, client_urls, is_learner, ..own.clone() };
+        let member = Member {
+            id,
+            peer_urls,
+            replaces: listed.replaces,
+            client_urls,
+            is_learner,
+            ..own.clone()
+        };
         (*listed != member).then(|| MemberCommand::Publish {
             member: Member { peer_urls: Vec::new(), is_learner: false, ..member },
         })
@@ -176,7 +184,10 @@ impl MemberCommand {
     }
 }
 
-fn check_len<'a>(name: &str, urls: impl IntoIterator<Item = &'a String>) -> Result<(), MemberRefusal> {
+fn check_len<'a>(
+    name: &str,
+    urls: impl IntoIterator<Item = &'a String>,
+) -> Result<(), MemberRefusal> {
     let len_bytes = name.len() + urls.into_iter().map(String::len).sum::<usize>();
     if len_bytes > MEMBER_LEN_MAX_BYTES { Err(MemberRefusal::TooLarge) } else { Ok(()) }
 }
@@ -205,9 +216,17 @@ mod tests {
         let urls = |url: &str| vec![url.to_owned()];
         let listed = Member { id: NodeId(1), peer_urls: urls("http://old"), ..Member::default() };
         let version = ClusterVersion(7);
-        let own = Member { name: "n1".to_owned(), client_urls: urls("http://c"), version, ..listed.clone() };
+        let own = Member {
+            name: "n1".to_owned(),
+            client_urls: urls("http://c"),
+            version,
+            ..listed.clone()
+        };
         let member = Member { peer_urls: Vec::new(), ..own.clone() };
-        assert_eq!(MemberCommand::to_update(&listed, &own), Some(MemberCommand::Publish { member }));
+        assert_eq!(
+            MemberCommand::to_update(&listed, &own),
+            Some(MemberCommand::Publish { member })
+        );
         let upgraded = Member { version: ClusterVersion(8), ..own.clone() };
         assert!(MemberCommand::to_update(&own, &upgraded).is_some());
         let moved = Member { peer_urls: urls("http://new"), ..own.clone() };

@@ -1,13 +1,14 @@
 //! Limits the voters of groups that declare no number of replicas (ADR 58).
 //!
-//! **Problem:** if all members vote, each further one slows down every write and every linearizable read.
+//! **Problem:** if all members vote, each further one slows down every write and every linearizable
+//! read.
 //!
-//! **Idea:** in a large cluster, such a group has [`VOTERS_MAX`] voters. If nodes without a copy can serve its clients,
-//! it is placed like a group that declares this number. The other groups share their voters with the default keyspace,
-//! and all remaining members are their learners.
+//! **Idea:** in a large cluster, such a group has [`VOTERS_MAX`] voters. If nodes without a copy
+//! can serve its clients, it is placed like a group that declares this number. The other groups
+//! share their voters with the default keyspace, and all remaining members are their learners.
 //!
-//! **Invariant:** a voter stays one until it is removed or marked as dead, or another member has a better region or
-//! a higher weight.
+//! **Invariant:** a voter stays one until it is removed or marked as dead, or another member has a
+//! better region or a higher weight.
 
 use crate::list::{ClusterMetadata, GroupPlacement, VOTERS_MAX};
 use quorate_consensus::raft::Configuration;
@@ -18,17 +19,18 @@ use std::collections::BTreeSet;
 const SHARED: GroupId = GroupId(0);
 
 impl ClusterMetadata {
-    /// The members that should vote in the default keyspace, and in other groups that all members hold.
+    /// The members that should vote in the default keyspace, and in other groups that all members
+    /// hold.
     pub fn default_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.voters().filter(|id| self.chosen_voters.is_empty() || self.chosen_voters.contains(id))
     }
 
-    /// Whether a node has completed its joining, if the default keyspace has these `members`. It has a vote, or lacks
-    /// one only because the cluster has enough voters.
+    /// Whether a node has completed its joining, if the default keyspace has these `members`. It
+    /// has a vote, or lacks one only because the cluster has enough voters.
     #[must_use]
     pub fn has_joined(&self, id: NodeId, members: &Configuration) -> bool {
-        let is_spare =
-            self.voters().any(|voter| voter == id) && self.default_voters().all(|voter| voter != id);
+        let is_spare = self.voters().any(|voter| voter == id)
+            && self.default_voters().all(|voter| voter != id);
         members.is_voter(id) || is_spare && members.contains(id)
     }
 
@@ -51,11 +53,13 @@ impl ClusterMetadata {
                     .collect(),
             );
         }
-        let entry = keyspaces.get(&group.keyspace()).filter(|entry| entry.replication_factor.is_none())?;
+        let entry =
+            keyspaces.get(&group.keyspace()).filter(|entry| entry.replication_factor.is_none())?;
         Some(entry.leader_region.iter().cloned().collect())
     }
 
-    /// Chooses the voters after a change of the members. `before` are the last [`ClusterMetadata::default_voters`].
+    /// Chooses the voters after a change of the members. `before` are the last
+    /// [`ClusterMetadata::default_voters`].
     pub(crate) fn choose_voters(&mut self, before: &BTreeSet<NodeId>) {
         let candidates = self.voting_candidates();
         self.chosen_voters.clear();
@@ -102,8 +106,9 @@ mod tests {
         let list = ClusterMetadata::of([member(1, regions)], 7);
         let mut list = list.apply(&declare(&list, PLACEABLE.0, 1, true, None)).unwrap();
         list.catalog.keyspaces.get_mut(&PLACEABLE).unwrap().is_placeable = true;
-        (2..=nodes)
-            .fold(list, |list, id| list.apply(&MemberCommand::Add { member: member(id, regions) }).unwrap())
+        (2..=nodes).fold(list, |list, id| {
+            list.apply(&MemberCommand::Add { member: member(id, regions) }).unwrap()
+        })
     }
 
     #[test]
@@ -116,7 +121,10 @@ mod tests {
                 (&[1, 2, 3, 4, 5].map(NodeId)[..], learners)
             );
         }
-        assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())), Ok(list));
+        assert_eq!(
+            ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())),
+            Ok(list)
+        );
         assert_eq!(grown(5, 1).placement(PLACEABLE), None);
     }
 
@@ -133,7 +141,10 @@ mod tests {
             list = list.apply(&command).unwrap();
             for members in [DEFAULT, PLACEABLE].map(|group| list.configuration(group).unwrap()) {
                 assert!(members.voters().len() == 5 && !members.is_voter(id));
-                assert!((0..3).all(|lost| members.has_quorum(|voter| voter.0 % 3 != lost)), "{members:?}");
+                assert!(
+                    (0..3).all(|lost| members.has_quorum(|voter| voter.0 % 3 != lost)),
+                    "{members:?}"
+                );
             }
         }
     }
@@ -145,11 +156,9 @@ mod tests {
             let list = [2, 4].into_iter().fold(list, |list, id| {
                 list.apply(&MemberCommand::Remove { id: NodeId(id + small) }).unwrap()
             });
-            assert!(
-                [DEFAULT, PLACEABLE]
-                    .iter()
-                    .all(|group| list.configuration(*group).unwrap().has_quorum(|id| id.0 % 2 != small))
-            );
+            assert!([DEFAULT, PLACEABLE].iter().all(|group| {
+                list.configuration(*group).unwrap().has_quorum(|id| id.0 % 2 != small)
+            }));
         }
     }
 

@@ -1,11 +1,12 @@
 //! Places the shards of a keyspace evenly on the members.
 //!
-//! **Problem:** the fullest member limits the cluster, but every move costs time and bandwidth. A hash ring gives some
-//! members almost twice the average.
+//! **Problem:** the fullest member limits the cluster, but every move costs time and bandwidth. A
+//! hash ring gives some members almost twice the average.
 //!
-//! **Idea:** each shard stays on its members. Missing replicas go to the emptiest members. Then single replicas move
-//! from the fullest member to the emptiest one, as long as that improves the balance. A member of weight 2 counts as
-//! equally full with twice as many shards. Replicas in different regions are more important than balance.
+//! **Idea:** each shard stays on its members. Missing replicas go to the emptiest members. Then
+//! single replicas move from the fullest member to the emptiest one, as long as that improves the
+//! balance. A member of weight 2 counts as equally full with twice as many shards. Replicas in
+//! different regions are more important than balance.
 //!
 //! **Invariant:** all members calculate the same result. So a change of these rules needs a new
 //! [`ClusterVersion`](crate::ClusterVersion). Without a change of the members, nothing moves.
@@ -31,12 +32,14 @@ pub(crate) struct Shard {
     pub(crate) replication_factor: usize,
     /// The members that should hold it.
     pub(crate) nodes: BTreeSet<NodeId>,
-    /// Whether [its bytes and its load](crate::balance) decide about moves, instead of the number of shards.
+    /// Whether [its bytes and its load](crate::balance) decide about moves, instead of the number
+    /// of shards.
     pub(crate) is_measured: bool,
-    /// Whether a split is creating it. It moves before others: its clients lose their `WATCH`es anyway.
+    /// Whether a split is creating it. It moves before others: its clients lose their `WATCH`es
+    /// anyway.
     pub(crate) is_new: bool,
-    /// `Some` if its voters stand for all members. These regions then get a voter first, and larger regions get the odd
-    /// ones.
+    /// `Some` if its voters stand for all members. These regions then get a voter first, and larger
+    /// regions get the odd ones.
     pub(crate) leader_regions: Option<BTreeSet<String>>,
 }
 
@@ -85,9 +88,9 @@ pub(crate) fn place_evenly(
     }
     let mut members = Shares { candidates, loads, region_sizes, can_hold, keyspace };
     for shard in shards.iter_mut() {
-        shard
-            .nodes
-            .retain(|node| members.candidates.contains_key(node) && (members.can_hold)(shard.group, *node));
+        shard.nodes.retain(|node| {
+            members.candidates.contains_key(node) && (members.can_hold)(shard.group, *node)
+        });
         shard.nodes.iter().for_each(|node| *members.loads.entry(*node).or_default() += 1);
     }
     shards.iter_mut().for_each(|shard| members.complete(shard));
@@ -118,7 +121,8 @@ impl Shares<'_> {
         &self.candidates[&node].region
     }
 
-    /// Less if the shard has more need for a replica in the region of `node`. The one on `leaving` does not count.
+    /// Less if the shard has more need for a replica in the region of `node`. The one on `leaving`
+    /// does not count.
     fn crowding(
         &self,
         node: NodeId,
@@ -131,8 +135,14 @@ impl Shares<'_> {
             .iter()
             .filter(|other| Some(**other) != leaving && self.region(**other) == region)
             .count();
-        let Some(leader_regions) = &shard.leader_regions else { return (replicas, false, Reverse(0)) };
-        (replicas, replicas > 0 || !leader_regions.contains(region), Reverse(self.region_sizes[region]))
+        let Some(leader_regions) = &shard.leader_regions else {
+            return (replicas, false, Reverse(0));
+        };
+        (
+            replicas,
+            replicas > 0 || !leader_regions.contains(region),
+            Reverse(self.region_sizes[region]),
+        )
     }
 
     /// `Less` if this move spreads the shard better over the regions.
@@ -152,14 +162,16 @@ impl Shares<'_> {
 
     /// The member that should take the next replica of the shard: in the region with the fewest.
     fn next(&self, shard: &Shard) -> Option<NodeId> {
-        let can_take = |node: &NodeId| !shard.nodes.contains(node) && (self.can_hold)(shard.group, *node);
+        let can_take =
+            |node: &NodeId| !shard.nodes.contains(node) && (self.can_hold)(shard.group, *node);
         let nodes = self.emptiest_first().into_iter().filter(can_take);
         nodes.min_by_key(|node| self.crowding(*node, None, shard))
     }
 
     /// The member that should give up its replica: the fullest one in the region with the most.
     fn last(&self, shard: &Shard) -> Option<NodeId> {
-        let nodes = self.emptiest_first().into_iter().rev().filter(|node| shard.nodes.contains(node));
+        let nodes =
+            self.emptiest_first().into_iter().rev().filter(|node| shard.nodes.contains(node));
         nodes.min_by_key(|node| Reverse(self.crowding(*node, Some(*node), shard)))
     }
 
@@ -184,19 +196,22 @@ impl Shares<'_> {
         }
     }
 
-    /// Moves one replica from the fullest member to the emptiest one. Returns false if no move improves the balance.
+    /// Moves one replica from the fullest member to the emptiest one. Returns false if no move
+    /// improves the balance.
     fn move_one(&mut self, shards: &mut [Shard]) -> bool {
         let nodes = self.emptiest_first();
         let mut pairs = Vec::new();
         for (position, to) in nodes.iter().enumerate() {
             let fuller = nodes[position..].iter().rev();
-            let is_fuller =
-                |from: &&NodeId| self.utilization(*to, true).is_less(self.utilization(**from, false));
+            let is_fuller = |from: &&NodeId| {
+                self.utilization(*to, true).is_less(self.utilization(**from, false))
+            };
             pairs.extend(fuller.filter(is_fuller).map(|from| (*from, *to)));
         }
         let with_pairs = |only_new| pairs.iter().map(move |pair| (only_new, *pair));
         let has_new = shards.iter().any(|shard| shard.is_new);
-        for (only_new, (from, to)) in with_pairs(true).filter(|_| has_new).chain(with_pairs(false)) {
+        for (only_new, (from, to)) in with_pairs(true).filter(|_| has_new).chain(with_pairs(false))
+        {
             let can_move = |shard: &&mut Shard| {
                 let is_there = shard.nodes.contains(&from) && !shard.nodes.contains(&to);
                 is_there
@@ -243,8 +258,9 @@ mod tests {
     }
 
     fn loads(candidates: &[Candidate], shards: &[Shard]) -> Vec<usize> {
-        let load =
-            |place: &Candidate| shards.iter().filter(|shard| shard.nodes.contains(&place.node)).count();
+        let load = |place: &Candidate| {
+            shards.iter().filter(|shard| shard.nodes.contains(&place.node)).count()
+        };
         candidates.iter().map(load).collect()
     }
 
@@ -253,7 +269,11 @@ mod tests {
         let candidates = candidates(weights, 1);
         let mut shards = shards(32, replication_factor);
         place_evenly(&candidates, &mut shards, &|_, _| true);
-        assert!(shards.iter().all(|shard| shard.nodes.len() == replication_factor.min(candidates.len())));
+        assert!(
+            shards
+                .iter()
+                .all(|shard| shard.nodes.len() == replication_factor.min(candidates.len()))
+        );
         let placed = shards.clone();
         place_evenly(&candidates, &mut shards, &|_, _| true);
         assert_eq!(shards, placed, "nothing moves without a reason");
@@ -270,7 +290,8 @@ mod tests {
             "a member holds one replica of a shard"
         );
         assert_eq!(place(&[1; 2], 3), [32; 2], "fewer members than replicas");
-        let most_and_least = |loads: Vec<usize>| (loads.iter().max().copied(), loads.iter().min().copied());
+        let most_and_least =
+            |loads: Vec<usize>| (loads.iter().max().copied(), loads.iter().min().copied());
         assert_eq!(most_and_least(place(&[1; 5], 3)), (Some(20), Some(19)));
         assert_eq!(place(&[], 3), [0; 0]);
     }
@@ -287,13 +308,17 @@ mod tests {
                 before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
             assert!(moved <= 3 * 128 / count + 1, "{moved} moved to member {count}");
             let loads = loads(&candidates, &shards);
-            assert!(loads.iter().max() <= loads.iter().min().map(|least| least + 1).as_ref(), "{loads:?}");
+            assert!(
+                loads.iter().max() <= loads.iter().min().map(|least| least + 1).as_ref(),
+                "{loads:?}"
+            );
         }
         let before = shards.clone();
         let remaining = &candidates(&[1; 29], 1)[1..];
         place_evenly(remaining, &mut shards, &|_, _| true);
         let lost = before.iter().filter(|shard| shard.nodes.contains(&NodeId(1))).count();
-        let moved: usize = before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
+        let moved: usize =
+            before.iter().zip(&shards).map(|(old, new)| (&new.nodes - &old.nodes).len()).sum();
         assert_eq!(moved, lost, "only the replicas of the removed member move");
     }
 
@@ -304,7 +329,8 @@ mod tests {
             let candidates = candidates(&vec![1; count], regions);
             place_evenly(&candidates, &mut shards, &|_, _| true);
             for shard in &shards {
-                let in_regions: BTreeSet<u64> = shard.nodes.iter().map(|node| node.0 % regions).collect();
+                let in_regions: BTreeSet<u64> =
+                    shard.nodes.iter().map(|node| node.0 % regions).collect();
                 assert_eq!(in_regions.len() as u64, regions.min(3), "{shard:?}");
             }
         }
@@ -323,8 +349,12 @@ mod tests {
     fn members_that_cannot_hold_a_shard_get_none() {
         let candidates = candidates(&[1; 4], 1);
         let mut shards = shards(32, 2);
-        place_evenly(&candidates, &mut shards, &|group, node| node != NodeId(4) || group.0 % 2 == 0);
-        assert!(shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4))));
+        place_evenly(&candidates, &mut shards, &|group, node| {
+            node != NodeId(4) || group.0 % 2 == 0
+        });
+        assert!(
+            shards.iter().all(|shard| shard.group.0 % 2 == 0 || !shard.nodes.contains(&NodeId(4)))
+        );
         assert_eq!(loads(&candidates, &shards), [16; 4]);
     }
 }

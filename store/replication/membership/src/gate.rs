@@ -1,11 +1,12 @@
 //! What the shards of a keyspace may execute.
 //!
-//! **Problem:** nodes learn of a change of the catalog at different times, and a shard can get any of them as its
-//! leader.
+//! **Problem:** nodes learn of a change of the catalog at different times, and a shard can get any
+//! of them as its leader.
 //!
-//! **Idea:** a *fence* is an entry in the log of a shard that names a version of the catalog. After it, only a node
-//! with that version or a later one serves the shard. So a restriction is in force as soon as the fences are committed,
-//! whichever nodes are away. It ends with a later version, which needs no entry.
+//! **Idea:** a *fence* is an entry in the log of a shard that names a version of the catalog. After
+//! it, only a node with that version or a later one serves the shard. So a restriction is in force
+//! as soon as the fences are committed, whichever nodes are away. It ends with a later version,
+//! which needs no entry.
 //!
 //! **Invariant:** a fence only ever demands a newer catalog. A late or repeated one does no harm.
 //!
@@ -19,11 +20,13 @@ pub struct Gate {
     pub stage: Stage,
     /// The last version of the catalog that has restricted the keyspace. Fences name it.
     pub version: u64,
-    /// Whether a job has filled the keyspace. Then a replica serves reads only after the first fence.
+    /// Whether a job has filled the keyspace. Then a replica serves reads only after the first
+    /// fence.
     pub is_loaded: bool,
     /// The first keyspace of those that conversions have replaced by this one.
     pub origin: Option<GroupId>,
-    /// How often it has returned after a drop. A restored copy may have served in its place meanwhile.
+    /// How often it has returned after a drop. A restored copy may have served in its place
+    /// meanwhile.
     pub returns: u32,
 }
 
@@ -36,7 +39,8 @@ pub enum Stage {
     Loading,
     /// It serves clients, and exports its keys to this hidden keyspace.
     Copying { to: GroupId },
-    /// It serves no clients, and exports its last changes. It stays so if the other keyspace replaces it.
+    /// It serves no clients, and exports its last changes. It stays so if the other keyspace
+    /// replaces it.
     Fenced { to: GroupId },
 }
 

@@ -1,7 +1,7 @@
 //! Groups that only a few members hold, so that a keyspace can have more data than one member.
 //!
-//! The groups of a keyspace are placed [evenly](crate::even_placement), and so are their leaders. Each group's Raft
-//! configuration follows its placement ([`crate::MembershipReconciler`]).
+//! The groups of a keyspace are placed [evenly](crate::even_placement), and so are their leaders.
+//! Each group's Raft configuration follows its placement ([`crate::MembershipReconciler`]).
 
 use crate::balance::{Movable, Role};
 use crate::even_placement::Candidate;
@@ -17,8 +17,9 @@ impl ClusterMetadata {
         self.groups.get(&group)?.placement.as_ref()
     }
 
-    /// Records the first voters of new groups: `replication_factor` of the `voters` for each. If a group already has
-    /// voters, only its number of replicas changes. [`ClusterMetadata::place_groups`] does the rest.
+    /// Records the first voters of new groups: `replication_factor` of the `voters` for each. If a
+    /// group already has voters, only its number of replicas changes.
+    /// [`ClusterMetadata::place_groups`] does the rest.
     pub(crate) fn start_placed_groups(
         &mut self,
         groups: &[GroupId],
@@ -55,7 +56,8 @@ impl ClusterMetadata {
         }
     }
 
-    /// Places a new shard where its parent is. It gets no initial voters: these would elect a leader without data.
+    /// Places a new shard where its parent is. It gets no initial voters: these would elect a
+    /// leader without data.
     pub(crate) fn start_child(&mut self, parent: GroupId, child: GroupId) {
         let Some(mut initial) = self.groups.get(&parent).cloned() else { return };
         let voters = std::mem::take(&mut initial.voters);
@@ -92,17 +94,20 @@ impl ClusterMetadata {
         self.place_learners();
     }
 
-    /// The placement of each group, from the number of its replicas and where they are now. Leaves out groups that no
-    /// member can hold.
+    /// The placement of each group, from the number of its replicas and where they are now. Leaves
+    /// out groups that no member can hold.
     fn place_with_leaders(
         &self,
         candidates: &[Candidate],
         groups: Vec<(GroupId, u8, Option<GroupPlacement>)>,
         movable: Movable,
     ) -> Vec<(GroupId, GroupPlacement)> {
-        let replication_factor: BTreeMap<GroupId, u8> =
-            groups.iter().map(|(group, replication_factor, _)| (*group, *replication_factor)).collect();
-        let leaders = groups.iter().filter_map(|(group, _, now)| Some((*group, now.as_ref()?.leader)));
+        let replication_factor: BTreeMap<GroupId, u8> = groups
+            .iter()
+            .map(|(group, replication_factor, _)| (*group, *replication_factor))
+            .collect();
+        let leaders =
+            groups.iter().filter_map(|(group, _, now)| Some((*group, now.as_ref()?.leader)));
         let leaders: BTreeMap<GroupId, NodeId> = leaders.collect();
         let nodes = |now: Option<GroupPlacement>| now.map(|now| now.nodes).unwrap_or_default();
         let groups = groups
@@ -113,18 +118,23 @@ impl ClusterMetadata {
         self.balance(candidates, &mut placed, Role::Replica, movable, &|_, _| true);
         let placed: BTreeMap<GroupId, BTreeSet<NodeId>> =
             placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()).collect();
-        let leader = |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
+        let leader =
+            |group: &GroupId| (*group, Some(1), leaders.get(group).copied().into_iter().collect());
         let can_lead = |group, node| placed[&group].contains(&node);
         let mut leaders = self.place(candidates, placed.keys().map(leader).collect(), &can_lead);
         self.balance(candidates, &mut leaders, Role::Leader, movable, &can_lead);
         let placement = |(group, leader): (GroupId, BTreeSet<NodeId>)| {
-            let leader = leader.first().copied().expect("each group has members, and one of them can lead");
+            let leader =
+                leader.first().copied().expect("each group has members, and one of them can lead");
             (
                 group,
                 GroupPlacement {
                     replication_factor: replication_factor[&group],
                     nodes: placed[&group].clone(),
-                    learners: self.placement(group).map(|now| now.learners.clone()).unwrap_or_default(),
+                    learners: self
+                        .placement(group)
+                        .map(|now| now.learners.clone())
+                        .unwrap_or_default(),
                     leader,
                 },
             )
@@ -158,7 +168,8 @@ mod tests {
 
     /// How many groups each member should hold, and lead.
     fn loads(list: &ClusterMetadata) -> Vec<(usize, usize)> {
-        let placements = || (256..512).step_by(2).filter_map(|group| list.placement(GroupId(group)));
+        let placements =
+            || (256..512).step_by(2).filter_map(|group| list.placement(GroupId(group)));
         let load = |id: &NodeId| {
             let kept = placements().filter(|placement| placement.nodes.contains(id));
             (kept.count(), placements().filter(|placement| placement.leader == *id).count())
@@ -172,16 +183,21 @@ mod tests {
         let is_even = |count: usize, all: usize, slack: usize| {
             (all / nodes).saturating_sub(slack) <= count && count <= all.div_ceil(nodes) + slack
         };
-        assert!(loads.iter().all(|(kept, _)| is_even(*kept, 128 * replication_factor, 0)), "{loads:?}");
+        assert!(
+            loads.iter().all(|(kept, _)| is_even(*kept, 128 * replication_factor, 0)),
+            "{loads:?}"
+        );
         assert!(loads.iter().all(|(_, led)| is_even(*led, 128, 1)), "{loads:?}");
         for group in (256..512).step_by(2).map(GroupId) {
             let placement = list.placement(group).expect("it is placed");
             assert!(
-                placement.nodes.len() == replication_factor && placement.nodes.contains(&placement.leader)
+                placement.nodes.len() == replication_factor
+                    && placement.nodes.contains(&placement.leader)
             );
             let configuration = list.configuration(group).expect("there are members");
             assert!(
-                configuration.voters().iter().eq(&placement.nodes) && configuration.learners().is_empty()
+                configuration.voters().iter().eq(&placement.nodes)
+                    && configuration.learners().is_empty()
             );
         }
     }
@@ -191,8 +207,9 @@ mod tests {
         let mut list = started(6, 3);
         let voters = loads(&list);
         let of = |list: &ClusterMetadata, id| {
-            let has =
-                |group: &u32| list.configuration(GroupId(*group)).unwrap().learners().contains(&NodeId(id));
+            let has = |group: &u32| {
+                list.configuration(GroupId(*group)).unwrap().learners().contains(&NodeId(id))
+            };
             (256..512).step_by(2).filter(has).collect::<Vec<u32>>()
         };
         for (id, region) in [(7, "us"), (8, "ap"), (9, "us")] {
@@ -203,7 +220,10 @@ mod tests {
             assert!(id == 7 || of(&list, 7) == before, "nothing moves");
         }
         let first = of(&list, 7);
-        assert!(of(&list, 9).iter().all(|group| !first.contains(group)), "the region has all shards");
+        assert!(
+            of(&list, 9).iter().all(|group| !first.contains(group)),
+            "the region has all shards"
+        );
         assert_eq!(loads(&list)[..6], voters);
         assert_eq!(
             ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(),
@@ -213,9 +233,12 @@ mod tests {
             list = list.apply(&MemberCommand::Promote { id }).unwrap();
         }
         assert!(
-            (256..512)
-                .step_by(2)
-                .all(|group| list.configuration(GroupId(group)).unwrap().members().count() == 3)
+            (256..512).step_by(2).all(|group| list
+                .configuration(GroupId(group))
+                .unwrap()
+                .members()
+                .count()
+                == 3)
         );
     }
 
@@ -236,8 +259,15 @@ mod tests {
         let voters = |groups: &std::collections::BTreeMap<_, crate::InitialVoters>| {
             groups.values().map(|initial| initial.voters.clone()).collect::<Vec<_>>()
         };
-        assert_eq!(voters(&list.groups), voters(&first), "a member that begins late needs the first voters");
-        assert_eq!(ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())), Ok(list));
+        assert_eq!(
+            voters(&list.groups),
+            voters(&first),
+            "a member that begins late needs the first voters"
+        );
+        assert_eq!(
+            ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())),
+            Ok(list)
+        );
     }
 
     #[test]

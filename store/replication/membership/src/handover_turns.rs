@@ -1,7 +1,7 @@
 //! Lets the groups of a node hand over one after the other.
 //!
-//! A handover is an election, and waits for several syncs. If many groups start one at the same moment, their votes
-//! wait for each other, and the elections can time out.
+//! A handover is an election, and waits for several syncs. If many groups start one at the same
+//! moment, their votes wait for each other, and the elections can time out.
 
 use quorate_types::Time;
 use std::sync::Arc;
@@ -22,8 +22,8 @@ impl HandoverTurns {
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
-    /// The handover that began at `began_at` has led to a new leader. The turn lasts as long again, because that leader
-    /// must still commit its first entry.
+    /// The handover that began at `began_at` has led to a new leader. The turn lasts as long again,
+    /// because that leader must still commit its first entry.
     pub(crate) fn end(&self, now: Time, began_at: Time) {
         let limit = began_at + TURN_MAX;
         let free_at = limit.min(now + now.since(began_at));

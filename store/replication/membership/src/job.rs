@@ -1,7 +1,8 @@
 //! The records of jobs: operations of the cluster that take several steps.
 //!
-//! **Invariant:** a job and the keyspaces that it changes are updated in one [`CatalogChange`](crate::CatalogChange).
-//! So whoever reads the record knows what is left to do or to undo.
+//! **Invariant:** a job and the keyspaces that it changes are updated in one
+//! [`CatalogChange`](crate::CatalogChange). So whoever reads the record knows what is left to do or
+//! to undo.
 
 use crate::load::{KeyChanges, Load};
 use crate::member::Member;
@@ -18,7 +19,8 @@ pub const RUNNING_JOBS_MAX: usize = 16;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Job {
     pub task: Task,
-    /// The names of the keyspaces that nobody else may change meanwhile. The first one is its subject.
+    /// The names of the keyspaces that nobody else may change meanwhile. The first one is its
+    /// subject.
     pub keyspaces: Vec<String>,
     /// Who has started it; empty without access control.
     pub user: String,
@@ -46,7 +48,8 @@ pub enum Task {
     Convert {
         from: GroupId,
         declaration: String,
-        /// Whether keys that the new keyspace cannot hold are left behind. Otherwise, they end the job.
+        /// Whether keys that the new keyspace cannot hold are left behind. Otherwise, they end the
+        /// job.
         leaves_keys: bool,
     },
     /// Removes a member, and adds one with these peer URLs in its place.
@@ -77,7 +80,8 @@ pub enum Phase {
     /// It has passed its commit point, and only goes forward.
     Finishing,
     Done,
-    /// All its changes were undone, unless it had passed its commit point. [`Progress::note`] says why.
+    /// All its changes were undone, unless it had passed its commit point. [`Progress::note`] says
+    /// why.
     Failed,
     /// All its changes were undone.
     Canceled,
@@ -94,13 +98,14 @@ pub struct Progress {
     pub skipped: u64,
     /// What a load changes in a serving keyspace.
     pub changes: KeyChanges,
-    /// When that keyspace last had none of them: for Redis data in milliseconds since 1970, for etcd keys as a
-    /// revision.
+    /// When that keyspace last had none of them: for Redis data in milliseconds since 1970, for
+    /// etcd keys as a revision.
     pub unchanged_ms: Option<i64>,
     pub unchanged_revision: Option<i64>,
     /// For how long requests had to wait, in milliseconds.
     pub pause_ms: u64,
-    /// What the job waits for, why it began again, or why it has failed. Empty if there is nothing to say.
+    /// What the job waits for, why it began again, or why it has failed. Empty if there is nothing
+    /// to say.
     pub note: String,
     /// Whether the job waits for a decision that the note describes.
     pub needs_operator: bool,

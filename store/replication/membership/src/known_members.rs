@@ -1,15 +1,18 @@
-//! The members as one node knows them: which nodes it accepts messages from, and whether it was removed itself.
+//! The members as one node knows them: which nodes it accepts messages from, and whether it was
+//! removed itself.
 //!
-//! At first a node knows the members that it was started with, then its own copy of the list. A removed member is
-//! accepted as long as a group here may need its vote. After that, this node refuses it, with the reason. If it crashed
-//! before it learned of its removal, it may lead a group here with an old list of members, or have the only data of
-//! one. So the leader sends it the new list, as long as it is needed.
+//! At first a node knows the members that it was started with, then its own copy of the list. A
+//! removed member is accepted as long as a group here may need its vote. After that, this node
+//! refuses it, with the reason. If it crashed before it learned of its removal, it may lead a group
+//! here with an old list of members, or have the only data of one. So the leader sends it the new
+//! list, as long as it is needed.
 //!
-//! While a group here knows no leader, every node of the cluster is accepted: this node may have been away while
-//! members joined, and one of them may lead now.
+//! While a group here knows no leader, every node of the cluster is accepted: this node may have
+//! been away while members joined, and one of them may lead now.
 //!
-//! Two clusters can be started with the same names. Their bootstrap ids distinguish them. Until an initial member of a
-//! new cluster knows its own id, it accepts nodes other than the initial members only as leaders.
+//! Two clusters can be started with the same names. Their bootstrap ids distinguish them. Until an
+//! initial member of a new cluster knows its own id, it accepts nodes other than the initial
+//! members only as leaders.
 
 use crate::list::ClusterMetadata;
 use crate::member::Member;
@@ -24,7 +27,8 @@ use std::time::Duration;
 pub enum Access {
     /// All messages.
     Full,
-    /// Only the messages of a leader. The node may belong to another cluster with the same names, and campaign there.
+    /// Only the messages of a leader. The node may belong to another cluster with the same names,
+    /// and campaign there.
     AsLeader,
 }
 
@@ -44,11 +48,14 @@ pub enum AccessRefusal {
 /// The members that some groups of a node rely on.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GroupNeeds {
-    /// The members whose votes they may need. `None`: it may be anyone, because a group knows no leader.
+    /// The members whose votes they may need. `None`: it may be anyone, because a group knows no
+    /// leader.
     pub members: Option<BTreeSet<NodeId>>,
-    /// The groups that `members` speaks for, in order. Any other group of the list may need any removed member.
+    /// The groups that `members` speaks for, in order. Any other group of the list may need any
+    /// removed member.
     pub groups: Vec<GroupId>,
-    /// Whether a leader contacts the group of the default keyspace, or this node leads other members there.
+    /// Whether a leader contacts the group of the default keyspace, or this node leads other
+    /// members there.
     pub is_led: bool,
     /// The same for any other group.
     pub is_in_shard: bool,
@@ -70,12 +77,14 @@ pub struct KnownMembers {
     is_lost: bool,
     /// Since when a group here knows no leader.
     leaderless_since: Option<Time>,
-    /// Whether that is so long ago that the group may have no leader that knows the present members.
+    /// Whether that is so long ago that the group may have no leader that knows the present
+    /// members.
     is_abandoned: bool,
 }
 
 impl KnownMembers {
-    /// The members that `me` was started with. `is_new`: it is an initial member that starts for the first time.
+    /// The members that `me` was started with. `is_new`: it is an initial member that starts for
+    /// the first time.
     #[must_use]
     pub fn new(me: NodeId, members: Vec<Member>, is_new: bool) -> Self {
         KnownMembers {
@@ -104,9 +113,11 @@ impl KnownMembers {
         self.is_logged = true;
     }
 
-    /// Sets the members that the groups of an executor rely on. Returns whether this changes which nodes are accepted.
+    /// Sets the members that the groups of an executor rely on. Returns whether this changes which
+    /// nodes are accepted.
     pub fn set_needs(&mut self, executor: usize, needs: GroupNeeds) -> bool {
-        let is_other = |before: &GroupNeeds| before.members != needs.members || before.groups != needs.groups;
+        let is_other =
+            |before: &GroupNeeds| before.members != needs.members || before.groups != needs.groups;
         let has_changed = self.needs.get(&executor).is_none_or(is_other);
         self.needs.insert(executor, needs);
         has_changed
@@ -115,14 +126,18 @@ impl KnownMembers {
     /// Whether a group here may need the vote of `id`.
     #[must_use]
     pub fn needs(&self, id: NodeId) -> bool {
-        self.needs.values().any(|needs| needs.members.as_ref().is_none_or(|members| members.contains(&id)))
+        self.needs
+            .values()
+            .any(|needs| needs.members.as_ref().is_none_or(|members| members.contains(&id)))
     }
 
-    /// The removed members that a group here still needs. They must be reached, and learn of their removal.
+    /// The removed members that a group here still needs. They must be reached, and learn of their
+    /// removal.
     #[must_use]
     pub fn needed_removed(&self) -> Vec<NodeId> {
         let all = || self.needs.values().filter_map(|needs| needs.members.as_ref());
-        let is_needed = |id: &NodeId| self.is_abandoned || all().any(|members| members.contains(id));
+        let is_needed =
+            |id: &NodeId| self.is_abandoned || all().any(|members| members.contains(id));
         self.list
             .removed
             .keys()
@@ -131,7 +146,8 @@ impl KnownMembers {
             .collect()
     }
 
-    /// Which messages of `from` are accepted. `bootstrap_id` is that of its cluster, or 0 if it does not know it.
+    /// Which messages of `from` are accepted. `bootstrap_id` is that of its cluster, or 0 if it
+    /// does not know it.
     ///
     /// # Errors
     /// [`AccessRefusal`].
@@ -147,7 +163,8 @@ impl KnownMembers {
         }
         let is_unproved = self.is_new && !self.is_logged;
         if is_unproved && self.list.present.len() == 1 {
-            // The only initial member has no peers yet. Other nodes are addressing a former member with its name.
+            // The only initial member has no peers yet. Other nodes are addressing a former member
+            // with its name.
             return Err(AccessRefusal::Unknown);
         }
         if self.list.present.contains_key(&from) {
@@ -161,10 +178,12 @@ impl KnownMembers {
         }
     }
 
-    /// A node gets the list before it has opened its groups, and before their leaders have contacted it.
+    /// A node gets the list before it has opened its groups, and before their leaders have
+    /// contacted it.
     fn knows_all_groups(&self) -> bool {
         bug!(REMOVAL_NOTICE_EARLY, return true);
-        let is_known = |group| self.needs.values().any(|needs| needs.groups.binary_search(group).is_ok());
+        let is_known =
+            |group| self.needs.values().any(|needs| needs.groups.binary_search(group).is_ok());
         let knows_all = self.list.groups.keys().chain(self.list.replicas.keys()).all(is_known);
         reach!("members: a removal notice waited for the members of a group", if !knows_all);
         knows_all
@@ -175,8 +194,8 @@ impl KnownMembers {
         self.is_notified = true;
     }
 
-    /// Another member says that this node is lost. It stops at once, because it could form a majority with other lost
-    /// nodes.
+    /// Another member says that this node is lost. It stops at once, because it could form a
+    /// majority with other lost nodes.
     pub fn on_loss_notice(&mut self) {
         self.is_lost = true;
     }
@@ -228,7 +247,8 @@ mod tests {
         };
         check(&known, [Ok(Access::Full), Err(AccessRefusal::Unknown)]);
         need(&mut known, Some(&[1, 2]));
-        let list = ClusterMetadata::of(members(&[1, 2]), 7).apply(&MemberCommand::Remove { id: NodeId(2) });
+        let list = ClusterMetadata::of(members(&[1, 2]), 7)
+            .apply(&MemberCommand::Remove { id: NodeId(2) });
         known.set_list(Arc::new(list.expect("there is another voter")));
         check(&known, [Ok(Access::Full), Err(AccessRefusal::Unknown)]);
         need(&mut known, None);
@@ -241,12 +261,17 @@ mod tests {
     fn a_removed_member_is_accepted_while_a_group_is_unknown() {
         let mut known = KnownMembers::new(NodeId(1), Vec::new(), false);
         let list = ClusterMetadata::of(members(&[1, 2]), 7);
-        let list = list.apply(&crate::catalog_rules::tests::declare(&list, 256, 2, true, None)).unwrap();
+        let list =
+            list.apply(&crate::catalog_rules::tests::declare(&list, 256, 2, true, None)).unwrap();
         known.set_list(Arc::new(list.apply(&MemberCommand::Remove { id: NodeId(2) }).unwrap()));
-        for (executor, group, expect) in [(0, 256, Ok(Access::Full)), (1, 384, Err(AccessRefusal::Removed))] {
+        for (executor, group, expect) in
+            [(0, 256, Ok(Access::Full)), (1, 384, Err(AccessRefusal::Removed))]
+        {
             let members = Some([NodeId(1)].into());
             let groups = vec![GroupId(group)];
-            assert!(known.set_needs(executor, GroupNeeds { members, groups, ..GroupNeeds::default() }));
+            assert!(
+                known.set_needs(executor, GroupNeeds { members, groups, ..GroupNeeds::default() })
+            );
             assert_eq!(known.access(NodeId(2), 0), expect);
         }
     }
@@ -258,11 +283,17 @@ mod tests {
             let removed = list.apply(&MemberCommand::Remove { id: NodeId(id) });
             removed.expect("there is another voter")
         };
-        known.set_list(Arc::new(remove(&remove(&ClusterMetadata::of(members(&[1, 2, 3]), 7), 2), 3)));
+        known.set_list(Arc::new(remove(
+            &remove(&ClusterMetadata::of(members(&[1, 2, 3]), 7), 2),
+            3,
+        )));
         let mut check = |ids: Option<&[u64]>, now, expect: &[u64]| {
             need(&mut known, ids);
             assert!(!known.must_stop(Time(now), Duration::from_nanos(10)));
-            assert_eq!(known.needed_removed(), expect.iter().copied().map(NodeId).collect::<Vec<_>>());
+            assert_eq!(
+                known.needed_removed(),
+                expect.iter().copied().map(NodeId).collect::<Vec<_>>()
+            );
         };
         check(Some(&[1]), 0, &[]);
         check(Some(&[1, 2]), 0, &[2]);
@@ -276,7 +307,11 @@ mod tests {
     fn clusters_with_the_same_names_are_kept_apart() {
         let mut known = KnownMembers::new(NodeId(1), members(&[1, 2]), true);
         need(&mut known, None);
-        assert_eq!(known.access(NodeId(2), 5), Ok(Access::Full), "its own bootstrap id is not known yet");
+        assert_eq!(
+            known.access(NodeId(2), 5),
+            Ok(Access::Full),
+            "its own bootstrap id is not known yet"
+        );
         assert_eq!(known.access(NodeId(3), 0), Ok(Access::AsLeader));
         known.set_list(Arc::new(ClusterMetadata::of(members(&[1, 2]), 7)));
         let refused = Err(AccessRefusal::OtherCluster);

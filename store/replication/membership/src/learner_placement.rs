@@ -1,8 +1,8 @@
 //! Places the read replicas of shards on the members without a vote (ADR 0048).
 //!
-//! **Problem:** a region wants a replica of each shard, but a keyspace can be too large for one learner. **Idea:** a
-//! learner stores as many shards as an average voter of its weight. The learners of a region first take the shards of
-//! which the region has the fewest replicas.
+//! **Problem:** a region wants a replica of each shard, but a keyspace can be too large for one
+//! learner. **Idea:** a learner stores as many shards as an average voter of its weight. The
+//! learners of a region first take the shards of which the region has the fewest replicas.
 //!
 //! **Invariant:** learners never change where the voters of a shard are.
 
@@ -18,11 +18,15 @@ impl ClusterMetadata {
         for member in alive.filter(|member| member.is_learner && member.has_started()) {
             regions.entry(&member.region).or_default().push(member.candidate());
         }
-        let all: Vec<_> =
-            self.groups.keys().filter_map(|group| Some((*group, self.placement(*group)?))).collect();
+        let all: Vec<_> = self
+            .groups
+            .keys()
+            .filter_map(|group| Some((*group, self.placement(*group)?)))
+            .collect();
         let mut placed: BTreeMap<GroupId, BTreeSet<NodeId>> = BTreeMap::new();
         for learners in regions.values() {
-            let keyspaces = all.chunk_by(|(left, _), (right, _)| keyspace(*left) == keyspace(*right));
+            let keyspaces =
+                all.chunk_by(|(left, _), (right, _)| keyspace(*left) == keyspace(*right));
             let counts = keyspaces.flat_map(|shards| self.read_replicas(learners, shards));
             let groups = all
                 .iter()
@@ -40,22 +44,30 @@ impl ClusterMetadata {
     }
 
     /// How many of the `learners` of one region get each shard of a keyspace.
-    fn read_replicas(&self, learners: &[Candidate], shards: &[(GroupId, &GroupPlacement)]) -> Vec<u8> {
+    fn read_replicas(
+        &self,
+        learners: &[Candidate],
+        shards: &[(GroupId, &GroupPlacement)],
+    ) -> Vec<u8> {
         let weight = |id: NodeId| usize::from(self.present[&id].weight.max(1));
         let started = self.voters().filter(|id| self.present[id].has_started());
         let of_voters = started.map(weight).sum::<usize>().max(1);
         let replicas: usize = shards.iter().map(|(_, now)| now.nodes.len()).sum();
-        let share =
-            |learner: &Candidate| (replicas * weight(learner.node)).div_ceil(of_voters).min(shards.len());
-        let is_here =
-            |id: &&NodeId| self.present.get(id).is_some_and(|member| member.region == learners[0].region);
+        let share = |learner: &Candidate| {
+            (replicas * weight(learner.node)).div_ceil(of_voters).min(shards.len())
+        };
+        let is_here = |id: &&NodeId| {
+            self.present.get(id).is_some_and(|member| member.region == learners[0].region)
+        };
         // All possible read replicas, the most useful first. Existing ones win a tie.
         let mut possible = Vec::new();
         for (position, (_, now)) in shards.iter().enumerate() {
             let [voters, existing] =
                 [&now.nodes, &now.learners].map(|nodes| nodes.iter().filter(is_here).count());
-            possible
-                .extend((0..learners.len()).map(|earlier| (voters + earlier, earlier >= existing, position)));
+            possible.extend(
+                (0..learners.len())
+                    .map(|earlier| (voters + earlier, earlier >= existing, position)),
+            );
         }
         possible.sort_unstable();
         let mut counts = vec![0; shards.len()];

@@ -1,11 +1,13 @@
 //! Cluster membership.
 //!
-//! **Problem:** members join and leave while the cluster works, and every node and every Raft group must come to agree
-//! on who they are. **Idea:** the log of the default keyspace contains one list that says which members there *should*
-//! be. All else follows from it.
+//! **Problem:** members join and leave while the cluster works, and every node and every Raft group
+//! must come to agree on who they are. **Idea:** the log of the default keyspace contains one list
+//! that says which members there *should* be. All else follows from it.
 //!
-//! - [`ClusterMetadata`] is that list, and [`MemberCommand`] a change of it. The key-value store holds its rows.
-//! - [`ClusterVersion`] says what all members can read, so that releases can be mixed during an upgrade.
+//! - [`ClusterMetadata`] is that list, and [`MemberCommand`] a change of it. The key-value store
+//!   holds its rows.
+//! - [`ClusterVersion`] says what all members can read, so that releases can be mixed during an
+//!   upgrade.
 //! - [`Bootstrapper`] records the first list.
 //! - [`Catalog`] is the part of the list that says which keyspaces there are.
 //! - [`Job`] records an operation with several steps, and a [`Gate`] what it demands of a keyspace.
@@ -14,8 +16,8 @@
 //! - [`Repair`] marks silent members as dead, so that others get their replicas.
 //! - [`MembershipReconciler`] changes the Raft configuration of a group until it matches the list.
 //! - [`PreferredLeader`] moves the leadership of a group to the member that should have it.
-//! - [`KnownMembers`] is what one node knows of the members: which nodes it accepts messages from, and whether it was
-//!   removed itself.
+//! - [`KnownMembers`] is what one node knows of the members: which nodes it accepts messages from,
+//!   and whether it was removed itself.
 //! - [`failure_detector`] finds out which members respond.
 
 #![forbid(unsafe_code)]

@@ -19,18 +19,22 @@ pub const VOTERS_MAX: u8 = 5;
 pub struct ClusterMetadata {
     /// The members of the cluster; empty until a first leader has recorded the initial ones.
     pub present: BTreeMap<NodeId, Member>,
-    /// Removed members as they were last: a group may still need their votes while it changes its configuration.
+    /// Removed members as they were last: a group may still need their votes while it changes its
+    /// configuration.
     pub removed: BTreeMap<NodeId, Member>,
     /// The members that [`crate::Repair`] has marked. Others get their replicas.
     pub dead: BTreeSet<NodeId>,
-    /// The removed members whose messages no node accepts, even if a group needs their votes. It only grows.
+    /// The removed members whose messages no node accepts, even if a group needs their votes. It
+    /// only grows.
     pub lost: BTreeSet<NodeId>,
-    /// The [voters of the default keyspace](ClusterMetadata::default_voters). Empty while all members can vote.
+    /// The [voters of the default keyspace](ClusterMetadata::default_voters). Empty while all
+    /// members can vote.
     pub chosen_voters: BTreeSet<NodeId>,
-    /// Drawn at random when the initial members were recorded. It distinguishes this cluster from others that were
-    /// started with the same names.
+    /// Drawn at random when the initial members were recorded. It distinguishes this cluster from
+    /// others that were started with the same names.
     pub bootstrap_id: u64,
-    /// The secret from which keyspaces derive the seeds of their hashes. It never changes, and no API shows it.
+    /// The secret from which keyspaces derive the seeds of their hashes. It never changes, and no
+    /// API shows it.
     pub hash_secret: u64,
     /// The first voters of each group other than the default keyspace's, and where it is placed.
     pub groups: BTreeMap<GroupId, InitialVoters>,
@@ -82,17 +86,20 @@ impl ClusterMetadata {
     /// A list of initial members.
     #[must_use]
     pub fn of(members: impl IntoIterator<Item = Member>, bootstrap_id: u64) -> ClusterMetadata {
-        let present: BTreeMap<_, _> = members.into_iter().map(|member| (member.id, member)).collect();
+        let present: BTreeMap<_, _> =
+            members.into_iter().map(|member| (member.id, member)).collect();
         ClusterMetadata { present, bootstrap_id, ..ClusterMetadata::default() }
     }
 
-    /// Whether the shards of a node need this list, if they have had `before`. The catalog concerns them only during a
-    /// split.
+    /// Whether the shards of a node need this list, if they have had `before`. The catalog concerns
+    /// them only during a split.
     #[must_use]
     pub fn concerns_shards(&self, before: &ClusterMetadata) -> bool {
-        let is_splitting =
-            |list: &ClusterMetadata| list.catalog.keyspaces.values().any(|entry| entry.splitting.is_some());
-        (&before.present, &before.removed, before.version) != (&self.present, &self.removed, self.version)
+        let is_splitting = |list: &ClusterMetadata| {
+            list.catalog.keyspaces.values().any(|entry| entry.splitting.is_some())
+        };
+        (&before.present, &before.removed, before.version)
+            != (&self.present, &self.removed, self.version)
             || (&before.groups, &before.replicas) != (&self.groups, &self.replicas)
             || before.lost != self.lost
             || before.chosen_voters != self.chosen_voters
@@ -114,8 +121,14 @@ impl ClusterMetadata {
         self.replicas.values().any(is_lost)
     }
 
-    /// Records the first replicas of `groups`. If they already have replicas, only their number changes.
-    pub fn start_replicas(&mut self, groups: &[GroupId], nodes: &[NodeId], replication_factor: Option<u8>) {
+    /// Records the first replicas of `groups`. If they already have replicas, only their number
+    /// changes.
+    pub fn start_replicas(
+        &mut self,
+        groups: &[GroupId],
+        nodes: &[NodeId],
+        replication_factor: Option<u8>,
+    ) {
         let candidates: Vec<Candidate> =
             nodes.iter().filter_map(|id| self.present.get(id)).map(Member::candidate).collect();
         if candidates.is_empty() {
@@ -133,14 +146,17 @@ impl ClusterMetadata {
         }
     }
 
-    /// Gives up all data that only `id` has. Returns false, and changes nothing, if no other member can store it.
+    /// Gives up all data that only `id` has. Returns false, and changes nothing, if no other member
+    /// can store it.
     pub(crate) fn abandon(&mut self, id: NodeId) -> bool {
         let is_other = |node: &NodeId| *node != id && self.present.contains_key(node);
-        let is_lost =
-            |(_, placement): &(&GroupId, &Placement)| !placement.replicas.current.keys().any(is_other);
+        let is_lost = |(_, placement): &(&GroupId, &Placement)| {
+            !placement.replicas.current.keys().any(is_other)
+        };
         let lost = self.replicas.iter().filter(is_lost);
-        let lost =
-            lost.map(|(group, placement)| (*group, placement.replication_factor, BTreeSet::new())).collect();
+        let lost = lost
+            .map(|(group, placement)| (*group, placement.replication_factor, BTreeSet::new()))
+            .collect();
         let can_hold = |_, node| node != id;
         let placed = self.place(&self.candidates(), lost, &can_hold);
         if placed.iter().any(|(_, nodes)| nodes.is_empty()) {
@@ -157,12 +173,15 @@ impl ClusterMetadata {
         self.present.values().filter(|member| member.has_started()).map(Member::candidate).collect()
     }
 
-    /// Moves the data of leaderless keyspaces to the members that should store it, unless it is there or on its way.
+    /// Moves the data of leaderless keyspaces to the members that should store it, unless it is
+    /// there or on its way.
     pub(crate) fn place_replicas(&mut self) {
-        let target = |placement: &Placement| (placement.replication_factor, placement.target.clone());
+        let target =
+            |placement: &Placement| (placement.replication_factor, placement.target.clone());
         let all = self.replicas.iter().map(|(group, placement)| (*group, target(placement)));
-        let all =
-            all.map(|(group, (replication_factor, nodes))| (group, replication_factor, nodes)).collect();
+        let all = all
+            .map(|(group, (replication_factor, nodes))| (group, replication_factor, nodes))
+            .collect();
         let placed = self.place(&self.candidates(), all, &|_, _| true);
         for (group, nodes) in placed.into_iter().filter(|(_, nodes)| !nodes.is_empty()) {
             let placement = self.replicas.get_mut(&group).expect("it was there");
@@ -170,8 +189,9 @@ impl ClusterMetadata {
         }
     }
 
-    /// The `candidates` that should hold each group. `groups` contains the number of replicas, and where
-    /// they should be now. Without a number, a group goes to all members for which `can_hold` is true.
+    /// The `candidates` that should hold each group. `groups` contains the number of replicas, and
+    /// where they should be now. Without a number, a group goes to all members for which `can_hold`
+    /// is true.
     pub(crate) fn place(
         &self,
         candidates: &[Candidate],
@@ -183,12 +203,15 @@ impl ClusterMetadata {
             replication_factor: replication_factor.map_or(usize::MAX, usize::from),
             nodes,
             is_measured: self.is_measured(group),
-            leader_regions: self.leader_regions(group).filter(|_| replication_factor == Some(VOTERS_MAX)),
+            leader_regions: self
+                .leader_regions(group)
+                .filter(|_| replication_factor == Some(VOTERS_MAX)),
             is_new: (self.catalog.keyspaces.get(&group.keyspace()))
                 .is_some_and(|entry| entry.splitting.map(usize::from) == Some(group.number())),
         };
         let mut shards: Vec<Shard> = groups.into_iter().map(shard).collect();
-        let same_keyspace = |left: &Shard, right: &Shard| keyspace(left.group) == keyspace(right.group);
+        let same_keyspace =
+            |left: &Shard, right: &Shard| keyspace(left.group) == keyspace(right.group);
         for shards in shards.chunk_by_mut(same_keyspace) {
             place_evenly(&self.without_dead(candidates, shards, can_hold), shards, can_hold);
         }
@@ -197,7 +220,8 @@ impl ClusterMetadata {
 
     /// Puts the newest version in force that all members support.
     pub(crate) fn raise_version(&mut self) {
-        let supported = self.present.values().map(|member| member.version).min().unwrap_or_default();
+        let supported =
+            self.present.values().map(|member| member.version).min().unwrap_or_default();
         self.version = self.version.max(supported);
     }
 

@@ -1,4 +1,5 @@
-//! The record of a job whose data comes from a command: a restore, an undo, a dump file or an import.
+//! The record of a job whose data comes from a command: a restore, an undo, a dump file or an
+//! import.
 //!
 //! Source: ADR 51.
 
@@ -49,7 +50,8 @@ pub enum MergeMode {
     Undo,
     /// Loaded keys are added where there is no present one.
     Missing,
-    /// Loaded keys replace those with the same name. etcd keys keep their revisions, and need an empty keyspace.
+    /// Loaded keys replace those with the same name. etcd keys keep their revisions, and need an
+    /// empty keyspace.
     Import,
 }
 

@@ -48,8 +48,8 @@ impl Member {
         Candidate { node: self.id, region: self.region.clone(), weight: self.weight }
     }
 
-    /// A member whose peers reach it at `peer_addresses`: `host:port`, or several of them, comma-separated. Empty:
-    /// nowhere.
+    /// A member whose peers reach it at `peer_addresses`: `host:port`, or several of them,
+    /// comma-separated. Empty: nowhere.
     #[must_use]
     pub fn new(id: NodeId, name: &str, peer_addresses: &str) -> Member {
         let addresses = peer_addresses.split(',').filter(|address| !address.is_empty());
@@ -80,8 +80,8 @@ fn address(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, address)| address).trim_end_matches('/')
 }
 
-/// Whether two URLs or addresses name the same host and port, however they are spelled. Host names are not resolved,
-/// because all replicas must get the same result.
+/// Whether two URLs or addresses name the same host and port, however they are spelled. Host names
+/// are not resolved, because all replicas must get the same result.
 #[must_use]
 pub fn is_same_address(one: &str, other: &str) -> bool {
     host_and_port(one) == host_and_port(other)
@@ -90,12 +90,15 @@ pub fn is_same_address(one: &str, other: &str) -> bool {
 /// The usual spelling of the host, and the port.
 fn host_and_port(url: &str) -> (String, u16) {
     let url = url.to_ascii_lowercase();
-    let with_port = address(&url).rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let with_port =
+        address(&url).rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
     let (host, port) =
         with_port.unwrap_or((address(&url), if url.starts_with("https://") { 443 } else { 80 }));
     let host = match host.trim_matches(['[', ']', '.']) {
         "localhost" => Ipv4Addr::LOCALHOST.to_string(),
-        host => host.parse().map_or_else(|_| host.to_owned(), |ip: IpAddr| ip.to_canonical().to_string()),
+        host => host
+            .parse()
+            .map_or_else(|_| host.to_owned(), |ip: IpAddr| ip.to_canonical().to_string()),
     };
     (host, port)
 }
@@ -107,7 +110,9 @@ mod tests {
 
     #[test]
     fn the_spelling_of_an_address_does_not_matter() {
-        let check = |left, right, expect| assert_eq!(is_same_address(left, right), expect, "{left} {right}");
+        let check = |left, right, expect| {
+            assert_eq!(is_same_address(left, right), expect, "{left} {right}")
+        };
         check("http://h:2380", "https://h:2380/", true);
         check("HTTP://Host.Example.:2380", "host.example:02380", true);
         check("http://h", "https://h:80", true);

@@ -1,8 +1,9 @@
 //! Moving the leadership of a group to the member that should have it.
 //!
-//! Clients are served fastest by a leader nearby, so a keyspace can declare a region for its leader. And if a keyspace
-//! has many groups, each member should lead its share of them. So a leader hands over to the preferred member, once
-//! that has the log. If the preferred members cannot lead, the leadership stays where it is.
+//! Clients are served fastest by a leader nearby, so a keyspace can declare a region for its
+//! leader. And if a keyspace has many groups, each member should lead its share of them. So a
+//! leader hands over to the preferred member, once that has the log. If the preferred members
+//! cannot lead, the leadership stays where it is.
 
 use crate::handover_turns::HandoverTurns;
 use crate::list::ClusterMetadata;
@@ -11,10 +12,11 @@ use std::time::Duration;
 
 /// A new leader stays at least this long: the one before may be shutting down.
 const FIRST_STAY: Duration = Duration::from_secs(2);
-/// A leader repeats a failed handover after this time, and waits twice as long after each further one. Otherwise, two
-/// groups whose handovers fail would take all turns.
+/// A leader repeats a failed handover after this time, and waits twice as long after each further
+/// one. Otherwise, two groups whose handovers fail would take all turns.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
-/// A member that gets the leadership back stays this long, because the preferred member may be too slow to lead.
+/// A member that gets the leadership back stays this long, because the preferred member may be too
+/// slow to lead.
 const SECOND_STAY: Duration = Duration::from_secs(30);
 /// Each further time, it stays twice as long, up to this limit.
 const LONGEST_STAY: Duration = Duration::from_secs(640);
@@ -38,10 +40,14 @@ pub struct PreferredLeader {
 }
 
 impl PreferredLeader {
-    /// The leader should be in this region, if there is one, and shards with successive numbers should have different
-    /// leaders. All groups of a node share the `turns`.
+    /// The leader should be in this region, if there is one, and shards with successive numbers
+    /// should have different leaders. All groups of a node share the `turns`.
     #[must_use]
-    pub fn new(region: Option<String>, shard: Option<usize>, turns: HandoverTurns) -> PreferredLeader {
+    pub fn new(
+        region: Option<String>,
+        shard: Option<usize>,
+        turns: HandoverTurns,
+    ) -> PreferredLeader {
         PreferredLeader {
             region,
             shard,
@@ -71,8 +77,9 @@ impl PreferredLeader {
         if let Some(shard) = self.shard
             && !self.members.is_empty()
         {
-            let placed = placement
-                .and_then(|placement| self.members.iter().position(|member| *member == placement.leader));
+            let placed = placement.and_then(|placement| {
+                self.members.iter().position(|member| *member == placement.leader)
+            });
             let first = placed.unwrap_or(shard % self.members.len());
             self.members.rotate_left(first);
         }
@@ -85,9 +92,10 @@ impl PreferredLeader {
         }
         if leads {
             // A declared region is more important than a steady leader.
-            let is_back =
-                self.region.is_none() && self.handed_over_at.is_some_and(|at| now.since(at) < LONGEST_STAY);
-            self.stay = if is_back { (self.stay * 2).clamp(SECOND_STAY, LONGEST_STAY) } else { FIRST_STAY };
+            let is_back = self.region.is_none()
+                && self.handed_over_at.is_some_and(|at| now.since(at) < LONGEST_STAY);
+            self.stay =
+                if is_back { (self.stay * 2).clamp(SECOND_STAY, LONGEST_STAY) } else { FIRST_STAY };
             self.stays_until = Some(now + self.stay);
             self.retry_interval = RETRY_INTERVAL;
         }
@@ -103,9 +111,14 @@ impl PreferredLeader {
         }
     }
 
-    /// The member to which this leader should hand over now. A leader calls this regularly. `can_lead`: the member has
-    /// a vote, is known to have the log, and responds.
-    pub fn successor(&mut self, now: Time, me: NodeId, can_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+    /// The member to which this leader should hand over now. A leader calls this regularly.
+    /// `can_lead`: the member has a vote, is known to have the log, and responds.
+    pub fn successor(
+        &mut self,
+        now: Time,
+        me: NodeId,
+        can_lead: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
         self.stays_until.filter(|until| *until <= now)?;
         let next = self.better_than(me).iter().copied().find(|member| can_lead(*member))?;
         if !self.turns.begin(now) {
@@ -146,10 +159,15 @@ mod tests {
     }
 
     /// The successors that members choose after their first stay.
-    fn check(shard: Option<usize>, region: Option<&str>, cases: &[(u64, bool, &[u64], Option<u64>)]) {
+    fn check(
+        shard: Option<usize>,
+        region: Option<&str>,
+        cases: &[(u64, bool, &[u64], Option<u64>)],
+    ) {
         for (me, leads, able, expect) in cases {
             let mut preferred = group(shard, region, *leads, &HandoverTurns::default());
-            let next = preferred.successor(Time(0) + FIRST_STAY, NodeId(*me), |id| able.contains(&id.0));
+            let next =
+                preferred.successor(Time(0) + FIRST_STAY, NodeId(*me), |id| able.contains(&id.0));
             assert_eq!(next, expect.map(NodeId), "{me} {leads} {able:?}");
         }
     }
@@ -204,14 +222,22 @@ mod tests {
 
     #[test]
     fn a_leader_elsewhere_hands_over_to_a_member_that_can_lead() {
-        let cases: [(u64, bool, &[u64], Option<u64>); 4] =
-            [(1, true, &[3], Some(3)), (1, true, &[], None), (1, false, &[3], None), (3, true, &[2], None)];
+        let cases: [(u64, bool, &[u64], Option<u64>); 4] = [
+            (1, true, &[3], Some(3)),
+            (1, true, &[], None),
+            (1, false, &[3], None),
+            (3, true, &[2], None),
+        ];
         check(None, Some("eu"), &cases);
     }
 
     #[test]
     fn successive_shards_prefer_different_members() {
-        check(Some(0), None, &[(2, true, &[1, 3], Some(1)), (2, true, &[3], None), (1, true, &[2, 3], None)]);
+        check(
+            Some(0),
+            None,
+            &[(2, true, &[1, 3], Some(1)), (2, true, &[3], None), (1, true, &[2, 3], None)],
+        );
         check(Some(4), None, &[(1, true, &[2, 3], Some(2))]);
         check(Some(5), None, &[(1, true, &[2, 3], Some(3))]);
         check(

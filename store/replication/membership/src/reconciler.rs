@@ -1,11 +1,13 @@
 //! Changing the Raft configuration of a group until it matches the list.
 //!
-//! Each group's leader compares its configuration with the list and requests the next step from its Raft core, until
-//! both agree. The progress of a change need not be stored: a new leader simply continues.
+//! Each group's leader compares its configuration with the list and requests the next step from its
+//! Raft core, until both agree. The progress of a change need not be stored: a new leader simply
+//! continues.
 //!
-//! A leader does this only once it has applied an entry of its own term. In the group of the list itself it has then
-//! seen every earlier change. In other groups, a leader whose copy of the list is old may take a step back. A newer
-//! list corrects that. A list that does not contain the group yet gives it no target.
+//! A leader does this only once it has applied an entry of its own term. In the group of the list
+//! itself it has then seen every earlier change. In other groups, a leader whose copy of the list
+//! is old may take a step back. A newer list corrects that. A list that does not contain the group
+//! yet gives it no target.
 
 use crate::coverage_points;
 use crate::list::ClusterMetadata;
@@ -20,17 +22,21 @@ const INTERVAL: Duration = Duration::from_millis(50);
 impl ClusterMetadata {
     /// The configuration that a group should have; `None` until the initial members are recorded.
     ///
-    /// A new member gets its vote only after it has published its name. From then on, the others know that it has been
-    /// started, and an empty data directory can no longer join in its place. So no vote can be forgotten with a lost
-    /// disk.
+    /// A new member gets its vote only after it has published its name. From then on, the others
+    /// know that it has been started, and an empty data directory can no longer join in its place.
+    /// So no vote can be forgotten with a lost disk.
     #[must_use]
     pub fn configuration(&self, group: GroupId) -> Option<Configuration> {
         let placement = self.placement(group);
-        let keeps = |member: &&Member| placement.is_none_or(|placement| placement.contains(member.id));
-        let is_chosen =
-            |id| placement.is_some() || self.chosen_voters.is_empty() || self.chosen_voters.contains(&id);
-        let may_vote = |member: &&Member| !member.is_learner && member.has_started() && is_chosen(member.id);
-        let (voters, learners): (Vec<_>, Vec<_>) = self.present.values().filter(keeps).partition(may_vote);
+        let keeps =
+            |member: &&Member| placement.is_none_or(|placement| placement.contains(member.id));
+        let is_chosen = |id| {
+            placement.is_some() || self.chosen_voters.is_empty() || self.chosen_voters.contains(&id)
+        };
+        let may_vote =
+            |member: &&Member| !member.is_learner && member.has_started() && is_chosen(member.id);
+        let (voters, learners): (Vec<_>, Vec<_>) =
+            self.present.values().filter(keeps).partition(may_vote);
         let ids = |members: Vec<&Member>| members.into_iter().map(|member| member.id).collect();
         (!voters.is_empty()).then(|| Configuration::new(ids(voters), Vec::new(), ids(learners)))
     }
@@ -62,9 +68,14 @@ impl MembershipReconciler {
         self.compare_at
     }
 
-    /// The configuration to request from the core now, if the group has another one. `leads`: this node leads and has
-    /// applied an entry of its term.
-    pub fn step(&mut self, now: Time, leads: bool, present: &Configuration) -> Option<Configuration> {
+    /// The configuration to request from the core now, if the group has another one. `leads`: this
+    /// node leads and has applied an entry of its term.
+    pub fn step(
+        &mut self,
+        now: Time,
+        leads: bool,
+        present: &Configuration,
+    ) -> Option<Configuration> {
         if self.compare_at.is_none_or(|at| now < at) {
             return None;
         }

@@ -1,22 +1,26 @@
 //! When a removed member stops.
 //!
-//! **Problem:** a group's Raft configuration follows the list with a delay. While a node is being notified of its
-//! removal, a leader that does not know of it yet may have given the node a vote. If the node stopped at once, that
-//! vote could be missing for good. **Idea:** a removed member keeps running for a while after it first heard of its
-//! removal, and as long as a leader contacts it. So its groups can use its vote once more, and then remove it. It stops
-//! when another member notifies it again after that time: that member has a leader in each of its groups. If no other
-//! member responds any more, it stops after a much longer time, because its own copy of the list says that it was
-//! removed.
+//! **Problem:** a group's Raft configuration follows the list with a delay. While a node is being
+//! notified of its removal, a leader that does not know of it yet may have given the node a vote.
+//! If the node stopped at once, that vote could be missing for good. **Idea:** a removed member
+//! keeps running for a while after it first heard of its removal, and as long as a leader contacts
+//! it. So its groups can use its vote once more, and then remove it. It stops when another member
+//! notifies it again after that time: that member has a leader in each of its groups. If no other
+//! member responds any more, it stops after a much longer time, because its own copy of the list
+//! says that it was removed.
 //!
-//! The leader of the default keyspace contacts each removed member that any group needs. Other leaders delay the stop
-//! only once. Otherwise, removed nodes that have missed the purge of a keyspace would keep each other running.
+//! The leader of the default keyspace contacts each removed member that any group needs. Other
+//! leaders delay the stop only once. Otherwise, removed nodes that have missed the purge of a
+//! keyspace would keep each other running.
 
 use quorate_types::{Time, bug, reach};
 use std::time::Duration;
 
-/// Time for a group to elect a leader and remove a member, as a multiple of the longest election timeout.
+/// Time for a group to elect a leader and remove a member, as a multiple of the longest election
+/// timeout.
 pub(crate) const ELECTIONS: u32 = 10;
-/// The wait if no other member responds: hours, in which members that may need the vote can come back.
+/// The wait if no other member responds: hours, in which members that may need the vote can come
+/// back.
 const ELECTIONS_ALONE: u32 = 40_000;
 
 /// A node's evidence of its own removal.
@@ -63,7 +67,8 @@ impl RemovalTimer {
         if is_notified || is_listed {
             self.since.get_or_insert(now);
         }
-        let has_waited = |elections| self.since.is_some_and(|since| since + elections * election_max <= now);
+        let has_waited =
+            |elections| self.since.is_some_and(|since| since + elections * election_max <= now);
         is_notified && has_waited(ELECTIONS) || is_listed && has_waited(ELECTIONS_ALONE)
     }
 }
@@ -99,8 +104,12 @@ mod tests {
         assert!(step(3100, "notified, in a shard"), "they no longer have that shard");
         let mut timer = RemovalTimer::default();
         let mut alone = |now| {
-            let evidence =
-                RemovalEvidence { is_notified: false, is_listed: true, is_led: false, is_in_shard: false };
+            let evidence = RemovalEvidence {
+                is_notified: false,
+                is_listed: true,
+                is_led: false,
+                is_in_shard: false,
+            };
             timer.step(Time(now), evidence, Duration::from_nanos(10))
         };
         assert!(!alone(1000) && !alone(400_999) && alone(401_000));

@@ -1,10 +1,10 @@
 //! Decides when a silent member is dead.
 //!
-//! **Problem:** the shards of a dead member have one replica less. But copying them costs time and space, and can turn
-//! an outage of a few nodes into one of all.
+//! **Problem:** the shards of a dead member have one replica less. But copying them costs time and
+//! space, and can turn an outage of a few nodes into one of all.
 //!
-//! **Idea:** each node measures how long the others have been silent. The leader of the default keyspace logs a mark,
-//! unless that is [dangerous](Withheld). The placement reads only this mark.
+//! **Idea:** each node measures how long the others have been silent. The leader of the default
+//! keyspace logs a mark, unless that is [dangerous](Withheld). The placement reads only this mark.
 //!
 //! **Invariant:** a wrong mark loses no data. It only starts ordinary moves.
 //!
@@ -67,8 +67,8 @@ impl Repair {
         Repair { after, ..Repair::default() }
     }
 
-    /// Records which members the failure detector suspects. Every node calls this regularly, so that a new leader need
-    /// not wait again. Returns whether to call [`Repair::decide`].
+    /// Records which members the failure detector suspects. Every node calls this regularly, so
+    /// that a new leader need not wait again. Returns whether to call [`Repair::decide`].
     pub fn observe(
         &mut self,
         now: Time,
@@ -92,7 +92,9 @@ impl Repair {
         self.observed_at = now;
         let overdue = if leads { self.overdue(now, list) } else { Vec::new() };
         self.withheld.retain(|id, _| overdue.contains(id));
-        leads && now >= self.decide_at && (!overdue.is_empty() || self.returned(now, list).is_some())
+        leads
+            && now >= self.decide_at
+            && (!overdue.is_empty() || self.returned(now, list).is_some())
     }
 
     /// The command to propose. `capacities` are those of the members that respond.
@@ -114,7 +116,9 @@ impl Repair {
             bug!(MARKED_AFTER_OUTAGE, is_early = false);
             match self.danger(id, list, capacities).or(is_early.then_some(Withheld::AfterOutage)) {
                 None => return Some(MemberCommand::Mark { id, is_dead: true }),
-                reason => self.withheld.extend(list.shards_placed_on(id).next().and(Some(id)).zip(reason)),
+                reason => {
+                    self.withheld.extend(list.shards_placed_on(id).next().and(Some(id)).zip(reason))
+                }
             }
         }
         None
@@ -129,7 +133,8 @@ impl Repair {
     /// The members that have been silent for long enough, and have no mark or still have replicas.
     fn overdue(&self, now: Time, list: &ClusterMetadata) -> Vec<NodeId> {
         let is_due = |id: &NodeId| self.after.is_some_and(|after| self.has_lasted(now, *id, after));
-        let is_open = |id: &NodeId| !list.dead.contains(id) || list.shards_placed_on(*id).next().is_some();
+        let is_open =
+            |id: &NodeId| !list.dead.contains(id) || list.shards_placed_on(*id).next().is_some();
         self.silent.iter().copied().filter(is_due).filter(is_open).collect()
     }
 
@@ -156,18 +161,23 @@ impl Repair {
         }
         let planned = with_dead(list, [id]);
         let [before, after] = [list, &planned].map(|list| list.shards_placed_on(id).count());
-        if list.dead.contains(&id) || before > 0 && after >= before || self.needs_silent_member(list) {
+        if list.dead.contains(&id)
+            || before > 0 && after >= before
+            || self.needs_silent_member(list)
+        {
             return Some(Withheld::TooFewNodes);
         } else if is_outage {
             return Some(Withheld::Outage);
         }
         bug!(MARKED_WITHOUT_ROOM, return None);
-        let receives = |other: &NodeId| !self.silent.contains(other) && gains_shards(*other, list, &planned);
+        let receives =
+            |other: &NodeId| !self.silent.contains(other) && gains_shards(*other, list, &planned);
         let mut receivers = list.present.keys().copied().filter(receives);
         receivers.find(|other| !has_room(*other, &planned, capacities)).map(Withheld::NoRoom)
     }
 
-    /// Whether shards could only move from one silent member to another, as in a region that is lost.
+    /// Whether shards could only move from one silent member to another, as in a region that is
+    /// lost.
     fn needs_silent_member(&self, list: &ClusterMetadata) -> bool {
         let planned = with_dead(list, self.silent.iter().copied());
         self.silent.iter().any(|id| gains_shards(*id, list, &planned))
@@ -192,7 +202,8 @@ fn gains_shards(id: NodeId, list: &ClusterMetadata, planned: &ClusterMetadata) -
 fn has_room(id: NodeId, list: &ClusterMetadata, capacities: &BTreeMap<NodeId, Capacity>) -> bool {
     let Some(own) = capacities.get(&id) else { return false };
     let missing_bytes = |shard: GroupId| {
-        let len_bytes = |capacity: &Capacity| capacity.shard_bytes.get(&shard).copied().unwrap_or(0);
+        let len_bytes =
+            |capacity: &Capacity| capacity.shard_bytes.get(&shard).copied().unwrap_or(0);
         capacities.values().map(len_bytes).max().unwrap_or(0) - len_bytes(own)
     };
     list.shards_placed_on(id).map(missing_bytes).fold(0, u64::saturating_add) <= own.free_bytes
@@ -206,7 +217,8 @@ mod tests {
     use quorate_types::{GroupId, NodeId, Time};
     use std::time::Duration;
 
-    /// One member for each letter, which is its region. Two keyspaces have eight shards with three replicas.
+    /// One member for each letter, which is its region. Two keyspaces have eight shards with three
+    /// replicas.
     fn cluster(regions: &str) -> ClusterMetadata {
         let member = |(id, region): (u64, char)| Member {
             region: region.into(),
@@ -238,7 +250,12 @@ mod tests {
                     leads,
                 )
             };
-            assert!(!observe(0, false) && !observe(599, true) && !observe(600, false) && observe(600, true));
+            assert!(
+                !observe(0, false)
+                    && !observe(599, true)
+                    && !observe(600, false)
+                    && observe(600, true)
+            );
             let capacities = list.present.keys().map(capacity).collect();
             let command = repair.decide(Time::from_millis(600_000), &list, &capacities);
             assert_eq!(repair.withheld().get(&NodeId(1)).copied(), expect, "{regions}");
@@ -267,8 +284,12 @@ mod tests {
                 let now = Time::from_millis(1000 * s);
                 let is_marked = repair.observe(now, &list, silent, true)
                     && repair.decide(now, &list, &capacities) == Some(mark(1));
-                let reason = if is_second_silent(*s) { Withheld::Outage } else { Withheld::AfterOutage };
-                assert_eq!(repair.withheld().get(&NodeId(1)), (*s >= 600 && !is_marked).then_some(&reason));
+                let reason =
+                    if is_second_silent(*s) { Withheld::Outage } else { Withheld::AfterOutage };
+                assert_eq!(
+                    repair.withheld().get(&NodeId(1)),
+                    (*s >= 600 && !is_marked).then_some(&reason)
+                );
                 is_marked
             })
         };
@@ -287,7 +308,11 @@ mod tests {
             ClusterMetadata::from_rows(list.rows_unlike(&ClusterMetadata::default())).as_ref(),
             Ok(&list)
         );
-        assert_eq!(list.apply(&mark(2)).as_ref(), Ok(&list), "a second leader may not know the first mark");
+        assert_eq!(
+            list.apply(&mark(2)).as_ref(),
+            Ok(&list),
+            "a second leader may not know the first mark"
+        );
         let on_all = list.apply(&declare(&list, 768, 1, false, None)).unwrap();
         assert!(on_all.replicas[&GroupId(768)].target.contains(&dead));
         let on_four = list.apply(&declare(&list, 768, 1, true, Some(4))).unwrap();

@@ -57,9 +57,11 @@ impl ClusterMetadata {
             put_attributes(&mut row, member);
             (key(&member.id.0.to_be_bytes()), row.into())
         });
-        let marks =
-            |list: &ClusterMetadata| (list.dead.clone(), list.lost.clone(), list.chosen_voters.clone());
-        let is_unlike = marks(self) != marks(other) && marks(self) != marks(&ClusterMetadata::default());
+        let marks = |list: &ClusterMetadata| {
+            (list.dead.clone(), list.lost.clone(), list.chosen_voters.clone())
+        };
+        let is_unlike =
+            marks(self) != marks(other) && marks(self) != marks(&ClusterMetadata::default());
         let members = members.chain(is_unlike.then(|| (key(DEAD), marks(self).encoded().into())));
         let groups = unlike(&self.groups, &other.groups).map(|(group, initial)| {
             let mut row = initial.first_candidate.encoded();
@@ -70,8 +72,9 @@ impl ClusterMetadata {
         let replicas = unlike(&self.replicas, &other.replicas).map(|(group, placement)| {
             (key(&[REPLICAS, &group.0.to_be_bytes()].concat()), placement.encoded().into())
         });
-        let usage = unlike(&self.usage, &other.usage)
-            .map(|(group, usage)| (key(&[USAGE, &group.0.to_be_bytes()].concat()), usage.encoded().into()));
+        let usage = unlike(&self.usage, &other.usage).map(|(group, usage)| {
+            (key(&[USAGE, &group.0.to_be_bytes()].concat()), usage.encoded().into())
+        });
         let cluster = |list: &ClusterMetadata| (list.bootstrap_id, list.version, list.hash_secret);
         let is_none = cluster(self) == cluster(&ClusterMetadata::default());
         let cluster = (!is_none && cluster(self) != cluster(other)).then(|| {
@@ -80,16 +83,20 @@ impl ClusterMetadata {
             self.hash_secret.encode(&mut row);
             (key(&[]), row.into())
         });
-        let keyspaces = unlike(&self.catalog.keyspaces, &other.catalog.keyspaces)
-            .map(|(id, entry)| (key(&[KEYSPACE, &id.0.to_be_bytes()].concat()), entry.encoded().into()));
+        let keyspaces =
+            unlike(&self.catalog.keyspaces, &other.catalog.keyspaces).map(|(id, entry)| {
+                (key(&[KEYSPACE, &id.0.to_be_bytes()].concat()), entry.encoded().into())
+            });
         let head = |list: &ClusterMetadata| {
             (list.catalog.version, list.catalog.last_id, list.catalog.confirmed.clone())
         };
-        let is_unlike = head(self) != head(other) && head(self) != head(&ClusterMetadata::default());
+        let is_unlike =
+            head(self) != head(other) && head(self) != head(&ClusterMetadata::default());
         let catalog = is_unlike.then(|| (key(CATALOG), head(self).encoded().into()));
         let jobs = unlike(&self.jobs, &other.jobs)
             .map(|(id, job)| (key(&[JOB, &id.to_be_bytes()].concat()), job.encoded().into()));
-        let is_unlike = self.backup != other.backup && self.backup != ClusterMetadata::default().backup;
+        let is_unlike =
+            self.backup != other.backup && self.backup != ClusterMetadata::default().backup;
         let backup = is_unlike.then(|| (key(BACKUP), self.backup.encoded().into()));
         members
             .chain(jobs)
@@ -107,7 +114,9 @@ impl ClusterMetadata {
     ///
     /// # Errors
     /// [`DamagedRow`].
-    pub fn from_rows(rows: impl IntoIterator<Item = (Bytes, Bytes)>) -> Result<ClusterMetadata, DamagedRow> {
+    pub fn from_rows(
+        rows: impl IntoIterator<Item = (Bytes, Bytes)>,
+    ) -> Result<ClusterMetadata, DamagedRow> {
         let mut list = ClusterMetadata::default();
         for (key, value) in rows {
             list.read(&key, &value).map_err(|_| DamagedRow { key })?;
@@ -130,7 +139,8 @@ impl ClusterMetadata {
             let first_candidate = reader.read()?;
             let voters = reader.read()?;
             let placement = if reader.remaining() == 0 { None } else { some::decode(&mut reader)? };
-            self.groups.insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
+            self.groups
+                .insert(GroupId(group), InitialVoters { first_candidate, voters, placement });
             return reader.finish();
         }
         if suffix == BACKUP {
@@ -179,7 +189,9 @@ fn unlike<'a, K: Ord, V: PartialEq>(
 
 #[cfg(test)]
 mod tests {
-    use crate::{ClusterMetadata, ClusterVersion, DamagedRow, InitialVoters, Member, MemberCommand};
+    use crate::{
+        ClusterMetadata, ClusterVersion, DamagedRow, InitialVoters, Member, MemberCommand,
+    };
     use quorate_leaderless::Placement;
     use quorate_types::{Bytes, GroupId, NodeId};
     use std::collections::BTreeMap;
@@ -198,7 +210,8 @@ mod tests {
         assert_eq!(rows.len(), 6);
         assert_eq!(ClusterMetadata::from_rows(rows.clone()), Ok(list.clone()));
         assert!(
-            list.rows_unlike(&list).is_empty() && ClusterMetadata::default().rows_unlike(&list).is_empty()
+            list.rows_unlike(&list).is_empty()
+                && ClusterMetadata::default().rows_unlike(&list).is_empty()
         );
         let removed = list.apply(&MemberCommand::Remove { id: NodeId(2) }).expect("1 stays");
         let changed = removed.rows_unlike(&list);

@@ -1,10 +1,10 @@
 //! Applies commands to the list.
 //!
-//! **Invariant:** no two members share an id or a peer address, a removed id never comes back, and one voter remains.
-//! Only a [successor](Member::replaces) that has not started shares its address.
+//! **Invariant:** no two members share an id or a peer address, a removed id never comes back, and
+//! one voter remains. Only a [successor](Member::replaces) that has not started shares its address.
 //!
-//! Only running nodes know which members are alive. So the proposer must refuse a change that would cost the cluster
-//! its quorum.
+//! Only running nodes know which members are alive. So the proposer must refuse a change that would
+//! cost the cluster its quorum.
 
 use crate::balance::Movable;
 use crate::command::{LEARNERS_MAX, MEMBERS_MAX, MemberCommand, MemberRefusal};
@@ -34,9 +34,16 @@ impl ClusterMetadata {
             }
             MemberCommand::Keyspaces(change) => {
                 list = self.changed(change)?;
-                // Nothing moves before the split is complete, because the halves are cheaper to move.
-                let is_serving = |entry: &&crate::CatalogEntry| entry.state == crate::KeyspaceState::Serving;
-                if change.keyspaces.values().filter(is_serving).any(|entry| entry.splitting.is_some()) {
+                // Nothing moves before the split is complete, because the halves are cheaper to
+                // move.
+                let is_serving =
+                    |entry: &&crate::CatalogEntry| entry.state == crate::KeyspaceState::Serving;
+                if change
+                    .keyspaces
+                    .values()
+                    .filter(is_serving)
+                    .any(|entry| entry.splitting.is_some())
+                {
                     return Ok(list);
                 }
             }
@@ -49,7 +56,8 @@ impl ClusterMetadata {
             MemberCommand::Arrived { group, id, epoch } => {
                 let placement = list.replicas.get_mut(group);
                 placement.into_iter().for_each(|placement| placement.on_arrived(*id, *epoch));
-                // The data belongs where it did before. There is such a command for each shard that moves.
+                // The data belongs where it did before. There is such a command for each shard that
+                // moves.
                 return Ok(list);
             }
             MemberCommand::JobProgress { id, epoch, progress, advanced_s } => {
@@ -127,7 +135,8 @@ impl ClusterMetadata {
         let hash_secret = if self.catalog.version > 0 { self.hash_secret } else { hash_secret };
         let mut list = ClusterMetadata { catalog: self.catalog.clone(), hash_secret, ..members };
         list.catalog.change(keyspaces)?;
-        list.catalog.confirmed = list.present.keys().map(|id| (*id, list.catalog.version)).collect();
+        list.catalog.confirmed =
+            list.present.keys().map(|id| (*id, list.catalog.version)).collect();
         list.choose_voters(&BTreeSet::new());
         let ids: Vec<_> = list.catalog.keyspaces.keys().copied().collect();
         list.start_keyspaces(ids.into_iter(), keyspaces.first_candidate, &[]);
@@ -144,7 +153,8 @@ impl ClusterMetadata {
     }
 
     fn complete_split(&mut self, child: GroupId) {
-        // Placement moves the new half rather than the old one, and only a pending split tells them apart.
+        // Placement moves the new half rather than the old one, and only a pending split tells them
+        // apart.
         self.place_groups();
         self.catalog.complete_split(child);
     }
@@ -174,7 +184,8 @@ impl ClusterMetadata {
             self.catalog.version += u64::from(self.lost.insert(*id));
         }
         self.voters().next().ok_or(MemberRefusal::LastVoter)?;
-        let is_refused = |id: &NodeId| self.is_last_replica(*id) && !(abandons && self.abandon(*id));
+        let is_refused =
+            |id: &NodeId| self.is_last_replica(*id) && !(abandons && self.abandon(*id));
         if ids.iter().any(is_refused) { Err(MemberRefusal::LastReplica) } else { Ok(()) }
     }
 
@@ -183,7 +194,8 @@ impl ClusterMetadata {
     }
 
     fn check_new(&self, member: &Member) -> Result<(), MemberRefusal> {
-        // Otherwise a list of one new member would count as the whole cluster, without the initial members.
+        // Otherwise a list of one new member would count as the whole cluster, without the initial
+        // members.
         if self.present.is_empty() {
             return Err(MemberRefusal::NotBootstrapped);
         }
@@ -231,7 +243,10 @@ mod tests {
         Member { is_learner: true, ..member(id) }
     }
 
-    fn change(list: &mut ClusterMetadata, command: &MemberCommand) -> Result<Vec<u64>, MemberRefusal> {
+    fn change(
+        list: &mut ClusterMetadata,
+        command: &MemberCommand,
+    ) -> Result<Vec<u64>, MemberRefusal> {
         *list = list.apply(command)?;
         Ok(list.present.keys().map(|id| id.0).collect())
     }
@@ -248,13 +263,22 @@ mod tests {
     fn of_three() -> ClusterMetadata {
         let mut list = ClusterMetadata::default();
         let members = vec![member(2), member(1), member(3)];
-        let command =
-            MemberCommand::Bootstrap { members, bootstrap_id: 7, hash_secret: 9, keyspaces: Box::default() };
+        let command = MemberCommand::Bootstrap {
+            members,
+            bootstrap_id: 7,
+            hash_secret: 9,
+            keyspaces: Box::default(),
+        };
         assert_eq!(change(&mut list, &command), Ok(vec![1, 2, 3]));
         list
     }
 
-    fn start(list: &mut ClusterMetadata, groups: &[GroupId], nodes: &[u64], replication_factor: Option<u8>) {
+    fn start(
+        list: &mut ClusterMetadata,
+        groups: &[GroupId],
+        nodes: &[u64],
+        replication_factor: Option<u8>,
+    ) {
         let nodes: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
         list.start_replicas(groups, &nodes, replication_factor);
         list.place_replicas();
@@ -287,7 +311,8 @@ mod tests {
         let mut list = of_three();
         let same_url = Member { peer_urls: member(1).peer_urls, ..member(4) };
         assert_eq!(add(&mut list, same_url), Err(MemberRefusal::PeerUrlExists));
-        let same_address = Member { peer_urls: vec!["https://HOST1:2380/".to_owned()], ..member(4) };
+        let same_address =
+            Member { peer_urls: vec!["https://HOST1:2380/".to_owned()], ..member(4) };
         assert_eq!(add(&mut list, same_address), Err(MemberRefusal::PeerUrlExists));
         assert_eq!(add(&mut list, member(3)), Err(MemberRefusal::IdExists));
         assert_eq!(add(&mut list, member(4)), Ok(vec![1, 2, 3, 4]));
@@ -300,9 +325,13 @@ mod tests {
     #[test]
     fn a_learner_is_promoted_once_and_only_one_waits_for_its_start() {
         let mut list = of_three();
-        let promote =
-            |list: &mut ClusterMetadata, id| change(list, &MemberCommand::Promote { id: NodeId(id) });
-        assert_eq!(add(&mut list, Member { name: String::new(), ..learner(4) }), Ok(vec![1, 2, 3, 4]));
+        let promote = |list: &mut ClusterMetadata, id| {
+            change(list, &MemberCommand::Promote { id: NodeId(id) })
+        };
+        assert_eq!(
+            add(&mut list, Member { name: String::new(), ..learner(4) }),
+            Ok(vec![1, 2, 3, 4])
+        );
         assert_eq!(add(&mut list, learner(5)), Err(MemberRefusal::TooManyLearners));
         assert_eq!(list.learners().collect::<Vec<_>>(), [NodeId(4)]);
         assert_eq!(promote(&mut list, 9), Err(MemberRefusal::NotFound));
@@ -333,7 +362,8 @@ mod tests {
         assert_eq!(remove(&mut list, 1), Err(MemberRefusal::LastReplica));
         let arrived = |list: &mut ClusterMetadata, id| {
             let epoch = list.replicas[&group].replicas.epoch;
-            change(list, &MemberCommand::Arrived { group, id: NodeId(id), epoch }).expect("never refused");
+            change(list, &MemberCommand::Arrived { group, id: NodeId(id), epoch })
+                .expect("never refused");
             list.replicas[&group].replicas.is_moving()
         };
         assert!(arrived(&mut list, 2) && !arrived(&mut list, 3));
@@ -360,8 +390,12 @@ mod tests {
             "nothing is there yet"
         );
         assert!(add(&mut list, member(4)).is_ok());
-        let moving = list.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
-        assert!(moving == kept(&list, 4) && (8..=24).contains(&moving), "a quarter of 64: {moving}");
+        let moving =
+            list.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
+        assert!(
+            moving == kept(&list, 4) && (8..=24).contains(&moving),
+            "a quarter of 64: {moving}"
+        );
         start(&mut list, &groups, &[1, 2, 3], Some(3));
         assert_eq!((1..=4).map(|id| kept(&list, id)).sum::<usize>(), 96);
     }
@@ -371,8 +405,11 @@ mod tests {
         let mut list = ClusterMetadata::of((1..=8).map(member), 7);
         list = list.apply(&declare(&list, 256, 32, false, Some(3))).expect("allowed");
         let loads = |list: &ClusterMetadata| {
-            let keeps =
-                |id| list.replicas.values().filter(move |placement| placement.target.contains(&NodeId(id)));
+            let keeps = |id| {
+                list.replicas
+                    .values()
+                    .filter(move |placement| placement.target.contains(&NodeId(id)))
+            };
             (1..=8).map(|id| keeps(id).count()).collect::<Vec<_>>()
         };
         assert_eq!(loads(&list), [12; 8]);
@@ -405,7 +442,9 @@ mod tests {
         assert!(change(&mut list, &MemberCommand::Abandon { id: NodeId(4) }).is_ok());
         assert_eq!(list.replicas[&GroupId(6)], other, "1 has its data");
         let anew = &list.replicas[&GroupId(5)].replicas;
-        assert!(!anew.is_moving() && anew.current.len() == 2 && !anew.current.contains_key(&NodeId(4)));
+        assert!(
+            !anew.is_moving() && anew.current.len() == 2 && !anew.current.contains_key(&NodeId(4))
+        );
         assert!(remove(&mut list, 4).is_ok());
         let mut alone = ClusterMetadata::of([member(1)], 7);
         start(&mut alone, &[GroupId(5)], &[1], None);
@@ -422,8 +461,11 @@ mod tests {
         start(&mut list, &groups, &[1, 2, 3], Some(2));
         assert!(add(&mut list, heavy(4)).is_ok());
         let moving = |list: &ClusterMetadata| {
-            let placements = list.replicas.iter().filter(|(_, placement)| placement.replicas.is_moving());
-            placements.map(|(group, placement)| (*group, placement.replicas.epoch)).collect::<Vec<_>>()
+            let placements =
+                list.replicas.iter().filter(|(_, placement)| placement.replicas.is_moving());
+            placements
+                .map(|(group, placement)| (*group, placement.replicas.epoch))
+                .collect::<Vec<_>>()
         };
         assert!(moving(&list).len() > 100);
         // First it has copied the data, and then it replaces another member.
@@ -443,7 +485,10 @@ mod tests {
             id: NodeId(2),
             peer_urls: urls.iter().map(|url| (*url).to_owned()).collect(),
         };
-        assert_eq!(change(&mut list, &to(&["http://host1:2380"])), Err(MemberRefusal::PeerUrlExists));
+        assert_eq!(
+            change(&mut list, &to(&["http://host1:2380"])),
+            Err(MemberRefusal::PeerUrlExists)
+        );
         assert!(change(&mut list, &to(&["http://elsewhere:2380"])).is_ok());
         let client_urls = vec!["http://c:2379".to_owned()];
         let publish = |id| {
@@ -494,7 +539,10 @@ mod tests {
             keyspaces: Box::default(),
         };
         check(bootstrap(vec![member(1); crate::MEMBERS_MAX]), Ok(()));
-        check(bootstrap(vec![member(1); crate::MEMBERS_MAX + 1]), Err(MemberRefusal::TooManyMembers));
+        check(
+            bootstrap(vec![member(1); crate::MEMBERS_MAX + 1]),
+            Err(MemberRefusal::TooManyMembers),
+        );
         let nowhere = Member { peer_urls: Vec::new(), ..member(4) };
         check(MemberCommand::Add { member: nowhere }, Err(MemberRefusal::InvalidPeerUrls));
         let long = Member { name: "n".repeat(crate::MEMBER_LEN_MAX_BYTES), ..member(4) };

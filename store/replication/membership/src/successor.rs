@@ -1,10 +1,11 @@
 //! A member that has lost its disk, and the new member that takes its place.
 //!
-//! **Problem:** the node has forgotten its votes, so it must not use its old id. But anybody with its settings can ask
-//! for a new one, even a copy on another machine.
+//! **Problem:** the node has forgotten its votes, so it must not use its old id. But anybody with
+//! its settings can ask for a new one, even a copy on another machine.
 //!
-//! **Idea:** the successor is added at the address of the old member, which stays as it is. A leader sends the log to
-//! that address. Only the node that gets it can publish its name. Then the old member loses its address and its vote.
+//! **Idea:** the successor is added at the address of the old member, which stays as it is. A
+//! leader sends the log to that address. Only the node that gets it can publish its name. Then the
+//! old member loses its address and its vote.
 //!
 //! Source: ADR 52.
 
@@ -43,7 +44,13 @@ impl ClusterMetadata {
         let peer_urls = old.peer_urls.clone();
         self.present.insert(
             new.id,
-            Member { id: new.id, peer_urls, is_learner: old.is_learner, replaces, ..Member::default() },
+            Member {
+                id: new.id,
+                peer_urls,
+                is_learner: old.is_learner,
+                replaces,
+                ..Member::default()
+            },
         );
         if !old.has_started() {
             self.present.remove(&old.id);

@@ -9,7 +9,8 @@ use quorate_types::GroupId;
 use std::collections::BTreeMap;
 
 impl ClusterMetadata {
-    /// Whether each shard in the keyspace of `group` has been reported. Otherwise, placement only counts them.
+    /// Whether each shard in the keyspace of `group` has been reported. Otherwise, placement only
+    /// counts them.
     pub(crate) fn is_measured(&self, group: GroupId) -> bool {
         let shards = self.groups.range(group.keyspace()..);
         let mut shards = shards.take_while(|(other, _)| other.keyspace() == group.keyspace());

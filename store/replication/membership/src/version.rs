@@ -1,17 +1,19 @@
 //! Which formats the members of a cluster may use.
 //!
-//! **Problem:** during a rolling upgrade, members of two releases work together. An older one cannot read what only the
-//! new release writes. **Idea:** the list of members contains the newest version that each member supports. The
-//! *version in force* is the lowest of them. A release that writes something new to the log or to its peers does so
-//! only once the version in force allows it. **Invariant:** the version in force never falls. A node that does not
-//! support it does not serve.
+//! **Problem:** during a rolling upgrade, members of two releases work together. An older one
+//! cannot read what only the new release writes. **Idea:** the list of members contains the newest
+//! version that each member supports. The *version in force* is the lowest of them. A release that
+//! writes something new to the log or to its peers does so only once the version in force allows
+//! it. **Invariant:** the version in force never falls. A node that does not support it does not
+//! serve.
 //!
-//! **Source:** etcd's cluster version. There, the leader proposes it; here, it follows from the list.
+//! **Source:** etcd's cluster version. There, the leader proposes it; here, it follows from the
+//! list.
 
 use std::fmt;
 
-/// Counts changes of what members write to the log or send to each other. 0 until a member has published what it
-/// supports.
+/// Counts changes of what members write to the log or send to each other. 0 until a member has
+/// published what it supports.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct ClusterVersion(pub u32);
 
@@ -20,7 +22,8 @@ const RELEASE: u32 = 1;
 
 impl ClusterVersion {
     /// The newest version that this release supports.
-    pub const SUPPORTED: ClusterVersion = ClusterVersion(RELEASE + cfg!(feature = "next-version") as u32);
+    pub const SUPPORTED: ClusterVersion =
+        ClusterVersion(RELEASE + cfg!(feature = "next-version") as u32);
 }
 
 impl fmt::Display for ClusterVersion {

@@ -7,7 +7,8 @@ use quorate_fuzz::{STACK_LEN_BYTES, TARGETS, Target};
 use rlimit::Resource;
 use std::sync::LazyLock;
 
-/// libFuzzer sees allocations only with a sanitizer. With this limit, a huge one fails even if it is never touched.
+/// libFuzzer sees allocations only with a sanitizer. With this limit, a huge one fails even if it
+/// is never touched.
 const ADDRESS_SPACE_LEN_BYTES: u64 = 4 << 30;
 
 static TARGET: LazyLock<Target> = LazyLock::new(|| {
@@ -23,8 +24,10 @@ fn prepare() -> std::io::Result<()> {
     for (number, seed) in (TARGET.seeds)().iter().enumerate() {
         std::fs::write(format!("corpus/seed-{number}"), seed)?;
     }
-    let escaped = |word: &String| word.bytes().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
-    let lines: String = (TARGET.words)().iter().map(|word| format!("\"{}\"\n", escaped(word))).collect();
+    let escaped =
+        |word: &String| word.bytes().map(|byte| format!("\\x{byte:02x}")).collect::<String>();
+    let lines: String =
+        (TARGET.words)().iter().map(|word| format!("\"{}\"\n", escaped(word))).collect();
     // libFuzzer refuses an empty file.
     std::fs::write("dictionary", format!("# {}\n{lines}", TARGET.name))
 }

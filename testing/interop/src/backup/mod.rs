@@ -1,4 +1,5 @@
-//! `cargo xtask trial backup`: continuous backups to Garage, an S3 server. `trial.py` starts the servers.
+//! `cargo xtask trial backup`: continuous backups to Garage, an S3 server. `trial.py` starts the
+//! servers.
 
 use crate::cluster::empty_dir;
 use crate::launcher;

@@ -38,7 +38,9 @@ async fn overfill(redis: &mut Redis) -> Result<(), String> {
             other => other.map(|_| None),
         });
         if let Some(error) = refusal.await? {
-            return Err(format!("the cache should evict, but after {first} keys it answered: {error}"));
+            return Err(format!(
+                "the cache should evict, but after {first} keys it answered: {error}"
+            ));
         }
     }
     let kept = until("DBSIZE succeeds", async || redis.count(request("DBSIZE", [])).await).await?;
@@ -50,6 +52,7 @@ async fn overfill(redis: &mut Redis) -> Result<(), String> {
 }
 
 fn hash(key: u64) -> Request {
-    let field = |at| [format!("field{at}").into(), value(key * FIELDS + at, FIELD_LEN_BYTES as usize)];
+    let field =
+        |at| [format!("field{at}").into(), value(key * FIELDS + at, FIELD_LEN_BYTES as usize)];
     request(&format!("HSET {key}"), (0..FIELDS).flat_map(field))
 }

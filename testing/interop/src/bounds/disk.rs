@@ -5,8 +5,8 @@ use super::redis::{Redis, Request, request};
 use super::values::value;
 use super::wait::until;
 use super::{
-    BATCH_LEN_BYTES, BATCH_VALUES, Check, SEGMENT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix, batches, compact,
-    put_batch, put_segments, unless_exited,
+    BATCH_LEN_BYTES, BATCH_VALUES, Check, SEGMENT_LEN_BYTES, VALUE_LEN_BYTES, batch_prefix,
+    batches, compact, put_batch, put_segments, unless_exited,
 };
 use quorate_client::{Client, Keys};
 use quorate_processes::SmallDisk;
@@ -31,14 +31,16 @@ select = 2
 const EXPIRING: u8 = 0;
 const FLUSHED: [u8; 2] = [1, 2];
 const LIVE_SEGMENTS: u64 = 1;
-/// A round rewrites the live data this often. So its history is in files, not in write buffers, when it is compacted.
+/// A round rewrites the live data this often. So its history is in files, not in write buffers,
+/// when it is compacted.
 const REWRITES: u64 = 6;
 const ROUNDS: u64 = 10;
 /// Each kind of garbage alone exceeds the bound of an empty database.
 const GARBAGE_SEGMENTS: u64 = 20;
 
 const SMALL_DISK_SEGMENTS: u64 = 96;
-/// A node can free space by itself. So the disk counts as full only after this many refusals in a row.
+/// A node can free space by itself. So the disk counts as full only after this many refusals in a
+/// row.
 const REFUSALS: u32 = 10;
 const REFUSAL_PAUSE: Duration = Duration::from_millis(200);
 
@@ -79,8 +81,10 @@ async fn remove_all(nodes: &[Node]) -> Result<(), String> {
 
     for_each_key(&mut redis(EXPIRING), |key| request(&format!("PEXPIRE {key} 500"), [])).await?;
     for database in FLUSHED {
-        until("FLUSHALL succeeds", async || redis(database).send_request(request("FLUSHALL", [])).await)
-            .await?;
+        until("FLUSHALL succeeds", async || {
+            redis(database).send_request(request("FLUSHALL", [])).await
+        })
+        .await?;
     }
     delete_and_compact(&client, Keys::prefix("deleted/")).await?;
     delete_and_compact(&client, Keys::prefix("live/")).await?;
@@ -89,7 +93,8 @@ async fn remove_all(nodes: &[Node]) -> Result<(), String> {
 
 async fn for_each_key(redis: &mut Redis, command: impl Fn(u64) -> Request) -> Result<(), String> {
     for batch in batches(GARBAGE_SEGMENTS) {
-        let requests: Vec<Request> = (0..BATCH_VALUES).map(|at| command(batch * BATCH_VALUES + at)).collect();
+        let requests: Vec<Request> =
+            (0..BATCH_VALUES).map(|at| command(batch * BATCH_VALUES + at)).collect();
         until("a Redis write succeeds", async || redis.send(&requests).await).await?;
     }
     Ok(())
@@ -109,7 +114,8 @@ async fn all_within_bound(nodes: &[Node], data_segments: u64) -> Result<(), Stri
     Ok(())
 }
 
-/// A full disk refuses writes, but accepts deletes and compactions. Afterwards, it accepts writes again.
+/// A full disk refuses writes, but accepts deletes and compactions. Afterwards, it accepts writes
+/// again.
 pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
     let setup = check.setup("", &[]);
     let _disk = SmallDisk::mount(&setup.data_dir(), SMALL_DISK_SEGMENTS * SEGMENT_LEN_BYTES);
@@ -121,8 +127,12 @@ pub async fn full_disk_recovers(check: &Check<'_>) -> Result<(), String> {
             delete_and_compact(&client, Keys::prefix(batch_prefix("first", batch))).await?;
         }
         // One write could fit by chance.
-        let again = put_segments(&client, "second", written * BATCH_LEN_BYTES / SEGMENT_LEN_BYTES / 2).await;
-        again.map(drop).map_err(|reason| format!("all keys were deleted and compacted, but {reason}"))
+        let again =
+            put_segments(&client, "second", written * BATCH_LEN_BYTES / SEGMENT_LEN_BYTES / 2)
+                .await;
+        again
+            .map(drop)
+            .map_err(|reason| format!("all keys were deleted and compacted, but {reason}"))
     };
     let outcome = outcome.await;
     unless_exited(&mut nodes, outcome)

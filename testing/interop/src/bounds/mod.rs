@@ -1,8 +1,10 @@
-//! `cargo xtask trial bounds`: checks that disk space, memory and catching up stay within their bounds.
+//! `cargo xtask trial bounds`: checks that disk space, memory and catching up stay within their
+//! bounds.
 //!
-//! **Problem.** With the default sizes, files that are never deleted or a member that never catches up show only after
-//! hours. **Idea.** The nodes get small files and buffers, so that the same faults show within seconds. Each check has
-//! its own cluster. They run at the same time, because they mostly wait.
+//! **Problem.** With the default sizes, files that are never deleted or a member that never catches
+//! up show only after hours. **Idea.** The nodes get small files and buffers, so that the same
+//! faults show within seconds. Each check has its own cluster. They run at the same time, because
+//! they mostly wait.
 
 mod cache;
 mod catch_up;
@@ -40,7 +42,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let dir = root.join("target/bounds");
     let run_here = |binary: &Path, obstacle| {
         let outcome = block_on(run_checks(binary, &dir, obstacle));
-        outcome.map_err(|reason| format!("{reason}\nThe logs of the nodes are in {}", dir.display()))
+        outcome
+            .map_err(|reason| format!("{reason}\nThe logs of the nodes are in {}", dir.display()))
     };
 
     let binary = match arguments {
@@ -65,7 +68,8 @@ fn block_on(test: impl Future<Output = Result<(), String>>) -> Result<(), String
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
     LocalSet::new().block_on(&runtime, async {
-        let listen = |kind| signal(kind).map_err(|source| format!("cannot handle signals: {source}"));
+        let listen =
+            |kind| signal(kind).map_err(|source| format!("cannot handle signals: {source}"));
         let mut interrupt = listen(SignalKind::interrupt())?;
         let mut terminate = listen(SignalKind::terminate())?;
         tokio::select! {
@@ -82,7 +86,9 @@ async fn run_checks(binary: &Path, dir: &Path, obstacle: Option<String>) -> Resu
     empty_dir(dir)?;
     let check = |name| Check { name, binary, dir };
     let full_disk = async {
-        let Some(reason) = obstacle else { return check("full-disk").run(disk::full_disk_recovers).await };
+        let Some(reason) = obstacle else {
+            return check("full-disk").run(disk::full_disk_recovers).await;
+        };
         quorate_processes::skip(format!("full-disk: {reason}"));
         None
     };
@@ -94,7 +100,11 @@ async fn run_checks(binary: &Path, dir: &Path, obstacle: Option<String>) -> Resu
         check("cache").run(cache::cache_evicts),
     );
     let failed: Vec<&str> = <[_; 5]>::from(failed).into_iter().flatten().collect();
-    if failed.is_empty() { Ok(()) } else { Err(format!("these checks failed: {}", failed.join(", "))) }
+    if failed.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("these checks failed: {}", failed.join(", ")))
+    }
 }
 
 struct Check<'a> {
@@ -105,7 +115,10 @@ struct Check<'a> {
 
 impl Check<'_> {
     /// Prints the outcome. Returns the name if the check failed; then its data is kept.
-    async fn run(self, test: impl AsyncFnOnce(&Self) -> Result<(), String>) -> Option<&'static str> {
+    async fn run(
+        self,
+        test: impl AsyncFnOnce(&Self) -> Result<(), String>,
+    ) -> Option<&'static str> {
         let begun = Instant::now();
         match test(&self).await.and_then(|()| empty_dir(&self.dir.join(self.name).join("data"))) {
             Ok(()) => {
@@ -150,7 +163,8 @@ async fn put_batch(client: &Client, prefix: &str, batch: u64) -> Result<i64, Err
 async fn put_segments(client: &Client, prefix: &str, segments: u64) -> Result<i64, String> {
     let mut revision = 0;
     for batch in batches(segments) {
-        revision = until("a write succeeds", async || put_batch(client, prefix, batch).await).await?;
+        revision =
+            until("a write succeeds", async || put_batch(client, prefix, batch).await).await?;
     }
     Ok(revision)
 }

@@ -11,8 +11,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 pub const MIB: u64 = 1 << 20;
-/// The nodes share the cores with each other and with the clients. With the default timeouts, a busy machine would
-/// cause elections.
+/// The nodes share the cores with each other and with the clients. With the default timeouts, a
+/// busy machine would cause elections.
 pub const TIMING: &str = "election-timeout = 1000\n";
 /// A data directory may exceed twice its data by this many log segments.
 const ALLOWANCE_SEGMENTS: u64 = 16;
@@ -50,8 +50,12 @@ pub struct Setup {
 impl Setup {
     /// A cluster in `dir` with these declarations of keyspaces.
     pub fn new(binary: &Path, dir: &Path, keyspaces: &str, flags: &[&str]) -> Setup {
-        let launcher = Launcher::new(binary).without_logins().dir(dir).config(TIMING).config(keyspaces);
-        Setup { launcher: launcher.flags(&["--cluster-token", "bounds"]).flags(flags), dir: dir.to_owned() }
+        let launcher =
+            Launcher::new(binary).without_logins().dir(dir).config(TIMING).config(keyspaces);
+        Setup {
+            launcher: launcher.flags(&["--cluster-token", "bounds"]).flags(flags),
+            dir: dir.to_owned(),
+        }
     }
 
     /// The directory that contains all data directories.
@@ -88,7 +92,8 @@ impl Setup {
             found.map(|member| member.id).ok_or_else(|| format!("{added:?}"))
         });
         let id = id.await?;
-        let mut node = member.new_member(name, Addresses { peer: advertised.to_owned(), ..addresses });
+        let mut node =
+            member.new_member(name, Addresses { peer: advertised.to_owned(), ..addresses });
         node.listen_peer = addresses.peer;
         Ok((self.spawn(node), id))
     }
@@ -144,11 +149,15 @@ impl Node {
         if self.has_exited() { Err(self.exit_message()) } else { Ok(()) }
     }
 
-    /// Waits until the node serves a linearizable read. Then it has all earlier writes of the default keyspace.
+    /// Waits until the node serves a linearizable read. Then it has all earlier writes of the
+    /// default keyspace.
     pub async fn caught_up(&self) -> Result<(), String> {
         let client = self.client();
-        let caught_up = until(&format!("{} has caught up", self.name), async || client.get("-").await).await;
-        caught_up.map(drop).map_err(|reason| format!("{reason}; its log ends with: {}", self.last_log_line()))
+        let caught_up =
+            until(&format!("{} has caught up", self.name), async || client.get("-").await).await;
+        caught_up
+            .map(drop)
+            .map_err(|reason| format!("{reason}; its log ends with: {}", self.last_log_line()))
     }
 
     /// The revision that this node has applied.
@@ -166,7 +175,8 @@ impl Node {
 
     /// Waits until the data directory has at most `bound_bytes`. The error lists its large parts.
     pub async fn disk_within(&self, bound_bytes: u64) -> Result<(), String> {
-        let goal = format!("the data directory of {} has at most {} MiB", self.name, bound_bytes / MIB);
+        let goal =
+            format!("the data directory of {} has at most {} MiB", self.name, bound_bytes / MIB);
         until(&goal, async || {
             let len_bytes = disk_len_bytes(&self.data);
             if len_bytes <= bound_bytes {
@@ -174,7 +184,8 @@ impl Node {
             }
             let spaces = fs::read_dir(self.data.join("tables")).into_iter().flatten().flatten();
             let spaces = spaces.map(|space| format!("tables/{}", space.file_name().display()));
-            let describe = |part: String| format!("{part}: {}", disk_len_bytes(&self.data.join(&part)) / MIB);
+            let describe =
+                |part: String| format!("{part}: {}", disk_len_bytes(&self.data.join(&part)) / MIB);
             let parts: Vec<String> = spaces.chain(["log".to_owned()]).map(describe).collect();
             Err(format!("it has {} MiB ({})", len_bytes / MIB, parts.join(", ")))
         })

@@ -61,8 +61,9 @@ impl Redis {
         let mut link = match self.link.take() {
             Some(link) => link,
             None => {
-                let mut link =
-                    RedisLink::open(&self.addresses[0], None).await.map_err(|error| error.to_string())?;
+                let mut link = RedisLink::open(&self.addresses[0], None)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 exchange(&mut link, &[request(&format!("SELECT {}", self.database), [])]).await?;
                 link
             }

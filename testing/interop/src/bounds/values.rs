@@ -8,7 +8,11 @@ const POOL_LEN_BYTES: usize = 8 << 20;
 
 static POOL: LazyLock<Bytes> = LazyLock::new(|| {
     let mut rng = Rng::new(0);
-    (0..POOL_LEN_BYTES / 8).map(|_| rng.next_u64().to_le_bytes()).collect::<Vec<_>>().into_flattened().into()
+    (0..POOL_LEN_BYTES / 8)
+        .map(|_| rng.next_u64().to_le_bytes())
+        .collect::<Vec<_>>()
+        .into_flattened()
+        .into()
 });
 
 /// Random bytes. The same arguments give the same value, so a reader can check it.

@@ -1,4 +1,5 @@
-//! Runs commands as the container image would: without other files, without privileges, and with their own address.
+//! Runs commands as the container image would: without other files, without privileges, and with
+//! their own address.
 
 use crate::cluster::empty_dir;
 use crate::network;
@@ -47,7 +48,8 @@ impl Image {
         let lines = hosts.iter().map(|(at, name)| format!("{} {name}\n", network::address(*at)));
         let text = format!("127.0.0.1 localhost\n{}", lines.collect::<String>());
         let new = self.root.join("etc/hosts.new");
-        let written = fs::write(&new, text).and_then(|()| fs::rename(&new, self.root.join("etc/hosts")));
+        let written =
+            fs::write(&new, text).and_then(|()| fs::rename(&new, self.root.join("etc/hosts")));
         written.map_err(|source| format!("cannot write {}: {source}", new.display()))
     }
 
@@ -56,13 +58,20 @@ impl Image {
         let root = self.root.display();
         let proc = (PathBuf::from("/proc"), "/proc".to_owned());
         let mount = |(source, path): &(PathBuf, String)| {
-            format!("mkdir -p '{root}{path}'; mount --rbind '{}' '{root}{path}'; ", source.display())
+            format!(
+                "mkdir -p '{root}{path}'; mount --rbind '{}' '{root}{path}'; ",
+                source.display()
+            )
         };
         let mounts: String = container.mounts.iter().chain([&proc]).map(mount).collect();
-        let script = format!("{mounts}exec chroot --userspec={USER}:{USER} '{root}' quorate \"$@\"");
+        let script =
+            format!("{mounts}exec chroot --userspec={USER}:{USER} '{root}' quorate \"$@\"");
         // This also creates a mount namespace.
         let mut command = network::within(container.network);
-        command.env_clear().env("PATH", "/usr/bin:/usr/sbin:/bin:/sbin").envs(&container.environment);
+        command
+            .env_clear()
+            .env("PATH", "/usr/bin:/usr/sbin:/bin:/sbin")
+            .envs(&container.environment);
         command.args(["sh", "-ec", &script, "sh"]).args(arguments.iter().map(AsRef::as_ref));
         command
     }
@@ -73,7 +82,8 @@ impl Image {
 /// # Errors
 /// If that fails.
 pub fn volume(dir: PathBuf) -> Result<PathBuf, String> {
-    let created = fs::create_dir_all(&dir).and_then(|()| std::os::unix::fs::chown(&dir, Some(USER), None));
+    let created =
+        fs::create_dir_all(&dir).and_then(|()| std::os::unix::fs::chown(&dir, Some(USER), None));
     created.map_err(|source| format!("cannot create {}: {source}", dir.display()))?;
     Ok(dir)
 }

@@ -1,6 +1,8 @@
-//! Does the work of a kubelet, of DNS and of a storage class, for the pods that the API server stores.
+//! Does the work of a kubelet, of DNS and of a storage class, for the pods that the API server
+//! stores.
 //!
-//! It runs their containers, and reports readiness and exits. It ignores resources, placement and liveness probes.
+//! It runs their containers, and reports readiness and exits. It ignores resources, placement and
+//! liveness probes.
 
 use super::container::{Container, Image, USER, volume};
 use super::{NAMESPACE, NETWORKS, items, strings, text};
@@ -40,7 +42,8 @@ struct Run {
 }
 
 impl Kubelet {
-    /// Works until `stop` is closed. A step that fails is repeated, because objects can change at any time.
+    /// Works until `stop` is closed. A step that fails is repeated, because objects can change at
+    /// any time.
     pub fn work(&self, stop: &Receiver<()>) {
         let mut runs = BTreeMap::new();
         while stop.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
@@ -50,13 +53,15 @@ impl Kubelet {
         }
     }
 
-    /// Runs `quorate` with the arguments in `line` beside the container of a pod, like `kubectl exec`.
+    /// Runs `quorate` with the arguments in `line` beside the container of a pod, like
+    /// `kubectl exec`.
     ///
     /// # Errors
     /// The output of the command, if it fails.
     pub fn exec(&self, pod: &str, line: &str) -> Result<String, String> {
         let pod = self.get(&format!("pods/{pod}"))?;
-        let container = self.container(&pod, &pod["spec"]["containers"][0], &self.dir.join("exec"))?;
+        let container =
+            self.container(&pod, &pod["spec"]["containers"][0], &self.dir.join("exec"))?;
         output(&mut self.image.command(&container, &line.split(' ').collect::<Vec<_>>()))
     }
 
@@ -80,8 +85,11 @@ impl Kubelet {
     /// If there is none.
     pub fn secret(&self, name: &str, key: &str) -> Result<String, String> {
         let secret = self.get(&format!("secrets/{name}"))?;
-        let value = secret["data"][key].as_str().and_then(|value| BASE64_STANDARD.decode(value).ok());
-        value.and_then(|value| String::from_utf8(value).ok()).ok_or(format!("{name} has no key {key}"))
+        let value =
+            secret["data"][key].as_str().and_then(|value| BASE64_STANDARD.decode(value).ok());
+        value
+            .and_then(|value| String::from_utf8(value).ok())
+            .ok_or(format!("{name} has no key {key}"))
     }
 
     fn step(&self, runs: &mut BTreeMap<String, Run>) -> Result<(), String> {
@@ -114,8 +122,10 @@ impl Kubelet {
                 run.succeeded += usize::from(!run.has_failed);
             }
         }
-        let current =
-            items(&spec["initContainers"]).iter().chain(items(&spec["containers"])).nth(run.succeeded);
+        let current = items(&spec["initContainers"])
+            .iter()
+            .chain(items(&spec["containers"]))
+            .nth(run.succeeded);
         let (phase, is_ready) = match current {
             _ if run.has_failed => ("Failed", false),
             None => ("Succeeded", false),
@@ -128,9 +138,11 @@ impl Kubelet {
                     };
                     container.environment.iter().fold(argument.to_owned(), replace)
                 };
-                let arguments: Vec<String> = strings(&current["args"]).into_iter().map(expand).collect();
+                let arguments: Vec<String> =
+                    strings(&current["args"]).into_iter().map(expand).collect();
                 let log = self.dir.join(format!("{name}.log"));
-                run.process = Some(Process::start(&mut self.image.command(&container, &arguments), &log));
+                run.process =
+                    Some(Process::start(&mut self.image.command(&container, &arguments), &log));
                 ("Running", false)
             }
         };
@@ -150,21 +162,33 @@ impl Kubelet {
             let field = &variable["valueFrom"]["fieldRef"];
             let value = match text(&field["fieldPath"]).split('\'').collect::<Vec<_>>()[..] {
                 ["metadata.name"] => text(&pod["metadata"]["name"]).to_owned(),
-                ["metadata.labels[", label, "]"] => text(&pod["metadata"]["labels"][label]).to_owned(),
+                ["metadata.labels[", label, "]"] => {
+                    text(&pod["metadata"]["labels"][label]).to_owned()
+                }
                 _ if optional["optional"] == true => {
-                    let map =
-                        self.get(&format!("configmaps/{}", text(&optional["name"]))).unwrap_or_default();
-                    let Some(value) = map["data"][text(&optional["key"])].as_str() else { continue };
+                    let map = self
+                        .get(&format!("configmaps/{}", text(&optional["name"])))
+                        .unwrap_or_default();
+                    let Some(value) = map["data"][text(&optional["key"])].as_str() else {
+                        continue;
+                    };
                     value.to_owned()
                 }
-                _ if secret.is_object() => self.secret(text(&secret["name"]), text(&secret["key"]))?,
-                _ => variable["value"].as_str().ok_or(format!("unsupported: {variable}"))?.to_owned(),
+                _ if secret.is_object() => {
+                    self.secret(text(&secret["name"]), text(&secret["key"]))?
+                }
+                _ => {
+                    variable["value"].as_str().ok_or(format!("unsupported: {variable}"))?.to_owned()
+                }
             };
             container.environment.insert(text(&variable["name"]).to_owned(), value);
         }
         for mount in items(&spec["volumeMounts"]) {
-            let found = items(&pod["spec"]["volumes"]).iter().find(|volume| volume["name"] == mount["name"]);
-            let source = self.mount(found.ok_or("a volume is missing")?, dir.join(text(&mount["name"])))?;
+            let found = items(&pod["spec"]["volumes"])
+                .iter()
+                .find(|volume| volume["name"] == mount["name"]);
+            let source =
+                self.mount(found.ok_or("a volume is missing")?, dir.join(text(&mount["name"])))?;
             container.mounts.push((source, text(&mount["mountPath"]).to_owned()));
         }
         Ok(container)
@@ -178,12 +202,15 @@ impl Kubelet {
         if spec["emptyDir"].is_object() {
             return volume(dir);
         }
-        let mode = spec["projected"]["defaultMode"].as_u64().or(spec["secret"]["defaultMode"].as_u64());
-        let mode = mode.and_then(|mode| u32::try_from(mode).ok()).ok_or(format!("unsupported: {spec}"))?;
+        let mode =
+            spec["projected"]["defaultMode"].as_u64().or(spec["secret"]["defaultMode"].as_u64());
+        let mode =
+            mode.and_then(|mode| u32::try_from(mode).ok()).ok_or(format!("unsupported: {spec}"))?;
         let write = |name: &str, content: &str| {
             let path = dir.join(name);
             let written = fs::write(&path, content).and_then(|()| chown(&path, None, Some(USER)));
-            let written = written.and_then(|()| fs::set_permissions(&path, Permissions::from_mode(mode)));
+            let written =
+                written.and_then(|()| fs::set_permissions(&path, Permissions::from_mode(mode)));
             written.map_err(|source| format!("cannot write {}: {source}", path.display()))
         };
         for source in items(&spec["projected"]["sources"]).iter().chain([spec]) {
@@ -202,14 +229,20 @@ impl Kubelet {
     }
 
     fn get(&self, path: &str) -> Result<Value, String> {
-        serde_json::from_str(&output(&mut self.request(path))?).map_err(|error| format!("{path}: {error}"))
+        serde_json::from_str(&output(&mut self.request(path))?)
+            .map_err(|error| format!("{path}: {error}"))
     }
 
     /// Changes the status of an object, unless it was replaced.
     fn report(&self, path: &str, object: &Value, status: &Value) -> Result<(), String> {
         let patch = json!({ "metadata": { "uid": object["metadata"]["uid"] }, "status": status });
         let mut request = self.request(&format!("{path}/status"));
-        request.args(["-XPATCH", "-HContent-Type: application/merge-patch+json", "-d", &patch.to_string()]);
+        request.args([
+            "-XPATCH",
+            "-HContent-Type: application/merge-patch+json",
+            "-d",
+            &patch.to_string(),
+        ]);
         output(&mut request).map(drop)
     }
 
@@ -256,7 +289,9 @@ fn hosts(services: &[Value], pods: &[Value]) -> Vec<(usize, String)> {
         let spec = &service["spec"];
         let name = text(&service["metadata"]["name"]);
         let domain = format!("{name}.{NAMESPACE}.svc.cluster.local");
-        for pod in pods.iter().filter(|pod| was_ready(pod) || spec["publishNotReadyAddresses"] == true) {
+        for pod in
+            pods.iter().filter(|pod| was_ready(pod) || spec["publishNotReadyAddresses"] == true)
+        {
             let mut selector = spec["selector"].as_object().into_iter().flatten();
             if selector.all(|(label, value)| pod["metadata"]["labels"][label] == *value) {
                 let own = format!("{}.{domain}", text(&pod["spec"]["hostname"]));

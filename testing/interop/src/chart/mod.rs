@@ -1,8 +1,10 @@
-//! `cargo xtask compat chart`: tests the Helm chart and the compose file, without a container engine.
+//! `cargo xtask compat chart`: tests the Helm chart and the compose file, without a container
+//! engine.
 //!
-//! **Problem.** Valid YAML does not show that a cluster starts, grows or can be restored. **Idea.** Helm works with a
-//! real API server and real controllers. A small replacement for the kubelet runs the pods that they create, as
-//! processes in network namespaces. `docs/operating/kubernetes.md` says what this cannot show.
+//! **Problem.** Valid YAML does not show that a cluster starts, grows or can be restored. **Idea.**
+//! Helm works with a real API server and real controllers. A small replacement for the kubelet runs
+//! the pods that they create, as processes in network namespaces. `docs/operating/kubernetes.md`
+//! says what this cannot show.
 
 mod compose;
 mod container;
@@ -33,8 +35,7 @@ const NAMESPACE: &str = "shop";
 /// For five nodes, and for jobs.
 const NETWORKS: usize = 6;
 /// Others would wait for machines and for storage.
-const CONTROLLERS: &str =
-    "--leader-elect=false --controllers=statefulset,job,serviceaccount,garbagecollector,pvc-protection";
+const CONTROLLERS: &str = "--leader-elect=false --controllers=statefulset,job,serviceaccount,garbagecollector,pvc-protection";
 
 /// # Errors
 /// The step that has failed. Exits with [`EXIT_SKIPPED`] if this machine does not support it.
@@ -56,9 +57,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     PACKAGES.iter().try_for_each(|package| conda::install(root, package).map(drop))?;
     match namespaces::enter("chart", &[quorate.into_os_string()])? {
         0 => Ok(()),
-        code => {
-            Err(format!("the run inside the namespaces ended with exit code {code}; see its output above"))
-        }
+        code => Err(format!(
+            "the run inside the namespaces ended with exit code {code}; see its output above"
+        )),
     }
 }
 
@@ -77,14 +78,24 @@ fn test(root: &Path, stage: &Stage<'_>, image: &Image) -> Result<(), String> {
     let programs = programs?;
     let helm = helm?.join("helm");
     let chart = root.join("packaging/helm/quorate");
-    compose::run(stage, image, &compose?.join("docker-compose"), &root.join("packaging/compose.yaml"))?;
+    compose::run(
+        stage,
+        image,
+        &compose?.join("docker-compose"),
+        &root.join("packaging/compose.yaml"),
+    )?;
     lint(stage, &helm, &chart)?;
 
     let (client, _api) = start_api(stage, &programs)?;
-    let _controllers = start_component(stage, &client, "kube-controller-manager", "all", CONTROLLERS);
+    let _controllers =
+        start_component(stage, &client, "kube-controller-manager", "all", CONTROLLERS);
     client.run(&format!("create namespace {NAMESPACE}"))?;
-    client.run(&format!("label namespace {NAMESPACE} pod-security.kubernetes.io/enforce=restricted"))?;
-    check("the controllers run", || client.run(&format!("get serviceaccount default -n {NAMESPACE}")))?;
+    client.run(&format!(
+        "label namespace {NAMESPACE} pod-security.kubernetes.io/enforce=restricted"
+    ))?;
+    check("the controllers run", || {
+        client.run(&format!("get serviceaccount default -n {NAMESPACE}"))
+    })?;
     let server = client.run("config view -o jsonpath={.clusters[0].cluster.server}")?;
     let kubelet = &Kubelet { server, image: image.clone(), dir: stage.dir.clone() };
     thread::scope(|scope| {
@@ -94,7 +105,8 @@ fn test(root: &Path, stage: &Stage<'_>, image: &Image) -> Result<(), String> {
     })
 }
 
-/// Also renders the objects for cert-manager and the Prometheus Operator, which the API server does not know.
+/// Also renders the objects for cert-manager and the Prometheus Operator, which the API server does
+/// not know.
 fn lint(stage: &Stage<'_>, helm: &Path, chart: &Path) -> Result<(), String> {
     let values = "--set=monitoring.serviceMonitor=true,monitoring.prometheusRule=true,tls.certManager.issuerRef.name=ca";
     output(Command::new(helm).args(["lint", "--strict"]).arg(chart))?;
@@ -102,8 +114,9 @@ fn lint(stage: &Stage<'_>, helm: &Path, chart: &Path) -> Result<(), String> {
     let only = "--show-only=templates/monitoring.yaml";
     let rendered = output(Command::new(helm).args(["template", values, only]).arg(chart))?;
     let object = rendered.split("\n---\n").find(|object| object.contains("kind: PrometheusRule"));
-    let (_, rules) =
-        object.and_then(|object| object.split_once("\nspec:\n")).ok_or("there are no alert rules")?;
+    let (_, rules) = object
+        .and_then(|object| object.split_once("\nspec:\n"))
+        .ok_or("there are no alert rules")?;
     let rules = write(&stage.dir.join("rules.yml"), rules)?;
     output(Command::new("promtool").args(["check", "rules", &rules]))?;
     println!("  the chart passes `helm lint`, and its alert rules are valid");
@@ -126,11 +139,14 @@ fn check_values(helm: &Path, chart: &Path) -> Result<(), String> {
         ("db", "replicaCount=65", false, "maximum"),
         ("db", "backup.schedule=nightly", false, "does not match"),
     ] {
-        let rendered =
-            output(Command::new(helm).args(["template", release]).arg(chart).args(["--set", values]));
+        let rendered = output(
+            Command::new(helm).args(["template", release]).arg(chart).args(["--set", values]),
+        );
         let (Ok(text) | Err(text)) = &rendered;
         if rendered.is_ok() != is_valid || !text.contains(expected) {
-            return Err(format!("the release {release} with {values} should print {expected}:\n{text}"));
+            return Err(format!(
+                "the release {release} with {values} should print {expected}:\n{text}"
+            ));
         }
     }
     Ok(())

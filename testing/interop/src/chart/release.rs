@@ -44,31 +44,42 @@ impl Release<'_> {
     }
 
     fn install(&self) -> Result<(), String> {
-        let values = format!("--set backup.keep=2,networkPolicy.enabled=true --set-json keyspaces=[{CARTS}]");
+        let values = format!(
+            "--set backup.keep=2,networkPolicy.enabled=true --set-json keyspaces=[{CARTS}]"
+        );
         self.helm(&format!("install quorate CHART {values} {WAIT}"))?;
         self.helm("test quorate")?;
-        contains(&self.kubectl("get configmap quorate-founded -o jsonpath={.data.state}")?, "existing")?;
+        contains(
+            &self.kubectl("get configmap quorate-founded -o jsonpath={.data.state}")?,
+            "existing",
+        )?;
         self.exec("kv put greeting hello")?;
         refused(self.exec("kv get greeting --password wrong"), "authentication failed")?;
         contains(&self.redis("SET name ann")?, "OK")?;
         contains(&self.redis("-n 1 SET cart apples")?, "OK")?;
         contains(&self.redis("CONFIG GET maxmemory")?, &(3_u64 << 29).to_string())?;
-        println!("  a cluster with TLS and access control passes `helm test`, and has made its first backup");
+        println!(
+            "  a cluster with TLS and access control passes `helm test`, and has made its first backup"
+        );
         Ok(())
     }
 
     fn upgrade(&self) -> Result<(), String> {
-        let secrets = || self.kubectl("get secret quorate-root quorate-peer quorate-ca -o jsonpath={..data}");
+        let secrets =
+            || self.kubectl("get secret quorate-root quorate-peer quorate-ca -o jsonpath={..data}");
         let certificate = || self.kubelet.secret("quorate-tls", "tls.crt");
         let before = (secrets()?, certificate()?);
-        self.change(&format!("--set settings.slow-request=1000000 --set-json keyspaces=[{CARTS},{ORDERS}]"))?;
+        self.change(&format!(
+            "--set settings.slow-request=1000000 --set-json keyspaces=[{CARTS},{ORDERS}]"
+        ))?;
         self.exec("keyspace create orders --level linearizable")?;
         self.exec("kv put order 1 --keyspace orders")?;
         let is_stable = before == (secrets()?, certificate()?);
         self.change("--set tls.extraNames={db.example}")?;
         if !is_stable || before.0 != secrets()? || before.1 == certificate()? {
             return Err(
-                "secrets must stay the same, and the certificate must change with its names".to_owned()
+                "secrets must stay the same, and the certificate must change with its names"
+                    .to_owned(),
             );
         }
         println!("  a keyspace can be created, and an upgrade keeps the generated secrets");
@@ -82,16 +93,21 @@ impl Release<'_> {
         let shrink = || self.change("--set replicaCount=3,cluster.membersRemoved=true");
         refused(shrink(), "quorate member remove quorate-3")?;
         for name in ["quorate-3", "quorate-4"] {
-            check(&format!("{name} is removed"), || self.exec(&format!("member remove {name} --yes")))?;
+            check(&format!("{name} is removed"), || {
+                self.exec(&format!("member remove {name} --yes"))
+            })?;
         }
-        check("replicaCount=3 is accepted only then", || shrink().and_then(|_| self.has_voters(3)))?;
+        check("replicaCount=3 is accepted only then", || {
+            shrink().and_then(|_| self.has_voters(3))
+        })?;
         refused(self.change("--set replicaCount=4"), "delete pvc data-quorate-3")
     }
 
     fn replace_member(&self) -> Result<(), String> {
         self.kubectl("delete pvc data-quorate-2 --wait=false")?;
         self.kubectl("delete pod quorate-2")?;
-        // The causal keyspace may have lost writes, so the old id stays until an operator removes it.
+        // The causal keyspace may have lost writes, so the old id stays until an operator removes
+        // it.
         retry(|| {
             let members = self.exec("member list")?;
             let old = members
@@ -116,8 +132,8 @@ impl Release<'_> {
             self.kubectl(&format!("create job --from=cronjob/quorate-backup {name}"))?;
             self.kubectl(&format!("wait --for=condition=complete job/{name} --timeout=2m"))?;
         }
-        let entries =
-            fs::read_dir(self.kubelet.volume("quorate-backups")?).map_err(|error| error.to_string())?;
+        let entries = fs::read_dir(self.kubelet.volume("quorate-backups")?)
+            .map_err(|error| error.to_string())?;
         let mut names: Vec<_> = entries.flatten().map(|entry| entry.file_name()).collect();
         names.sort();
         if names != ["monday", "tuesday"] {
@@ -132,9 +148,11 @@ impl Release<'_> {
         refused(self.change("--set restore.backup=tuesday"), "A restore creates a new cluster")?;
         self.uninstall()?;
         self.kubectl(DELETE_VOLUMES)?;
-        let secrets = "tls.existingSecret=quorate-tls,auth.existingSecret=quorate-root,tls.verifyPeers=true";
-        let values =
-            format!("--set restore.backup=tuesday,{secrets} --set-json keyspaces=[{CARTS},{ORDERS}]");
+        let secrets =
+            "tls.existingSecret=quorate-tls,auth.existingSecret=quorate-root,tls.verifyPeers=true";
+        let values = format!(
+            "--set restore.backup=tuesday,{secrets} --set-json keyspaces=[{CARTS},{ORDERS}]"
+        );
         self.helm(&format!("install quorate CHART {values} {WAIT}"))?;
         self.helm(&format!("upgrade quorate CHART --reuse-values {WAIT}"))?;
         check(
@@ -147,7 +165,8 @@ impl Release<'_> {
 
     fn uninstall(&self) -> Result<(), String> {
         self.helm("uninstall quorate --wait")?;
-        self.kubectl("wait --for=delete pod -l app.kubernetes.io/component=node --timeout=2m").map(drop)
+        self.kubectl("wait --for=delete pod -l app.kubernetes.io/component=node --timeout=2m")
+            .map(drop)
     }
 
     fn has_data(&self) -> Result<(), String> {
@@ -159,7 +178,8 @@ impl Release<'_> {
 
     fn has_voters(&self, count: usize) -> Result<(), String> {
         let list = self.exec("member list")?;
-        let is_complete = list.lines().count() == count + 1 && list.matches(" started ").count() == count;
+        let is_complete =
+            list.lines().count() == count + 1 && list.matches(" started ").count() == count;
         if is_complete { Ok(()) } else { Err(list) }
     }
 
@@ -169,10 +189,15 @@ impl Release<'_> {
 
     fn helm(&self, line: &str) -> Result<String, String> {
         let mut helm = Command::new(self.helm);
-        helm.env("HOME", &self.kubelet.dir).args(["--kubeconfig", &self.client.config, "-n", NAMESPACE]);
-        output(
-            helm.args(line.split(' ').map(|word| if word == "CHART" { self.chart } else { Path::new(word) })),
-        )
+        helm.env("HOME", &self.kubelet.dir).args([
+            "--kubeconfig",
+            &self.client.config,
+            "-n",
+            NAMESPACE,
+        ]);
+        output(helm.args(
+            line.split(' ').map(|word| if word == "CHART" { self.chart } else { Path::new(word) }),
+        ))
     }
 
     fn kubectl(&self, line: &str) -> Result<String, String> {
@@ -185,8 +210,10 @@ impl Release<'_> {
 
     /// Sends a command to the second node, with what a user reads from the Secrets.
     fn redis(&self, line: &str) -> Result<String, String> {
-        let authority =
-            write(&self.kubelet.dir.join("ca.crt"), &self.kubelet.secret("quorate-tls", "ca.crt")?)?;
+        let authority = write(
+            &self.kubelet.dir.join("ca.crt"),
+            &self.kubelet.secret("quorate-tls", "ca.crt")?,
+        )?;
         let mut redis = Command::new("redis-cli");
         redis.args(["-h", &network::address(1), "--tls", "--cacert", &authority, "--user", "root"]);
         output(
@@ -202,5 +229,8 @@ fn contains(text: &str, part: &str) -> Result<(), String> {
 }
 
 fn refused(outcome: Result<String, String>, reason: &str) -> Result<(), String> {
-    outcome.map_or_else(|error| contains(&error, reason), |_| Err(format!("this was not refused: {reason}")))
+    outcome.map_or_else(
+        |error| contains(&error, reason),
+        |_| Err(format!("this was not refused: {reason}")),
+    )
 }

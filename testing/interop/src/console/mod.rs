@@ -1,5 +1,5 @@
-//! `cargo xtask trial console`: uses the console and the lab in Chromium, as a person would, and checks the types of
-//! their scripts.
+//! `cargo xtask trial console`: uses the console and the lab in Chromium, as a person would, and
+//! checks the types of their scripts.
 
 use crate::libraries::Libraries;
 use quorate_processes::{Launcher, Process, free_address};
@@ -35,8 +35,8 @@ const TYPES: [&str; 13] = [
     "--pretty",
 ];
 
-/// Tests the binary given with `--binary`, or one that it builds. With `--smoke`, a machine without Chromium is no
-/// error.
+/// Tests the binary given with `--binary`, or one that it builds. With `--smoke`, a machine without
+/// Chromium is no error.
 ///
 /// # Errors
 /// If something could not be prepared, or the pages do not work.
@@ -48,7 +48,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let binary = match arguments {
         [] => binary::build(root)?,
         [option, binary] if option == "--binary" => binary.into(),
-        _ => return Err("options: --binary FILE   test this binary instead of building one".to_owned()),
+        _ => {
+            return Err(
+                "options: --binary FILE   test this binary instead of building one".to_owned()
+            );
+        }
     };
     match packages::need(&["chromium"]) {
         Err(reason) if is_smoke => {
@@ -61,22 +65,29 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let libraries = Libraries::install(&dir, &[], &LIBRARIES)?;
     let scripts = fs::read_dir(root.join(PAGES)).map_err(|error| format!("{PAGES}: {error}"))?;
     let scripts = scripts.filter_map(|file| Some(file.ok()?.path()));
-    let scripts = scripts.filter(|path| path.extension().is_some_and(|extension| extension == "js"));
+    let scripts =
+        scripts.filter(|path| path.extension().is_some_and(|extension| extension == "js"));
     let compiler = dir.join("node_modules/typescript/bin/tsc");
     steps::run(Command::new("node").arg(compiler).args(TYPES).args(scripts))?;
 
     let address = free_address();
     let port = address.rsplit(':').next().unwrap_or_default();
     let log = dir.join("lab.log");
-    let binary = fs::canonicalize(&binary).map_err(|error| format!("{}: {error}", binary.display()))?;
+    let binary =
+        fs::canonicalize(&binary).map_err(|error| format!("{}: {error}", binary.display()))?;
     let mut lab = Command::new(&binary);
     // The data of the lab stays here if the process is killed.
     let data = dir.join("data");
     let _ = fs::remove_dir_all(&data);
     fs::create_dir_all(&data).map_err(|error| format!("{}: {error}", data.display()))?;
-    let mut lab = Process::start(lab.args(["up", "--lab", "--port", port]).env("TMPDIR", &data), &log);
-    let single =
-        Launcher::new(&binary).without_logins().nodes(1).dir(data.join("single")).config(KEYSPACES).start();
+    let mut lab =
+        Process::start(lab.args(["up", "--lab", "--port", port]).env("TMPDIR", &data), &log);
+    let single = Launcher::new(&binary)
+        .without_logins()
+        .nodes(1)
+        .dir(data.join("single"))
+        .config(KEYSPACES)
+        .start();
     lab.wait_for("The lab is ready");
     let urls = [format!("http://{address}/"), format!("http://{}", single.endpoints())];
     let done = libraries.node(&root.join("testing/interop/src/console/browser.js"), &urls)?;

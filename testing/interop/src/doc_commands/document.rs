@@ -39,14 +39,19 @@ pub(super) enum Run {
 impl Block {
     fn new(line: usize, commands: String, run: Option<Run>) -> Self {
         let mut block = Block { line, commands, run: Run::UntilStopped };
-        let usual =
-            if block.ready_word().is_some() { Run::UntilStopped } else { Run::ToItsEnd { exit_code: 0 } };
+        let usual = if block.ready_word().is_some() {
+            Run::UntilStopped
+        } else {
+            Run::ToItsEnd { exit_code: 0 }
+        };
         block.run = run.unwrap_or(usual);
         block
     }
 
     pub(super) fn uses(&self, tool: &str) -> bool {
-        self.commands.split(|c: char| c.is_whitespace() || "(|".contains(c)).any(|word| word == tool)
+        self.commands
+            .split(|c: char| c.is_whitespace() || "(|".contains(c))
+            .any(|word| word == tool)
     }
 
     /// The commands, without the directory of the first program.
@@ -68,7 +73,9 @@ impl Block {
                 .strip_prefix(command)
                 .map(|rest| rest.lines().next().unwrap_or_default());
             let next = rest.map(|rest| rest.split_whitespace().next().unwrap_or_default());
-            next.is_some_and(|word| word.is_empty() || !word.bytes().all(|byte| byte.is_ascii_lowercase()))
+            next.is_some_and(|word| {
+                word.is_empty() || !word.bytes().all(|byte| byte.is_ascii_lowercase())
+            })
         };
         let server = READY_WORDS.iter().find(is_server);
         let is_database = self.commands.contains("processes/postgres.sh");
@@ -94,12 +101,17 @@ pub(super) fn blocks(text: &str) -> Result<Vec<Block>, String> {
                 }
                 (None, Some(said)) => run = Some(said),
                 (None, None) => {
-                    return Err(format!("{line}: `{comment}` is not a valid instruction for a block"));
+                    return Err(format!(
+                        "{line}: `{comment}` is not a valid instruction for a block"
+                    ));
                 }
             }
         } else if let Some(language) = text.strip_prefix("```") {
-            let inside: Vec<&str> =
-                lines.by_ref().map(|(text, _)| text).take_while(|text| !text.starts_with("```")).collect();
+            let inside: Vec<&str> = lines
+                .by_ref()
+                .map(|(text, _)| text)
+                .take_while(|text| !text.starts_with("```"))
+                .collect();
             if language == "sh" {
                 found.push(Block::new(line, inside.join("\n"), run.take()));
             }
@@ -138,8 +150,10 @@ mod tests {
             ```sh\nquorate chaos effects\n```\n<!-- sh: first: docs/g.md -->\n\
             <!-- sh: in each terminal -->\n```sh\nh\n```\n";
         let found = blocks(text).expect("all is well");
-        let found: Vec<_> =
-            found.iter().map(|block| (block.line, block.commands.as_str(), block.run.clone())).collect();
+        let found: Vec<_> = found
+            .iter()
+            .map(|block| (block.line, block.commands.as_str(), block.run.clone()))
+            .collect();
         let expect = [
             (1, "quorate up", Run::UntilStopped),
             (2, "a\nb", Run::ToItsEnd { exit_code: 0 }),

@@ -24,7 +24,12 @@ pub struct Client<'a> {
 impl<'a> Client<'a> {
     /// A client of the server at `endpoint`, which writes its files to `scratch`.
     pub fn new(program: &'a Path, endpoint: String, scratch: &Path) -> Self {
-        Client { program, endpoint, scratch: scratch.display().to_string(), names: Names::default() }
+        Client {
+            program,
+            endpoint,
+            scratch: scratch.display().to_string(),
+            names: Names::default(),
+        }
     }
 
     /// Runs a step. Returns its output and exit code, with everything masked that may differ.
@@ -79,7 +84,8 @@ impl<'a> Client<'a> {
 }
 
 fn said(output: &Output) -> String {
-    let end = output.status.code().map_or_else(|| "killed".to_owned(), |code| format!("exit {code}"));
+    let end =
+        output.status.code().map_or_else(|| "killed".to_owned(), |code| format!("exit {code}"));
     page(&output.stdout, &output.stderr, &end)
 }
 
@@ -142,7 +148,11 @@ impl Running {
     }
 }
 
-fn forward(stream: Stream, mut pipe: impl Read + Send + 'static, sender: Sender<(Stream, Vec<u8>)>) {
+fn forward(
+    stream: Stream,
+    mut pipe: impl Read + Send + 'static,
+    sender: Sender<(Stream, Vec<u8>)>,
+) {
     thread::spawn(move || {
         let mut buffer = [0; 4096];
         // Ends with the pipe, or when the receiver is dropped.

@@ -1,8 +1,8 @@
 //! Runs the JSON requests in the script over HTTP.
 //!
-//! A response is converted to lines with one field each, so that it can be masked like messages. 64-bit numbers are
-//! strings in protobuf's JSON; other numbers are marked. The fields of errors differ between releases, so only code and
-//! text are compared.
+//! A response is converted to lines with one field each, so that it can be masked like messages.
+//! 64-bit numbers are strings in protobuf's JSON; other numbers are marked. The fields of errors
+//! differ between releases, so only code and text are compared.
 
 use super::SILENCE;
 use super::mask::{Names, mask_message};
@@ -23,7 +23,8 @@ pub struct JsonApi {
     names: Names,
 }
 
-/// Whether this request is for [`JsonApi`]: a method and a path, optionally after the name of a token.
+/// Whether this request is for [`JsonApi`]: a method and a path, optionally after the name of a
+/// token.
 pub fn is_page(call: &Invocation) -> bool {
     METHODS.iter().any(|method| split_token(&call.text).1.starts_with(method))
 }
@@ -68,8 +69,9 @@ impl JsonApi {
     fn run_stream(&self, opening: &Invocation, meanwhile: &[Invocation]) -> io::Result<String> {
         let mut stream = self.send(opening)?;
         std::thread::sleep(SILENCE);
-        let others =
-            meanwhile.iter().map(|call| Ok(format!("{}\n{}", call.text, self.call(call, RESPONSE_TIMEOUT)?)));
+        let others = meanwhile
+            .iter()
+            .map(|call| Ok(format!("{}\n{}", call.text, self.call(call, RESPONSE_TIMEOUT)?)));
         let others: String = others.collect::<io::Result<_>>()?;
         stream.set_read_timeout(Some(SILENCE))?;
         Ok(others + &written(&heard(&mut stream)?))
@@ -101,7 +103,9 @@ fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
         match read_some(&*stream, &mut chunk) {
             Ok(0) => return Ok(all),
             Ok(len) => all.extend_from_slice(&chunk[..len]),
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => {
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) =>
+            {
                 return Ok(all);
             }
             Err(error) => return Err(error),
@@ -112,7 +116,9 @@ fn heard(stream: &mut TcpStream) -> io::Result<Vec<u8>> {
 /// The status, and one line for each field.
 fn written(response: &[u8]) -> String {
     let text = String::from_utf8_lossy(response);
-    let Some((head, body)) = text.split_once("\r\n\r\n") else { return "no response in time\n".to_owned() };
+    let Some((head, body)) = text.split_once("\r\n\r\n") else {
+        return "no response in time\n".to_owned();
+    };
     let status = head.split(' ').nth(1).unwrap_or_default();
     let is_chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
     let body = if is_chunked { unchunked(body) } else { body.to_owned() };
@@ -160,7 +166,9 @@ fn put(label: &str, value: &Value, depth: usize, page: &mut String) {
             *page += &format!("{indent}}}\n");
         }
         Value::Array(items) => items.iter().for_each(|item| put(label, item, depth, page)),
-        Value::String(text) if text.parse::<i128>().is_ok() => *page += &format!("{indent}{label}: {text}\n"),
+        Value::String(text) if text.parse::<i128>().is_ok() => {
+            *page += &format!("{indent}{label}: {text}\n")
+        }
         Value::Number(number) => *page += &format!("{indent}{label}: {number} as a number\n"),
         other => *page += &format!("{indent}{label}: {other}\n"),
     }
@@ -173,7 +181,8 @@ mod tests {
 
     #[test]
     fn pages_are_distinguished_from_other_calls() {
-        let check = |line: &str, expect: bool| assert_eq!(is_page(&parse(line)[0].call), expect, "{line}");
+        let check =
+            |line: &str, expect: bool| assert_eq!(is_page(&parse(line)[0].call), expect, "{line}");
         check("POST /v3/kv/range {}", true);
         check("@TOKEN POST /v3/kv/range {}", true);
         check("KV.Range key: \"a\"", false);

@@ -1,9 +1,11 @@
-//! `cargo xtask compat etcd-diff`: makes the same requests to etcd and to Quorate, and compares the responses.
+//! `cargo xtask compat etcd-diff`: makes the same requests to etcd and to Quorate, and compares the
+//! responses.
 //!
-//! **Problem.** A compatible server responds exactly like etcd, and only etcd itself shows what that is. **Idea.** One
-//! empty server of each system gets the same script: command lines of etcd's client, and messages. The responses are
-//! compared, after masking values that differ in every cluster. The script lists each intended difference with its
-//! reason. If one no longer occurs, the run fails, so that the list stays correct.
+//! **Problem.** A compatible server responds exactly like etcd, and only etcd itself shows what
+//! that is. **Idea.** One empty server of each system gets the same script: command lines of etcd's
+//! client, and messages. The responses are compared, after masking values that differ in every
+//! cluster. The script lists each intended difference with its reason. If one no longer occurs, the
+//! run fails, so that the list stays correct.
 
 mod client;
 mod json_api;
@@ -30,9 +32,11 @@ use xtask::{binary, packages};
 /// A stream counts as complete once it has been silent for this long.
 const SILENCE: Duration = Duration::from_millis(900);
 
-/// If two changes of members follow each other closely, etcd loses the second one, and never responds.
+/// If two changes of members follow each other closely, etcd loses the second one, and never
+/// responds.
 const ETCD_SETTLES: Duration = Duration::from_millis(200);
-/// On a busy machine, that pause is not always enough. A script that cannot continue without the response is repeated.
+/// On a busy machine, that pause is not always enough. A script that cannot continue without the
+/// response is repeated.
 const ETCD_TRIES: usize = 3;
 
 /// How many pairs of servers run at a time: clients wait most of the time.
@@ -41,7 +45,8 @@ const PLAYS_AT_ONCE: usize = 3;
 /// File names of the scripts. Each script gets its own servers.
 const SCRIPTS: [&str; 6] = ["calls", "messages", "pages", "members", "auth", "locks"];
 
-/// Reads the steps of a script. This happens at run time, so that a changed script needs no compilation.
+/// Reads the steps of a script. This happens at run time, so that a changed script needs no
+/// compilation.
 fn steps(root: &Path, script: &str) -> Result<Vec<Step>, String> {
     let file = root.join(format!("testing/interop/src/etcd_diff/{script}.txt"));
     let text = fs::read_to_string(&file);
@@ -75,21 +80,31 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let plays: Vec<Play<'_>> =
         scripts.iter().flat_map(|(script, steps)| plays_of(script, steps, &clients)).collect();
     let mut report = Report::new(options.only.clone());
-    for (play, responses) in plays.iter().zip(perform(&plays, &binaries, &root.join("target/etcd-diff"))) {
+    for (play, responses) in
+        plays.iter().zip(perform(&plays, &binaries, &root.join("target/etcd-diff")))
+    {
         let (theirs, ours) = responses.map_err(|reason| format!("{}: {reason}", play.title))?;
         report.add(&play.title, play.steps, &theirs, &ours);
     }
     report.end()
 }
 
-/// Command lines run with each client; messages do not depend on the client, so they are sent only once.
-fn plays_of<'a>(script: &str, steps: &'a [Step], clients: &'a [(String, PathBuf)]) -> Vec<Play<'a>> {
+/// Command lines run with each client; messages do not depend on the client, so they are sent only
+/// once.
+fn plays_of<'a>(
+    script: &str,
+    steps: &'a [Step],
+    clients: &'a [(String, PathBuf)],
+) -> Vec<Play<'a>> {
     let is_direct = steps.iter().all(|step| is_direct(&step.call));
     let clients = if is_direct { &clients[..1] } else { clients };
     let title = |version: &str| {
         if is_direct { script.to_owned() } else { format!("{script}, etcdctl {version}") }
     };
-    clients.iter().map(|(version, etcdctl)| Play { title: title(version), steps, etcdctl }).collect()
+    clients
+        .iter()
+        .map(|(version, etcdctl)| Play { title: title(version), steps, etcdctl })
+        .collect()
 }
 
 /// Runs the scripts, several at a time, and returns the responses in the order of `plays`.
@@ -144,7 +159,8 @@ fn play(play: &Play<'_>, binaries: &Binaries, dir: &Path) -> Responses {
                 .map_or_else(|| responses(System::Etcd, "etcd"), Ok)
                 .map_err(|reason| format!("etcd: {reason}"))
         });
-        let ours = responses(System::Quorate, "quorate").map_err(|reason| format!("quorate: {reason}"));
+        let ours =
+            responses(System::Quorate, "quorate").map_err(|reason| format!("quorate: {reason}"));
         Ok((theirs.join().expect("asking etcd does not panic")?, ours?))
     })
 }

@@ -34,13 +34,19 @@ impl Options {
         let mut options = Options::default();
         let mut arguments = arguments.iter();
         while let Some(argument) = arguments.next() {
-            let value = arguments.next().ok_or_else(|| format!("{argument} needs a value\n{USAGE}"))?;
+            let value =
+                arguments.next().ok_or_else(|| format!("{argument} needs a value\n{USAGE}"))?;
             match argument.as_str() {
                 "--etcdctl" => options.etcdctl = (value != BOTH).then(|| value.into()),
                 "--binary" => options.binary = Some(value.into()),
-                "--script" if SCRIPTS.contains(&value.as_str()) => options.script = Some(value.to_owned()),
+                "--script" if SCRIPTS.contains(&value.as_str()) => {
+                    options.script = Some(value.to_owned())
+                }
                 "--script" => {
-                    return Err(format!("--script: {value:?} must be one of {}", SCRIPTS.join(", ")));
+                    return Err(format!(
+                        "--script: {value:?} must be one of {}",
+                        SCRIPTS.join(", ")
+                    ));
                 }
                 "--only" => options.only = Some(value.to_owned()),
                 other => return Err(format!("unknown option {other:?}\n{USAGE}")),

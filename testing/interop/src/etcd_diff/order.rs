@@ -47,7 +47,10 @@ mod tests {
         );
         check("kvs: [{\n  b\n}, {\n  a\n}]\n", "kvs: [{\n  b\n}, {\n  a\n}]\n");
         let check = |text: &str, expect: &str| assert_eq!(lines(text), expect);
-        check("2, started, b\n1, unstarted, a\nexit 0\n", "1, unstarted, a\n2, started, b\nexit 0\n");
+        check(
+            "2, started, b\n1, unstarted, a\nexit 0\n",
+            "1, unstarted, a\n2, started, b\nexit 0\n",
+        );
         check("ETCD_INITIAL_CLUSTER=\"b=2,a=1\"\n", "ETCD_INITIAL_CLUSTER=\"a=1,b=2\"\n");
         check("b\na\n", "b\na\n");
     }

@@ -3,7 +3,8 @@
 use super::script::Step;
 use std::collections::BTreeMap;
 
-/// The texts that indicate a missing response: for a request, for `etcdctl`, and from a server that timed out itself.
+/// The texts that indicate a missing response: for a request, for `etcdctl`, and from a server that
+/// timed out itself.
 const LATE: [&str; 3] = ["no response in time", "context deadline exceeded", "request timed out"];
 /// The reason for a difference when etcd was late.
 const WAS_LATE: &str = "etcd did not respond in time on this machine";
@@ -33,7 +34,8 @@ impl Report {
         for ((step, etcd), quorate) in steps.iter().zip(theirs).zip(ours) {
             calls += 1 + step.meanwhile.as_ref().map_or(0, Vec::len);
             let differs = etcd != quorate;
-            let was_late = differs && LATE.iter().any(|late| etcd.contains(late) && !quorate.contains(late));
+            let was_late =
+                differs && LATE.iter().any(|late| etcd.contains(late) && !quorate.contains(late));
             let is_fine = differs == step.known.is_some() || step.is_chance || was_late;
             unexpected += usize::from(!is_fine);
             let reason = step.known.as_deref().or(was_late.then_some(WAS_LATE));
@@ -41,12 +43,15 @@ impl Report {
                 known += 1;
                 *self.known.entry(reason.to_owned()).or_default() += 1;
             }
-            let is_shown = self.only.as_ref().map_or(!is_fine, |only| step.call.text.contains(only));
+            let is_shown =
+                self.only.as_ref().map_or(!is_fine, |only| step.call.text.contains(only));
             if is_shown {
                 print!("{}", shown(step, etcd, quorate));
             }
         }
-        println!("{title}: {calls} requests, {known} known differences, {unexpected} unexpected ones");
+        println!(
+            "{title}: {calls} requests, {known} known differences, {unexpected} unexpected ones"
+        );
         self.calls += calls;
         self.unexpected += unexpected;
     }
@@ -56,11 +61,16 @@ impl Report {
     /// # Errors
     /// If there is an unexpected difference, or an expected one is missing.
     pub fn end(&self) -> Result<(), String> {
-        println!("{} requests compared; known differences, and how often they occurred:", self.calls);
+        println!(
+            "{} requests compared; known differences, and how often they occurred:",
+            self.calls
+        );
         self.known.iter().for_each(|(reason, count)| println!("   {count:>3} × {reason}"));
         match self.unexpected {
             0 => Ok(()),
-            unexpected => Err(format!("{unexpected} responses differ unexpectedly, or no longer differ")),
+            unexpected => {
+                Err(format!("{unexpected} responses differ unexpectedly, or no longer differ"))
+            }
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Sends the messages in the script, which are in protobuf's text format.
 //!
-//! etcd's client checks, completes and translates requests, so some requests are not possible with its command line.
-//! Messages are described by their descriptors, so one function serves every method of every service.
+//! etcd's client checks, completes and translates requests, so some requests are not possible with
+//! its command line. Messages are described by their descriptors, so one function serves every
+//! method of every service.
 
 use super::SILENCE;
 use super::mask::{Names, mask_message};
@@ -47,7 +48,8 @@ impl Rpc {
     /// If the address is invalid, or there is no async runtime.
     pub fn new(endpoint: &str) -> Result<Self, String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
+        let runtime =
+            runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
         let endpoint = Endpoint::from_shared(format!("http://{endpoint}"))
             .map_err(|source| format!("{endpoint:?} is not a valid address: {source}"))?;
         let channel = {
@@ -94,7 +96,11 @@ impl Rpc {
     }
 
     /// Opens a stream and records the responses, to the first message and to each later one.
-    async fn run_stream(&self, opening: &Invocation, meanwhile: &[Invocation]) -> Result<String, String> {
+    async fn run_stream(
+        &self,
+        opening: &Invocation,
+        meanwhile: &[Invocation],
+    ) -> Result<String, String> {
         let (method, request) = self.request(opening)?;
         let (sender, mut incoming) = self.open(&method, request).await?;
         let mut page = heard(&mut incoming).await;
@@ -103,7 +109,8 @@ impl Rpc {
                 page.extend([heard(&mut incoming).await, format!("> {fields}\n")]);
                 // A stream that has ended accepts no messages, and has returned its status.
                 let message = self.message(method.input(), fields)?;
-                let sender = sender.as_ref().ok_or_else(|| format!("{} takes one message", opening.text))?;
+                let sender =
+                    sender.as_ref().ok_or_else(|| format!("{} takes one message", opening.text))?;
                 let _ = sender.send(message).await;
                 page += &heard(&mut incoming).await;
             } else {
@@ -119,7 +126,8 @@ impl Rpc {
         &self,
         method: &MethodDescriptor,
         request: Request<DynamicMessage>,
-    ) -> Result<(Option<Sender<DynamicMessage>>, Receiver<Result<DynamicMessage, Status>>), String> {
+    ) -> Result<(Option<Sender<DynamicMessage>>, Receiver<Result<DynamicMessage, Status>>), String>
+    {
         let mut grpc = self.grpc().await?;
         let (sender, outgoing) = mpsc::channel(QUEUE_MESSAGES);
         let (forward, incoming) = mpsc::channel(QUEUE_MESSAGES);
@@ -128,7 +136,8 @@ impl Rpc {
         let (metadata, extensions, first) = request.into_parts();
         let request = Request::from_parts(metadata, extensions, ReceiverStream::new(outgoing));
         sender.try_send(first).map_err(|_| "a new queue is full".to_owned())?;
-        // The response headers may only arrive after the first message, so another task waits for them.
+        // The response headers may only arrive after the first message, so another task waits for
+        // them.
         tokio::spawn(async move {
             let mut stream = match grpc.streaming(request, path, codec).await {
                 Ok(response) => response.into_inner(),
@@ -151,11 +160,15 @@ impl Rpc {
         Ok(grpc)
     }
 
-    fn request(&self, call: &Invocation) -> Result<(MethodDescriptor, Request<DynamicMessage>), String> {
+    fn request(
+        &self,
+        call: &Invocation,
+    ) -> Result<(MethodDescriptor, Request<DynamicMessage>), String> {
         let text = &call.text;
         let (token, rest) = match text.strip_prefix(TOKEN_MARK) {
             Some(marked) => {
-                let (token, rest) = marked.split_once(' ').ok_or_else(|| format!("no method: {text}"))?;
+                let (token, rest) =
+                    marked.split_once(' ').ok_or_else(|| format!("no method: {text}"))?;
                 (Some(self.names.insert(token)), rest)
             }
             None => (None, text.as_str()),
@@ -176,9 +189,14 @@ impl Rpc {
         service.methods().find(|other| other.name() == method)
     }
 
-    fn message(&self, described: MessageDescriptor, fields: &str) -> Result<DynamicMessage, String> {
+    fn message(
+        &self,
+        described: MessageDescriptor,
+        fields: &str,
+    ) -> Result<DynamicMessage, String> {
         let fields = self.names.insert(fields);
-        DynamicMessage::parse_text_format(described, &fields).map_err(|wrong| format!("{wrong}: {fields}"))
+        DynamicMessage::parse_text_format(described, &fields)
+            .map_err(|wrong| format!("{wrong}: {fields}"))
     }
 }
 
@@ -191,7 +209,8 @@ fn path(method: &MethodDescriptor) -> Result<http::uri::PathAndQuery, String> {
 async fn heard(incoming: &mut Receiver<Result<DynamicMessage, Status>>) -> String {
     let mut page = String::new();
     while let Ok(Some(next)) = timeout(SILENCE, incoming.recv()).await {
-        page += &next.map_or_else(|status| refusal(&status), |message| format!("<\n{}", written(&message)));
+        page += &next
+            .map_or_else(|status| refusal(&status), |message| format!("<\n{}", written(&message)));
     }
     page
 }
@@ -259,7 +278,9 @@ mod tests {
 
     #[test]
     fn calls_are_distinguished_from_command_lines() {
-        let check = |line: &str, expect: bool| assert_eq!(is_direct(&parse(line)[0].call), expect, "{line}");
+        let check = |line: &str, expect: bool| {
+            assert_eq!(is_direct(&parse(line)[0].call), expect, "{line}")
+        };
         check("KV.Range key: \"a\"", true);
         check("@TOKEN KV.Range key: \"a\"", true);
         check("get a", false);
@@ -273,7 +294,10 @@ mod tests {
         let (method, request) =
             check("KV.Range key: \"a\" range_end: \"\\0\" sort_order: 7").expect("well-formed");
         assert_eq!(super::path(&method).expect("a path"), "/etcdserverpb.KV/Range");
-        assert_eq!(request.get_ref().to_text_format(), "key:\"a\",range_end:\"\\000\",sort_order:7");
+        assert_eq!(
+            request.get_ref().to_text_format(),
+            "key:\"a\",range_end:\"\\000\",sort_order:7"
+        );
         let (_, request) = check("@word KV.Put").expect("well-formed");
         assert_eq!(request.metadata().get("token").expect("a token"), "word");
         assert!(check("KV.Rang key: \"a\"").is_err());

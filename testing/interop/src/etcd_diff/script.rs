@@ -15,7 +15,8 @@ pub struct Step {
     /// The name for the first long number in the response.
     pub name: Option<String>,
     pub call: Invocation,
-    /// The request does not end by itself: these run meanwhile, and it is stopped once it is silent.
+    /// The request does not end by itself: these run meanwhile, and it is stopped once it is
+    /// silent.
     pub meanwhile: Option<Vec<Invocation>>,
 }
 
@@ -49,7 +50,8 @@ pub fn parse(text: &str) -> Vec<Step> {
             known = Some((reason.to_owned(), true));
         } else {
             let step = step(line, &mut lines);
-            let (known, is_chance) = known.take().map_or((None, false), |(why, chance)| (Some(why), chance));
+            let (known, is_chance) =
+                known.take().map_or((None, false), |(why, chance)| (Some(why), chance));
             steps.push(Step { section: section.clone(), known, is_chance, ..step });
         }
     }
@@ -66,7 +68,9 @@ fn step(line: &str, following: &mut Peekable<Lines<'_>>) -> Step {
         return Step { call: call(line), meanwhile: Some(meanwhile), ..Step::default() };
     }
     match line.split_once(" := ") {
-        Some((name, line)) => Step { name: Some(name.to_owned()), call: call(line), ..Step::default() },
+        Some((name, line)) => {
+            Step { name: Some(name.to_owned()), call: call(line), ..Step::default() }
+        }
         None => Step { call: call(line), ..Step::default() },
     }
 }
@@ -123,14 +127,19 @@ mod tests {
 
     #[test]
     fn lines_say_what_they_are() {
-        let steps = parse("# why\n== Put\n! slow\nL := lease grant 5\n& watch a\n  put a 1\ntxn << \\n\\n\n");
+        let steps = parse(
+            "# why\n== Put\n! slow\nL := lease grant 5\n& watch a\n  put a 1\ntxn << \\n\\n\n",
+        );
         assert_eq!(steps.len(), 3);
         assert_eq!(steps[0].section, "Put");
         assert_eq!(steps[0].known.as_deref(), Some("slow"));
         assert_eq!(steps[0].name.as_deref(), Some("L"));
         assert_eq!(steps[1].known, None);
-        let put =
-            Invocation { text: "put a 1".to_owned(), arguments: words("put a 1"), input: String::new() };
+        let put = Invocation {
+            text: "put a 1".to_owned(),
+            arguments: words("put a 1"),
+            input: String::new(),
+        };
         assert_eq!(steps[1].meanwhile, Some(vec![put]));
         assert_eq!(steps[2].call.input, "\n\n");
         assert_eq!(steps[2].meanwhile, None);
@@ -139,7 +148,8 @@ mod tests {
     #[test]
     fn the_scripts_are_well_formed() {
         for script in SCRIPTS {
-            let steps = super::super::steps(&xtask::repository(), script).expect("a script of ours");
+            let steps =
+                super::super::steps(&xtask::repository(), script).expect("a script of ours");
             assert!(steps.len() > 20, "{script}");
             let known = steps.iter().filter(|step| step.known.is_some() && !step.is_chance);
             assert!(known.count() < steps.len() / 4, "differences are exceptions");

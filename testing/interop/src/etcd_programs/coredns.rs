@@ -19,9 +19,13 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
         stage.urls().join(" ")
     );
     let config = write(&stage.dir.join("Corefile"), &config)?;
-    let _server = stage.start("coredns", Command::new(programs.join("coredns")).args(["-conf", &config]));
+    let _server =
+        stage.start("coredns", Command::new(programs.join("coredns")).args(["-conf", &config]));
     for (name, ip) in [("first", [10, 0, 0, 7]), ("second", [10, 0, 0, 8])] {
-        stage.put("/dns/example/db", &format!(r#"{{"host":"{}.{}.{}.{}"}}"#, ip[0], ip[1], ip[2], ip[3]))?;
+        stage.put(
+            "/dns/example/db",
+            &format!(r#"{{"host":"{}.{}.{}.{}"}}"#, ip[0], ip[1], ip[2], ip[3]),
+        )?;
         check(&format!("the {name} address of a name is resolved"), || query(&address, ip))?;
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Kubernetes without kubelets: the API server, controllers, the scheduler, and one node that runs nothing.
+//! Kubernetes without kubelets: the API server, controllers, the scheduler, and one node that runs
+//! nothing.
 
 use super::stage::{Stage, check, retry, write};
 use crate::process::output;
@@ -42,7 +43,11 @@ impl Client<'_> {
     /// Fails unless the output has this number of lines.
     fn count(&self, line: &str, expected: usize) -> Result<(), String> {
         let count = self.run(line)?.lines().count();
-        if count == expected { Ok(()) } else { Err(format!("{count} lines instead of {expected}: {line}")) }
+        if count == expected {
+            Ok(())
+        } else {
+            Err(format!("{count} lines instead of {expected}: {line}"))
+        }
     }
 }
 
@@ -53,21 +58,28 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
     client.count(&format!("get -o name -f {objects}"), OBJECTS_LEN)?;
     let _scheduler = start_component(stage, &client, "kube-scheduler", "scheduler", "");
     let first = start_controllers(stage, &client, "first");
-    check("the deployment gets its pods, and the scheduler gives them a node", || pods_on_node(&client, 3))?;
+    check("the deployment gets its pods, and the scheduler gives them a node", || {
+        pods_on_node(&client, 3)
+    })?;
 
     let mut watch = client.command();
-    watch.args("get configmap counter -n shop --watch -o jsonpath={.data.count}{\"\\n\"}".split(' '));
+    watch.args(
+        "get configmap counter -n shop --watch -o jsonpath={.data.count}{\"\\n\"}".split(' '),
+    );
     let _watch = stage.start("watch", &mut watch);
     wait_for_changes(stage, 0)?;
     count_up(stage, &client, 0)?;
 
-    let leader = "get lease kube-controller-manager -n kube-system -o jsonpath={.spec.holderIdentity}";
+    let leader =
+        "get lease kube-controller-manager -n kube-system -o jsonpath={.spec.holderIdentity}";
     let before = client.run(leader)?;
     let _second = start_controllers(stage, &client, "second");
     drop(first);
-    check("other controllers take over when the first are killed", || match client.run(leader)? {
-        same if same == before => Err(format!("{same} still leads")),
-        _ => Ok(()),
+    check("other controllers take over when the first are killed", || {
+        match client.run(leader)? {
+            same if same == before => Err(format!("{same} still leads")),
+            _ => Ok(()),
+        }
     })?;
 
     let many = write(&stage.dir.join("many.yaml"), &many())?;
@@ -78,7 +90,9 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
     stage.kill_leader()?;
     count_up(stage, &client, CHANGES)?;
     check("the deployment grows", || {
-        client.run("scale deployment web -n shop --replicas 6").and_then(|_| pods_on_node(&client, 6))
+        client
+            .run("scale deployment web -n shop --replicas 6")
+            .and_then(|_| pods_on_node(&client, 6))
     })?;
     stage.restart()?;
     count_up(stage, &client, 2 * CHANGES)?;
@@ -91,7 +105,10 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
 }
 
 /// Starts an API server that accepts one token, and waits until it is ready.
-pub fn start_api<'a>(stage: &Stage<'_>, programs: &'a Path) -> Result<(Client<'a>, Process), String> {
+pub fn start_api<'a>(
+    stage: &Stage<'_>,
+    programs: &'a Path,
+) -> Result<(Client<'a>, Process), String> {
     let address = free_address();
     let file = |name: &str, text: &str| write(&stage.dir.join(name), text);
     let key = KeyPair::generate().map_err(|source| format!("cannot create a key: {source}"))?;
@@ -150,14 +167,16 @@ fn port(address: &str) -> &str {
 }
 
 fn pods_on_node(client: &Client<'_>, expected: usize) -> Result<(), String> {
-    client.count("get pods -n shop -l app=web --field-selector spec.nodeName=fake -o name", expected)
+    client
+        .count("get pods -n shop -l app=web --field-selector spec.nodeName=fake -o name", expected)
 }
 
 /// Changes an object several times.
 fn count_up(stage: &Stage<'_>, client: &Client<'_>, from: usize) -> Result<(), String> {
     check("a watch sees ten changes once and in order", || {
         for count in from + 1..=from + CHANGES {
-            let patch = format!(r#"patch configmap counter -n shop -p {{"data":{{"count":"{count}"}}}}"#);
+            let patch =
+                format!(r#"patch configmap counter -n shop -p {{"data":{{"count":"{count}"}}}}"#);
             retry(|| client.run(&patch))?;
         }
         wait_for_changes(stage, from + CHANGES)

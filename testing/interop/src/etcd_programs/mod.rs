@@ -1,8 +1,10 @@
-//! `cargo xtask compat etcd-programs`: runs programs that store their data in etcd, unmodified, on three nodes.
+//! `cargo xtask compat etcd-programs`: runs programs that store their data in etcd, unmodified, on
+//! three nodes.
 //!
-//! **Problem.** Kubernetes and Vault use more of etcd than the tests of its clients, and old programs contain old
-//! clients. **Idea.** The real servers do their main jobs, even while nodes crash. With `--system etcd`, they do the
-//! same on etcd, to see whose fault a failure is. `docs/reference/etcd.md` lists the results.
+//! **Problem.** Kubernetes and Vault use more of etcd than the tests of its clients, and old
+//! programs contain old clients. **Idea.** The real servers do their main jobs, even while nodes
+//! crash. With `--system etcd`, they do the same on etcd, to see whose fault a failure is.
+//! `docs/reference/etcd.md` lists the results.
 
 mod coredns;
 mod grpc;
@@ -25,10 +27,14 @@ struct Program {
     run: fn(&mut Stage<'_>, &Path) -> Result<(), String>,
 }
 
-/// The first two run with `--smoke`. CoreDNS 1.8 and Kubernetes 1.23 contain etcd's client 3.5.0, which sends no valid
-/// host name.
+/// The first two run with `--smoke`. CoreDNS 1.8 and Kubernetes 1.23 contain etcd's client 3.5.0,
+/// which sends no valid host name.
 const PROGRAMS: [Program; 5] = [
-    Program { name: "coredns", install: |root| conda::install(root, "coredns=1.8.4"), run: coredns::run },
+    Program {
+        name: "coredns",
+        install: |root| conda::install(root, "coredns=1.8.4"),
+        run: coredns::run,
+    },
     Program { name: "grpc", install: grpc::install, run: grpc::run },
     Program {
         name: "kubernetes",
@@ -65,8 +71,11 @@ struct Options {
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let options = parse(arguments)?;
     let quorate = options.binary.map_or_else(|| binary::build(root), Ok)?;
-    let (system, etcd) =
-        if options.is_etcd { (System::Etcd, etcd::fetch(root)?) } else { (System::Quorate, PathBuf::new()) };
+    let (system, etcd) = if options.is_etcd {
+        (System::Etcd, etcd::fetch(root)?)
+    } else {
+        (System::Quorate, PathBuf::new())
+    };
     let binaries = Binaries { etcd, quorate };
     let programs = &PROGRAMS[..if options.is_smoke { SMOKE_LEN } else { PROGRAMS.len() }];
     for Program { name, install, run } in programs {
@@ -81,8 +90,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             }
             installed => installed?,
         };
-        let mut stage = Stage::set(system, &binaries, root.join("target/etcd-programs").join(name))?;
-        run(&mut stage, &place).map_err(|error| format!("{name}: {error}\n{}", stage.complaints()))?;
+        let mut stage =
+            Stage::set(system, &binaries, root.join("target/etcd-programs").join(name))?;
+        run(&mut stage, &place)
+            .map_err(|error| format!("{name}: {error}\n{}", stage.complaints()))?;
     }
     Ok(())
 }

@@ -61,7 +61,15 @@ impl<'a> Stage<'a> {
     /// The result of reading the first write.
     pub fn is_compacted(&self) -> Result<(), String> {
         let mut get = Command::new(&self.binaries.quorate);
-        match output(get.args(["kv", "get", "x", "--revision", "2", "--endpoints", &self.addresses()])) {
+        match output(get.args([
+            "kv",
+            "get",
+            "x",
+            "--revision",
+            "2",
+            "--endpoints",
+            &self.addresses(),
+        ])) {
             Err(error) if error.contains("compacted") => Ok(()),
             other => Err(format!("revision 2 can still be read: {other:?}")),
         }
@@ -96,7 +104,9 @@ impl<'a> Stage<'a> {
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         let mut logs: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
         logs.sort();
-        for path in logs.iter().filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
+        for path in
+            logs.iter().filter(|path| path.extension().is_some_and(|extension| extension == "log"))
+        {
             let log = fs::read(path).unwrap_or_default();
             let name = path.file_name().unwrap_or_default().display();
             for line in complaints(&String::from_utf8_lossy(&log)) {
@@ -114,7 +124,8 @@ fn complaints(log: &str) -> Vec<String> {
         line.starts_with("E1")
             || ["ERROR", "WARN", "panic", "\"error\""].iter().any(|word| line.contains(word))
     };
-    let lines = log.lines().filter(is_error).map(|line| line.chars().take(LINE_MAX_CHARS).collect());
+    let lines =
+        log.lines().filter(is_error).map(|line| line.chars().take(LINE_MAX_CHARS).collect());
     let mut lines: Vec<String> = lines.collect();
     lines.split_off(lines.len().saturating_sub(LOG_LINES))
 }

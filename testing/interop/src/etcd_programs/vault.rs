@@ -16,21 +16,27 @@ pub fn run(stage: &mut Stage<'_>, programs: &Path) -> Result<(), String> {
     let program = programs.join("vault");
     let vault = |server: &Server, token: &str, line: &str| {
         let mut command = Command::new(&program);
-        output(command.args(line.split(' ')).env("VAULT_ADDR", &server.url).env("VAULT_TOKEN", token))
+        output(
+            command.args(line.split(' ')).env("VAULT_ADDR", &server.url).env("VAULT_TOKEN", token),
+        )
     };
     let active = start(stage, &program, "first")?;
     let initialized = check("Vault initializes its storage", || {
         vault(&active, "", "operator init -key-shares=1 -key-threshold=1 -format=json")
     })?;
-    let secrets: serde_json::Value =
-        serde_json::from_str(&initialized).map_err(|source| format!("`vault operator init`: {source}"))?;
-    let text = |value: &serde_json::Value| value.as_str().map(str::to_owned).ok_or("Vault returned no key");
+    let secrets: serde_json::Value = serde_json::from_str(&initialized)
+        .map_err(|source| format!("`vault operator init`: {source}"))?;
+    let text = |value: &serde_json::Value| {
+        value.as_str().map(str::to_owned).ok_or("Vault returned no key")
+    };
     let key = text(&secrets["unseal_keys_b64"][0])?;
     let token = text(&secrets["root_token"])?;
     let unseal = format!("operator unseal {key}");
     check("it is unsealed", || vault(&active, "", &unseal))?;
     check("and enables a secrets engine", || vault(&active, &token, "secrets enable -path=kv kv"))?;
-    let write = |server: &Server, name: &str| vault(server, &token, &format!("kv put kv/{name} word={name}"));
+    let write = |server: &Server, name: &str| {
+        vault(server, &token, &format!("kv put kv/{name} word={name}"))
+    };
     let read = |server: &Server, name: &str| {
         let found = vault(server, &token, &format!("kv get -field=word kv/{name}"))?;
         if found == name { Ok(()) } else { Err(format!("the secret {name} is {found:?}")) }

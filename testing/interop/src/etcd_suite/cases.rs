@@ -53,7 +53,10 @@ pub(super) const CASES: [Case; 29] = [
     runs("test_auth_refresh_token", "AuthEnable, Authenticate, token expiry"),
     Case {
         plain_only: true,
-        ..runs("test_auth_refresh_token_once_for_concurrent_calls", "AuthEnable, token expiry, metrics")
+        ..runs(
+            "test_auth_refresh_token_once_for_concurrent_calls",
+            "AuthEnable, token expiry, metrics",
+        )
     },
     runs("test_role", "RoleAdd, RoleGet, RoleGrantPermission and others"),
     runs("test_user", "UserAdd, UserGet, UserGrantRole and others"),
@@ -83,7 +86,8 @@ pub(super) fn need_complete_table(suite: &Path) -> Result<(), String> {
         let path = suite.join(format!("tests/{file}.rs"));
         let text = fs::read_to_string(&path)
             .map_err(|source| format!("cannot read {}: {source}", path.display()))?;
-        let tests = text.lines().filter_map(|line| line.strip_prefix("async fn test_")?.split('(').next());
+        let tests =
+            text.lines().filter_map(|line| line.strip_prefix("async fn test_")?.split('(').next());
         let unknown: Vec<_> = tests.filter(|name| !has_row(file, name)).collect();
         if !unknown.is_empty() {
             return Err(format!("tests of {file} without a row in the table: {unknown:?}"));
@@ -109,7 +113,12 @@ mod tests {
     #[test]
     fn each_test_has_one_row() {
         for case in &CASES {
-            assert_eq!(CASES.iter().filter(|other| other.name == case.name).count(), 1, "{}", case.name);
+            assert_eq!(
+                CASES.iter().filter(|other| other.name == case.name).count(),
+                1,
+                "{}",
+                case.name
+            );
             assert!(!case.needs.is_empty());
         }
         assert!(

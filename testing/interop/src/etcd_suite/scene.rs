@@ -16,7 +16,8 @@ const ADDRESS: &str = "127.0.0.1:2379";
 const ROOT: &str = "root:rootpwd";
 /// The tests wait until a token has expired.
 const USERS: [&str; 4] = ["--auth-token-ttl", "3", "--bcrypt-cost", "4"];
-/// The tests treat every election as a failure, and on a busy machine, a leader can stall for a second.
+/// The tests treat every election as a failure, and on a busy machine, a leader can stall for a
+/// second.
 const TIMEOUT: [&str; 2] = ["--election-timeout", "1200"];
 const MEMBERS: usize = 3;
 /// Setting up the cluster may have to wait for the first leader.
@@ -118,7 +119,8 @@ impl Stage<'_> {
             }
             // Only the leader can do this.
             for node in nodes {
-                let moved = self.etcdctl(&node.addresses.client).args(["move-leader", &id]).output();
+                let moved =
+                    self.etcdctl(&node.addresses.client).args(["move-leader", &id]).output();
                 moved.map_err(|source| format!("cannot run etcdctl: {source}"))?;
             }
             thread::sleep(MOVE_PAUSE);
@@ -131,8 +133,9 @@ impl Stage<'_> {
         let mut command = self.etcdctl(ADDRESS);
         let output = command.args(["endpoint", "status", "--write-out", "json"]).output();
         let output = output.map_err(|source| format!("cannot run etcdctl: {source}"))?;
-        let json: serde_json::Value = serde_json::from_slice(&output.stdout)
-            .map_err(|_| format!("etcdctl endpoint status: {}", String::from_utf8_lossy(&output.stderr)))?;
+        let json: serde_json::Value = serde_json::from_slice(&output.stdout).map_err(|_| {
+            format!("etcdctl endpoint status: {}", String::from_utf8_lossy(&output.stderr))
+        })?;
         let status = &json[0]["Status"];
         let id = |value: &serde_json::Value| value.as_u64().map(|id| format!("{id:x}"));
         let member = id(&status["header"]["member_id"]).ok_or("a status has no member ID")?;
@@ -141,7 +144,12 @@ impl Stage<'_> {
 
     fn etcdctl(&self, endpoint: &str) -> Command {
         let mut command = Command::new("etcdctl");
-        command.env("ETCDCTL_API", "3").args(["--endpoints", endpoint, "--command-timeout", SETUP_TIMEOUT]);
+        command.env("ETCDCTL_API", "3").args([
+            "--endpoints",
+            endpoint,
+            "--command-timeout",
+            SETUP_TIMEOUT,
+        ]);
         command.args(self.certificates.map(Certificates::of_etcdctl).unwrap_or_default());
         command
     }
@@ -150,7 +158,9 @@ impl Stage<'_> {
 /// A command that runs its arguments in a mount namespace, where `hosts` replaces `/etc/hosts`.
 fn with_hosts(hosts: &Path) -> Command {
     let mut command = Command::new("unshare");
-    command.args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#]).arg(hosts);
+    command
+        .args(["--mount", "sh", "-c", r#"mount --bind "$0" /etc/hosts && exec "$@""#])
+        .arg(hosts);
     command
 }
 
@@ -161,7 +171,9 @@ fn with_hosts(hosts: &Path) -> Command {
 pub(super) fn hosts_file(dir: &Path) -> Result<Option<PathBuf>, String> {
     let hosts = dir.join("hosts");
     let text = format!("127.0.0.1 localhost\n127.0.0.1 {FOURTH}\n");
-    fs::write(&hosts, text).map_err(|source| format!("cannot write {}: {source}", hosts.display()))?;
-    let can_mount = with_hosts(&hosts).arg("true").output().is_ok_and(|output| output.status.success());
+    fs::write(&hosts, text)
+        .map_err(|source| format!("cannot write {}: {source}", hosts.display()))?;
+    let can_mount =
+        with_hosts(&hosts).arg("true").output().is_ok_and(|output| output.status.success());
     Ok(can_mount.then_some(hosts))
 }

@@ -1,14 +1,14 @@
 //! Runs the suite with TLS: the unmodified tests, with another file that configures the client.
 //!
-//! The tests get a client from their module `testing`, which supports only plain text. So a separate package contains
-//! the unmodified test files, depends on the crate with its feature `tls`, and has its own `testing` module, which uses
-//! a certificate.
+//! The tests get a client from their module `testing`, which supports only plain text. So a
+//! separate package contains the unmodified test files, depends on the crate with its feature
+//! `tls`, and has its own `testing` module, which uses a certificate.
 
 use super::{FOURTH, PACKAGE, VERSION};
 use crate::cluster::empty_dir;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, KeyUsagePurpose,
 };
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -61,7 +61,8 @@ impl Certificates {
         let key = KeyPair::generate().map_err(failed)?;
         let authority = CertifiedIssuer::self_signed(params, key).map_err(failed)?;
         write(dir, "ca.pem", &authority.pem())?;
-        for (name, hosts) in [("server", &["localhost", "127.0.0.1", FOURTH][..]), ("client", &[])] {
+        for (name, hosts) in [("server", &["localhost", "127.0.0.1", FOURTH][..]), ("client", &[])]
+        {
             let key = KeyPair::generate().map_err(failed)?;
             let certificate = self::params(name, hosts)
                 .and_then(|params| params.signed_by(&key, &authority))
@@ -75,8 +76,11 @@ impl Certificates {
     /// The arguments for a node: use its certificate, and require one from clients and peers.
     pub fn of_a_node(&self) -> Vec<String> {
         let file = |name: &str| self.dir.join(name).display().to_string();
-        let files =
-            [("cert-file", "server.pem"), ("key-file", "server-key.pem"), ("trusted-ca-file", "ca.pem")];
+        let files = [
+            ("cert-file", "server.pem"),
+            ("key-file", "server-key.pem"),
+            ("trusted-ca-file", "ca.pem"),
+        ];
         let mut arguments = Vec::new();
         for side in ["--", "--peer-"] {
             for (option, name) in files {
@@ -91,14 +95,16 @@ impl Certificates {
     /// The arguments for `etcdctl`.
     pub fn of_etcdctl(&self) -> Vec<String> {
         let files = [("--cacert", "ca.pem"), ("--cert", "client.pem"), ("--key", "client-key.pem")];
-        let pair =
-            |(option, name): (&str, &str)| [option.to_owned(), self.dir.join(name).display().to_string()];
+        let pair = |(option, name): (&str, &str)| {
+            [option.to_owned(), self.dir.join(name).display().to_string()]
+        };
         files.into_iter().flat_map(pair).collect()
     }
 }
 
 fn params(name: &str, hosts: &[&str]) -> Result<CertificateParams, rcgen::Error> {
-    let mut params = CertificateParams::new(hosts.iter().map(ToString::to_string).collect::<Vec<_>>())?;
+    let mut params =
+        CertificateParams::new(hosts.iter().map(ToString::to_string).collect::<Vec<_>>())?;
     params.distinguished_name.push(DnType::CommonName, name);
     params.extended_key_usages =
         vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -112,7 +118,8 @@ fn params(name: &str, hosts: &[&str]) -> Result<CertificateParams, rcgen::Error>
 pub fn package(dir: &Path, suite: &Path, certificates: &Certificates) -> Result<(), String> {
     empty_dir(dir)?;
     let tests = dir.join("tests");
-    fs::create_dir(&tests).map_err(|source| format!("cannot make {}: {source}", tests.display()))?;
+    fs::create_dir(&tests)
+        .map_err(|source| format!("cannot make {}: {source}", tests.display()))?;
     let manifest = format!(
         "[workspace]\n[package]\nname = \"secure\"\nedition = \"2021\"\n[lib]\npath = \"lib.rs\"\n[dev-dependencies]\n\
          {PACKAGE} = {{ version = \"={VERSION}\", features = [\"tls\"] }}\n\

@@ -1,4 +1,5 @@
-//! The source of the suite: the library from the registry, through a temporary package that depends on it.
+//! The source of the suite: the library from the registry, through a temporary package that depends
+//! on it.
 
 use super::{PACKAGE, VERSION};
 use crate::cluster::empty_dir;
@@ -21,17 +22,21 @@ pub(super) fn fetch(dir: &Path) -> Result<PathBuf, String> {
     let written = fs::write(throwaway.join("Cargo.toml"), manifest)
         .and_then(|()| fs::write(throwaway.join("lib.rs"), ""));
     written.map_err(|source| format!("cannot write below {}: {source}", throwaway.display()))?;
-    let metadata =
-        Command::new("cargo").args(["metadata", "--format-version", "1"]).current_dir(&throwaway).output();
+    let metadata = Command::new("cargo")
+        .args(["metadata", "--format-version", "1"])
+        .current_dir(&throwaway)
+        .output();
     let metadata = metadata.map_err(|source| format!("cannot run cargo metadata: {source}"))?;
-    let json: serde_json::Value = serde_json::from_slice(&metadata.stdout)
-        .map_err(|_| format!("cannot fetch {PACKAGE}: {}", String::from_utf8_lossy(&metadata.stderr)))?;
+    let json: serde_json::Value = serde_json::from_slice(&metadata.stdout).map_err(|_| {
+        format!("cannot fetch {PACKAGE}: {}", String::from_utf8_lossy(&metadata.stderr))
+    })?;
     let packages = json["packages"].as_array().into_iter().flatten();
     let found = packages
         .filter(|package| package["name"] == PACKAGE)
         .find_map(|package| package["manifest_path"].as_str());
-    let source =
-        found.and_then(|path| Path::new(path).parent()).ok_or("cargo metadata does not list the package")?;
+    let source = found
+        .and_then(|path| Path::new(path).parent())
+        .ok_or("cargo metadata does not list the package")?;
     let copied = copy_dir(source, &suite).and_then(|()| {
         // It needs its own workspace, because the copy is inside this one.
         let manifest = suite.join("Cargo.toml");

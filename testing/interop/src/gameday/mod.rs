@@ -1,6 +1,8 @@
-//! `cargo xtask gameday`: one realistic cluster meets each fault and each procedure. `main.py` has the runs.
+//! `cargo xtask gameday`: one realistic cluster meets each fault and each procedure. `main.py` has
+//! the runs.
 //!
-//! This module installs the applications, and creates the namespaces. docs/internals/game-day.md explains the rest.
+//! This module installs the applications, and creates the namespaces. docs/internals/game-day.md
+//! explains the rest.
 
 mod clients;
 mod trends;
@@ -25,16 +27,22 @@ const MACHINES: usize = 6;
 /// Runs the pairs that the arguments select.
 ///
 /// # Errors
-/// If a result differs from the list of known failures, or an argument is invalid. Exits with [`EXIT_SKIPPED`] if this
-/// machine has no namespaces.
+/// If a result differs from the list of known failures, or an argument is invalid. Exits with
+/// [`EXIT_SKIPPED`] if this machine has no namespaces.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     match arguments {
         [flag, arguments @ ..] if flag == clients::FLAG => clients::run(arguments),
         [flag, file] if flag == trends::FLAG => trends::run(file),
-        [flag, python, path, arguments @ ..] if flag == INSIDE => inside(root, python, path, arguments),
-        [flag, file, arguments @ ..] if flag == "--binary" => outside(root, &PathBuf::from(file), arguments),
+        [flag, python, path, arguments @ ..] if flag == INSIDE => {
+            inside(root, python, path, arguments)
+        }
+        [flag, file, arguments @ ..] if flag == "--binary" => {
+            outside(root, &PathBuf::from(file), arguments)
+        }
         // A text needs no program, so any file will do.
-        [flag] if ["--help", "-h", "--list"].contains(&flag.as_str()) => outside(root, root, arguments),
+        [flag] if ["--help", "-h", "--list"].contains(&flag.as_str()) => {
+            outside(root, root, arguments)
+        }
         arguments => outside(root, &binary::build_optimized(root, "release")?, arguments),
     }
 }
@@ -44,7 +52,8 @@ fn outside(root: &Path, quorate: &Path, arguments: &[String]) -> Result<(), Stri
         quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
-    let quorate = quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
+    let quorate =
+        quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
     let dir = root.join("target/gameday/libraries");
     let libraries = Libraries::install(&dir, &PYTHON, &jobs::PACKAGES)?;
 
@@ -52,7 +61,10 @@ fn outside(root: &Path, quorate: &Path, arguments: &[String]) -> Result<(), Stri
     if arguments.iter().any(|argument| argument.starts_with("--minutes")) {
         packages::need(&["openssl", "postgresql"])?;
         Libraries::install(&dir, &PATRONI, &[])?;
-        path.splice(..0, [conda::install(root, kubernetes::PACKAGE)?, conda::install(root, VAULT)?]);
+        path.splice(
+            ..0,
+            [conda::install(root, kubernetes::PACKAGE)?, conda::install(root, VAULT)?],
+        );
     }
     let path = env::join_paths(path).map_err(|error| error.to_string())?;
 

@@ -1,9 +1,10 @@
-//! Decides whether what the nodes use keeps growing in a long game day. `long_form.py` takes the samples.
+//! Decides whether what the nodes use keeps growing in a long game day. `long_form.py` takes the
+//! samples.
 //!
-//! **Problem.** A healthy series is not flat. It rises during warm-up, falls with each compaction or restart, and steps
-//! up when its node becomes a leader. **Idea.** Skip the warm-up, divide the rest into four windows, and compare their
-//! medians. A median ignores spikes and a sawtooth that is shorter than a window. One or two steps cannot lift each
-//! window above the one before it.
+//! **Problem.** A healthy series is not flat. It rises during warm-up, falls with each compaction
+//! or restart, and steps up when its node becomes a leader. **Idea.** Skip the warm-up, divide the
+//! rest into four windows, and compare their medians. A median ignores spikes and a sawtooth that
+//! is shorter than a window. One or two steps cannot lift each window above the one before it.
 //!
 //! A restart hides a leak. So the caller must also judge a node that never restarts.
 
@@ -11,8 +12,8 @@ use std::collections::BTreeMap;
 
 /// The argument with which this program judges a file of samples.
 pub const FLAG: &str = "--trends";
-/// The columns after the time and the node. CPU time has the largest tolerance, because it depends on what else the
-/// computer does.
+/// The columns after the time and the node. CPU time has the largest tolerance, because it depends
+/// on what else the computer does.
 const METRICS: [(&str, Tolerance); 5] = [
     ("disk_mib", Tolerance { share: 0.05, amount: 16.0 }),
     ("memory_mib", Tolerance { share: 0.05, amount: 4.0 }),
@@ -20,7 +21,8 @@ const METRICS: [(&str, Tolerance); 5] = [
     ("open_files", Tolerance { share: 0.05, amount: 4.0 }),
     ("cpu_ms_per_s", Tolerance { share: 0.25, amount: 0.0 }),
 ];
-/// The warm-up is a quarter of the series, but at least this long: until then, the live data grows, too.
+/// The warm-up is a quarter of the series, but at least this long: until then, the live data grows,
+/// too.
 const WARM_UP_MIN_S: f64 = 300.0;
 /// Each window must be longer than several rounds of compaction.
 const WINDOW_MIN_S: f64 = 150.0;
@@ -45,12 +47,14 @@ enum Trend {
     Growing([f64; WINDOWS]),
 }
 
-/// Prints one line for each node and metric of a CSV file: its name, its trend, and the medians of its windows.
+/// Prints one line for each node and metric of a CSV file: its name, its trend, and the medians of
+/// its windows.
 ///
 /// # Errors
 /// If the file cannot be read, or has other columns.
 pub fn run(file: &str) -> Result<(), String> {
-    let text = std::fs::read_to_string(file).map_err(|source| format!("cannot read {file}: {source}"))?;
+    let text =
+        std::fs::read_to_string(file).map_err(|source| format!("cannot read {file}: {source}"))?;
     let mut lines = text.lines();
     let header = format!("seconds,node,{}", METRICS.map(|(name, _)| name).join(","));
     if lines.next() != Some(&header) {
@@ -60,8 +64,9 @@ pub fn run(file: &str) -> Result<(), String> {
     let mut all = BTreeMap::<(&str, usize), Vec<(f64, f64)>>::new();
     for line in lines {
         let fields: Vec<&str> = line.split(',').collect();
-        let number =
-            |at: usize| fields.get(at).and_then(|field| field.parse().ok()).ok_or(format!("invalid: {line}"));
+        let number = |at: usize| {
+            fields.get(at).and_then(|field| field.parse().ok()).ok_or(format!("invalid: {line}"))
+        };
         for metric in 0..METRICS.len() {
             let point = (number(0)?, number(2 + metric)?);
             all.entry((fields[1], metric)).or_default().push(point);
@@ -89,7 +94,8 @@ fn trend(series: &[(f64, f64)], tolerance: Tolerance) -> Trend {
     if last_s - start_s < WINDOW_MIN_S * WINDOWS as f64 || judged.len() < WINDOWS {
         return Trend::TooShort;
     }
-    let window = |at: usize| &judged[at * judged.len() / WINDOWS..(at + 1) * judged.len() / WINDOWS];
+    let window =
+        |at: usize| &judged[at * judged.len() / WINDOWS..(at + 1) * judged.len() / WINDOWS];
     let medians: [f64; WINDOWS] = std::array::from_fn(|at| quartile(window(at), 2));
     // The median of a sawtooth depends a little on where the window cuts it.
     let spread = quartile(window(0), 3) - quartile(window(0), 1);
@@ -117,7 +123,10 @@ mod tests {
     fn judge(minutes: u32, value: impl Fn(f64) -> f64) -> Trend {
         let mut rng = Rng::new(1);
         let sample = |at| (f64::from(at * 5), value(f64::from(at) / 12.0) + rng.below(10) as f64);
-        trend(&(0..=minutes * 12).map(sample).collect::<Vec<_>>(), Tolerance { share: 0.05, amount: 5.0 })
+        trend(
+            &(0..=minutes * 12).map(sample).collect::<Vec<_>>(),
+            Tolerance { share: 0.05, amount: 5.0 },
+        )
     }
 
     fn check(name: &str, value: impl Fn(f64) -> f64, is_growing: bool) {
@@ -139,7 +148,11 @@ mod tests {
         check("a spike at the end", |minute| 200.0 + 9.0 * step(minute, 43.0), false);
         check("a rise within the tolerance", |minute| 200.0 + 0.4 * minute, false);
         for at in 0..45 {
-            check("a long sawtooth", |minute| 100.0 * ((minute + f64::from(at) / 10.0) % 4.5), false);
+            check(
+                "a long sawtooth",
+                |minute| 100.0 * ((minute + f64::from(at) / 10.0) % 4.5),
+                false,
+            );
             check("a new leader", |minute| 200.0 + step(minute, at.into()), false);
         }
     }

@@ -1,4 +1,5 @@
-//! `cargo xtask trial healing`: damaged, new and copied disks on real processes. The scripts start them.
+//! `cargo xtask trial healing`: damaged, new and copied disks on real processes. The scripts start
+//! them.
 
 use crate::cluster::empty_dir;
 use crate::libraries::Libraries;
@@ -7,8 +8,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 use xtask::{binary, steps};
 
-const USAGE: &str =
-    "usage: [--binary FILE] [disks|stuck|manual|scrub [PART OF A CASE]]; without a trial, the first three";
+const USAGE: &str = "usage: [--binary FILE] [disks|stuck|manual|scrub [PART OF A CASE]]; without a trial, the first three";
 
 /// # Errors
 /// What has failed, or an invalid argument.
@@ -22,7 +22,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         Some(trial @ ("disks" | "stuck" | "manual" | "scrub")) => vec![trial],
         Some(_) => return Err(USAGE.to_owned()),
     };
-    let quorate = quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
+    let quorate =
+        quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
     let dir = root.join("target/healing");
     let libraries = Libraries::install(&dir, &["redis==8.2.1"], &[])?;
     for trial in trials {
@@ -38,7 +39,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         }
         empty_dir(&dir.join(trial))?;
         python.arg(root.join(format!("testing/interop/src/healing/{trial}.py"))).arg(&quorate);
-        steps::run(python.arg(options.get(1).map_or("", String::as_str)).current_dir(dir.join(trial)))?;
+        steps::run(
+            python.arg(options.get(1).map_or("", String::as_str)).current_dir(dir.join(trial)),
+        )?;
     }
     Ok(())
 }

@@ -38,7 +38,11 @@ pub struct Api {
 
 impl Api {
     pub fn new(tls: Option<TlsOptions>) -> Api {
-        Api { http: HttpClient::new(tls.clone().unwrap_or_default(), CONNECT_TIMEOUT), tls, token: None }
+        Api {
+            http: HttpClient::new(tls.clone().unwrap_or_default(), CONNECT_TIMEOUT),
+            tls,
+            token: None,
+        }
     }
 
     pub fn logged_out(&self) -> Api {
@@ -61,21 +65,33 @@ impl Api {
         body: String,
     ) -> Result<(StatusCode, String), String> {
         let scheme = if self.tls.is_some() { "https" } else { "http" };
-        let mut request =
-            http::Request::builder().method(method).uri(format!("{scheme}://{}{path}", endpoint(at)));
+        let mut request = http::Request::builder()
+            .method(method)
+            .uri(format!("{scheme}://{}{path}", endpoint(at)));
         if let Some(token) = &self.token {
             request = request.header("authorization", token);
         }
-        let request = request.body(body.into()).expect("the address, the path and the token are valid");
+        let request =
+            request.body(body.into()).expect("the address, the path and the token are valid");
         let response = self.http.send(request, TIMEOUT, BODY_LEN_MAX_BYTES).await;
         let response = response.map_err(|error| format!("{path}: {error}"))?;
         Ok((response.status(), String::from_utf8_lossy(response.body()).into_owned()))
     }
 
     /// Returns the body of a successful response.
-    pub async fn call(&self, at: usize, method: Method, path: &str, body: String) -> Result<String, String> {
+    pub async fn call(
+        &self,
+        at: usize,
+        method: Method,
+        path: &str,
+        body: String,
+    ) -> Result<String, String> {
         let (status, body) = self.send(at, method, path, body).await?;
-        if status.is_success() { Ok(body) } else { Err(format!("{path}: status {status}: {}", body.trim())) }
+        if status.is_success() {
+            Ok(body)
+        } else {
+            Err(format!("{path}: status {status}: {}", body.trim()))
+        }
     }
 
     pub async fn get(&self, at: usize, path: &str) -> Result<String, String> {

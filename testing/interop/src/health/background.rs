@@ -1,4 +1,5 @@
-//! The causes of findings that must go on: a client that repeats its mistake, and the service that sagas call.
+//! The causes of findings that must go on: a client that repeats its mistake, and the service that
+//! sagas call.
 
 use super::api::BODY_LEN_MAX_BYTES;
 use http::StatusCode;
@@ -26,7 +27,8 @@ impl Background {
         Background { runtime, tasks: JoinSet::new(), service: None }
     }
 
-    /// Repeats a step up to ten times per second, whatever its outcome is. The step gets its number.
+    /// Repeats a step up to ten times per second, whatever its outcome is. The step gets its
+    /// number.
     pub fn repeat<F: Future + Send>(&mut self, step: impl Fn(u64) -> F + Send + 'static) {
         let task = async move {
             for number in 0..u64::MAX {
@@ -49,7 +51,8 @@ impl Background {
             return Ok(());
         }
         let listener = self.runtime.block_on(TcpListener::bind(SERVICE));
-        let listener = listener.map_err(|source| format!("cannot listen on {SERVICE}: {source}"))?;
+        let listener =
+            listener.map_err(|source| format!("cannot listen on {SERVICE}: {source}"))?;
         let current = Arc::clone(self.service.insert(Arc::new(Mutex::new(status))));
         self.runtime.spawn(quorate_http::serve(listener, BODY_LEN_MAX_BYTES, move |_: Request| {
             let mut response = http::Response::new("{}".to_owned());

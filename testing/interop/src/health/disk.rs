@@ -1,7 +1,8 @@
 //! Slow disks and full disks.
 //!
-//! **Idea.** A small file system in memory for the data of each member fills up quickly. A slow disk is a real one
-//! whose operations per second the kernel limits, for a control group with one member; this works for any program.
+//! **Idea.** A small file system in memory for the data of each member fills up quickly. A slow
+//! disk is a real one whose operations per second the kernel limits, for a control group with one
+//! member; this works for any program.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -32,8 +33,9 @@ impl SlowDisk {
     /// Removes the control groups that a killed run has left.
     pub fn sweep() {
         let Ok(entries) = fs::read_dir(GROUPS) else { return };
-        let stale =
-            entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(GROUP_NAME));
+        let stale = entries
+            .flatten()
+            .filter(|entry| entry.file_name().to_string_lossy().starts_with(GROUP_NAME));
         // A group that is in use cannot be removed, and must not be.
         stale.for_each(|entry| drop(fs::remove_dir(entry.path())));
     }
@@ -42,7 +44,12 @@ impl SlowDisk {
     ///
     /// # Errors
     /// The error of the kernel.
-    pub fn begin(dir: &Path, pid: u32, run_name: &str, writes_per_s: u32) -> Result<SlowDisk, String> {
+    pub fn begin(
+        dir: &Path,
+        pid: u32,
+        run_name: &str,
+        writes_per_s: u32,
+    ) -> Result<SlowDisk, String> {
         let device = fs::metadata(dir)
             .map_err(|source| format!("cannot read the metadata of {}: {source}", dir.display()))?
             .dev();

@@ -1,8 +1,10 @@
-//! `cargo xtask trial health`: causes faults on real processes, and checks what the cluster says about them.
+//! `cargo xtask trial health`: causes faults on real processes, and checks what the cluster says
+//! about them.
 //!
-//! **Problem.** The tests of the health model make up their statuses. They cannot show that a real fault leads to such
-//! a status, or how soon. **Idea.** Each row of [`table::FAULTS`] gets its own cluster in its own namespaces, so
-//! several run at the same time. The game day checks that a cluster without a fault reports none.
+//! **Problem.** The tests of the health model make up their statuses. They cannot show that a real
+//! fault leads to such a status, or how soon. **Idea.** Each row of [`table::FAULTS`] gets its own
+//! cluster in its own namespaces, so several run at the same time. The game day checks that a
+//! cluster without a fault reports none.
 
 mod api;
 mod background;
@@ -42,7 +44,8 @@ struct Options {
 /// Runs the table of faults.
 ///
 /// # Errors
-/// If a finding was wrong, late or missing. Exits with [`EXIT_SKIPPED`] if this machine permits no namespaces.
+/// If a finding was wrong, late or missing. Exits with [`EXIT_SKIPPED`] if this machine permits no
+/// namespaces.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let options = parse(arguments).ok_or(USAGE)?;
     if let Some(name) = options.only.iter().find(|name| table::named(name).is_none()) {
@@ -57,7 +60,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         quorate_processes::skip(reason);
         std::process::exit(EXIT_SKIPPED);
     }
-    let binary = options.binary.clone().map_or_else(|| binary::build_optimized(root, "release"), Ok)?;
+    let binary =
+        options.binary.clone().map_or_else(|| binary::build_optimized(root, "release"), Ok)?;
     let passes = |more: &[&str]| {
         let mut all: Vec<OsString> = vec!["--binary".into(), binary.clone().into()];
         all.extend(more.iter().map(OsString::from));
@@ -106,7 +110,12 @@ fn inside(dir: &Path, options: &Options) -> Result<(), String> {
     let name = options.only.first().ok_or("--only is missing")?;
     let dir = dir.join(name);
     empty_dir(&dir)?;
-    trial::run(table::named(name).expect("the caller has checked it"), binary, &dir, !options.is_smoke)
+    trial::run(
+        table::named(name).expect("the caller has checked it"),
+        binary,
+        &dir,
+        !options.is_smoke,
+    )
 }
 
 fn parse(arguments: &[String]) -> Option<Options> {

@@ -1,4 +1,5 @@
-//! The nodes of one cluster, each with its own network namespace and disk, and what can be done to them.
+//! The nodes of one cluster, each with its own network namespace and disk, and what can be done to
+//! them.
 //!
 //! Nodes are numbered from 0, and named from `n1`. All requests without a number go to `n1`.
 
@@ -45,7 +46,8 @@ pub struct Setup {
     pub is_secure: bool,
     pub has_own_clocks: bool,
     pub reserve_mib: u64,
-    /// The nodes whose data is on the disk of this machine. The others have a small file system in memory.
+    /// The nodes whose data is on the disk of this machine. The others have a small file system in
+    /// memory.
     pub on_disk: &'static [usize],
 }
 
@@ -119,10 +121,16 @@ fn is_settled(health: &Health) -> bool {
         let needs_leader = keyspace.level.has_leader();
         keyspace.shards.iter().map(move |shard| (shard, needs_leader))
     });
-    health.nodes.iter().all(|node| node.responds && node.state == NodeState::Up && node.lag == Some(0))
+    health
+        .nodes
+        .iter()
+        .all(|node| node.responds && node.state == NodeState::Up && node.lag == Some(0))
         && shards.all(|(shard, needs_leader)| {
             let has_leader = shard.leader.is_some() || !needs_leader;
-            has_leader && shard.accepts_writes && shard.moving_to.is_empty() && shard.lags.is_empty()
+            has_leader
+                && shard.accepts_writes
+                && shard.moving_to.is_empty()
+                && shard.lags.is_empty()
         })
 }
 
@@ -130,8 +138,10 @@ impl Nodes {
     /// Builds the network, starts all nodes, and waits until they have settled.
     pub fn new(setup: Setup, binary: &Path, dir: &Path) -> Result<Nodes, String> {
         network::build(setup.count)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtime = runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        let runtime =
+            runtime.map_err(|source| format!("cannot start the async runtime: {source}"))?;
         let tls = TlsOptions { trusted_ca: Some(dir.join("ca.pem")), ..TlsOptions::default() };
         let mut nodes = Nodes {
             setup,
@@ -176,7 +186,8 @@ impl Nodes {
     }
 
     pub fn log_in(&mut self) -> Outcome {
-        self.api = self.block_on(until("root has logged in", async || self.api.logged_in("root").await))?;
+        self.api =
+            self.block_on(until("root has logged in", async || self.api.logged_in("root").await))?;
         Ok(())
     }
 
@@ -200,7 +211,8 @@ impl Nodes {
                 let client = client.clone();
                 writers.spawn(async move {
                     for number in first..count.min(first + KEYS_PER_WRITER) {
-                        let put = client.put(format!("key/{number}"), value(number, len_bytes)).await;
+                        let put =
+                            client.put(format!("key/{number}"), value(number, len_bytes)).await;
                         put.map_err(|error| error.to_string())?;
                     }
                     Outcome::Ok(())
@@ -227,7 +239,9 @@ impl Nodes {
             match (0..self.setup.count).find(|at| leader == Some(name(*at))) {
                 Some(0) => Ok(()),
                 Some(at) => {
-                    self.api.post(at, "/v3/maintenance/transfer-leadership", target.clone()).await?;
+                    self.api
+                        .post(at, "/v3/maintenance/transfer-leadership", target.clone())
+                        .await?;
                     Err(format!("{} leads", name(at)))
                 }
                 None => Err("there is no leader".to_owned()),
@@ -238,7 +252,8 @@ impl Nodes {
     pub fn start(&mut self, at: usize) -> Outcome {
         let certificate = self.file(at, "pem");
         let node = &mut self.cluster[at];
-        node.flags = Vec::from_iter(self.setup.regions.get(at).map(|region| format!("--region={region}")));
+        node.flags =
+            Vec::from_iter(self.setup.regions.get(at).map(|region| format!("--region={region}")));
         if self.setup.is_secure {
             // A trial chooses when a certificate expires, so it cannot use that of the launcher.
             node.flag("--cert-file", certificate).flag("--key-file", self.dir.join("key.pem"));
@@ -301,17 +316,20 @@ impl Nodes {
 
     /// Slows down the disk of one node, or of none.
     pub fn slow_down(&mut self, at: Option<usize>) -> Outcome {
-        let begin = |at| SlowDisk::begin(&self.dir, self.pid(at)?, "health", SLOW_WRITES_PER_SECOND);
+        let begin =
+            |at| SlowDisk::begin(&self.dir, self.pid(at)?, "health", SLOW_WRITES_PER_SECOND);
         self.slow_disk = at.map(begin).transpose()?;
         Ok(())
     }
 
     pub fn limit_open_files(&self, at: usize, limit: u64) -> Outcome {
-        run(Command::new("prlimit").args([format!("--pid={}", self.pid(at)?), format!("--nofile={limit}:")]))
+        run(Command::new("prlimit")
+            .args([format!("--pid={}", self.pid(at)?), format!("--nofile={limit}:")]))
     }
 
     pub fn set_clock_ahead(&self, at: usize, ahead: Duration) -> Outcome {
-        self.cluster[at].set_clocks(ClockOffsets { wall_ns: ahead.as_nanos() as i64, monotonic_ns: 0 });
+        self.cluster[at]
+            .set_clocks(ClockOffsets { wall_ns: ahead.as_nanos() as i64, monotonic_ns: 0 });
         Ok(())
     }
 

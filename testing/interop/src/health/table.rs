@@ -15,7 +15,8 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 /// The faults of `--smoke`. They need no load, and last until they are repaired.
-pub const SMOKE: [&str; 5] = ["node-killed", "link-both-ways", "disk-full", "memory-full", "certificate"];
+pub const SMOKE: [&str; 5] =
+    ["node-killed", "link-both-ways", "disk-full", "memory-full", "certificate"];
 
 pub struct Fault {
     pub name: &'static str,
@@ -128,7 +129,10 @@ pub static FAULTS: &[Fault] = &[
         },
         findings: &["member-never-started warning node=10.77.0.99:2380"],
         repair: |nodes| {
-            nodes.post("/v3/cluster/member/remove", json!({ "ID": nodes.id_of(NodeState::NeverStarted)? }))
+            nodes.post(
+                "/v3/cluster/member/remove",
+                json!({ "ID": nodes.id_of(NodeState::NeverStarted)? }),
+            )
         },
         ..BASE
     },
@@ -181,7 +185,8 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "memory-almost-full",
         cause: |nodes| {
-            let resident_bytes = status(nodes, 1)?.memory.resident_bytes.ok_or("its memory is unknown")?;
+            let resident_bytes =
+                status(nodes, 1)?.memory.resident_bytes.ok_or("its memory is unknown")?;
             nodes.redis(1, &format!("CONFIG SET maxmemory {}", resident_bytes * 108 / 100))
         },
         findings: &["memory-almost-full warning node=n2"],
@@ -201,7 +206,10 @@ pub static FAULTS: &[Fault] = &[
         cause: |nodes| {
             let lines: Vec<String> =
                 (0..150).map(|key| format!("SET {key} {}", "x".repeat(10_000))).collect();
-            refused(nodes.block_on(async { pipeline(&mut nodes.api.redis(0).await?, &lines).await }), "OOM")
+            refused(
+                nodes.block_on(async { pipeline(&mut nodes.api.redis(0).await?, &lines).await }),
+                "OOM",
+            )
         },
         findings: &["memory-full critical keyspace=small"],
         // The repair can come before a node has seen the cause of the refused writes.
@@ -232,7 +240,9 @@ pub static FAULTS: &[Fault] = &[
         name: "too-many-clients",
         cause: |nodes| nodes.redis(1, "CONFIG SET maxclients 1").map(|()| connect_often(nodes)),
         findings: &["too-many-connections critical node=n2"],
-        repair: |nodes| stop_load(nodes).and_then(|()| nodes.redis(1, "CONFIG SET maxclients 1000")),
+        repair: |nodes| {
+            stop_load(nodes).and_then(|()| nodes.redis(1, "CONFIG SET maxclients 1000"))
+        },
         ..BASE
     },
     Fault {
@@ -319,7 +329,9 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "hot-key",
         setup: Setup { config: PLAYERS, ..SECURE },
-        prepare: |nodes| nodes.post("/v3/auth/user/add", json!({ "name": "guest", "password": PASSWORD })),
+        prepare: |nodes| {
+            nodes.post("/v3/auth/user/add", json!({ "name": "guest", "password": PASSWORD }))
+        },
         cause: |nodes| read_often(nodes, |_| format!("GET {HOT_KEY}")),
         findings: &["hot-key warning keyspace=players"],
         related: &["hot-shard keyspace=players"],
@@ -381,7 +393,9 @@ pub static FAULTS: &[Fault] = &[
     Fault {
         name: "access-control-off",
         setup: SECURE,
-        cause: |nodes| nodes.post("/v3/auth/disable", json!({})).map(|()| nodes.api = nodes.api.logged_out()),
+        cause: |nodes| {
+            nodes.post("/v3/auth/disable", json!({})).map(|()| nodes.api = nodes.api.logged_out())
+        },
         findings: &["access-control-off note"],
         repair: |nodes| nodes.post("/v3/auth/enable", json!({})).and_then(|()| nodes.log_in()),
         ..BASE
@@ -407,7 +421,8 @@ pub static FAULTS: &[Fault] = &[
 ];
 
 fn status(nodes: &Nodes, at: usize) -> Result<NodeStatus, String> {
-    serde_json::from_str(&nodes.block_on(nodes.api.get(at, "/v1/status"))?).map_err(|error| error.to_string())
+    serde_json::from_str(&nodes.block_on(nodes.api.get(at, "/v1/status"))?)
+        .map_err(|error| error.to_string())
 }
 
 /// Succeeds if a request has failed with this text.
@@ -433,7 +448,8 @@ fn write_often(nodes: &mut Nodes, at: usize, len_bytes: usize) {
     nodes.background.repeat(move |step| {
         let client = client.clone();
         async move {
-            let written = client.put(format!("key/{at}/{}", step % KEYS), value(step, len_bytes)).await;
+            let written =
+                client.put(format!("key/{at}/{}", step % KEYS), value(step, len_bytes)).await;
             (written, client.get("missing").await)
         }
     });
@@ -470,7 +486,8 @@ fn delete_keys(nodes: &mut Nodes) -> Outcome {
 }
 
 fn corruption_alarm(nodes: &Nodes, action: &str) -> Outcome {
-    let alarm = json!({ "action": action, "memberID": nodes.id_of(NodeState::Up)?, "alarm": "CORRUPT" });
+    let alarm =
+        json!({ "action": action, "memberID": nodes.id_of(NodeState::Up)?, "alarm": "CORRUPT" });
     nodes.post("/v3/maintenance/alarm", alarm)
 }
 
@@ -478,7 +495,8 @@ fn only_root_sees_the_key(nodes: &Nodes) -> Outcome {
     nodes.block_on(async {
         let guest = nodes.api.logged_in("guest").await?;
         for path in ["/v1/health", "/v1/statuses"] {
-            if !nodes.api.get(0, path).await?.contains(HOT_KEY) || guest.get(0, path).await?.contains(HOT_KEY)
+            if !nodes.api.get(0, path).await?.contains(HOT_KEY)
+                || guest.get(0, path).await?.contains(HOT_KEY)
             {
                 return Err(format!("root, and only root, must see the key in {path}"));
             }

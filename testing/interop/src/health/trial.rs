@@ -23,17 +23,21 @@ pub fn row(fault: &str, appears: &str, ends: &str, finding: &str) -> String {
     format!("{fault:<24} {appears:>8} {ends:>8}  {finding}")
 }
 
-/// Runs a fault, and prints its row. Unless it `is_timed`, a slow machine cannot make it fail: there is no [`LIMIT`],
-/// and unrelated findings only have to end.
+/// Runs a fault, and prints its row. Unless it `is_timed`, a slow machine cannot make it fail:
+/// there is no [`LIMIT`], and unrelated findings only have to end.
 pub fn run(fault: &Fault, binary: &Path, dir: &Path, is_timed: bool) -> Outcome {
     if !fault.setup.on_disk.is_empty() && !SlowDisk::is_possible() {
-        println!("{}", row(fault.name, "-", "-", "skipped: this machine cannot limit the speed of disks"));
+        println!(
+            "{}",
+            row(fault.name, "-", "-", "skipped: this machine cannot limit the speed of disks")
+        );
         return Ok(());
     }
     let mut trial = Trial { fault, is_timed, times: Vec::new(), unrelated: BTreeMap::new() };
     let outcome = Nodes::new(fault.setup, binary, dir).and_then(|mut nodes| trial.run(&mut nodes));
-    let time =
-        |at: usize| trial.times.get(at).map_or("-".to_owned(), |time| format!("{:.1} s", time.as_secs_f64()));
+    let time = |at: usize| {
+        trial.times.get(at).map_or("-".to_owned(), |time| format!("{:.1} s", time.as_secs_f64()))
+    };
     println!("{}", row(fault.name, &time(0), &time(1), &fault.findings.join("; ")));
     outcome.and_then(|()| trial.judge()).map_err(|reason| format!("{}: {reason}", fault.name))
 }
@@ -55,11 +59,13 @@ impl Trial<'_> {
         self.unrelated.clear();
 
         (fault.cause)(nodes)?;
-        let appeared = self.watch(nodes, "the finding appears", |health| is_shown(fault, nodes, health))?;
+        let appeared =
+            self.watch(nodes, "the finding appears", |health| is_shown(fault, nodes, health))?;
         self.times.push(appeared);
 
         (fault.repair)(nodes)?;
-        let ended = self.watch(nodes, "the finding ends", |health| is_well(fault, nodes, health))?;
+        let ended =
+            self.watch(nodes, "the finding ends", |health| is_well(fault, nodes, health))?;
         self.times.push(ended);
         let end = Instant::now() + if self.is_timed { AFTERWARD } else { Duration::ZERO };
         self.watch(nodes, "nothing else is wrong", |health| match Instant::now() < end {
@@ -79,8 +85,10 @@ impl Trial<'_> {
         let begun = Instant::now();
         loop {
             let checked = nodes.health().and_then(|health| {
-                let unrelated = health.findings.iter().filter(|finding| is_unrelated(self.fault, finding));
-                self.unrelated.extend(unrelated.map(|finding| (brief(finding), finding.problem.clone())));
+                let unrelated =
+                    health.findings.iter().filter(|finding| is_unrelated(self.fault, finding));
+                self.unrelated
+                    .extend(unrelated.map(|finding| (brief(finding), finding.problem.clone())));
                 let all: Vec<String> = health.findings.iter().map(describe).collect();
                 check(&health).map_err(|reason| format!("{reason}; the findings are {all:#?}"))
             });
@@ -125,10 +133,13 @@ fn is_shown(fault: &Fault, nodes: &Nodes, health: &Health) -> Outcome {
     (fault.check)(nodes)
 }
 
-/// Whether the findings of the fault are neither in `health` nor in the metric, and all others are notes.
+/// Whether the findings of the fault are neither in `health` nor in the metric, and all others are
+/// notes.
 fn is_well(fault: &Fault, nodes: &Nodes, health: &Health) -> Outcome {
     let is_expected = |brief: &str| fault.findings.iter().any(|pattern| has_words(brief, pattern));
-    if health.severity.is_some() || health.findings.iter().any(|finding| is_expected(&brief(finding))) {
+    if health.severity.is_some()
+        || health.findings.iter().any(|finding| is_expected(&brief(finding)))
+    {
         return Err("a finding remains".to_owned());
     }
     if let Some(sample) = samples(nodes)?.iter().find(|sample| is_expected(sample)) {
@@ -162,10 +173,15 @@ fn has_words(text: &str, words: &str) -> bool {
 /// Such as `link-broken warning node=n1 peer=n2`.
 pub(super) fn brief(finding: &Finding) -> String {
     let of = &finding.subject;
-    let subject =
-        [("node", &of.node), ("peer", &of.peer), ("keyspace", &of.keyspace), ("region", &of.region)];
-    let subject =
-        subject.into_iter().filter_map(|(label, value)| Some(format!(" {label}={}", value.as_ref()?)));
+    let subject = [
+        ("node", &of.node),
+        ("peer", &of.peer),
+        ("keyspace", &of.keyspace),
+        ("region", &of.region),
+    ];
+    let subject = subject
+        .into_iter()
+        .filter_map(|(label, value)| Some(format!(" {label}={}", value.as_ref()?)));
     format!("{} {}{}", finding.kind.name(), finding.severity.name(), subject.collect::<String>())
 }
 

@@ -1,13 +1,14 @@
-//! `cargo xtask compat kafka`: scores go from a database through Kafka into a leaderboard, while all programs on the
-//! way are killed.
+//! `cargo xtask compat kafka`: scores go from a database through Kafka into a leaderboard, while
+//! all programs on the way are killed.
 //!
-//! **Idea.** Some game servers write their scores to Kafka. Others write them into an outbox table, and `quorate
-//! service relay` publishes them. `quorate service consume` adds all of them to a leaderboard on three nodes. In turn,
-//! the relay, a broker, the consumer and a node are lost. Kafka's clients use TLS and a login. Meanwhile, sagas call a
-//! service over two other topics.
+//! **Idea.** Some game servers write their scores to Kafka. Others write them into an outbox table,
+//! and `quorate service relay` publishes them. `quorate service consume` adds all of them to a
+//! leaderboard on three nodes. In turn, the relay, a broker, the consumer and a node are lost.
+//! Kafka's clients use TLS and a login. Meanwhile, sagas call a service over two other topics.
 //!
-//! **Invariants.** In the end, each player has exactly the sum of their scores. All events of a player are in the
-//! partition that a Java client would choose. Each saga has ended as its reply says.
+//! **Invariants.** In the end, each player has exactly the sum of their scores. All events of a
+//! player are in the partition that a Java client would choose. Each saga has ended as its reply
+//! says.
 
 mod tansu;
 
@@ -35,8 +36,8 @@ const LOGIN: [&str; 2] = ["game", "secret"];
 const PLAYERS: usize = 50;
 /// Each fault happens several times.
 const ROUNDS: usize = 16;
-/// How many scores the game servers write in a round: half of them into the database before the fault, and half of them
-/// to Kafka after it.
+/// How many scores the game servers write in a round: half of them into the database before the
+/// fault, and half of them to Kafka after it.
 const SCORES: usize = 1_000;
 /// How many sagas start in a round, just before the fault.
 const SAGAS: usize = 4;
@@ -80,7 +81,11 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let nodes = Supervisor::start(cluster, DOWNTIME);
     let database = postgres_database().ok_or("PostgreSQL is not installed")?;
     let mut pipeline = Pipeline { binary, data, database, brokers, nodes };
-    pipeline.sql(&output(Command::new(&pipeline.binary).args(["service", "relay", "--print-sql"]))?)?;
+    pipeline.sql(&output(Command::new(&pipeline.binary).args([
+        "service",
+        "relay",
+        "--print-sql",
+    ]))?)?;
     pipeline.command(&["LB.CREATE", "weekly", "MERGE", "sum"]);
     pipeline.define_saga()?;
     pipeline.run_with_faults()?;
@@ -115,7 +120,8 @@ impl Brokers {
 
     fn send_request(&mut self, command: &str) -> Result<String, String> {
         let input = self.process.stdin.as_mut().expect("it is a pipe");
-        writeln!(input, "{command}").map_err(|error| format!("the Kafka brokers have ended: {error}"))?;
+        writeln!(input, "{command}")
+            .map_err(|error| format!("the Kafka brokers have ended: {error}"))?;
         self.response()
     }
 
@@ -140,7 +146,14 @@ struct Pipeline {
 
 impl Pipeline {
     fn sql(&self, text: &str) -> Result<String, String> {
-        output(Command::new("psql").args([&self.database, "-qAt", "-v", "ON_ERROR_STOP=1", "-c", text]))
+        output(Command::new("psql").args([
+            &self.database,
+            "-qAt",
+            "-v",
+            "ON_ERROR_STOP=1",
+            "-c",
+            text,
+        ]))
     }
 
     /// Executes a Redis command on a node that is not killed last.
@@ -152,7 +165,11 @@ impl Pipeline {
 
     fn start(&self, name: &str, arguments: &[&str]) -> Process {
         let mut command = Command::new(&self.binary);
-        command.args(["service", name]).arg("--cacert").arg(self.data.join("tls/ca.pem")).args(arguments);
+        command
+            .args(["service", name])
+            .arg("--cacert")
+            .arg(self.data.join("tls/ca.pem"))
+            .args(arguments);
         Process::start(&mut command, &self.data.join(format!("{name}.log")))
     }
 
@@ -170,7 +187,8 @@ impl Pipeline {
             self.nodes.cluster().iter().map(|node| node.addresses.redis.clone()).collect();
         let to = format!("redis://{}", nodes.join(","));
         // A relay that was killed publishes some events again.
-        let command = ["LB.ADD", "weekly", "ONCE", "{header.id}", "{value.score}", "{value.player}"];
+        let command =
+            ["LB.ADD", "weekly", "ONCE", "{header.id}", "{value.score}", "{value.player}"];
         let own = [&self.topic()[..], "--name", "ranks", "--to", &to];
         self.start("consume", &[&own, more, &["--"], &command].concat())
     }
@@ -204,9 +222,13 @@ impl Pipeline {
             // This only waits. It fails if the saga was undone.
             let _ = self.start_saga(amount, &["--wait", "60s"]);
             let text = self.saga(&["show", &amount.to_string(), "--json"])?;
-            let saga: Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
+            let saga: Value =
+                serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
             let is_right = match amount % 2 {
-                0 => saga["status"] == "completed" && saga["steps"][0]["result"] == json!({ "Paid": amount }),
+                0 => {
+                    saga["status"] == "completed"
+                        && saga["steps"][0]["result"] == json!({ "Paid": amount })
+                }
                 _ => saga["status"] == "compensated",
             };
             if !is_right {
@@ -259,7 +281,8 @@ impl Pipeline {
 
     /// Waits until all scores have arrived, and compares them with those that were written.
     fn finish_and_check(mut self) -> Result<(), String> {
-        // The consumer stops at the end of the topic, so it may start only when the relay has published everything.
+        // The consumer stops at the end of the topic, so it may start only when the relay has
+        // published everything.
         if !self.relay(&["--until-empty"]).wait().success() {
             return Err("the relay has failed: see target/kafka/data/relay.log".to_owned());
         }
@@ -268,8 +291,10 @@ impl Pipeline {
         }
         let total = ROUNDS * SCORES;
         let mut expect: BTreeMap<String, usize> = BTreeMap::new();
-        (0..total).for_each(|score| *expect.entry(format!("p{}", score % PLAYERS)).or_default() += score);
-        let Reply::Array(replies) = self.command(&["ZRANGE", "weekly", "0", "-1", "WITHSCORES"]) else {
+        (0..total)
+            .for_each(|score| *expect.entry(format!("p{}", score % PLAYERS)).or_default() += score);
+        let Reply::Array(replies) = self.command(&["ZRANGE", "weekly", "0", "-1", "WITHSCORES"])
+        else {
             return Err("the leaderboard cannot be read".to_owned());
         };
         let text = |reply: &Reply| match reply {
@@ -277,20 +302,28 @@ impl Pipeline {
             other => format!("{other:?}"),
         };
         let (pairs, _) = replies.as_chunks::<2>();
-        let found: BTreeMap<_, _> = pairs.iter().map(|[player, score]| (text(player), text(score))).collect();
-        let expect = expect.into_iter().map(|(player, score)| (player, score.to_string())).collect();
+        let found: BTreeMap<_, _> =
+            pairs.iter().map(|[player, score]| (text(player), text(score))).collect();
+        let expect =
+            expect.into_iter().map(|(player, score)| (player, score.to_string())).collect();
         if found != expect {
-            return Err(format!("the leaderboard has {found:?}, but the game servers wrote {expect:?}"));
+            return Err(format!(
+                "the leaderboard has {found:?}, but the game servers wrote {expect:?}"
+            ));
         }
         let read = self.brokers.send_request("read")?;
-        let numbers: Vec<usize> = read.split(' ').filter_map(|number| number.parse().ok()).collect();
+        let numbers: Vec<usize> =
+            read.split(' ').filter_map(|number| number.parse().ok()).collect();
         let [messages, different, elsewhere] = numbers[..] else { return Err(read) };
         if different != total || elsewhere > 0 {
             return Err(format!(
                 "the topic has {different} events of {total}, and {elsewhere} are in another partition than Java chooses"
             ));
         }
-        println!("{total} scores count once each. The topic has {} of them twice", messages - total);
+        println!(
+            "{total} scores count once each. The topic has {} of them twice",
+            messages - total
+        );
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask compat kafka --tansu`: the relay and the consumer with a real broker. `tansu.py` has the scenario.
+//! `cargo xtask compat kafka --tansu`: the relay and the consumer with a real broker. `tansu.py`
+//! has the scenario.
 
 use super::LIBRARY;
 use crate::cluster::empty_dir;

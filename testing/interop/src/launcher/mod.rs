@@ -1,7 +1,7 @@
 //! Lets trials in Python use the [`Launcher`].
 //!
-//! `launcher.py` starts this program once for each cluster. It writes one request in JSON per line, and reads one
-//! response. When the input ends, the nodes are killed.
+//! `launcher.py` starts this program once for each cluster. It writes one request in JSON per line,
+//! and reads one response. When the input ends, the nodes are killed.
 
 use quorate_processes::{Cluster, Launcher, Node, free_port};
 use serde_json::{Value, json};
@@ -21,7 +21,8 @@ pub fn python(root: &Path, interpreter: impl AsRef<OsStr>) -> Command {
     command
 }
 
-/// Responds to requests until the input ends. A failure is a panic, after which the script raises an error.
+/// Responds to requests until the input ends. A failure is a panic, after which the script raises
+/// an error.
 pub fn serve() {
     let mut cluster = None;
     for line in std::io::stdin().lines().map_while(Result::ok) {

@@ -1,4 +1,5 @@
-//! `cargo xtask trial neighbor`: a hostile client beside a well-behaved tenant. `trial.py` describes the checks.
+//! `cargo xtask trial neighbor`: a hostile client beside a well-behaved tenant. `trial.py`
+//! describes the checks.
 
 use crate::cluster::empty_dir;
 use crate::launcher;
@@ -14,7 +15,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         }
         options => (binary::build_optimized(root, "release")?, options),
     };
-    let quorate = quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
+    let quorate =
+        quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
     let dir = root.join("target/neighbor");
     empty_dir(&dir)?;
     let mut python = launcher::python(root, "python3");

@@ -1,5 +1,6 @@
-//! `cargo xtask compat openapi`: schemathesis sends generated requests to a cluster and to sidecars, and compares the
-//! responses with their OpenAPI descriptions. `campaign.py` starts the servers.
+//! `cargo xtask compat openapi`: schemathesis sends generated requests to a cluster and to
+//! sidecars, and compares the responses with their OpenAPI descriptions. `campaign.py` starts the
+//! servers.
 
 use crate::cluster::empty_dir;
 use crate::launcher;

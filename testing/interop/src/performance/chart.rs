@@ -1,5 +1,5 @@
-//! Draws one metric of a section as SVG: one panel for each load, with one bar for each server. The panels
-//! are in one column, so that a phone shows their text in nearly full size.
+//! Draws one metric of a section as SVG: one panel for each load, with one bar for each server. The
+//! panels are in one column, so that a phone shows their text in nearly full size.
 
 use super::results::{Results, THROUGHPUT, readable};
 
@@ -32,7 +32,8 @@ pub fn svg(results: &Results, section: &str, metric: &str) -> String {
             load.replace('`', "")
         );
         let summary = |server| results.summary([section, load, server, metric]);
-        let highest = servers.iter().filter_map(|server| Some(summary(server)?.max)).fold(1e-9, f64::max);
+        let highest =
+            servers.iter().filter_map(|server| Some(summary(server)?.max)).fold(1e-9, f64::max);
         let x = |value: f64| MARGIN + NAME_WIDTH + BAR_WIDTH * value.max(0.0) / highest;
         for (row, (server, color)) in servers.iter().zip(COLORS).enumerate() {
             let Some(summary) = summary(server) else { continue };
@@ -42,7 +43,10 @@ pub fn svg(results: &Results, section: &str, metric: &str) -> String {
                 [(x(0.0), y), (x(summary.median), y)],
                 &format!("stroke=\"{color}\" stroke-width=\"14\""),
             );
-            svg += &line([(x(summary.min), y), (x(summary.max), y)], "stroke=\"#222\" stroke-width=\"1.5\"");
+            svg += &line(
+                [(x(summary.min), y), (x(summary.max), y)],
+                "stroke=\"#222\" stroke-width=\"1.5\"",
+            );
             svg += &text(x(summary.max) + 6.0, y + 4.5, "start", &readable(summary.median));
         }
     }
@@ -55,5 +59,7 @@ fn line(points: impl IntoIterator<Item = (f64, f64)>, style: &str) -> String {
 }
 
 fn text(x: f64, y: f64, anchor: &str, text: &str) -> String {
-    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" fill=\"#555\">{text}</text>\n")
+    format!(
+        "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\" fill=\"#555\">{text}</text>\n"
+    )
 }

@@ -1,8 +1,9 @@
-//! A load generator on the crate `etcd-client`. It is a program of its own, so that the workspace does not depend on
-//! that crate. `programs.rs` builds it.
+//! A load generator on the crate `etcd-client`. It is a program of its own, so that the workspace
+//! does not depend on that crate. `programs.rs` builds it.
 //!
-//! Arguments: `put` or `get`, comma-separated endpoints, connections, requests in flight on each, milliseconds, keys,
-//! and bytes in a value. It prints JSON, and fails if a request fails or a key is missing.
+//! Arguments: `put` or `get`, comma-separated endpoints, connections, requests in flight on each,
+//! milliseconds, keys, and bytes in a value. It prints JSON, and fails if a request fails or a key
+//! is missing.
 
 use etcd_client::{Client, KvClient};
 use std::error::Error;
@@ -51,7 +52,8 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sends one request after the other, and returns their latencies. The keys are those of `quorate bench`.
+/// Sends one request after the other, and returns their latencies. The keys are those of
+/// `quorate bench`.
 async fn send(mut client: KvClient, load: Load, first_key: usize) -> Result<Vec<Duration>, Failure> {
     let mut latencies = Vec::new();
     let mut random = first_key as u64;

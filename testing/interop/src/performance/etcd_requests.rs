@@ -15,7 +15,8 @@ pub const DEFAULT_TIMEOUTS: &str = "default timeouts";
 pub const EQUAL_TIMEOUTS: &str = "equal timeouts";
 
 const VALUE_BYTES: &str = "256";
-/// The name, the request, and the number of connections, which is also the number of requests in flight on each.
+/// The name, the request, and the number of connections, which is also the number of requests in
+/// flight on each.
 const CLIENT_LOADS: [(&str, &str, &str); 4] = [
     ("put, 1 in flight, `etcd-client`", "put", "1"),
     (MANY_PUTS, "put", "16"),
@@ -36,7 +37,9 @@ pub fn measure(session: &mut Session<'_>) -> Result<(), String> {
                 failover(session, system, name, load)
             })?;
         }
-        session.step(&format!("memory for etcd keys, {name}"), |session| memory(session, system, name))?;
+        session.step(&format!("memory for etcd keys, {name}"), |session| {
+            memory(session, system, name)
+        })?;
     }
     Ok(())
 }
@@ -51,9 +54,13 @@ fn speed(session: &mut Session<'_>, system: System, name: &str) -> Result<(), St
     let duration_ms = scale.etcd_load_ms.to_string();
     fill(session, &servers, scale.etcd_keys())?;
     for (load, request, count) in CLIENT_LOADS {
-        // A request takes a longer path through a follower, so a single connection must not use a random server.
-        let endpoints =
-            if count == "1" { servers.leader_endpoint(&programs.binaries.quorate)? } else { all.clone() };
+        // A request takes a longer path through a follower, so a single connection must not use a
+        // random server.
+        let endpoints = if count == "1" {
+            servers.leader_endpoint(&programs.binaries.quorate)?
+        } else {
+            all.clone()
+        };
         let arguments = [request, &endpoints, count, count, &duration_ms, &keys, VALUE_BYTES];
         let before_us = cpu_us(&pids)?;
         let report = report(limited(&programs.etcd_load).args(arguments))?;
@@ -74,7 +81,14 @@ fn speed(session: &mut Session<'_>, system: System, name: &str) -> Result<(), St
         ]);
         let report = without_errors(report(&mut command)?)?;
         let load = format!("{request}, 256 in flight, `quorate bench`");
-        record(session, &load, name, &report, "/latency", number(&report, "/server/cpu_us_per_op")?)?;
+        record(
+            session,
+            &load,
+            name,
+            &report,
+            "/latency",
+            number(&report, "/server/cpu_us_per_op")?,
+        )?;
     }
     Ok(())
 }
@@ -95,8 +109,14 @@ fn record(
     Ok(())
 }
 
-fn failover(session: &mut Session<'_>, system: System, name: &str, load: &str) -> Result<(), String> {
-    // The load is long enough for two elections. etcd accepts no heartbeat interval above a fifth of the timeout.
+fn failover(
+    session: &mut Session<'_>,
+    system: System,
+    name: &str,
+    load: &str,
+) -> Result<(), String> {
+    // The load is long enough for two elections. etcd accepts no heartbeat interval above a fifth
+    // of the timeout.
     let (flags, duration_ms): (&[&str], u32) = match (system, load) {
         (System::Etcd, DEFAULT_TIMEOUTS) => (&[], 5000),
         (System::Etcd, _) => (&["--election-timeout", "150", "--heartbeat-interval", "30"], 2000),
@@ -105,7 +125,16 @@ fn failover(session: &mut Session<'_>, system: System, name: &str, load: &str) -
     let binaries = &session.programs.binaries;
     let mut servers = Servers::start_with(system, binaries, session.data, 3, flags)?;
     let mut command = bench(session, &servers, "put");
-    command.args(["--connections", "9", "--in-flight", "1", "--timeout", "100ms", "--warmup", "100ms"]);
+    command.args([
+        "--connections",
+        "9",
+        "--in-flight",
+        "1",
+        "--timeout",
+        "100ms",
+        "--warmup",
+        "100ms",
+    ]);
     command.args(["--duration", &format!("{duration_ms}ms")]);
     let (report, remaining) = thread::scope(|scope| {
         let writers = scope.spawn(|| report(&mut command));
@@ -128,7 +157,8 @@ fn memory(session: &mut Session<'_>, system: System, name: &str) -> Result<(), S
     let keys = session.scale.stored_etcd_keys();
     fill(session, &servers, keys)?;
     let full = resident_bytes(&servers.pids())?;
-    let values = [(PER_ITEM, (full - empty) / keys as f64), (RESIDENT, full / MIB), (EMPTY, empty / MIB)];
+    let values =
+        [(PER_ITEM, (full - empty) / keys as f64), (RESIDENT, full / MIB), (EMPTY, empty / MIB)];
     session.record("etcd-memory", "etcd keys", name, &values);
     Ok(())
 }
@@ -168,5 +198,8 @@ fn without_errors(report: Value) -> Result<Value, String> {
 }
 
 fn number(report: &Value, pointer: &str) -> Result<f64, String> {
-    report.pointer(pointer).and_then(Value::as_f64).ok_or_else(|| format!("the report has no {pointer}"))
+    report
+        .pointer(pointer)
+        .and_then(Value::as_f64)
+        .ok_or_else(|| format!("the report has no {pointer}"))
 }

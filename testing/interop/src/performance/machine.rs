@@ -17,13 +17,17 @@ const SYNCS: usize = 200;
 /// # Errors
 /// If the system does not report one of them.
 pub fn facts(dir: &Path) -> Result<Vec<Fact>, String> {
-    let read = |path| fs::read_to_string(path).map_err(|source| format!("cannot read {path}: {source}"));
+    let read =
+        |path| fs::read_to_string(path).map_err(|source| format!("cannot read {path}: {source}"));
     let processors = read("/proc/cpuinfo")?;
     let kernel = read("/proc/sys/kernel/osrelease")?;
-    let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
-    let memory_bytes = quorate_os::machine_memory_bytes().ok_or("cannot read the size of the memory")?;
+    let model =
+        processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    let memory_bytes =
+        quorate_os::machine_memory_bytes().ok_or("cannot read the size of the memory")?;
     let file_system = output(Command::new("df").arg("--output=fstype").arg(dir))?;
-    let sync_ms = sync_ms(dir).map_err(|source| format!("cannot sync in {}: {source}", dir.display()))?;
+    let sync_ms =
+        sync_ms(dir).map_err(|source| format!("cannot sync in {}: {source}", dir.display()))?;
     Ok(vec![
         ("date", output(Command::new("date").args(["-u", "+%F"]))?.trim().to_owned()),
         ("processor", model.map_or(std::env::consts::ARCH, |(_, model)| model.trim()).to_owned()),

@@ -1,8 +1,10 @@
-//! `cargo xtask bench performance`: measures Quorate beside etcd, Valkey and Redis, and writes the page on performance.
+//! `cargo xtask bench performance`: measures Quorate beside etcd, Valkey and Redis, and writes the
+//! page on performance.
 //!
-//! **Problem.** Figures from different days or machines cannot be compared, and figures that are copied by hand go
-//! stale. **Idea.** One run measures everything, in rounds in which the systems take turns. The page, its charts and
-//! the figures in README are computed from the saved results. No sentence in `template.txt` depends on a result.
+//! **Problem.** Figures from different days or machines cannot be compared, and figures that are
+//! copied by hand go stale. **Idea.** One run measures everything, in rounds in which the systems
+//! take turns. The page, its charts and the figures in README are computed from the saved results.
+//! No sentence in `template.txt` depends on a result.
 
 mod chart;
 mod etcd_requests;
@@ -45,21 +47,26 @@ struct Options {
 /// Measures, and writes the page.
 ///
 /// # Errors
-/// If a program could not be installed or a file could not be written. Also if a measurement failed; the page is
-/// written then, and lists it.
+/// If a program could not be installed or a file could not be written. Also if a measurement
+/// failed; the page is written then, and lists it.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let options = parse(arguments)?;
-    let dir = root.join(if options.is_quick { "target/performance/quick" } else { "target/performance" });
+    let dir =
+        root.join(if options.is_quick { "target/performance/quick" } else { "target/performance" });
     let saved = dir.join("results.json");
     if !options.only_renders {
         measure(root, &options, &dir, &saved)?;
     }
-    let results = Results::parse(&read(&saved)?).ok_or_else(|| format!("{} is invalid", saved.display()))?;
+    let results =
+        Results::parse(&read(&saved)?).ok_or_else(|| format!("{} is invalid", saved.display()))?;
     let out = if options.is_quick { &dir } else { root };
     for (path, text) in page::files(&results) {
         write(&out.join(path), &text)?;
     }
-    write(&out.join("README.md"), &readme::with_figures(&read(&root.join("README.md"))?, &results)?)?;
+    write(
+        &out.join("README.md"),
+        &readme::with_figures(&read(&root.join("README.md"))?, &results)?,
+    )?;
     eprintln!("wrote {}, its charts, and the figures in README.md", out.join(page::PATH).display());
     match results.failures() {
         [] => Ok(()),
@@ -88,7 +95,8 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut options = Options::default();
     let mut arguments = arguments.iter();
     while let Some(argument) = arguments.next() {
-        let mut file = || arguments.next().ok_or_else(|| format!("{argument} needs a file\n{USAGE}"));
+        let mut file =
+            || arguments.next().ok_or_else(|| format!("{argument} needs a file\n{USAGE}"));
         match argument.as_str() {
             "--binary" => options.binary = Some(file()?.into()),
             "--etcd" => options.etcd = Some(file()?.into()),
@@ -105,6 +113,7 @@ fn read(file: &Path) -> Result<String, String> {
 }
 
 fn write(file: &Path, text: &str) -> Result<(), String> {
-    let written = file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, text));
+    let written =
+        file.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| fs::write(file, text));
     written.map_err(|source| format!("cannot write {}: {source}", file.display()))
 }

@@ -18,7 +18,8 @@ const SECTIONS: [(&str, Option<&str>); 6] = [
 pub fn files(results: &Results) -> Vec<(String, String)> {
     let mut page = include_str!("template.txt").to_owned();
     let mut files = Vec::new();
-    let mut fill = |name: &str, text: &str| page = page.replace(&format!("{{{{{name}}}}}"), text.trim_end());
+    let mut fill =
+        |name: &str, text: &str| page = page.replace(&format!("{{{{{name}}}}}"), text.trim_end());
     results.facts().iter().for_each(|(name, text)| fill(name, text));
     fill("verdict", &verdict::tables(results));
     fill("failures", &failures(results));
@@ -39,8 +40,12 @@ fn failures(results: &Results) -> String {
     if results.failures().is_empty() {
         return "All measurements of this run completed.".to_owned();
     }
-    let list: Vec<String> = results.failures().iter().map(|failure| format!("- {failure}")).collect();
-    format!("These steps did not complete, so their figures come from fewer rounds:\n\n{}", list.join("\n"))
+    let list: Vec<String> =
+        results.failures().iter().map(|failure| format!("- {failure}")).collect();
+    format!(
+        "These steps did not complete, so their figures come from fewer rounds:\n\n{}",
+        list.join("\n")
+    )
 }
 
 fn table(results: &Results, section: &str) -> String {
@@ -48,13 +53,22 @@ fn table(results: &Results, section: &str) -> String {
     if metrics.is_empty() {
         return "This was not measured.".to_owned();
     }
-    let mut table =
-        format!("| load | server | {} |\n|---|---|{}\n", metrics.join(" | "), "---:|".repeat(metrics.len()));
+    let mut table = format!(
+        "| load | server | {} |\n|---|---|{}\n",
+        metrics.join(" | "),
+        "---:|".repeat(metrics.len())
+    );
     for load in results.loads(section) {
         for (at, server) in results.servers(section).into_iter().enumerate() {
-            let cells: Vec<_> =
-                metrics.iter().map(|metric| cell(results.summary([section, load, server, metric]))).collect();
-            table += &format!("| {} | {server} | {} |\n", if at == 0 { load } else { "" }, cells.join(" | "));
+            let cells: Vec<_> = metrics
+                .iter()
+                .map(|metric| cell(results.summary([section, load, server, metric])))
+                .collect();
+            table += &format!(
+                "| {} | {server} | {} |\n",
+                if at == 0 { load } else { "" },
+                cells.join(" | ")
+            );
         }
     }
     table
@@ -78,8 +92,7 @@ mod tests {
         {
             results.add(["etcd", load, server, THROUGHPUT], value);
         }
-        let rows =
-            "| a | x | 1,000 ±10% |\n|  | y | not measured |\n| b | x | not measured |\n|  | y | 5.0 ±0% |\n";
+        let rows = "| a | x | 1,000 ±10% |\n|  | y | not measured |\n| b | x | not measured |\n|  | y | 5.0 ±0% |\n";
         assert_eq!(
             table(&results, "etcd"),
             format!("| load | server | {THROUGHPUT} |\n|---|---|---:|\n{rows}")

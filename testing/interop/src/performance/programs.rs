@@ -25,7 +25,11 @@ impl Programs {
     ///
     /// # Errors
     /// What could not be installed or built.
-    pub fn install(root: &Path, quorate: Option<PathBuf>, etcd: Option<PathBuf>) -> Result<Programs, String> {
+    pub fn install(
+        root: &Path,
+        quorate: Option<PathBuf>,
+        etcd: Option<PathBuf>,
+    ) -> Result<Programs, String> {
         let valkey = conda::install(root, conda::VALKEY)?;
         Ok(Programs {
             valkey: valkey.join("valkey-server"),
@@ -49,7 +53,9 @@ impl Programs {
             let text = output(Command::new(program).arg("--version"))?;
             let mut words = text.split([' ', '=', '\n']);
             let found = words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()));
-            found.map(str::to_owned).ok_or_else(|| format!("{} prints no version", program.display()))
+            found
+                .map(str::to_owned)
+                .ok_or_else(|| format!("{} prints no version", program.display()))
         };
         Ok(vec![
             ("quorate version", version(&self.binaries.quorate)?),
@@ -70,13 +76,19 @@ fn build_etcd_load(dir: &Path) -> Result<PathBuf, String> {
          [dependencies]\netcd-client = \"={}\"\ntokio = {{ version = \"1\", features = [\"macros\", \"rt\"] }}\n",
         etcd_suite::VERSION
     );
-    for (name, text) in [("Cargo.toml", manifest.as_str()), ("main.rs", include_str!("etcd_load.rs"))] {
+    for (name, text) in
+        [("Cargo.toml", manifest.as_str()), ("main.rs", include_str!("etcd_load.rs"))]
+    {
         // Cargo compiles a file again after each write.
         if fs::read_to_string(dir.join(name)).ok().as_deref() != Some(text) {
             let written = fs::create_dir_all(dir).and_then(|()| fs::write(dir.join(name), text));
             written.map_err(|source| format!("cannot write below {}: {source}", dir.display()))?;
         }
     }
-    steps::run(Command::new("cargo").args(["build", "--release", "--target-dir", "build"]).current_dir(dir))?;
+    steps::run(
+        Command::new("cargo")
+            .args(["build", "--release", "--target-dir", "build"])
+            .current_dir(dir),
+    )?;
     Ok(dir.join("build/release/etcd-load"))
 }

@@ -14,7 +14,8 @@ const END: &str = "<!-- /figures -->";
 /// # Errors
 /// If a marker is missing.
 pub fn with_figures(readme: &str, results: &Results) -> Result<String, String> {
-    let parts = readme.split_once(START).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
+    let parts =
+        readme.split_once(START).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
     let (before, after) =
         parts.ok_or_else(|| format!("README.md needs the lines {} and {END}", START.trim()))?;
     let figures = [replicated_sets, writes, failover, redis_commands].map(|figure| figure(results));
@@ -23,8 +24,9 @@ pub fn with_figures(readme: &str, results: &Results) -> Result<String, String> {
 }
 
 fn replicated_sets(results: &Results) -> Option<String> {
-    let rate =
-        |section, load, server| Some(readable(results.summary([section, load, server, THROUGHPUT])?.median));
+    let rate = |section, load, server| {
+        Some(readable(results.summary([section, load, server, THROUGHPUT])?.median))
+    };
     Some(format!(
         "- **Redis writes, three durable nodes:** {} `SET` per second, and {} pipelined. One syncing Valkey without \
          replicas: {} and {}.",
@@ -46,7 +48,8 @@ fn writes(results: &Results) -> Option<String> {
 }
 
 fn failover(results: &Results) -> Option<String> {
-    let gap = |load, server| Some(readable(results.summary(["failover", load, server, GAP])?.median));
+    let gap =
+        |load, server| Some(readable(results.summary(["failover", load, server, GAP])?.median));
     let (outcome, _) = compare(results, "failover", EQUAL_TIMEOUTS, GAP)?;
     Some(format!(
         "- **Failover:** with default timeouts, writes (`quorate bench`) resume {} ms after the leader is killed, and \
@@ -106,9 +109,11 @@ mod tests {
 
     #[test]
     fn only_measured_figures_replace_the_old_ones() {
-        let mut results = Results::new(vec![("etcd version", "3.5.1".to_owned()), ("cores", "2".to_owned())]);
+        let mut results =
+            Results::new(vec![("etcd version", "3.5.1".to_owned()), ("cores", "2".to_owned())]);
         results.add(["etcd", MANY_PUTS, QUORATE, THROUGHPUT], 9.0);
-        let readme = |figures: &str| format!("a\n<!-- figures -->\n\n{figures}\n<!-- /figures -->\nb\n");
+        let readme =
+            |figures: &str| format!("a\n<!-- figures -->\n\n{figures}\n<!-- /figures -->\nb\n");
         assert_eq!(with_figures(&readme("old"), &results), Ok(readme("")));
         results.add(["etcd", MANY_PUTS, ETCD, THROUGHPUT], 3.0);
         let written = with_figures(&readme("old"), &results).expect("it has the markers");

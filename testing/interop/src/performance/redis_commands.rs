@@ -1,4 +1,5 @@
-//! Measures Quorate, Valkey and Redis with the same commands from `valkey-benchmark`: speed and shards.
+//! Measures Quorate, Valkey and Redis with the same commands from `valkey-benchmark`: speed and
+//! shards.
 
 use super::redis_servers::{Durability, RedisServers};
 use super::results::{CPU, P50, P99, QUORATE, RESIDENT, THROUGHPUT};
@@ -18,7 +19,8 @@ pub const PLAIN_SET: &str = "`SET`";
 const PIPELINED_ZADD: &str = "`ZADD`, pipelined";
 const SERVERS: [&str; 3] = [QUORATE, VALKEY, "Redis"];
 
-// `valkey-benchmark` replaces `__rand_int__` with twelve digits, and each `__rand_1st__` with the same twelve digits.
+// `valkey-benchmark` replaces `__rand_int__` with twelve digits, and each `__rand_1st__` with the
+// same twelve digits.
 const GET: &[&str] = &["GET", "key:__rand_int__"];
 const SET: &[&str] = &["SET", "key:__rand_1st__", "text__rand_int__"];
 const ZADD: &[&str] = &["ZADD", "board", "__rand_int__", "m:__rand_int__"];
@@ -67,7 +69,8 @@ pub fn board(members: u64) -> Vec<Vec<Bytes>> {
     let command = |first: u64| {
         let mut command = vec![Bytes::from_static(b"ZADD"), Bytes::from_static(b"board")];
         for member in first..members.min(first + MEMBERS_PER_COMMAND) {
-            command.extend([rng.below(members).to_string().into(), format!("m:{member:012}").into()]);
+            command
+                .extend([rng.below(members).to_string().into(), format!("m:{member:012}").into()]);
         }
         command
     };
@@ -79,7 +82,9 @@ pub fn board(members: u64) -> Vec<Vec<Bytes>> {
 /// # Errors
 /// As [`Session::step`].
 pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), String> {
-    for (section, durability) in [("syncing", Durability::Disk), ("not-syncing", Durability::Memory)] {
+    for (section, durability) in
+        [("syncing", Durability::Disk), ("not-syncing", Durability::Memory)]
+    {
         for name in session.in_turn(SERVERS) {
             session.step(&format!("Redis commands, {section}, {name}"), |session| {
                 let server = start(session, name, durability)?;
@@ -94,13 +99,18 @@ pub fn measure(session: &mut Session<'_>, board: &[Vec<Bytes>]) -> Result<(), St
         }
     }
 
-    for (shards, name) in session.in_turn([(1, ONE_SHARD), (16, "16 shards"), (128, "128 shards")]) {
+    for (shards, name) in session.in_turn([(1, ONE_SHARD), (16, "16 shards"), (128, "128 shards")])
+    {
         session.step(name, |session| sharded(session, shards, name))?;
     }
     Ok(())
 }
 
-fn start(session: &Session<'_>, name: &str, durability: Durability) -> Result<RedisServers, String> {
+fn start(
+    session: &Session<'_>,
+    name: &str,
+    durability: Durability,
+) -> Result<RedisServers, String> {
     let programs = session.programs;
     let dir = session.data.join("speed");
     match name {
@@ -150,10 +160,15 @@ fn add_keys(
     let mut generator = generator(session, address, 1, 1000, keys);
     output(generator.args(["--sequential", "-n", &keys.to_string()]).args(command))?;
     let added = size()? - before;
-    if added == keys as i64 { Ok(()) } else { Err(format!("{added} keys were added instead of {keys}")) }
+    if added == keys as i64 {
+        Ok(())
+    } else {
+        Err(format!("{added} keys were added instead of {keys}"))
+    }
 }
 
-/// Loads all servers at once, for a number of requests or else for a second. The latencies are those of the first.
+/// Loads all servers at once, for a number of requests or else for a second. The latencies are
+/// those of the first.
 fn benchmark(
     session: &Session<'_>,
     servers: &RedisServers,
@@ -161,7 +176,8 @@ fn benchmark(
     requests: Option<u64>,
 ) -> Result<[(&'static str, f64); 4], String> {
     let Load { command, connections, pipeline, .. } = load;
-    let range = if command[1] == "board" { session.scale.items } else { session.scale.redis_keys() };
+    let range =
+        if command[1] == "board" { session.scale.items } else { session.scale.redis_keys() };
     let before_us = cpu_us(&servers.pids())?;
     let reports = thread::scope(|scope| {
         let run = |(seed, address): (usize, &SocketAddr)| {
@@ -170,7 +186,8 @@ fn benchmark(
                 Some(requests) => generator.args(["-n", &requests.to_string()]),
                 None => generator.args(["--duration", "1"]),
             };
-            // With equal seeds, a `ZADD` would repeat the scores of the one before, and change nothing.
+            // With equal seeds, a `ZADD` would repeat the scores of the one before, and change
+            // nothing.
             generator.args(["--seed", &(seed + 100 * pipeline as usize).to_string()]).args(command);
             scope.spawn(move || {
                 let text = output(&mut generator)?;
@@ -178,8 +195,9 @@ fn benchmark(
             })
         };
         let running: Vec<_> = servers.addresses().iter().enumerate().map(run).collect();
-        let reports =
-            running.into_iter().map(|thread| thread.join().expect("running a command does not panic"));
+        let reports = running
+            .into_iter()
+            .map(|thread| thread.join().expect("running a command does not panic"));
         reports.collect::<Result<Vec<_>, String>>()
     })?;
     let per_second: f64 = reports.iter().map(|report| report[0]).sum();
@@ -196,16 +214,26 @@ fn generator(
     range: u64,
 ) -> Command {
     let mut command = limited(&session.programs.valkey_benchmark);
-    command.args(["--csv", "-h", "127.0.0.1", "-p", &address.port().to_string(), "-r", &range.to_string()]);
+    command.args([
+        "--csv",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        &address.port().to_string(),
+        "-r",
+        &range.to_string(),
+    ]);
     command.args(["-c", &connections.to_string(), "-P", &pipeline.to_string()]);
     command
 }
 
-/// Returns requests per second, p50 and p99 from CSV with names in the first line, and values in the second.
+/// Returns requests per second, p50 and p99 from CSV with names in the first line, and values in
+/// the second.
 fn parse(text: &str) -> Option<[f64; 3]> {
     let mut lines = text.lines().map(|line| line.trim_matches('"').split("\",\""));
     let columns: Vec<(&str, &str)> = lines.next()?.zip(lines.next()?).collect();
-    let number = |name: &str| columns.iter().find(|(column, _)| *column == name)?.1.parse::<f64>().ok();
+    let number =
+        |name: &str| columns.iter().find(|(column, _)| *column == name)?.1.parse::<f64>().ok();
     Some([number("rps")?, number("p50_latency_ms")?, number("p99_latency_ms")?])
 }
 

@@ -1,7 +1,9 @@
-//! `cargo xtask bench redis-memory`: the memory of Redis data in Quorate and in Valkey, for each type.
+//! `cargo xtask bench redis-memory`: the memory of Redis data in Quorate and in Valkey, for each
+//! type.
 //!
-//! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per key are the growth
-//! of the resident memory during the second half, so that buffers of a fixed size do not count.
+//! Each data set gets a new server that syncs its writes. It is loaded in two halves. The bytes per
+//! key are the growth of the resident memory during the second half, so that buffers of a fixed
+//! size do not count.
 
 use super::redis_servers::{Durability, RedisServers};
 use super::session::{MIB, resident_bytes};
@@ -14,7 +16,8 @@ use std::thread;
 use std::time::Duration;
 use xtask::conda;
 
-const USAGE: &str = "usage: cargo xtask bench redis-memory [--binary FILE] [PART OF THE NAME OF A DATA SET]";
+const USAGE: &str =
+    "usage: cargo xtask bench redis-memory [--binary FILE] [PART OF THE NAME OF A DATA SET]";
 /// How long the servers are idle after loading, and after deleting.
 const LOADED_IDLE: Duration = Duration::from_secs(20);
 const DELETED_IDLE: Duration = Duration::from_secs(60);
@@ -25,14 +28,21 @@ struct DataSet {
     name: &'static str,
     keys: u64,
     command: &'static str,
-    /// The arguments for each element. `#` stands for the eight digits of the key, and `@` for the element's number.
+    /// The arguments for each element. `#` stands for the eight digits of the key, and `@` for the
+    /// element's number.
     element: &'static str,
     /// The elements of each key.
     count: usize,
 }
 
 const DATA_SETS: [DataSet; 8] = [
-    DataSet { name: "string of 16 bytes", keys: 2_000_000, command: "SET", element: "abcdefgh#", count: 1 },
+    DataSet {
+        name: "string of 16 bytes",
+        keys: 2_000_000,
+        command: "SET",
+        element: "abcdefgh#",
+        count: 1,
+    },
     DataSet {
         name: "the same with a time to live",
         keys: 2_000_000,
@@ -40,10 +50,22 @@ const DATA_SETS: [DataSet; 8] = [
         element: "abcdefgh# PX 1#",
         count: 1,
     },
-    DataSet { name: "hash of 10 fields", keys: 600_000, command: "HSET", element: "field@ v@#", count: 10 },
+    DataSet {
+        name: "hash of 10 fields",
+        keys: 600_000,
+        command: "HSET",
+        element: "field@ v@#",
+        count: 10,
+    },
     DataSet { name: "list of 10", keys: 600_000, command: "RPUSH", element: "v@#", count: 10 },
     DataSet { name: "set of 10", keys: 600_000, command: "SADD", element: "v@#", count: 10 },
-    DataSet { name: "sorted set of 10", keys: 600_000, command: "ZADD", element: "@ v@#", count: 10 },
+    DataSet {
+        name: "sorted set of 10",
+        keys: 600_000,
+        command: "ZADD",
+        element: "@ v@#",
+        count: 10,
+    },
     DataSet {
         name: "hash of 1,000 fields",
         keys: 4_000,
@@ -94,13 +116,18 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             .collect::<Result<Vec<_>, String>>()
     };
     let empty = phase("starting", Duration::from_secs(2), &|_, _| Ok(()))?;
-    let half =
-        phase("loading the first half", LOADED_IDLE, &|data, server| send(server, data, 0..data.keys / 2))?;
+    let half = phase("loading the first half", LOADED_IDLE, &|data, server| {
+        send(server, data, 0..data.keys / 2)
+    })?;
     let full = phase("loading the second half", LOADED_IDLE, &|data, server| {
         send(server, data, data.keys / 2..data.keys)
     })?;
     let deleted = phase("deleting", DELETED_IDLE, &|data, server| {
-        send(server, &DataSet { name: "", keys: 0, command: "DEL", element: "", count: 0 }, 0..data.keys)
+        send(
+            server,
+            &DataSet { name: "", keys: 0, command: "DEL", element: "", count: 0 },
+            0..data.keys,
+        )
     })?;
     println!(
         "| data | server | bytes per key | times Valkey's | `used_memory_dataset` per key | MiB with all keys | MiB left after deleting |"
@@ -112,10 +139,13 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
             [full[at].0 - half[at].0, full[at].1 - half[at].1].map(|sum| sum / (keys / 2) as f64);
         let is_first = *name == "Valkey";
         valkey_bytes = if is_first { bytes } else { valkey_bytes };
-        let [with_keys, left] = [full[at].0, deleted[at].0].map(|bytes| (bytes - empty[at].0) / MIB);
+        let [with_keys, left] =
+            [full[at].0, deleted[at].0].map(|bytes| (bytes - empty[at].0) / MIB);
         let data = if is_first { data } else { "" };
         let ratio = bytes / valkey_bytes;
-        println!("| {data} | {name} | {bytes:.0} | {ratio:.2} | {counted:.0} | {with_keys:.0} | {left:.0} |");
+        println!(
+            "| {data} | {name} | {bytes:.0} | {ratio:.2} | {counted:.0} | {with_keys:.0} | {left:.0} |"
+        );
     }
     drop(all);
     crate::cluster::empty_dir(&dir)
@@ -125,13 +155,17 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
 fn send(server: &RedisServers, data: &DataSet, keys: Range<u64>) -> Result<(), String> {
     let DataSet { command, element, count, .. } = data;
     let elements = (0..*count).map(|at| element.replace('@', &at.to_string()));
-    let template = [format!("{command} key:#")].into_iter().chain(elements).collect::<Vec<_>>().join(" ");
+    let template =
+        [format!("{command} key:#")].into_iter().chain(elements).collect::<Vec<_>>().join(" ");
     let mut connection = Connection::open(server.addresses()[0], Protocol::Resp2);
     let step = (PIPELINE / count.max(&1)).max(1);
     for first in keys.clone().step_by(step) {
-        let lines =
-            (first..keys.end).take(step).map(|key| Bytes::from(template.replace('#', &format!("{key:08}"))));
-        let words = |line: Bytes| line.split(|byte| *byte == b' ').map(|word| line.slice_ref(word)).collect();
+        let lines = (first..keys.end)
+            .take(step)
+            .map(|key| Bytes::from(template.replace('#', &format!("{key:08}"))));
+        let words = |line: Bytes| {
+            line.split(|byte| *byte == b' ').map(|word| line.slice_ref(word)).collect()
+        };
         let commands: Vec<Vec<Bytes>> = lines.map(words).collect();
         connection.send(&commands.iter().map(Vec::as_slice).collect::<Vec<_>>());
         if let Some(error) = commands.iter().map(|_| connection.receive()).find(Reply::is_error) {
@@ -145,7 +179,9 @@ fn send(server: &RedisServers, data: &DataSet, keys: Range<u64>) -> Result<(), S
 fn counted_bytes(server: &RedisServers) -> Result<f64, String> {
     let mut connection = Connection::open(server.addresses()[0], Protocol::Resp2);
     let reply = connection.send_request(&["INFO", "memory"].map(Bytes::from));
-    let text = if let Reply::Bulk(text) = &reply { String::from_utf8_lossy(text) } else { "".into() };
-    let found = text.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok());
+    let text =
+        if let Reply::Bulk(text) = &reply { String::from_utf8_lossy(text) } else { "".into() };
+    let found =
+        text.lines().find_map(|line| line.strip_prefix("used_memory_dataset:")?.parse().ok());
     found.ok_or_else(|| format!("unexpected reply to INFO: {reply:?}"))
 }

@@ -33,12 +33,24 @@ impl RedisServers {
     ///
     /// # Errors
     /// If `dir` cannot be emptied.
-    pub fn peer(program: &Path, durability: Durability, dir: &Path) -> Result<RedisServers, String> {
+    pub fn peer(
+        program: &Path,
+        durability: Durability,
+        dir: &Path,
+    ) -> Result<RedisServers, String> {
         empty_dir(dir)?;
         let address = free_socket();
         let mut command = Command::new(program);
         command
-            .args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--save", "", "--dir"])
+            .args([
+                "--bind",
+                "127.0.0.1",
+                "--port",
+                &address.port().to_string(),
+                "--save",
+                "",
+                "--dir",
+            ])
             .arg(dir);
         if durability == Durability::Disk {
             command.args(["--appendonly", "yes", "--appendfsync", "always"]);
@@ -52,8 +64,13 @@ impl RedisServers {
     ///
     /// # Errors
     /// If `dir` cannot be written.
-    pub fn quorate(binary: &Path, durability: Durability, dir: &Path) -> Result<RedisServers, String> {
-        let settings = if durability == Durability::Memory { "durability = \"memory\"\n" } else { "" };
+    pub fn quorate(
+        binary: &Path,
+        durability: Durability,
+        dir: &Path,
+    ) -> Result<RedisServers, String> {
+        let settings =
+            if durability == Durability::Memory { "durability = \"memory\"\n" } else { "" };
         RedisServers::cluster(binary, 1, &format!("{LINEARIZABLE}{settings}"), &[], dir)
     }
 

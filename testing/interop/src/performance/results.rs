@@ -15,7 +15,8 @@ pub const PER_ITEM: &str = "bytes per key or member";
 pub const RESIDENT: &str = "resident MiB per node";
 pub const EMPTY: &str = "MiB without data";
 
-/// What a value was measured for: section, load, server and metric. A section is one table of the page.
+/// What a value was measured for: section, load, server and metric. A section is one table of the
+/// page.
 pub type Key<'a> = [&'a str; 4];
 
 /// A name in the template, and its text.

@@ -1,5 +1,6 @@
-//! `cargo xtask bench saga-timers`: what waiting sagas cost on three nodes, and how late timers fire while one of them
-//! is dead. With `--backlog`, the sagas wait for a dead service instead, which then returns.
+//! `cargo xtask bench saga-timers`: what waiting sagas cost on three nodes, and how late timers
+//! fire while one of them is dead. With `--backlog`, the sagas wait for a dead service instead,
+//! which then returns.
 
 use super::session::{MIB, cpu_us, resident_bytes};
 use crate::cluster::{empty_dir, signal};
@@ -21,10 +22,12 @@ const USAGE: &str =
     "usage: cargo xtask bench saga-timers [--binary FILE] [--backlog] [NUMBER OF WAITING SAGAS]";
 const WAITING: u64 = 1_000_000;
 const BACKLOG: u64 = 100_000;
-/// The backlog grows in so many parts. After each one, [`ORDERS`] sagas of another definition must end.
+/// The backlog grows in so many parts. After each one, [`ORDERS`] sagas of another definition must
+/// end.
 const PARTS: u64 = 4;
 const ORDERS: u64 = 20;
-/// An open breaker lets a probe pass only now and then, so the backlog may stand still for this long.
+/// An open breaker lets a probe pass only now and then, so the backlog may stand still for this
+/// long.
 const STANDSTILL: Duration = Duration::from_secs(120);
 /// The timers that fire, and when: all at once, shortly after the node is killed.
 const TIMERS: u64 = 1_000;
@@ -91,7 +94,8 @@ async fn measure(pids: &[u32], nodes: &[String; 3], waiting: u64) -> Result<(), 
     let empty = each(resident_bytes)?;
     let started = Instant::now();
     eprintln!("starting {waiting} sagas");
-    start(nodes, "remind?id=later", 0..waiting, unix_time() + Duration::from_secs(2 * 86_400)).await?;
+    start(nodes, "remind?id=later", 0..waiting, unix_time() + Duration::from_secs(2 * 86_400))
+        .await?;
     println!(
         "{waiting} waiting sagas, started at {:.0} per second",
         waiting as f64 / started.elapsed().as_secs_f64()
@@ -113,11 +117,17 @@ async fn measure(pids: &[u32], nodes: &[String; 3], waiting: u64) -> Result<(), 
 
     let mut leader = 0;
     for (at, node) in nodes.iter().enumerate() {
-        let metrics =
-            send(&HttpClient::default(), Request::get(format!("http://{node}/metrics")), String::new())
-                .await?;
-        leader =
-            if String::from_utf8_lossy(&metrics).contains("\netcd_server_is_leader 1") { at } else { leader };
+        let metrics = send(
+            &HttpClient::default(),
+            Request::get(format!("http://{node}/metrics")),
+            String::new(),
+        )
+        .await?;
+        leader = if String::from_utf8_lossy(&metrics).contains("\netcd_server_is_leader 1") {
+            at
+        } else {
+            leader
+        };
     }
     let kill_at = unix_time() + KILL_AFTER;
     let due = kill_at + DUE_AFTER_KILL;
@@ -143,8 +153,12 @@ async fn measure_backlog(pids: &[u32], nodes: &[String; 3], backlog: u64) -> Res
     let [dead, healthy] = [(); 2].map(|()| free_address());
     serve(&healthy).await?;
     for (name, service) in [("mail", &dead), ("order", &healthy)] {
-        define(&nodes[0], name, &format!("name = 'call'\nkind = 'pivot'\ncall = 'http://{service}/'"))
-            .await?;
+        define(
+            &nodes[0],
+            name,
+            &format!("name = 'call'\nkind = 'pivot'\ncall = 'http://{service}/'"),
+        )
+        .await?;
     }
 
     for part in 0..PARTS {
@@ -239,13 +253,16 @@ async fn serve(address: &str) -> Result<Calls, String> {
     let calls = Calls::default();
     let seen = calls.clone();
     tokio::spawn(quorate_http::serve(listener, 1 << 10, move |request| {
-        seen.hold().entry(request.headers()["saga-id"].as_bytes().to_vec()).or_insert_with(unix_time);
+        seen.hold()
+            .entry(request.headers()["saga-id"].as_bytes().to_vec())
+            .or_insert_with(unix_time);
         std::future::ready(http::Response::new(Full::new(Bytes::new())))
     }));
     Ok(calls)
 }
 
-/// Starts sagas on all nodes, with the Unix time `at` in their input. `path` has the definition and the ids' prefix.
+/// Starts sagas on all nodes, with the Unix time `at` in their input. `path` has the definition and
+/// the ids' prefix.
 async fn start(
     nodes: &[String; 3],
     path: &'static str,
@@ -263,8 +280,12 @@ async fn start(
                     r#"{{"customer": "customer-{number}", "amount": 30, "at": {:.3}}}"#,
                     at.as_secs_f64()
                 );
-                send(&client, Request::post(format!("http://{node}/v1/sagas/{path}-{number}")), input)
-                    .await?;
+                send(
+                    &client,
+                    Request::post(format!("http://{node}/v1/sagas/{path}-{number}")),
+                    input,
+                )
+                .await?;
             }
             Ok(())
         });
@@ -273,13 +294,19 @@ async fn start(
 }
 
 /// Repeats a request until it succeeds.
-async fn send(client: &HttpClient, request: http::request::Builder, body: String) -> Result<Bytes, String> {
+async fn send(
+    client: &HttpClient,
+    request: http::request::Builder,
+    body: String,
+) -> Result<Bytes, String> {
     let request = request.body(Bytes::from(body)).map_err(|error| error.to_string())?;
     let until = Instant::now() + TIMEOUT;
     loop {
         match client.send(request.clone(), TIMEOUT, 1 << 20).await {
             Ok(response) if response.status().is_success() => return Ok(response.into_body()),
-            failure if Instant::now() > until => return Err(format!("{}: {failure:?}", request.uri())),
+            failure if Instant::now() > until => {
+                return Err(format!("{}: {failure:?}", request.uri()));
+            }
             _ => sleep(Duration::from_millis(100)).await,
         }
     }

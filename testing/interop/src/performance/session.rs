@@ -1,4 +1,5 @@
-//! A run in progress. It shows progress, saves the results after each step, and continues after a step that fails.
+//! A run in progress. It shows progress, saves the results after each step, and continues after a
+//! step that fails.
 
 use super::programs::Programs;
 use super::results::{Fact, Results, readable};
@@ -25,7 +26,8 @@ pub struct Scale {
 }
 
 impl Scale {
-    pub const FULL: Scale = Scale { rounds: 3, items: 1_000_000, etcd_load_ms: 1500, redis_requests: None };
+    pub const FULL: Scale =
+        Scale { rounds: 3, items: 1_000_000, etcd_load_ms: 1500, redis_requests: None };
     pub const QUICK: Scale =
         Scale { rounds: 1, items: 20_000, etcd_load_ms: 300, redis_requests: Some(1600) };
 
@@ -46,7 +48,8 @@ impl Scale {
 
     pub fn facts(self) -> Vec<Fact> {
         let count = |count: u64| readable(count as f64);
-        let redis_load = self.redis_requests.map(|requests| format!("{} requests", count(requests)));
+        let redis_load =
+            self.redis_requests.map(|requests| format!("{} requests", count(requests)));
         vec![
             ("rounds", self.rounds.to_string()),
             ("items", count(self.items)),
@@ -92,7 +95,8 @@ impl<'a> Session<'a> {
         systems
     }
 
-    /// Runs a step. If it fails or panics, this is recorded, and the values that it has added are kept.
+    /// Runs a step. If it fails or panics, this is recorded, and the values that it has added are
+    /// kept.
     ///
     /// # Errors
     /// Only if the results cannot be saved.
@@ -144,7 +148,10 @@ pub fn resident_bytes(pids: &[u32]) -> Result<f64, String> {
     Ok(sum(pids, |process| Ok(process.memory()?.resident_bytes as f64))? / pids.len() as f64)
 }
 
-fn sum(pids: &[u32], value: fn(quorate_os::Process) -> std::io::Result<f64>) -> Result<f64, String> {
+fn sum(
+    pids: &[u32],
+    value: fn(quorate_os::Process) -> std::io::Result<f64>,
+) -> Result<f64, String> {
     let values = pids.iter().map(|pid| value(quorate_os::Process::with_id(*pid)));
     values.sum::<Result<f64, _>>().map_err(|source| format!("cannot measure a server: {source}"))
 }

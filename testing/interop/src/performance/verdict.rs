@@ -40,12 +40,18 @@ pub fn tables(results: &Results) -> String {
         let line = |(wanted, label)| {
             let own = all.iter().filter(|(_, outcome, _)| *outcome == wanted);
             let own: Vec<(&str, f64)> = own.map(|(load, _, factor)| (*load, *factor)).collect();
-            let loads =
-                cell(&own, [P99, CPU].contains(&metric).then_some(all.len()), wanted != Outcome::Unclear);
+            let loads = cell(
+                &own,
+                [P99, CPU].contains(&metric).then_some(all.len()),
+                wanted != Outcome::Unclear,
+            );
             (!own.is_empty()).then(|| format!("**{label}:** {loads}"))
         };
-        let labels =
-            [(Outcome::Wins, "wins"), (Outcome::Unclear, "no clear difference"), (Outcome::Loses, "loses")];
+        let labels = [
+            (Outcome::Wins, "wins"),
+            (Outcome::Unclear, "no clear difference"),
+            (Outcome::Loses, "loses"),
+        ];
         let lines: Vec<String> = labels.into_iter().filter_map(line).collect();
         tables += &format!("| {title} | {} |\n", lines.join("<br>"));
     }
@@ -53,29 +59,50 @@ pub fn tables(results: &Results) -> String {
 }
 
 /// Each measured load of a section, with its outcome and factor.
-pub fn compare_loads<'a>(results: &'a Results, section: &str, metric: &str) -> Vec<(&'a str, Outcome, f64)> {
-    let compared =
-        |load| compare(results, section, load, metric).map(|(outcome, factor)| (load, outcome, factor));
+pub fn compare_loads<'a>(
+    results: &'a Results,
+    section: &str,
+    metric: &str,
+) -> Vec<(&'a str, Outcome, f64)> {
+    let compared = |load| {
+        compare(results, section, load, metric).map(|(outcome, factor)| (load, outcome, factor))
+    };
     results.loads(section).into_iter().filter_map(compared).collect()
 }
 
 /// Names the loads, or only counts them if there is a `total`.
 fn cell(loads: &[(&str, f64)], total: Option<usize>, has_factors: bool) -> String {
-    let Some(most) = loads.iter().map(|(_, factor)| *factor).reduce(f64::max) else { return String::new() };
+    let Some(most) = loads.iter().map(|(_, factor)| *factor).reduce(f64::max) else {
+        return String::new();
+    };
     let factor = |prefix, factor| {
         if has_factors { format!(" ({prefix}{}×)", readable(factor)) } else { String::new() }
     };
     if let Some(total) = total {
         return format!("{} of {total} loads{}", loads.len(), factor("up to ", most));
     }
-    loads.iter().map(|(load, ratio)| format!("{load}{}", factor("", *ratio))).collect::<Vec<_>>().join("; ")
+    loads
+        .iter()
+        .map(|(load, ratio)| format!("{load}{}", factor("", *ratio)))
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
-/// Compares Quorate with the best other server. The factor is the larger median divided by the smaller one.
-pub fn compare(results: &Results, section: &str, load: &str, metric: &str) -> Option<(Outcome, f64)> {
+/// Compares Quorate with the best other server. The factor is the larger median divided by the
+/// smaller one.
+pub fn compare(
+    results: &Results,
+    section: &str,
+    load: &str,
+    metric: &str,
+) -> Option<(Outcome, f64)> {
     let summary = |server| results.summary([section, load, server, metric]);
     let is_better = |a: Summary, b: Summary| (a.median > b.median) == (metric == THROUGHPUT);
-    let peers = results.servers(section).into_iter().filter(|server| *server != QUORATE).filter_map(summary);
+    let peers = results
+        .servers(section)
+        .into_iter()
+        .filter(|server| *server != QUORATE)
+        .filter_map(summary);
     let own = summary(QUORATE)?;
     let peer = peers.reduce(|a, b| if is_better(a, b) { a } else { b })?;
     let factor = own.median.max(peer.median) / own.median.min(peer.median);
@@ -97,7 +124,9 @@ mod tests {
     fn check(metric: &str, values: [&[f64]; 3], expect: Option<(Outcome, f64)>) {
         let mut results = Results::default();
         for (server, values) in [QUORATE, "a", "b"].into_iter().zip(values) {
-            values.iter().for_each(|value| results.add(["section", "load", server, metric], *value));
+            values
+                .iter()
+                .for_each(|value| results.add(["section", "load", server, metric], *value));
         }
         assert_eq!(compare(&results, "section", "load", metric), expect);
     }

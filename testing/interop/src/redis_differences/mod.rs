@@ -1,7 +1,7 @@
 //! Sorts the differences between Quorate and Redis into documented ones and unexpected ones.
 //!
-//! `known.txt` says how each documented difference shows in the tests. **Invariant:** each of its headings is a row of
-//! the table of differences in `docs/reference/redis.md`.
+//! `known.txt` says how each documented difference shows in the tests. **Invariant:** each of its
+//! headings is a row of the table of differences in `docs/reference/redis.md`.
 
 use crate::redis_cluster::Kind;
 use std::collections::BTreeMap;
@@ -23,8 +23,8 @@ impl Differences {
         Differences { kind, documented: BTreeMap::new(), unexpected: Vec::new() }
     }
 
-    /// Notes a difference. Its first line is a command or the name of a test, and the others describe the replies.
-    /// `context` is shown before an unexpected one.
+    /// Notes a difference. Its first line is a command or the name of a test, and the others
+    /// describe the replies. `context` is shown before an unexpected one.
     pub fn note(&mut self, difference: &str, context: &str) {
         match row(KNOWN, self.kind, difference) {
             Some(row) => *self.documented.entry(row).or_default() += 1,
@@ -37,7 +37,8 @@ impl Differences {
         row(KNOWN, self.kind, difference).is_some()
     }
 
-    /// The tests and units in Redis' suite that would wait forever because of a documented difference.
+    /// The tests and units in Redis' suite that would wait forever because of a documented
+    /// difference.
     pub fn skipped_tests(&self) -> Vec<&'static str> {
         let signs = rows(KNOWN, self.kind).flat_map(|(_, signs)| signs.lines());
         signs.filter_map(|sign| sign.strip_prefix("skip: ")).collect()
@@ -48,12 +49,15 @@ impl Differences {
     /// # Errors
     /// The others.
     pub fn report(self) -> Result<(), String> {
-        self.documented.iter().for_each(|(row, count)| println!("  documented {count:>5} times: {row}"));
+        self.documented
+            .iter()
+            .for_each(|(row, count)| println!("  documented {count:>5} times: {row}"));
         match self.unexpected.len() {
             0 => Ok(()),
-            count => {
-                Err(format!("{count} differences are not documented:\n\n{}", self.unexpected.join("\n\n")))
-            }
+            count => Err(format!(
+                "{count} differences are not documented:\n\n{}",
+                self.unexpected.join("\n\n")
+            )),
         }
     }
 }
@@ -82,13 +86,17 @@ mod tests {
 
     #[test]
     fn each_known_difference_is_a_row_of_the_documented_table() {
-        let page = std::fs::read_to_string(xtask::repository().join("docs/reference/redis.md")).unwrap();
-        let table = page.split("\n## ").find(|section| section.starts_with("Differences\n")).unwrap();
+        let page =
+            std::fs::read_to_string(xtask::repository().join("docs/reference/redis.md")).unwrap();
+        let table =
+            page.split("\n## ").find(|section| section.starts_with("Differences\n")).unwrap();
         for (row, signs) in rows(KNOWN, Kind::Sharded) {
             assert!(table.contains(&format!("\n| {row} |")), "{row}");
             let is_valid = |line: &str| {
                 line.is_empty()
-                    || ["name: ", "reply: ", "skip: ", "# "].iter().any(|start| line.starts_with(start))
+                    || ["name: ", "reply: ", "skip: ", "# "]
+                        .iter()
+                        .any(|start| line.starts_with(start))
             };
             assert!(signs.lines().all(is_valid), "{row}");
         }
@@ -97,8 +105,9 @@ mod tests {
     #[test]
     fn a_difference_is_found_by_its_name_or_its_reply() {
         let known = "\n## roles\nname: ROLE\n\n## with shards: sorting\nreply: other shards\n";
-        let check =
-            |kind, difference, expect| assert_eq!(row(known, kind, difference), expect, "{difference}");
+        let check = |kind, difference, expect| {
+            assert_eq!(row(known, kind, difference), expect, "{difference}")
+        };
         check(Kind::OneShard, "ROLE\nslave", Some("roles"));
         check(Kind::OneShard, "GET ROLE\nROLE", None);
         check(Kind::Sharded, "SORT a\nERR other shards", Some("with shards: sorting"));

@@ -15,12 +15,18 @@ const READY_TIMEOUT: Duration = Duration::from_secs(40);
 const READY_POLL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Starts the nodes in their network namespaces, with data and logs in `dir`. Waits until they have a leader.
+/// Starts the nodes in their network namespaces, with data and logs in `dir`. Waits until they have
+/// a leader.
 fn start(quorate: &Path, dir: &Path, config: &str) -> Result<Cluster, String> {
     // Outside of loopback, the members would need a secret.
     let flags = ["--cluster-token", "faults", "--trust-peer-network"];
     let mut nodes = network::prepare(
-        Launcher::new(quorate).without_logins().nodes(MEMBERS).dir(dir).config(config).flags(&flags),
+        Launcher::new(quorate)
+            .without_logins()
+            .nodes(MEMBERS)
+            .dir(dir)
+            .config(config)
+            .flags(&flags),
     );
     nodes.spawn_all();
 
@@ -32,7 +38,10 @@ fn start(quorate: &Path, dir: &Path, config: &str) -> Result<Cluster, String> {
             return Ok(nodes);
         }
     }
-    Err(format!("no leader within {READY_TIMEOUT:?}; the logs of the nodes are in {}", dir.display()))
+    Err(format!(
+        "no leader within {READY_TIMEOUT:?}; the logs of the nodes are in {}",
+        dir.display()
+    ))
 }
 
 /// Whether all nodes respond, and know a leader.

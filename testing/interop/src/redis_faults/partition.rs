@@ -1,8 +1,9 @@
 //! `cargo xtask compat redis-partition`: Redis client libraries write to both sides of a partition.
 //!
-//! **Idea.** Three members run in network namespaces, and one of them is cut off from the others. `redis-cli`, redis-py
-//! and ioredis each add elements to a set and increment a counter of a causal keyspace, on every member. Afterwards,
-//! all members must return the same to each client, and nothing that was acknowledged may be missing.
+//! **Idea.** Three members run in network namespaces, and one of them is cut off from the others.
+//! `redis-cli`, redis-py and ioredis each add elements to a set and increment a counter of a causal
+//! keyspace, on every member. Afterwards, all members must return the same to each client, and
+//! nothing that was acknowledged may be missing.
 
 use super::MEMBERS;
 use crate::cluster::empty_dir;
@@ -21,7 +22,8 @@ use xtask::{binary, packages, steps};
 
 const REDIS_PY: &str = "redis==8.2.1";
 const IOREDIS: &str = "ioredis@6.2.0";
-const KEYSPACES: &str = "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
+const KEYSPACES: &str =
+    "[[keyspace]]\nname = \"carts\"\nlevel = \"causal\"\ndata = \"redis\"\nselect = 2\n";
 /// Elements that each client adds on each member.
 const ELEMENTS: usize = 30;
 const AGREEMENT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,8 +61,8 @@ enum Library {
 /// Runs the test.
 ///
 /// # Errors
-/// If something is missing afterwards, or the test could not be run. Exits with [`EXIT_SKIPPED`] if this machine does
-/// not support it.
+/// If something is missing afterwards, or the test could not be run. Exits with [`EXIT_SKIPPED`] if
+/// this machine does not support it.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let libraries = root.join("target/redis-clients");
     let quorate = match arguments {
@@ -121,7 +123,9 @@ fn test(root: &Path, libraries: &Path, quorate: &Path) -> Result<(), String> {
             written.len()
         ));
     }
-    println!("{visits} writes by three clients on both sides of a partition: all members return all of them");
+    println!(
+        "{visits} writes by three clients on both sides of a partition: all members return all of them"
+    );
     Ok(())
 }
 
@@ -154,13 +158,15 @@ fn agreement(libraries: &Path) -> Result<(BTreeSet<String>, usize), String> {
     loop {
         // Starting nine programs can take longer than the members need.
         let is_last = begun.elapsed() > AGREEMENT_TIMEOUT;
-        let reads = (0..MEMBERS).flat_map(|at| Library::ALL.map(|library| library.read(libraries, at)));
+        let reads =
+            (0..MEMBERS).flat_map(|at| Library::ALL.map(|library| library.read(libraries, at)));
         let reads = reads.collect::<Result<Vec<_>, String>>()?;
         if reads.windows(2).all(|pair| pair[0] == pair[1]) {
             return Ok(reads.into_iter().next().unwrap_or_default());
         }
         if is_last {
-            let sizes: Vec<_> = reads.iter().map(|(elements, visits)| (elements.len(), visits)).collect();
+            let sizes: Vec<_> =
+                reads.iter().map(|(elements, visits)| (elements.len(), visits)).collect();
             return Err(format!("the members still return different data: {sizes:?}"));
         }
         thread::sleep(AGREEMENT_POLL);
@@ -172,16 +178,24 @@ impl Library {
 
     /// The elements and the counter on a member.
     fn read(self, libraries: &Path, at: usize) -> Result<(BTreeSet<String>, usize), String> {
-        let replies = self.execute(libraries, at, &["smembers cart".to_owned(), "get visits".to_owned()])?;
+        let replies =
+            self.execute(libraries, at, &["smembers cart".to_owned(), "get visits".to_owned()])?;
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let elements =
-            replies.first().and_then(Value::as_array).map(|all| all.iter().filter_map(text).collect());
+        let elements = replies
+            .first()
+            .and_then(Value::as_array)
+            .map(|all| all.iter().filter_map(text).collect());
         let visits = replies.get(1).and_then(Value::as_str).and_then(|number| number.parse().ok());
         elements.zip(visits).ok_or_else(|| format!("{self:?} read {replies:?} from n{}", at + 1))
     }
 
     /// Executes commands on a member in order, and returns their replies.
-    fn execute(self, libraries: &Path, at: usize, commands: &[String]) -> Result<Vec<Value>, String> {
+    fn execute(
+        self,
+        libraries: &Path,
+        at: usize,
+        commands: &[String],
+    ) -> Result<Vec<Value>, String> {
         let host = address(at);
         let mut command = match self {
             Library::RedisCli => {
@@ -215,6 +229,8 @@ impl Library {
             ));
         }
         let replies = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
-        replies.collect::<Result<_, _>>().map_err(|error| format!("{self:?} printed no JSON: {error}"))
+        replies
+            .collect::<Result<_, _>>()
+            .map_err(|error| format!("{self:?} printed no JSON: {error}"))
     }
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask compat redis-packages --speed`: measures BullMQ on one durable node, beside Redis with `appendfsync
-//! always`.
+//! `cargo xtask compat redis-packages --speed`: measures BullMQ on one durable node, beside Redis
+//! with `appendfsync always`.
 
 use crate::libraries::Libraries;
 use crate::performance::{Durability, RedisServers, median};
@@ -22,15 +22,21 @@ pub fn measure(binary: &Path, dir: &Path, programs: &Path) -> Result<(), String>
     for _ in 0..ROUNDS {
         for (is_redis, results) in [true, false].into_iter().zip(&mut results) {
             let server = if is_redis {
-                RedisServers::peer(Path::new("redis-server"), Durability::Disk, &dir.join("server"))?
+                RedisServers::peer(
+                    Path::new("redis-server"),
+                    Durability::Disk,
+                    &dir.join("server"),
+                )?
             } else {
                 RedisServers::quorate(binary, Durability::Disk, &dir.join("server"))?
             };
-            let printed =
-                libraries.node(&programs.join("jobs.js"), &[server.addresses()[0].port().to_string()])?;
-            let numbers = printed.split_whitespace().map(str::parse::<f64>).collect::<Result<Vec<_>, _>>();
+            let printed = libraries
+                .node(&programs.join("jobs.js"), &[server.addresses()[0].port().to_string()])?;
+            let numbers =
+                printed.split_whitespace().map(str::parse::<f64>).collect::<Result<Vec<_>, _>>();
             let numbers = numbers.ok().filter(|numbers| numbers.len() == results.len());
-            let numbers = numbers.ok_or_else(|| format!("unexpected output of BullMQ: {printed}"))?;
+            let numbers =
+                numbers.ok_or_else(|| format!("unexpected output of BullMQ: {printed}"))?;
             results.iter_mut().zip(numbers).for_each(|(results, number)| results.push(number));
         }
     }

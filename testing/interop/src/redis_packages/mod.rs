@@ -1,9 +1,9 @@
 //! `cargo xtask compat redis-packages`: runs libraries that use Redis, unmodified, on a cluster.
 //!
-//! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show. **Idea.** Each
-//! library does its main job once, in `packages.py` or `packages.js`; some also while the leader is killed.
-//! Before them, the clients of Redis Cluster in `cluster.py` and `cluster.js` use a cluster that redirects them.
-//! `docs/reference/redis.md` lists the results.
+//! **Problem.** Locks, rate limiters and job queues need more of Redis than their own tests show.
+//! **Idea.** Each library does its main job once, in `packages.py` or `packages.js`; some also
+//! while the leader is killed. Before them, the clients of Redis Cluster in `cluster.py` and
+//! `cluster.js` use a cluster that redirects them. `docs/reference/redis.md` lists the results.
 
 pub mod jobs;
 
@@ -55,7 +55,8 @@ const JAVASCRIPT: [&str; 19] = [
 /// A client of Redis Cluster with its own rules for commands that go to all primaries.
 const GLIDE: &str = "valkey-glide-sync==2.6.0";
 /// The functions in `packages.py` that the short form runs, and what they need.
-const SMOKE: ([&str; 3], [&str; 2]) = (["redis_py", "redis_py_cache", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
+const SMOKE: ([&str; 3], [&str; 2]) =
+    (["redis_py", "redis_py_cache", "rq"], ["redis==8.2.1", "rq==3.1.0"]);
 const DIR: &str = "target/redis-packages";
 const PROGRAMS: &str = "testing/interop/src/redis_packages";
 
@@ -74,7 +75,9 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let has_packages = match &arguments[..] {
         [] => true,
         [mode] if mode == "--cluster-clients" => false,
-        [mode] if mode == "--speed" => return jobs::measure(&target.binary(root)?, &dir, &programs),
+        [mode] if mode == "--speed" => {
+            return jobs::measure(&target.binary(root)?, &dir, &programs);
+        }
         _ => return Err(format!("{USAGE}\n{TARGET_USAGE}")),
     };
     let binary = target.binary(root)?;
@@ -83,7 +86,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     Libraries::install(&dir, &ARQ, &[])?;
     let run = |name: &str, flags: &[&str]| {
         let cluster = RedisCluster::start(&binary, &dir.join(name), target.kind, flags)?;
-        let [python, javascript] = ["py", "js"].map(|language| programs.join(name).with_extension(language));
+        let [python, javascript] =
+            ["py", "js"].map(|language| programs.join(name).with_extension(language));
         libraries.run(&python, &javascript, &program_arguments(&cluster)).and(cluster.check_logs())
     };
     run("cluster", &["--redis-followers", "redirect"])?;

@@ -1,8 +1,11 @@
-//! `cargo xtask compat redis-suite`: runs Valkey's own tests, or those of the client library redis-py, unmodified.
+//! `cargo xtask compat redis-suite`: runs Valkey's own tests, or those of the client library
+//! redis-py, unmodified.
 //!
-//! **Problem.** These tests show what programs may expect, but many of them need features that Quorate does not have.
-//! **Idea.** They run against Valkey or Redis, and against a cluster. What passes there must pass with Quorate, unless
-//! a table explains the failure. The examples in the README of redis-py run before its tests.
+//! **Problem.** These tests show what programs may expect, but many of them need features that
+//! Quorate does not have.
+//! **Idea.** They run against Valkey or Redis, and against a cluster. What passes there must pass
+//! with Quorate, unless a table explains the failure. The examples in the README of redis-py run
+//! before its tests.
 
 mod outcomes;
 pub mod own_tests;
@@ -75,10 +78,18 @@ fn run_library_tests(root: &Path, redis: &Server, endpoint: &Endpoint) -> Result
     for protocol in ["2", "3"] {
         let theirs = suite.test(redis.address(), protocol)?;
         let ours = suite.test(endpoint.address(), protocol)?;
-        println!("RESP{protocol}: {} tests pass with Redis, {} with Quorate", theirs.passed(), ours.passed());
+        println!(
+            "RESP{protocol}: {} tests pass with Redis, {} with Quorate",
+            theirs.passed(),
+            ours.passed()
+        );
         wrong.extend(judge(&theirs, &ours));
     }
-    if wrong.is_empty() { Ok(()) } else { Err(format!("these pass only with Redis:\n{}", wrong.join("\n"))) }
+    if wrong.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("these pass only with Redis:\n{}", wrong.join("\n")))
+    }
 }
 
 /// The library with its tests, and a Python environment for it.
@@ -93,18 +104,27 @@ impl Suite {
         let source = dir.join(format!("{PACKAGE}-{VERSION}"));
         let python = environment.join("bin/python");
         let exact = format!("{PACKAGE}=={VERSION}");
-        fs::create_dir_all(dir).map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
+        fs::create_dir_all(dir)
+            .map_err(|error| format!("cannot make {}: {error}", dir.display()))?;
         if !python.exists() {
             steps::run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
         }
         let pip = |arguments: &[&str]| {
-            steps::run(Command::new(&python).args(["-m", "pip", "--quiet"]).args(arguments).current_dir(dir))
+            steps::run(
+                Command::new(&python)
+                    .args(["-m", "pip", "--quiet"])
+                    .args(arguments)
+                    .current_dir(dir),
+            )
         };
         pip(&[&["install", &format!("{PACKAGE}[jwt]=={VERSION}")][..], &NEEDED].concat())?;
         if !source.exists() {
             pip(&["download", "--no-deps", "--no-binary", ":all:", &exact])?;
             steps::run(
-                Command::new("tar").arg("xzf").arg(format!("{PACKAGE}-{VERSION}.tar.gz")).current_dir(dir),
+                Command::new("tar")
+                    .arg("xzf")
+                    .arg(format!("{PACKAGE}-{VERSION}.tar.gz"))
+                    .current_dir(dir),
             )?;
         }
         Ok(Suite { source, python })
@@ -112,7 +132,8 @@ impl Suite {
 
     /// Runs the examples in the README.
     fn readme(&self, server: SocketAddr) -> Result<(), String> {
-        let text = fs::read(self.source.join("README.md")).map_err(|error| format!("no README: {error}"))?;
+        let text = fs::read(self.source.join("README.md"))
+            .map_err(|error| format!("no README: {error}"))?;
         let mut command = Command::new(&self.python);
         command.args(["-c", README, &server.port().to_string()]).args(ABSENT).stdin(Stdio::piped());
         let failed = |error| format!("cannot run the README's examples: {error}");

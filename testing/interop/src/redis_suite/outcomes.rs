@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 
 /// Examples with these words need missing features.
-pub const ABSENT: [&str; 6] = ["Cluster", "Sentinel", "pubsub", "redis.Redis(...)", ".ft(", "himport"];
+pub const ABSENT: [&str; 6] =
+    ["Cluster", "Sentinel", "pubsub", "redis.Redis(...)", ".ft(", "himport"];
 
-/// Texts of failures, and why they are expected. The texts for unknown commands are without the name of the command.
+/// Texts of failures, and why they are expected. The texts for unknown commands are without the
+/// name of the command.
 const EXPLAINED: [(&str, &str); 15] = [
     ("publish/subscribe is not supported", "not built"),
     ("see the node's log and traces", "watching all commands is not built"),
@@ -36,7 +38,8 @@ const NAMED: [(&str, &str); 4] = [
 pub struct Outcomes(BTreeMap<String, Result<(), String>>);
 
 impl Outcomes {
-    /// Parses the last lines of pytest: `PASSED name`, `FAILED name - reason`, `ERROR name - reason`.
+    /// Parses the last lines of pytest: `PASSED name`, `FAILED name - reason`,
+    /// `ERROR name - reason`.
     pub fn parse(text: &str) -> Outcomes {
         let mut all = BTreeMap::new();
         for line in text.lines() {
@@ -79,7 +82,8 @@ mod tests {
 
     #[test]
     fn what_passes_there_passes_here_or_is_explained() {
-        let theirs = Outcomes::parse("PASSED a::b\nPASSED a::c\nPASSED a::d\nFAILED a::e - x\nPASSED a::f");
+        let theirs =
+            Outcomes::parse("PASSED a::b\nPASSED a::c\nPASSED a::d\nFAILED a::e - x\nPASSED a::f");
         let ours = "PASSED a::b\nFAILED a::c - ResponseError: unknown command 'EVAL': scripts are not supported\nERROR a::d - other\n3 passed";
         let wrong = judge(&theirs, &Outcomes::parse(ours));
         assert_eq!(wrong, ["  a::d: other", "  a::f: it did not run"]);

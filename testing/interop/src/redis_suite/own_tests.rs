@@ -1,7 +1,7 @@
 //! Runs Valkey's own tests, unmodified.
 //!
-//! They control a server of their own, or test an external one with fewer tests. Each unit runs by itself, because one
-//! that ends early would end the others.
+//! They control a server of their own, or test an external one with fewer tests. Each unit runs by
+//! itself, because one that ends early would end the others.
 
 use crate::cluster::empty_dir;
 use crate::process::output;
@@ -68,8 +68,8 @@ const UNITS_PER_RESTART: usize = 6;
 /// Debian 14 has Valkey 9.1. conda-forge has only its programs.
 const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian forky main\n";
 
-/// Downloads Debian's source package of Valkey, unless it is there. Returns the directory of the source. This changes
-/// no setting of the system, and needs no permissions.
+/// Downloads Debian's source package of Valkey, unless it is there. Returns the directory of the
+/// source. This changes no setting of the system, and needs no permissions.
 ///
 /// # Errors
 /// If `apt-get` fails.
@@ -79,7 +79,8 @@ pub fn fetch(root: &Path) -> Result<PathBuf, String> {
     if source.exists() {
         return Ok(source);
     }
-    let failed = |error| format!("cannot download the source of Valkey to {}: {error}", dir.display());
+    let failed =
+        |error| format!("cannot download the source of Valkey to {}: {error}", dir.display());
     empty_dir(&dir)?;
     ["lists/partial", "source"]
         .iter()
@@ -92,29 +93,38 @@ pub fn fetch(root: &Path) -> Result<PathBuf, String> {
         ("State::lists", "lists"),
         ("Cache", ""),
     ];
-    let places = places.map(|(setting, name)| format!("-oDir::{setting}={}", dir.join(name).display()));
+    let places =
+        places.map(|(setting, name)| format!("-oDir::{setting}={}", dir.join(name).display()));
     for arguments in [&["update"][..], &["source", "--download-only", "valkey"]] {
         let mut apt = Command::new("apt-get");
         output(apt.arg("-oAcquire::Retries=3").args(&places).args(arguments).current_dir(&dir))?;
     }
     let unpack = "tar xf valkey_*.orig.tar.* --strip-components 1 -C source";
     output(Command::new("sh").args(["-c", unpack]).current_dir(&dir))?;
-    fs::rename(dir.join("source"), &source).and_then(|()| fs::remove_dir_all(&dir)).map_err(failed)?;
+    fs::rename(dir.join("source"), &source)
+        .and_then(|()| fs::remove_dir_all(&dir))
+        .map_err(failed)?;
     Ok(source)
 }
 
-/// Runs units against Valkey and an endpoint, and prints how many tests pass. `skipped` are names of tests, or regular
-/// expressions after a slash.
+/// Runs units against Valkey and an endpoint, and prints how many tests pass. `skipped` are names
+/// of tests, or regular expressions after a slash.
 ///
 /// # Errors
 /// The tests that pass with Valkey and not with the endpoint, unless that is documented.
-pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint) -> Result<(), String> {
+pub fn run(
+    source: &Path,
+    units: &[&str],
+    skipped: &[&str],
+    endpoint: &Endpoint,
+) -> Result<(), String> {
     packages::need(&["tcl"])?;
     xtask::conda::install(&xtask::repository(), xtask::conda::VALKEY)?;
     let valkey = Server::valkey().ok_or("Valkey cannot be installed")?;
     let redis = start_redis()?;
-    let source =
-        &source.canonicalize().map_err(|error| format!("cannot find {}: {error}", source.display()))?;
+    let source = &source
+        .canonicalize()
+        .map_err(|error| format!("cannot find {}: {error}", source.display()))?;
     println!("| unit | Valkey | Quorate |\n|---|---:|---:|");
     let mut all = [0; 2];
     let mut differences = Differences::new(endpoint.kind());
@@ -145,7 +155,8 @@ pub fn run(source: &Path, units: &[&str], skipped: &[&str], endpoint: &Endpoint)
     endpoint.check_logs().and(differences.report())
 }
 
-/// Adds a line to a lost test if Redis has run it, and fails it too. `known.txt` looks for this line.
+/// Adds a line to a lost test if Redis has run it, and fails it too. `known.txt` looks for this
+/// line.
 fn mark_if_failed(test: &mut String, of_redis: &str) {
     let start = format!("[err]: {} in tests/", test.lines().next().unwrap_or_default());
     if of_redis.lines().any(|line| line.starts_with(&start)) {
@@ -154,7 +165,12 @@ fn mark_if_failed(test: &mut String, of_redis: &str) {
 }
 
 /// Returns what the unit prints.
-fn run_unit(source: &Path, unit: &str, server: SocketAddr, skipped: &[&str]) -> Result<String, String> {
+fn run_unit(
+    source: &Path,
+    unit: &str,
+    server: SocketAddr,
+    skipped: &[&str],
+) -> Result<String, String> {
     // A test that fails can leave this limit behind, and all later ones would fail.
     let args = ["CONFIG", "SET", "maxmemory", "0"].map(Bytes::from);
     Connection::open(server, Protocol::Resp2).send_request(&args);
@@ -163,7 +179,8 @@ fn run_unit(source: &Path, unit: &str, server: SocketAddr, skipped: &[&str]) -> 
     let mut command = Command::new(source.join("runtest"));
     command.args(["--host", &host, "--port", &port, "--single", unit, "--timeout", TEST_TIMEOUT_S]);
     // It listens 32 ports below this one. With the default, two runs on one machine would collide.
-    let base_port = free_port().map_err(|error| format!("no free port: {error}"))?.saturating_add(32);
+    let base_port =
+        free_port().map_err(|error| format!("no free port: {error}"))?.saturating_add(32);
     command.args(["--baseport", &base_port.to_string()]);
     command.args(skipped.iter().chain([&WAITS_FOREVER]).flat_map(|name| ["--skiptest", name]));
     command.env("VALKEY_BIN_DIR", conda::install(&xtask::repository(), conda::VALKEY)?);
@@ -222,9 +239,11 @@ mod tests {
 
     #[test]
     fn tests_that_pass_only_with_redis_are_found_with_their_reasons() {
-        let theirs =
-            "[ok]: a (x) (1 ms)\n[ok]: b (2 ms)\n[ok]: b (2 ms)\n[ok]: c (0 ms)\n[err]: d in tests/x.tcl\nno";
+        let theirs = "[ok]: a (x) (1 ms)\n[ok]: b (2 ms)\n[ok]: b (2 ms)\n[ok]: c (0 ms)\n[err]: d in tests/x.tcl\nno";
         let ours = "[ok]: a (x) (7 ms)\n[ok]: b (9 ms)\n[err]: b in tests/x.tcl\nExpected 1\n[err]: broken";
-        assert_eq!(super::lost(theirs, ours), ["b\nExpected 1", "c\nit did not run: [err]: broken"]);
+        assert_eq!(
+            super::lost(theirs, ours),
+            ["b\nExpected 1", "c\nit did not run: [err]: broken"]
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! `cargo xtask trial shop`: the example shop under faults, on PostgreSQL. `trial.py` has the steps.
+//! `cargo xtask trial shop`: the example shop under faults, on PostgreSQL. `trial.py` has the
+//! steps.
 
 use crate::cluster::empty_dir;
 use crate::launcher;
@@ -18,7 +19,8 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
         [flag, file] if flag == "--binary" => PathBuf::from(file),
         _ => return Err("usage: cargo xtask trial shop [--binary FILE]".to_owned()),
     };
-    let quorate = quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
+    let quorate =
+        quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?;
 
     packages::need(&["postgresql"])?;
     let libraries = Libraries::install(&root.join("target/shop/libraries"), &[PSYCOPG], &[])?;

@@ -1,5 +1,5 @@
-//! `cargo xtask trial growth` and `cargo xtask bench split-speed`: shards that split, with real processes. The scripts
-//! start them.
+//! `cargo xtask trial growth` and `cargo xtask bench split-speed`: shards that split, with real
+//! processes. The scripts start them.
 
 use crate::cluster::empty_dir;
 use crate::launcher;
@@ -30,8 +30,14 @@ fn run(root: &Path, script: &str, arguments: &[String]) -> Result<(), String> {
     };
     let dir = root.join("target/splits");
     empty_dir(&dir.join(script))?;
-    let mut python = launcher::python(root, Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?.python());
+    let mut python =
+        launcher::python(root, Libraries::install(&dir, &PYTHON, &JAVASCRIPT)?.python());
     python.arg(root.join(format!("testing/interop/src/splits/{script}.py")));
     python.arg(quorate.canonicalize().map_err(|error| format!("{}: {error}", quorate.display()))?);
-    steps::run(python.args(options).env("NODE_PATH", dir.join("node_modules")).current_dir(dir.join(script)))
+    steps::run(
+        python
+            .args(options)
+            .env("NODE_PATH", dir.join("node_modules"))
+            .current_dir(dir.join(script)),
+    )
 }

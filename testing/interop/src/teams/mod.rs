@@ -1,4 +1,5 @@
-//! `cargo xtask bench teams`: several teams on one cluster of three nodes. `trials.py` has the measurements.
+//! `cargo xtask bench teams`: several teams on one cluster of three nodes. `trials.py` has the
+//! measurements.
 
 use crate::cluster::empty_dir;
 use crate::launcher;

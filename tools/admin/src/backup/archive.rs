@@ -49,7 +49,8 @@ pub(super) struct Archive<'a> {
     pub notifications: (u64, u64),
     pub fork: Option<String>,
     pub progress: ProgressBar,
-    /// Redis keys are left out unless this selects them, and if they expire before this time or their moment.
+    /// Redis keys are left out unless this selects them, and if they expire before this time or
+    /// their moment.
     pub merge: Option<Merge>,
     pub cutoff_ms: i64,
     spaces: Cell<u64>,
@@ -115,8 +116,8 @@ impl<'a> Archive<'a> {
             ));
         }
         let scratch = TempDir::with_prefix("quorate-restore-")?;
-        let engine =
-            DiskEngine::new(&scratch.path().join("tables"), TableOptions::default()).map_err(failed)?;
+        let engine = DiskEngine::new(&scratch.path().join("tables"), TableOptions::default())
+            .map_err(failed)?;
         let progress = progress_line("{msg} [{bar:30}] {bytes}");
         let mut archive = Archive {
             context,
@@ -137,7 +138,9 @@ impl<'a> Archive<'a> {
         archive.refresh()?;
         archive.fork.iter().for_each(|fork| eprintln!("warning: {fork}; its data is not read"));
         for name in &archive.damaged_manifests {
-            eprintln!("warning: the object {name} is missing or damaged, so the newest moments may be lost");
+            eprintln!(
+                "warning: the object {name} is missing or damaged, so the newest moments may be lost"
+            );
         }
         Ok(archive)
     }
@@ -145,8 +148,11 @@ impl<'a> Archive<'a> {
     pub fn refresh(&mut self) -> Result<(), Failure> {
         let Context { runtime, api, .. } = self.context;
         let branch = match &self.bucket {
-            Some(bucket) => choose(&runtime.block_on(bucket.read_manifests()).map_err(failed)?, self.branch)?,
-            None => decode_whole(runtime.block_on(api.get_bytes("/v1/backup/manifest"))?).map_err(failed)?,
+            Some(bucket) => {
+                choose(&runtime.block_on(bucket.read_manifests()).map_err(failed)?, self.branch)?
+            }
+            None => decode_whole(runtime.block_on(api.get_bytes("/v1/backup/manifest"))?)
+                .map_err(failed)?,
         };
         self.fork = branch.fork();
         self.notifications = branch.notifications;
@@ -176,7 +182,10 @@ impl<'a> Archive<'a> {
         let lacks_it = |keyspace: ArchivedKeyspace| {
             (keyspace.declaration.name == name || keyspace.declaration.id == DEFAULT_GROUP)
                 && keyspace.declaration.level.has_leader()
-                && keyspace.windows.last().is_none_or(|last| (recent_ms..at_ms).contains(&last.until_ms))
+                && keyspace
+                    .windows
+                    .last()
+                    .is_none_or(|last| (recent_ms..at_ms).contains(&last.until_ms))
         };
         let is_near = at_ms.abs_diff(self.info.unix_ms) < CATCH_UP.as_millis() as u64;
         self.wait_while(|manifest| is_near && manifest.keyspaces().any(lacks_it))
@@ -194,8 +203,11 @@ impl<'a> Archive<'a> {
 
     /// All keyspaces that have had this name, oldest first. There is at least one.
     pub fn all_named(&self, name: &str) -> Result<Vec<ArchivedKeyspace>, Failure> {
-        let all: Vec<_> =
-            self.manifest.keyspaces().filter(|keyspace| keyspace.declaration.name == name).collect();
+        let all: Vec<_> = self
+            .manifest
+            .keyspaces()
+            .filter(|keyspace| keyspace.declaration.name == name)
+            .collect();
         if all.is_empty() {
             return Err(Failure::new(format!(
                 "the backup has no keyspace {name}: `quorate backup status` lists what it has"
@@ -210,27 +222,36 @@ impl<'a> Archive<'a> {
         if all.iter().all(|keyspace| keyspace.last_moment(at_ms).is_none()) {
             return Ok(all.swap_remove(0));
         }
-        // Only the catalog knows when a name has changed hands. After a conversion, the old shards stay in the backup,
-        // and the new ones have no moment until their first snapshot.
-        let has_catalog =
-            self.manifest.keyspace(DEFAULT_GROUP).is_some_and(|default| default.last_moment(at_ms).is_some());
+        // Only the catalog knows when a name has changed hands. After a conversion, the old shards
+        // stay in the backup, and the new ones have no moment until their first snapshot.
+        let has_catalog = self
+            .manifest
+            .keyspace(DEFAULT_GROUP)
+            .is_some_and(|default| default.last_moment(at_ms).is_some());
         let may_be_converted = has_catalog && all[0].declaration.data == Data::Redis;
-        let is_ambiguous = all.iter().filter(|keyspace| keyspace.last_moment(at_ms).is_some()).count() > 1;
-        let metadata =
-            (is_ambiguous || may_be_converted).then(|| self.metadata(at_ms)).transpose()?.unwrap_or_default();
+        let is_ambiguous =
+            all.iter().filter(|keyspace| keyspace.last_moment(at_ms).is_some()).count() > 1;
+        let metadata = (is_ambiguous || may_be_converted)
+            .then(|| self.metadata(at_ms))
+            .transpose()?
+            .unwrap_or_default();
         let catalog = Declarations::of_catalog(&metadata.catalog).map_err(failed)?;
         let serving = catalog.get(name);
-        let wanted = serving.map(|serving| replaced_later(&metadata, name, at_ms).unwrap_or(serving.id));
+        let wanted =
+            serving.map(|serving| replaced_later(&metadata, name, at_ms).unwrap_or(serving.id));
         all.retain(|keyspace| keyspace.last_moment(at_ms).is_some());
         if let Some(at) = all.iter().position(|keyspace| Some(keyspace.declaration.id) == wanted) {
             return Ok(all.swap_remove(at));
         }
         if let Some(converted) = serving.filter(|serving| serving.lineage() != serving.id) {
-            let first =
-                self.manifest.keyspace(converted.id).and_then(|listed| Some(listed.windows.first()?.from_ms));
-            let next = first.map_or("Its first snapshot is not complete yet".to_owned(), |from_ms| {
-                format!("The next moment that can be restored is {}", show(from_ms))
-            });
+            let first = self
+                .manifest
+                .keyspace(converted.id)
+                .and_then(|listed| Some(listed.windows.first()?.from_ms));
+            let next = first
+                .map_or("Its first snapshot is not complete yet".to_owned(), |from_ms| {
+                    format!("The next moment that can be restored is {}", show(from_ms))
+                });
             return Err(Failure::new(format!(
                 "a job has replaced the shards of keyspace {name}, and the backup does not have the time until the first snapshot of its new \
                  shards. {next}. Moments before the job can be restored with --at; `quorate job list` shows its time"
@@ -245,9 +266,11 @@ impl<'a> Archive<'a> {
     }
 
     fn metadata(&self, at_ms: i64) -> Result<ClusterMetadata, Failure> {
-        let default = self.manifest.keyspace(DEFAULT_GROUP).filter(|default| !default.windows.is_empty());
+        let default =
+            self.manifest.keyspace(DEFAULT_GROUP).filter(|default| !default.windows.is_empty());
         let default = default.ok_or_else(|| Failure::new(unlisted(DEFAULT_KEYSPACE)))?;
-        let (_, Content::Keys(kv)) = self.restore(&default, default.last_moment(at_ms).unwrap_or(at_ms))?
+        let (_, Content::Keys(kv)) =
+            self.restore(&default, default.last_moment(at_ms).unwrap_or(at_ms))?
         else {
             unreachable!("the default keyspace has keys")
         };
@@ -259,9 +282,17 @@ impl<'a> Archive<'a> {
     }
 
     /// A keyspace at a moment, and the moment that it shows.
-    pub fn restore(&self, keyspace: &ArchivedKeyspace, at_ms: i64) -> Result<(i64, Content), Failure> {
+    pub fn restore(
+        &self,
+        keyspace: &ArchivedKeyspace,
+        at_ms: i64,
+    ) -> Result<(i64, Content), Failure> {
         let Some(shown_ms) = keyspace.moment_for(at_ms) else {
-            let next = keyspace.windows.iter().map(|window| window.from_ms).find(|from_ms| *from_ms > at_ms);
+            let next = keyspace
+                .windows
+                .iter()
+                .map(|window| window.from_ms)
+                .find(|from_ms| *from_ms > at_ms);
             let name = &keyspace.declaration.name;
             let others = alternatives(keyspace.last_moment(at_ms), next);
             return Err(Failure::new(format!(
@@ -279,8 +310,9 @@ impl<'a> Archive<'a> {
         self.begin(format!("reading {}", keyspace.name), reader.len_bytes(at_ms));
         let mut file = Box::new(ValueFile::new().map_err(unwritten)?);
         let cutoff_ms = self.cutoff_ms.max(at_ms);
-        let is_wanted =
-            |database, key: &[u8]| self.merge.as_ref().is_none_or(|merge| selects(merge, database, key));
+        let is_wanted = |database, key: &[u8]| {
+            self.merge.as_ref().is_none_or(|merge| selects(merge, database, key))
+        };
         if !keyspace.level.has_leader() {
             let mut rows = ShardRows::default();
             for part in reader.parts_at(at_ms)? {
@@ -300,7 +332,8 @@ impl<'a> Archive<'a> {
                     let ahead_ms = quorate_node::shown_ahead_ms(ahead_ms);
                     dataset.set_wall_clock_ahead(ahead_ms);
                     dataset.finish_all(&mut decided);
-                    file.add(dataset, UnixMs(cutoff_ms - ahead_ms), &is_wanted).map_err(unwritten)?;
+                    file.add(dataset, UnixMs(cutoff_ms - ahead_ms), &is_wanted)
+                        .map_err(unwritten)?;
                 }
             }
         }
@@ -311,10 +344,14 @@ impl<'a> Archive<'a> {
     pub fn explain(&self, keyspace: &ArchivedKeyspace, error: &ReadError) -> String {
         let declaration = &keyspace.declaration;
         let text = format!("keyspace {}: {error}", declaration.name);
-        let Some(reader) = self.reader(declaration).ok().filter(|_| error.is_damage()) else { return text };
+        let Some(reader) = self.reader(declaration).ok().filter(|_| error.is_damage()) else {
+            return text;
+        };
         let (before, after) = reader.moments_around(error);
         match before.map_or(Ok(None), |at_ms| self.last_intact(keyspace, at_ms)) {
-            Ok(intact) => format!("{text}. {}", alternatives(intact.map(|(at_ms, _)| at_ms), after)),
+            Ok(intact) => {
+                format!("{text}. {}", alternatives(intact.map(|(at_ms, _)| at_ms), after))
+            }
             Err(_) => text,
         }
     }
@@ -346,7 +383,8 @@ impl<'a> Archive<'a> {
     pub fn save(&self, content: &Content, keyspace: &str, path: &Path) -> Result<(), Failure> {
         let unwritten = |source| Failure::File { path: path.to_path_buf(), source };
         let whole_path = std::path::absolute(path).map_err(unwritten)?;
-        let file = tempfile::NamedTempFile::new_in(whole_path.parent().unwrap_or(path)).map_err(unwritten)?;
+        let file = tempfile::NamedTempFile::new_in(whole_path.parent().unwrap_or(path))
+            .map_err(unwritten)?;
         match content {
             Content::Keys(kv) => {
                 let export = Export {
@@ -359,7 +397,8 @@ impl<'a> Archive<'a> {
                 export.save(file.as_file()).map_err(failed)?;
             }
             Content::Redis(values) => {
-                let mut dump = DumpWriter::new(BufWriter::new(file.as_file()), UnixMs(0)).map_err(failed)?;
+                let mut dump =
+                    DumpWriter::new(BufWriter::new(file.as_file()), UnixMs(0)).map_err(failed)?;
                 for part in values.datasets() {
                     dump.add(&part.map_err(failed)?, 0).map_err(failed)?;
                 }
@@ -377,12 +416,15 @@ impl<'a> Archive<'a> {
         let path = format!("/v1/backup/objects/{name}");
         let body = crate::api::repeated(async || self.context.api.get_bytes(&path).await).await;
         let content = body.and_then(|body| decode_whole::<Option<Bytes>>(body).map_err(failed));
-        content.map_err(|failure| ObjectError::Unreachable(failure.to_string()))?.ok_or(ObjectError::Missing)
+        content
+            .map_err(|failure| ObjectError::Unreachable(failure.to_string()))?
+            .ok_or(ObjectError::Missing)
     }
 }
 
-/// The keyspace with this name that a load has replaced, if its job says that this was after the moment. The entry of
-/// the switch has its time from another reading of the clock, which can be earlier.
+/// The keyspace with this name that a load has replaced, if its job says that this was after the
+/// moment. The entry of the switch has its time from another reading of the clock, which can be
+/// earlier.
 fn replaced_later(metadata: &ClusterMetadata, name: &str, at_ms: i64) -> Option<GroupId> {
     let mut later = metadata.jobs.values().filter(|job| job.progress.unchanged_ms >= Some(at_ms));
     let job = later.find(|job| job.keyspaces.iter().any(|held| held == name))?;
@@ -394,7 +436,8 @@ fn replaced_later(metadata: &ClusterMetadata, name: &str, at_ms: i64) -> Option<
 fn choose(listing: &Listing, wanted: Option<&str>) -> Result<Branch, Failure> {
     let id = |head: &Tokens| format!("{:016x}", head.newest().unwrap_or_default());
     let heads = listing.heads();
-    let chosen: Vec<_> = heads.iter().filter(|head| wanted.is_none_or(|wanted| id(head) == wanted)).collect();
+    let chosen: Vec<_> =
+        heads.iter().filter(|head| wanted.is_none_or(|wanted| id(head) == wanted)).collect();
     if let [head] = chosen[..] {
         return Ok(listing.branch(head));
     } else if heads.is_empty() {
@@ -408,8 +451,11 @@ fn choose(listing: &Listing, wanted: Option<&str>) -> Result<Branch, Failure> {
             .keyspaces()
             .filter_map(|keyspace| keyspace.last_moment(i64::MAX))
             .max();
-        text +=
-            &format!("\n  --branch {}  last written {}", id(head), last_ms.map_or("never".to_owned(), show));
+        text += &format!(
+            "\n  --branch {}  last written {}",
+            id(head),
+            last_ms.map_or("never".to_owned(), show)
+        );
     }
     Err(Failure::new(text))
 }
@@ -428,7 +474,10 @@ fn alternatives(before: Option<i64>, after: Option<i64>) -> String {
 }
 
 impl Source for Archive<'_> {
-    fn read(&self, names: Vec<String>) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
+    fn read(
+        &self,
+        names: Vec<String>,
+    ) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
         let mut objects = stream::iter(names).map(|name| self.get(name)).buffered(CONCURRENT_READS);
         let objects = std::iter::from_fn(move || self.context.runtime.block_on(objects.next()));
         Box::new(objects.inspect(|object| {
@@ -446,6 +495,7 @@ impl Source for Archive<'_> {
     }
 
     fn on_fallback(&self, error: &ReadError) {
-        self.progress.suspend(|| eprintln!("warning: {error}; the restore begins with an older snapshot"));
+        self.progress
+            .suspend(|| eprintln!("warning: {error}; the restore begins with an older snapshot"));
     }
 }

@@ -45,7 +45,8 @@ pub(crate) struct Args {
     confirmation: Confirmation,
     #[command(flatten)]
     access: Access,
-    /// Replace the key in this file by that of --encryption-key-file. The new one then restores all moments
+    /// Replace the key in this file by that of --encryption-key-file. The new one then restores all
+    /// moments
     #[arg(long, value_name = "FILE", requires = "key_file")]
     old_encryption_key_file: Option<PathBuf>,
 }
@@ -55,9 +56,13 @@ impl Args {
         let Context { runtime, api, .. } = context;
         let begun: BackupInfo = runtime.block_on(api.get("/v1/backup"))?;
         let mut destination = self.access.destination(&self.url)?;
-        destination.old_keys.extend(self.old_encryption_key_file.as_deref().map(read_key).transpose()?);
+        destination
+            .old_keys
+            .extend(self.old_encryption_key_file.as_deref().map(read_key).transpose()?);
         if destination.key.as_ref().is_some_and(|key| destination.old_keys.contains(key)) {
-            return Err(Failure::Usage("the old and the new encryption key are the same".to_owned()));
+            return Err(Failure::Usage(
+                "the old and the new encryption key are the same".to_owned(),
+            ));
         }
         let seconds = |time: Duration| u32::try_from(time.as_secs()).unwrap_or(u32::MAX);
         let keep_s = self.keep.map(seconds);
@@ -75,12 +80,13 @@ impl Args {
         while !is_done || !self.no_wait && started.elapsed() < REPORT_TIME {
             std::thread::sleep(POLL_INTERVAL);
             archive.refresh()?;
-            is_done =
-                runtime.block_on(repeated(async || api.list().await))?.keyspaces.iter().all(|keyspace| {
+            is_done = runtime.block_on(repeated(async || api.list().await))?.keyspaces.iter().all(
+                |keyspace| {
                     let stored = archive.manifest.keyspace(GroupId(keyspace.id));
                     stored.and_then(|stored| stored.snapshot_ms.min(stored.last_moment(i64::MAX)))
                         >= Some(begun.unix_ms)
-                });
+                },
+            );
             if started.elapsed() < REPORT_TIME {
                 continue;
             } else if let Some(problem) = reported_failure(context) {
@@ -88,7 +94,9 @@ impl Args {
                     "{problem} The backup is enabled, and the nodes keep trying"
                 )));
             } else if !is_done && !std::mem::replace(&mut is_announced, true) {
-                eprintln!("waiting for the first snapshots; the backup continues if you press Ctrl-C");
+                eprintln!(
+                    "waiting for the first snapshots; the backup continues if you press Ctrl-C"
+                );
             }
         }
         status::print(context, &archive, &[])
@@ -97,7 +105,9 @@ impl Args {
 
 fn send(context: &Context, request: &BackupRequest) -> Result<BackupInfo, Failure> {
     let body = json!(request);
-    context.runtime.block_on(repeated(async || context.api.send("/v1/backup/enable", Some(&body)).await))
+    context
+        .runtime
+        .block_on(repeated(async || context.api.send("/v1/backup/enable", Some(&body)).await))
 }
 
 /// The reasons to ask first. `stored` has the times that the new destination has had so far.
@@ -136,8 +146,10 @@ fn location(url: &str, endpoint: Option<&str>) -> String {
 
 /// Why a node cannot store its part of the backup. A node that is merely behind reports nothing.
 fn reported_failure(context: &Context) -> Option<String> {
-    let statuses: Vec<NodeStatus> = context.runtime.block_on(context.api.get("/v1/statuses")).ok()?;
-    let (node, error) = statuses.into_iter().find_map(|status| Some((status.name, status.backup?.error?)))?;
+    let statuses: Vec<NodeStatus> =
+        context.runtime.block_on(context.api.get("/v1/statuses")).ok()?;
+    let (node, error) =
+        statuses.into_iter().find_map(|status| Some((status.name, status.backup?.error?)))?;
     Some(format!("The backup fails on {node}: {error}."))
 }
 
@@ -162,9 +174,12 @@ impl Disable {
         runtime.block_on(repeated(async || {
             api.send::<BackupInfo>("/v1/backup/disable", Some(&json!({}))).await
         }))?;
-        let text = before.url.as_ref().map_or("the cluster has no continuous backup".to_owned(), |url| {
-            format!("the backup has stopped; its objects stay, and can be read with --from {url}")
-        });
+        let text =
+            before.url.as_ref().map_or("the cluster has no continuous backup".to_owned(), |url| {
+                format!(
+                    "the backup has stopped; its objects stay, and can be read with --from {url}"
+                )
+            });
         context.print(&text, &json!({ "url": before.url }))
     }
 }
@@ -187,10 +202,15 @@ mod tests {
             (None, None, 60, true, true),
             (Some("https://one"), None, 0, false, true),
         ] {
-            let request = json!({ "destination": { "url": "s3://b/p/", "endpoint": endpoint, "key": key } });
+            let request =
+                json!({ "destination": { "url": "s3://b/p/", "endpoint": endpoint, "key": key } });
             let stored = BackupInfo { keep_s, ..BackupInfo::default() };
             let text = risks(&running, &stored, &serde_json::from_value(request).unwrap()).concat();
-            assert_eq!(text.contains("stops the backup in s3://b/p at https://one."), expect_move, "{text}");
+            assert_eq!(
+                text.contains("stops the backup in s3://b/p at https://one."),
+                expect_move,
+                "{text}"
+            );
             assert_eq!(text.contains("not encrypted"), expect_plain, "{text}");
         }
     }

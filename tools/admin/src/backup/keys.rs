@@ -22,15 +22,20 @@ pub(super) struct RestoredKeys<'a> {
     pub len_bytes: u64,
 }
 
-fn selected(view: &View, merge: Option<&Merge>) -> impl Iterator<Item = Result<KeyValue, TableError>> {
-    let is_selected = move |pair: &KeyValue| merge.is_none_or(|merge| merge.selection.contains(&pair.key));
+fn selected(
+    view: &View,
+    merge: Option<&Merge>,
+) -> impl Iterator<Item = Result<KeyValue, TableError>> {
+    let is_selected =
+        move |pair: &KeyValue| merge.is_none_or(|merge| merge.selection.contains(&pair.key));
     let pairs = view.pairs_at(view.revision()).expect("the newest revision needs no history");
     pairs.filter(move |pair| pair.as_ref().map_or(true, is_selected))
 }
 
 impl<'a> RestoredKeys<'a> {
     pub fn new(view: &Arc<View>, merge: Option<&'a Merge>) -> Result<RestoredKeys<'a>, Failure> {
-        let mut keys = RestoredKeys { view: view.clone(), merge, plain: 0, leased: 0, len_bytes: 0 };
+        let mut keys =
+            RestoredKeys { view: view.clone(), merge, plain: 0, leased: 0, len_bytes: 0 };
         for pair in selected(view, merge) {
             let pair = pair.map_err(failed)?;
             keys.plain += u64::from(pair.lease.is_none());

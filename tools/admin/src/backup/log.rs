@@ -41,7 +41,8 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
-        let mut archive = Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
+        let mut archive =
+            Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
         archive.catch_up(&self.keyspace, self.until.unwrap_or(archive.info.unix_ms))?;
         let (changes, has_more) = self.search(&archive)?;
         archive.progress.finish_and_clear();
@@ -81,7 +82,8 @@ impl Args {
         Ok(())
     }
 
-    /// The newest changes, oldest first, with the current names of their keyspaces, and whether there are more.
+    /// The newest changes, oldest first, with the current names of their keyspaces, and whether
+    /// there are more.
     fn search(&self, archive: &Archive<'_>) -> Result<(Vec<(KeyChange, String)>, bool), Failure> {
         let mut keyspaces = archive.all_named(&self.keyspace)?;
         keyspaces.retain(|keyspace| keyspace.declaration.level.has_leader());
@@ -98,11 +100,13 @@ impl Args {
             if !(self.since..self.until.unwrap_or(i64::MAX)).contains(&change.at_ms) {
                 return;
             } else if change.kind == "flushed" {
-                let mut near =
-                    newest.range((change.at_ms - SAME_FLUSH_MS, 0)..(change.at_ms + SAME_FLUSH_MS, 0));
+                let mut near = newest
+                    .range((change.at_ms - SAME_FLUSH_MS, 0)..(change.at_ms + SAME_FLUSH_MS, 0));
                 let same = near
                     .next_back()
-                    .filter(|(_, (other, other_name))| other.kind == change.kind && other_name == name)
+                    .filter(|(_, (other, other_name))| {
+                        other.kind == change.kind && other_name == name
+                    })
                     .map(|(key, _)| *key);
                 if let Some((other, _)) = same.and_then(|key| newest.remove(&key)) {
                     change.at_ms = change.at_ms.min(other.at_ms);

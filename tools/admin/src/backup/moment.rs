@@ -55,6 +55,8 @@ mod tests {
         }
         assert_eq!(parse(&show(at_ms + 7)), Ok(at_ms + 7));
         assert!(parse("1d ago").unwrap() <= now() - 86_400_000);
-        assert!(["", "yesterday", "2026-02-30 10:00", "ago"].iter().all(|text| parse(text).is_err()));
+        assert!(
+            ["", "yesterday", "2026-02-30 10:00", "ago"].iter().all(|text| parse(text).is_err())
+        );
     }
 }

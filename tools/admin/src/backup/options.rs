@@ -37,13 +37,17 @@ impl Context {
             .block_on(self.api.get::<Health>("/v1/health"))
             .into_iter()
             .flat_map(|health| health.findings);
-        findings.filter(|finding| finding.kind == Kind::BackupBehind).map(|finding| finding.problem).collect()
+        findings
+            .filter(|finding| finding.kind == Kind::BackupBehind)
+            .map(|finding| finding.problem)
+            .collect()
     }
 }
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Access {
-    /// File with the key that the backup is encrypted with, such as the output of `openssl rand -hex 32`
+    /// File with the key that the backup is encrypted with, such as the output of
+    /// `openssl rand -hex 32`
     #[arg(long = "encryption-key-file", value_name = "FILE")]
     key_file: Option<PathBuf>,
     /// URL of an S3 server other than Amazon's [default: $AWS_ENDPOINT_URL]
@@ -55,8 +59,8 @@ pub(super) struct Access {
 }
 
 pub(super) fn read_key(path: &Path) -> Result<String, Failure> {
-    let text =
-        std::fs::read_to_string(path).map_err(|source| Failure::File { path: path.to_owned(), source })?;
+    let text = std::fs::read_to_string(path)
+        .map_err(|source| Failure::File { path: path.to_owned(), source })?;
     Ok(text.trim().to_owned())
 }
 
@@ -83,14 +87,18 @@ impl Access {
             names.iter().find_map(|name| std::env::var(name).ok().filter(|text| !text.is_empty()))
         };
         // Temporary credentials would expire on the nodes.
-        let lasting = |name| variable(&[name]).filter(|_| variable(&["AWS_SESSION_TOKEN"]).is_none());
+        let lasting =
+            |name| variable(&[name]).filter(|_| variable(&["AWS_SESSION_TOKEN"]).is_none());
         Ok(Destination {
             url: url.to_owned(),
             endpoint: self
                 .s3_endpoint
                 .clone()
                 .or_else(|| variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"])),
-            region: self.s3_region.clone().or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
+            region: self
+                .s3_region
+                .clone()
+                .or_else(|| variable(&["AWS_REGION", "AWS_DEFAULT_REGION"])),
             access_key_id: lasting("AWS_ACCESS_KEY_ID"),
             secret_access_key: lasting("AWS_SECRET_ACCESS_KEY"),
             key,
@@ -101,7 +109,8 @@ impl Access {
 
 #[derive(clap::Args, Debug)]
 pub(super) struct Origin {
-    /// Read the backup at s3://BUCKET/PATH or in a directory [default: that of the cluster, through a node]
+    /// Read the backup at s3://BUCKET/PATH or in a directory [default: that of the cluster, through
+    /// a node]
     #[arg(long, value_name = "URL")]
     from: Option<String>,
     /// The cluster to read, if copies of one have written to that path. The error lists them
@@ -115,9 +124,12 @@ impl Origin {
     /// `None` for the backup of the cluster.
     pub fn destination(&self) -> Result<Option<Destination>, Failure> {
         let Access { key_file, s3_endpoint, s3_region } = &self.access;
-        if self.from.is_none() && (key_file.is_some() || s3_endpoint.is_some() || s3_region.is_some()) {
+        if self.from.is_none()
+            && (key_file.is_some() || s3_endpoint.is_some() || s3_region.is_some())
+        {
             return Err(Failure::Usage(
-                "--encryption-key-file and --s3-* need --from: the cluster has its own settings".to_owned(),
+                "--encryption-key-file and --s3-* need --from: the cluster has its own settings"
+                    .to_owned(),
             ));
         }
         self.from.as_ref().map(|url| self.access.destination(url)).transpose()

@@ -26,8 +26,8 @@ use quorate_types::Revision;
 use serde_json::json;
 use std::path::PathBuf;
 
-/// The etcd keys of sagas, idempotency keys, rate limits and distributed transactions. Other systems have acted on
-/// them.
+/// The etcd keys of sagas, idempotency keys, rate limits and distributed transactions. Other
+/// systems have acted on them.
 const SERVICE_PREFIXES: [&str; 5] =
     ["sagas/", "idempotency/", "idempotency-commands/", "limits/", "transactions/"];
 
@@ -62,7 +62,8 @@ pub(crate) struct Args {
     /// Write a file in the format of etcd or Redis
     #[arg(long, value_name = "FILE", group = "destination")]
     to_file: Option<PathBuf>,
-    /// With --in-place: only create the keys that are missing now. This needs a keyspace with a leader
+    /// With --in-place: only create the keys that are missing now. This needs a keyspace with a
+    /// leader
     #[arg(long, conflicts_with_all = ["new_name", "to_file"])]
     missing: bool,
     /// With --in-place: only the keys with this prefix; can be repeated
@@ -80,7 +81,8 @@ pub(crate) struct Args {
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
         let present = self.find_present(context)?;
-        let mut archive = Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
+        let mut archive =
+            Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
         archive.merge = present.as_ref().map(|present| self.merge(present.data));
         archive.cutoff_ms = if self.to_file.is_some() { 0 } else { archive.info.unix_ms };
         archive.catch_up(&self.keyspace, self.at.unwrap_or(archive.info.unix_ms))?;
@@ -98,8 +100,11 @@ impl Args {
             )));
         }
         let revision = if let Content::Keys(kv) = &content { Some(kv.revision().0) } else { None };
-        let parts: Vec<_> =
-            at_ms.map(show).into_iter().chain(revision.map(|number| format!("revision {number}"))).collect();
+        let parts: Vec<_> = at_ms
+            .map(show)
+            .into_iter()
+            .chain(revision.map(|number| format!("revision {number}")))
+            .collect();
         let old = &self.keyspace;
         let what = format!("keyspace {old} as of {}", parts.join(", "));
         let mut json = json!({ "at": at_ms.map(show), "revision": revision });
@@ -107,8 +112,10 @@ impl Args {
             archive.save(&content, old, file)?;
             json["file"] = json!(file);
             let report = Report { compared_with: None, ..content.report() };
-            return context
-                .print(&format!("saved {what} in {}{}", file.display(), report.text()), &report.json(&json));
+            return context.print(
+                &format!("saved {what} in {}{}", file.display(), report.text()),
+                &report.json(&json),
+            );
         }
         let wanted = present.unwrap_or_else(|| self.declaration(&original));
         if wanted.data != original.data {
@@ -116,7 +123,8 @@ impl Args {
                 "keyspace {old} had another kind of data then: restore it with --as"
             )));
         }
-        let has_backup = context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?.url.is_some();
+        let has_backup =
+            context.runtime.block_on(context.api.get::<BackupInfo>("/v1/backup"))?.url.is_some();
         if self.in_place && !has_backup && wanted.data == Data::Keys {
             eprintln!("warning: the cluster has no continuous backup, so this cannot be undone");
         }
@@ -126,7 +134,8 @@ impl Args {
         json["undo_at"] = json!(job.unchanged_ms.filter(|_| has_backup).map(show));
         json["undo_revision"] = json!(job.unchanged_revision.filter(|_| has_backup));
         let keys = counted(report.loaded as usize, "key", "keys");
-        let place = if self.in_place { "in place".to_owned() } else { format!("into {}", wanted.name) };
+        let place =
+            if self.in_place { "in place".to_owned() } else { format!("into {}", wanted.name) };
         let advice = if self.in_place {
             self.way_back(&wanted, &job, has_backup)
         } else {
@@ -138,7 +147,8 @@ impl Args {
         )
     }
 
-    /// Checks the destination before anything is read. Returns the keyspace that is restored in place.
+    /// Checks the destination before anything is read. Returns the keyspace that is restored in
+    /// place.
     fn find_present(&self, context: &Context) -> Result<Option<Keyspace>, Failure> {
         if let Some(file) = &self.to_file {
             return self.confirmation.ask_to_replace(file).map(|()| None);
@@ -156,7 +166,8 @@ impl Args {
         }
     }
 
-    /// The prefixes of services that an undo of etcd keys leaves out: all that `--prefix` does not name.
+    /// The prefixes of services that an undo of etcd keys leaves out: all that `--prefix` does not
+    /// name.
     fn skipped_services(&self) -> impl Iterator<Item = &'static str> {
         SERVICE_PREFIXES
             .into_iter()
@@ -176,7 +187,9 @@ impl Args {
     /// The declaration of a new keyspace. Only under its old name does it get the database numbers.
     fn declaration(&self, original: &Keyspace) -> Keyspace {
         match self.new_name.clone().filter(|name| *name != original.name) {
-            Some(name) => Keyspace { name, select: None, other_databases: false, ..original.clone() },
+            Some(name) => {
+                Keyspace { name, select: None, other_databases: false, ..original.clone() }
+            }
             None => original.clone(),
         }
     }
@@ -191,7 +204,8 @@ impl Args {
         content: &Content,
     ) -> Result<(Report, JobInfo), Failure> {
         let plans = |len_bytes| {
-            let mut plan = Plan::new(format!("the backup of {what}"), wanted, merge.clone(), len_bytes)?;
+            let mut plan =
+                Plan::new(format!("the backup of {what}"), wanted, merge.clone(), len_bytes)?;
             plan.request.load.is_approved = self.confirmation.yes || !self.in_place;
             plan.request.keeps_rights = wanted.name == self.keyspace;
             Ok::<_, Failure>(vec![plan])
@@ -205,20 +219,27 @@ impl Args {
                     );
                 }
                 let plans = plans(file.memory_bytes.iter().sum())?;
-                jobs::run(&context.api, plans, &mut Files { values: file, checks: file }, interrupted())
-                    .await?
+                jobs::run(
+                    &context.api,
+                    plans,
+                    &mut Files { values: file, checks: file },
+                    interrupted(),
+                )
+                .await?
             }
             Content::Keys(kv) => {
                 let mut keys = RestoredKeys::new(&kv.view(), merge.as_ref())?;
                 report.skipped = report.loaded - keys.plain;
                 report.loaded = keys.plain;
-                let done = jobs::run(&context.api, plans(keys.len_bytes)?, &mut keys, interrupted()).await?;
+                let done =
+                    jobs::run(&context.api, plans(keys.len_bytes)?, &mut keys, interrupted())
+                        .await?;
                 let leased = counted(keys.leased.max(done[0].skipped) as usize, "key", "keys");
                 report.left_behind.push(format!("users, leases, and {leased} with a lease"));
                 let services = self.skipped_services().collect::<Vec<_>>().join(" ");
-                report
-                    .left_behind
-                    .extend(self.in_place.then(|| format!("the records of services in {services}")));
+                report.left_behind.extend(
+                    self.in_place.then(|| format!("the records of services in {services}")),
+                );
                 done
             }
         };
@@ -253,7 +274,9 @@ impl Args {
         let mut command = format!("quorate backup restore {name} {moment} --in-place");
         for (flag, prefixes) in [("prefix", &self.prefix), ("exclude", &self.exclude)] {
             command.extend(
-                prefixes.iter().map(|prefix| format!(" --{flag} '{}'", prefix.replace('\'', r"'\''"))),
+                prefixes
+                    .iter()
+                    .map(|prefix| format!(" --{flag} '{}'", prefix.replace('\'', r"'\''"))),
             );
         }
         format!("to undo this, and all later writes to the selected keys: {command}")
@@ -270,14 +293,18 @@ impl Args {
             let at_ms = self.at.or(keyspace.last_moment(i64::MAX)).unwrap_or(archive.info.unix_ms);
             // The manifest has only the newest declaration.
             let is_default = keyspace.declaration.id == DEFAULT_GROUP;
-            let mut catalog =
-                self.new_name.as_ref().filter(|_| !is_default).and_then(|_| archive.catalog(at_ms).ok());
+            let mut catalog = self
+                .new_name
+                .as_ref()
+                .filter(|_| !is_default)
+                .and_then(|_| archive.catalog(at_ms).ok());
             let (at_ms, content) = archive.restore(&keyspace, at_ms)?;
             if is_default && let Content::Keys(kv) = &content {
                 catalog = Declarations::of_catalog(&kv.view().members().catalog).ok();
             }
-            let then = catalog
-                .and_then(|catalog| catalog.iter().find(|then| then.id == keyspace.declaration.id).cloned());
+            let then = catalog.and_then(|catalog| {
+                catalog.iter().find(|then| then.id == keyspace.declaration.id).cloned()
+            });
             return Ok((then.unwrap_or(keyspace.declaration), Some(at_ms), content));
         };
         let mut keyspaces = archive.all_named(name)?;
@@ -287,12 +314,16 @@ impl Args {
                 "keyspace {name} has Redis data, which has no revisions: use --at"
             )));
         }
-        // A keyspace that was created after a deletion has started anew. In place, only its own revisions can be meant.
-        keyspaces.retain(|keyspace| present.is_none_or(|present| present.id == keyspace.declaration.id));
+        // A keyspace that was created after a deletion has started anew. In place, only its own
+        // revisions can be meant.
+        keyspaces
+            .retain(|keyspace| present.is_none_or(|present| present.id == keyspace.declaration.id));
         keyspaces.reverse();
         for keyspace in keyspaces {
             archive.begin(format!("reading {name}"), keyspace.len_bytes);
-            match archive.reader(&keyspace.declaration).and_then(|reader| reader.keys_at(Revision(revision)))
+            match archive
+                .reader(&keyspace.declaration)
+                .and_then(|reader| reader.keys_at(Revision(revision)))
             {
                 Ok(kv) => return Ok((keyspace.declaration, None, Content::Keys(Box::new(kv)))),
                 Err(ReadError::NotCovered) => {}
@@ -307,7 +338,8 @@ impl Args {
 
 /// How a user looks at a restored keyspace.
 fn way_in(original: &Keyspace, name: &str) -> String {
-    let select = original.select.map(|number| format!(", then SELECT {number}")).unwrap_or_default();
+    let select =
+        original.select.map(|number| format!(", then SELECT {number}")).unwrap_or_default();
     match original.data {
         Data::Keys => format!("to read it:   quorate kv get '' --prefix --keyspace {name}"),
         Data::Redis => format!("to read it:   redis-cli, and there: KEYSPACE {name}{select}"),

@@ -37,10 +37,12 @@ pub(crate) struct Args {
     /// The moment, in local time unless it has an offset [default: the newest one of each keyspace]
     #[arg(long, value_name = "MOMENT", value_parser = moment::parse)]
     at: Option<i64>,
-    /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or starts empty
+    /// Continue despite gaps and lost objects. Such a keyspace gets its last intact moment, or
+    /// starts empty
     #[arg(long)]
     allow_incomplete: bool,
-    /// Restore all leases and their keys, too. Locks that were released since then get their old holders back
+    /// Restore all leases and their keys, too. Locks that were released since then get their old
+    /// holders back
     #[arg(long)]
     keep_leases: bool,
     /// The cluster to restore, if copies of one have written to this path. The error lists them
@@ -59,8 +61,11 @@ impl Args {
     pub(super) fn run(self) -> Result<(), Failure> {
         let context = &Context::new(&ConnectionArgs::default(), self.json)?;
         self.node.config()?;
-        let archive =
-            Archive::open(context, Some(self.access.destination(&self.url)?), self.branch.as_deref())?;
+        let archive = Archive::open(
+            context,
+            Some(self.access.destination(&self.url)?),
+            self.branch.as_deref(),
+        )?;
         let mut is_incomplete = !archive.damaged_manifests.is_empty();
         if is_incomplete {
             self.accept("the backup is incomplete")?;
@@ -91,19 +96,22 @@ impl Args {
                 digests.insert(name.as_str(), digest(kv)?);
             }
             text += &match at_ms {
-                Some(at_ms) => format!("restored keyspace {name:?} as of {}{}\n", show(at_ms), report.text()),
+                Some(at_ms) => {
+                    format!("restored keyspace {name:?} as of {}{}\n", show(at_ms), report.text())
+                }
                 None => format!("keyspace {name:?} starts empty\n"),
             };
             reports.push(report.json(&json!({ "keyspace": name, "at": at_ms.map(show) })));
             sources.insert(name.clone(), (keyspace.clone(), source_of(&archive, name, content)?));
         }
         archive.progress.finish_and_clear();
-        let declarations =
-            Declarations::of(catalog.iter().map(Keyspace::for_new_shards).collect()).map_err(failed)?;
+        let declarations = Declarations::of(catalog.iter().map(Keyspace::for_new_shards).collect())
+            .map_err(failed)?;
         let revisions = Revisions { upto: None, bump: Some(CLUSTER_BUMP), follow_clock: true };
         self.node.restore(&sources, declarations, revisions, |name, kv| {
-            let differs =
-                || Failure::new(format!("keyspace {name} differs from the backup after it was loaded"));
+            let differs = || {
+                Failure::new(format!("keyspace {name} differs from the backup after it was loaded"))
+            };
             (digest(kv)? == digests[name]).then_some(()).ok_or_else(differs)
         })?;
         let path = self.node.dir();
@@ -165,7 +173,9 @@ impl Args {
             losses.push("all keys, because the backup has no moment".to_owned());
         }
         let empty = match data {
-            Data::Keys => Content::Keys(Box::new(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?)),
+            Data::Keys => {
+                Content::Keys(Box::new(Kv::open(Box::new(MemoryTables::new())).map_err(failed)?))
+            }
             Data::Redis => Content::Redis(Box::new(ValueFile::new().map_err(failed)?)),
         };
         Ok((None, empty))
@@ -178,7 +188,8 @@ fn source_of(archive: &Archive<'_>, name: &str, content: Content) -> Result<Sour
     }
     let path = archive.scratch().join(file_name(name, Data::Keys));
     archive.save(&content, name, &path)?;
-    // Restored sagas must wait for an operator, even if the new cluster has the token of the old one.
+    // Restored sagas must wait for an operator, even if the new cluster has the token of the old
+    // one.
     Ok(Source::Keys(Backup::open(&path, false).map_err(failed)?.emptying(quorate_saga::STORE)))
 }
 
@@ -189,8 +200,8 @@ fn is_retention(view: &View, lease: LeaseId) -> Result<bool, Failure> {
     Ok(!keys.is_empty() && keys.iter().all(is_record))
 }
 
-/// Ends the leases that stand for ownership. Their holders may have released their locks since, and later holders have
-/// had higher fencing tokens.
+/// Ends the leases that stand for ownership. Their holders may have released their locks since, and
+/// later holders have had higher fencing tokens.
 fn revoke_leases(kv: &mut Kv, report: &mut Report) -> Result<(), Failure> {
     let before = kv.view();
     let mut leases = Vec::new();
@@ -202,9 +213,12 @@ fn revoke_leases(kv: &mut Kv, report: &mut Report) -> Result<(), Failure> {
     let retained = before.lease_count() - leases.len();
 
     // Neither a running import nor a read-only keyspace may refuse that.
-    let end =
-        Command::Merge { job: kv.view().merge_state().map_err(failed)?.job, step: Box::new(MergeStep::End) };
-    for command in [end].into_iter().chain(leases.iter().map(|id| Command::LeaseRevoke { id: *id })) {
+    let end = Command::Merge {
+        job: kv.view().merge_state().map_err(failed)?.job,
+        step: Box::new(MergeStep::End),
+    };
+    for command in [end].into_iter().chain(leases.iter().map(|id| Command::LeaseRevoke { id: *id }))
+    {
         let (index, term) = kv.applied();
         let envelope = Envelope { catalog_version: Some(u64::MAX), ..Envelope::by_node(command) };
         kv.apply(index.next(), term, Some(&envelope)).map_err(failed)?;
@@ -217,7 +231,8 @@ fn revoke_leases(kv: &mut Kv, report: &mut Report) -> Result<(), Failure> {
     report.skipped = report.loaded - view.key_count();
     report.loaded = view.key_count();
     report.left_behind.extend(
-        (!leases.is_empty()).then(|| counted(leases.len(), "lease with its keys", "leases with their keys")),
+        (!leases.is_empty())
+            .then(|| counted(leases.len(), "lease with its keys", "leases with their keys")),
     );
     Ok(())
 }

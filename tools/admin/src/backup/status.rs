@@ -38,24 +38,36 @@ impl Args {
         }
         problems.extend(archive.fork.clone().filter(|_| archive.is_of_cluster()));
         print(context, &archive, &problems)?;
-        if problems.is_empty() { Ok(()) } else { Err(Failure::new("the backup is behind or fails")) }
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::new("the backup is behind or fails"))
+        }
     }
 }
 
-/// Describes the keyspaces of which the bucket has no recent moment. No node reports a shard without a leader.
+/// Describes the keyspaces of which the bucket has no recent moment. No node reports a shard
+/// without a leader.
 fn late_keyspaces(context: &Context, archive: &mut Archive<'_>) -> Result<Vec<String>, Failure> {
     let serving = context.runtime.block_on(context.api.list())?.keyspaces;
-    let last_ms = |manifest: &Manifest, id: u32| manifest.keyspace(GroupId(id))?.last_moment(i64::MAX);
+    let last_ms =
+        |manifest: &Manifest, id: u32| manifest.keyspace(GroupId(id))?.last_moment(i64::MAX);
     // One may have been created a moment ago.
-    archive.wait_while(|manifest| serving.iter().any(|keyspace| last_ms(manifest, keyspace.id).is_none()))?;
+    archive.wait_while(|manifest| {
+        serving.iter().any(|keyspace| last_ms(manifest, keyspace.id).is_none())
+    })?;
     let mut problems = Vec::new();
     for KeyspaceInfo { name, id, level, .. } in serving {
         // A large snapshot may take as long as the interval.
-        let pause_ms = if level.has_leader() { 0 } else { 2000 * i64::from(archive.info.interval_s) };
+        let pause_ms =
+            if level.has_leader() { 0 } else { 2000 * i64::from(archive.info.interval_s) };
         match last_ms(&archive.manifest, id).map(|at_ms| archive.info.unix_ms - at_ms) {
             None => problems.push(format!("The backup has no moment of {name}.")),
             Some(lag_ms) if lag_ms > pause_ms + BEHIND_MS => {
-                problems.push(format!("The backup of {name} is {} behind.", time(lag_ms.unsigned_abs())));
+                problems.push(format!(
+                    "The backup of {name} is {} behind.",
+                    time(lag_ms.unsigned_abs())
+                ));
             }
             Some(_) => {}
         }
@@ -63,7 +75,11 @@ fn late_keyspaces(context: &Context, archive: &mut Archive<'_>) -> Result<Vec<St
     Ok(problems)
 }
 
-pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String]) -> Result<(), Failure> {
+pub(super) fn print(
+    context: &Context,
+    archive: &Archive<'_>,
+    problems: &[String],
+) -> Result<(), Failure> {
     let info = &archive.info;
     let mut keyspaces = archive.manifest.keyspaces().collect::<Vec<_>>();
     keyspaces.sort_by(|left, right| left.declaration.name.cmp(&right.declaration.name));
@@ -97,7 +113,9 @@ pub(super) fn print(context: &Context, archive: &Archive<'_>, problems: &[String
     Ok(())
 }
 
-fn rows(ArchivedKeyspace { declaration, windows, len_bytes, .. }: &ArchivedKeyspace) -> Vec<[String; 6]> {
+fn rows(
+    ArchivedKeyspace { declaration, windows, len_bytes, .. }: &ArchivedKeyspace,
+) -> Vec<[String; 6]> {
     let row = |from: String, until: String, moments: &str| {
         [String::new(), from, until, moments.to_owned(), String::new(), String::new()]
     };

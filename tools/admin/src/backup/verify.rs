@@ -10,7 +10,8 @@ use quorate_command::output::print_json;
 use quorate_health::text::bytes;
 use serde_json::json;
 
-/// Restore everything into a temporary place, and compare the state hashes with those that the cluster had
+/// Restore everything into a temporary place, and compare the state hashes with those that the
+/// cluster had
 #[derive(clap::Args, Debug)]
 #[command(after_help = "Examples:
   quorate backup verify
@@ -30,11 +31,12 @@ pub(crate) struct Args {
 
 impl Args {
     pub(super) fn run(&self, context: &Context) -> Result<(), Failure> {
-        let mut archive = Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
-        let all = self
-            .keyspace
-            .as_ref()
-            .map_or_else(|| Ok(archive.manifest.keyspaces().collect()), |name| archive.all_named(name))?;
+        let mut archive =
+            Archive::open(context, self.origin.destination()?, self.origin.branch.as_deref())?;
+        let all = self.keyspace.as_ref().map_or_else(
+            || Ok(archive.manifest.keyspaces().collect()),
+            |name| archive.all_named(name),
+        )?;
         let mut results = Vec::new();
         let mut is_intact = archive.damaged_manifests.is_empty() && !all.is_empty();
         let unlisted = self.unlisted(&mut archive)?;
@@ -75,7 +77,8 @@ impl Args {
                 archive.progress.suspend(|| println!("{text}"));
             }
             is_intact &= problems.is_empty();
-            let result = json!({ "name": name, "id": keyspace.declaration.id.0, "problems": problems });
+            let result =
+                json!({ "name": name, "id": keyspace.declaration.id.0, "problems": problems });
             results.push(report.map(|report| report.json(&result)).unwrap_or(result));
         }
         archive.progress.finish_and_clear();
@@ -87,7 +90,9 @@ impl Args {
         if is_intact {
             Ok(())
         } else {
-            Err(Failure::new("the backup is incomplete: `quorate backup enable` takes new snapshots"))
+            Err(Failure::new(
+                "the backup is incomplete: `quorate backup enable` takes new snapshots",
+            ))
         }
     }
 
@@ -96,12 +101,18 @@ impl Args {
         let catalog = match archive.catalog(i64::MAX) {
             Ok(catalog) => catalog,
             Err(failure) => {
-                return Ok(self.keyspace.is_none().then(|| failure.to_string()).into_iter().collect());
+                return Ok(self
+                    .keyspace
+                    .is_none()
+                    .then(|| failure.to_string())
+                    .into_iter()
+                    .collect());
             }
         };
         let mut problems = Vec::new();
-        for keyspace in
-            catalog.iter().filter(|keyspace| self.keyspace.as_ref().is_none_or(|name| *name == keyspace.name))
+        for keyspace in catalog
+            .iter()
+            .filter(|keyspace| self.keyspace.as_ref().is_none_or(|name| *name == keyspace.name))
         {
             let lacks_it = |manifest: &Manifest| {
                 manifest.keyspace(keyspace.id).is_none_or(|archived| archived.windows.is_empty())
@@ -132,7 +143,8 @@ impl Args {
     }
 }
 
-/// Takes the way of a restore with the newest moment, if there is one: reads it, loads it, and compares.
+/// Takes the way of a restore with the newest moment, if there is one: reads it, loads it, and
+/// compares.
 fn load_newest(
     archive: &Archive<'_>,
     keyspace: &ArchivedKeyspace,

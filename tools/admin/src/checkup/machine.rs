@@ -28,7 +28,9 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn read(config: Option<&Path>, backups: Option<&Path>) -> Self {
         let or_usual = |given: Option<&Path>, usual: &str| {
-            given.map(Path::to_owned).or_else(|| Some(usual.into()).filter(|path: &PathBuf| path.exists()))
+            given
+                .map(Path::to_owned)
+                .or_else(|| Some(usual.into()).filter(|path: &PathBuf| path.exists()))
         };
         let path = or_usual(config, CONFIG);
         let configuration = path.map(|path| {
@@ -46,7 +48,8 @@ impl Machine {
     pub(super) fn check(&self, report: &mut Report) {
         let files = match &self.configuration {
             None => {
-                let missing = format!("{CONFIG} does not exist; use --config if a node runs on this machine");
+                let missing =
+                    format!("{CONFIG} does not exist; use --config if a node runs on this machine");
                 return report.add("configuration", Outcome::Skipped(missing));
             }
             Some((path, Err(failure))) if is_denied(path) => {
@@ -57,12 +60,16 @@ impl Machine {
                 let problem = Problem {
                     problem: failure.to_string(),
                     impact: "The node does not start with this configuration.".to_owned(),
-                    fix: format!("$EDITOR {}    # `quorate serve --help` lists all settings", path.display()),
+                    fix: format!(
+                        "$EDITOR {}    # `quorate serve --help` lists all settings",
+                        path.display()
+                    ),
                 };
                 return report.add("configuration", Outcome::Problems(vec![problem]));
             }
             Some((path, Ok(files))) => {
-                report.add("configuration", Outcome::Passed(format!("{} is valid", path.display())));
+                report
+                    .add("configuration", Outcome::Passed(format!("{} is valid", path.display())));
                 files
             }
         };
@@ -74,7 +81,9 @@ impl Machine {
     pub(super) fn backups(&self) -> Outcome {
         let dir = self.backups.as_deref().unwrap_or(Path::new(BACKUPS)).display();
         let Some((path, written)) = self.backups.as_deref().and_then(newest_backup) else {
-            return Outcome::Skipped(format!("{dir} has none; use --backups if this machine keeps them"));
+            return Outcome::Skipped(format!(
+                "{dir} has none; use --backups if this machine keeps them"
+            ));
         };
         let path = path.display();
         let age = written.elapsed().unwrap_or_default();
@@ -117,14 +126,24 @@ fn secrets(files: &[PathBuf]) -> Outcome {
         let shown = path.display();
         let (problem, fix) = match others_can_read(path) {
             Ok(false) => return None,
-            Ok(true) => (format!("All users of this machine can read {shown}."), format!("chmod o= {shown}")),
+            Ok(true) => (
+                format!("All users of this machine can read {shown}."),
+                format!("chmod o= {shown}"),
+            ),
             Err(error) => (format!("{shown}: {error}"), format!("ls -l {shown}")),
         };
-        Some(Problem { problem, impact: "Anyone who has this file can act as a node.".to_owned(), fix })
+        Some(Problem {
+            problem,
+            impact: "Anyone who has this file can act as a node.".to_owned(),
+            fix,
+        })
     };
     match files {
         [] => Outcome::Skipped("the configuration names none".to_owned()),
-        files => Outcome::new(files.iter().filter_map(problem).collect(), "only their owners can read them"),
+        files => Outcome::new(
+            files.iter().filter_map(problem).collect(),
+            "only their owners can read them",
+        ),
     }
 }
 
@@ -149,8 +168,9 @@ fn disk(data: &Path) -> Outcome {
         Ok(time) if time > SYNC_MAX => Outcome::Problems(vec![Problem {
             problem: format!("The disk of {shown} needs {time:.1?} to sync a small write."),
             impact: "Each write waits for the disks of a majority.".to_owned(),
-            fix: "iostat -x 1    # shows whether other programs use the disk; else use a faster one"
-                .to_owned(),
+            fix:
+                "iostat -x 1    # shows whether other programs use the disk; else use a faster one"
+                    .to_owned(),
         }]),
         Ok(time) => Outcome::Passed(format!("{shown} syncs a small write in {time:.1?}")),
     }

@@ -32,7 +32,11 @@ pub(super) struct Problem {
 impl Outcome {
     /// The problems, or else what was found instead.
     pub(super) fn new(problems: Vec<Problem>, passed: impl Into<String>) -> Self {
-        if problems.is_empty() { Outcome::Passed(passed.into()) } else { Outcome::Problems(problems) }
+        if problems.is_empty() {
+            Outcome::Passed(passed.into())
+        } else {
+            Outcome::Problems(problems)
+        }
     }
 }
 
@@ -61,7 +65,8 @@ impl Report {
     }
 
     pub(super) fn print(&self, health: &Health) {
-        let of_cluster = health.findings.iter().filter(|finding| finding.severity > Severity::Note).count();
+        let of_cluster =
+            health.findings.iter().filter(|finding| finding.severity > Severity::Note).count();
         match of_cluster + self.problems.len() {
             0 => println!("no problems"),
             count => println!("{}", counted(count, "problem", "problems")),
@@ -76,17 +81,25 @@ impl Report {
             ));
         }
         all.iter().chain(&notes).for_each(|paragraph| println!("{paragraph}"));
-        let keyspaces =
-            health.keyspaces.iter().map(|keyspace| (keyspace.name.as_str(), &keyspace.tolerance.summary));
+        let keyspaces = health
+            .keyspaces
+            .iter()
+            .map(|keyspace| (keyspace.name.as_str(), &keyspace.tolerance.summary));
         print_section("checked keyspaces:", keyspaces);
-        print_section("checked on this machine:", self.passed.iter().map(|(check, text)| (*check, text)));
+        print_section(
+            "checked on this machine:",
+            self.passed.iter().map(|(check, text)| (*check, text)),
+        );
         print_section("not checked:", self.skipped.iter().map(|(check, text)| (*check, text)));
     }
 
     pub(super) fn to_json(&self, health: &Health) -> Value {
         let problem = |(check, Problem { problem, impact, fix }): &(&str, Problem)| json!({ "check": check, "problem": problem, "impact": impact, "fix": fix });
         let results = |results: &[(&str, String)]| -> Value {
-            results.iter().map(|(check, result)| json!({ "check": check, "result": result })).collect()
+            results
+                .iter()
+                .map(|(check, result)| json!({ "check": check, "result": result }))
+                .collect()
         };
         json!({
             "severity": self.severity(health),

@@ -1,6 +1,7 @@
 //! The commands that a Redis server sends to its replicas.
 //!
-//! Nobody sees the destination before the import ends between two transactions, so these need no care.
+//! Nobody sees the destination before the import ends between two transactions, so these need no
+//! care.
 
 use super::translate::Args;
 use quorate_resp::{RequestLimits, RequestParser, parse_integer};
@@ -77,6 +78,9 @@ mod tests {
             );
         }
         assert_eq!(found, [(3, b'a', false), (0, b'b', true)]);
-        assert_eq!((changes.offset, changes.is_in_transaction()), (100 + bytes.len() as u64, false));
+        assert_eq!(
+            (changes.offset, changes.is_in_transaction()),
+            (100 + bytes.len() as u64, false)
+        );
     }
 }

@@ -1,14 +1,14 @@
 //! The primaries of a Redis Cluster, from its reply to `CLUSTER NODES`.
 //!
-//! **Problem.** Each primary sends its own changes. If a key moves, one sends its deletion and another one its value,
-//! in no common order. **Invariant.** An import succeeds only if each primary had the same slots all the time.
+//! **Problem.** Each primary sends its own changes. If a key moves, one sends its deletion and
+//! another one its value, in no common order. **Invariant.** An import succeeds only if each
+//! primary had the same slots all the time.
 
 use quorate_redis_data::slot;
 use std::ops::RangeInclusive;
 
 /// Why an import from a cluster has failed.
-pub(super) const SLOTS_MOVE: &str =
-    "slots of the cluster move to other nodes, which an import cannot follow: try again when that has ended";
+pub(super) const SLOTS_MOVE: &str = "slots of the cluster move to other nodes, which an import cannot follow: try again when that has ended";
 
 /// Hash slots, in order.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
@@ -52,7 +52,9 @@ impl Cluster {
                 }
             }
             ranges.sort_by_key(|range: &RangeInclusive<u16>| *range.start());
-            cluster.primaries.extend((!ranges.is_empty()).then(|| (address.clone(), Slots(ranges))));
+            cluster
+                .primaries
+                .extend((!ranges.is_empty()).then(|| (address.clone(), Slots(ranges))));
             cluster.addresses.push(address);
         }
         cluster.primaries.sort_by_key(|(_, slots)| *slots.0[0].start());
@@ -65,8 +67,8 @@ impl Cluster {
     }
 }
 
-/// The address in `IP:PORT@PORT,HOSTNAME`. The name is optional, and a node that has met no other one has no IP
-/// address.
+/// The address in `IP:PORT@PORT,HOSTNAME`. The name is optional, and a node that has met no other
+/// one has no IP address.
 fn address(endpoint: &str, asked: &str) -> Option<String> {
     let (ip, port) = endpoint.split('@').next()?.rsplit_once(':')?;
     Some(match endpoint.split(',').nth(1).filter(|name| !name.is_empty()).unwrap_or(ip) {
@@ -87,13 +89,23 @@ mod tests {
                      c 10.0.0.3:7002@17002 slave a 0 0 1 connected\n\
                      d :7003@17003 master - 0 0 0 connected\n";
         let cluster = Cluster::parse(nodes, "seed:1").unwrap();
-        assert_eq!(cluster.addresses, ["one.example:7000", "[::1]:7001", "10.0.0.3:7002", "seed:7003"]);
+        assert_eq!(
+            cluster.addresses,
+            ["one.example:7000", "[::1]:7001", "10.0.0.3:7002", "seed:7003"]
+        );
         // The slot of `foo` is 12,182.
-        let owners: Vec<_> =
-            cluster.primaries.iter().map(|(address, slots)| (&**address, slots.has_key(b"foo"))).collect();
+        let owners: Vec<_> = cluster
+            .primaries
+            .iter()
+            .map(|(address, slots)| (&**address, slots.has_key(b"foo")))
+            .collect();
         assert_eq!(owners, [("[::1]:7001", false), ("one.example:7000", true)]);
         assert!(!cluster.is_migrating);
-        assert!(Cluster::parse("a h:1@2 master - 0 0 1 connected 0-5 [5->-b]", "h:1").unwrap().is_migrating);
+        assert!(
+            Cluster::parse("a h:1@2 master - 0 0 1 connected 0-5 [5->-b]", "h:1")
+                .unwrap()
+                .is_migrating
+        );
         assert!(Cluster::parse("a h:1@2 master", "h:1").is_none());
     }
 }

@@ -1,9 +1,11 @@
 //! Imports from an etcd cluster: all keys at one revision, and then every later change.
 //!
-//! The keys keep their revisions, and all leases their ids. So locks keep their holders and the order of their waiters.
+//! The keys keep their revisions, and all leases their ids. So locks keep their holders and the
+//! order of their waiters.
 //!
-//! **Invariant:** the command ends at a revision of the source, and compares all keys at that one. It requests no
-//! progress notifications, because etcd 3.4 and early releases of 3.5 send them ahead of their events.
+//! **Invariant:** the command ends at a revision of the source, and compares all keys at that one.
+//! It requests no progress notifications, because etcd 3.4 and early releases of 3.5 send them
+//! ahead of their events.
 
 use super::Args;
 use crate::api::Api;
@@ -36,10 +38,11 @@ const CONCURRENT_LEASES: usize = 64;
 /// Changes are collected for this long, or until they have this size.
 const GATHER_TIME: Duration = Duration::from_millis(50);
 const GATHERED_LEN_BYTES: usize = 4 << 20;
-/// A revision can lack events, for example after a restore. So a watch that is silent for this long counts as complete.
+/// A revision can lack events, for example after a restore. So a watch that is silent for this long
+/// counts as complete.
 const SILENCE: Duration = Duration::from_secs(10);
-/// The destination ends this far above the source. Leases keep expiring there, and a watcher that has seen these
-/// revisions must learn that they are compacted.
+/// The destination ends this far above the source. Leases keep expiring there, and a watcher that
+/// has seen these revisions must learn that they are compacted.
 const REVISION_MARGIN: i64 = 1_000_000;
 
 /// Copies the keys and leases of an etcd cluster, and optionally follows its changes.
@@ -57,8 +60,9 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let list = api.list().await?;
     let keyspace =
         list.keyspaces.iter().find(|keyspace| keyspace.name == name && keyspace.data == Data::Keys);
-    let keyspace = keyspace
-        .ok_or_else(|| Failure::new(format!("the destination has no keyspace {name} with etcd keys")))?;
+    let keyspace = keyspace.ok_or_else(|| {
+        Failure::new(format!("the destination has no keyspace {name} with etcd keys"))
+    })?;
     let is_ending = Cell::new(false);
     let mut import = Import {
         args,
@@ -121,7 +125,9 @@ impl Scan {
     }
 
     async fn next(&mut self, source: &Client) -> Result<Option<Vec<KeyValue>>, String> {
-        let Some(Keys { key, range_end }) = self.from.take().map(Keys::from) else { return Ok(None) };
+        let Some(Keys { key, range_end }) = self.from.take().map(Keys::from) else {
+            return Ok(None);
+        };
         let request = pb::RangeRequest {
             key,
             range_end,
@@ -130,7 +136,8 @@ impl Scan {
             ..Default::default()
         };
         let page = source.range(request).await.map_err(unread)?;
-        self.from = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+        self.from =
+            page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
         Ok(Some(page.kvs.into_iter().map(pair_of).collect()))
     }
 }
@@ -153,7 +160,8 @@ impl Source for Import<'_> {
         let has_all_events = !self.args.follow || self.follow(feeder).await?;
         let total = self.count(self.revision).await?.count.unsigned_abs();
         let ended = self.send_leases(feeder).await?;
-        // Only a scan shows how many keys these leases have had, and whether a silent watch was complete.
+        // Only a scan shows how many keys these leases have had, and whether a silent watch was
+        // complete.
         let is_compared = !self.args.no_compare || !ended.is_empty() || !has_all_events;
         let counts = if is_compared {
             self.compare(feeder, &ended).await?
@@ -184,11 +192,13 @@ impl Import<'_> {
 
     async fn count(&self, revision: i64) -> Result<pb::RangeResponse, Stop> {
         let Keys { key, range_end } = Keys::all();
-        let request = pb::RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
+        let request =
+            pb::RangeRequest { key, range_end, revision, count_only: true, ..Default::default() };
         self.source.range(request).await.map_err(unread).map_err(fatal)
     }
 
-    /// Whether a client is known to have written since the imported revision. Expiring leases only delete.
+    /// Whether a client is known to have written since the imported revision. Expiring leases only
+    /// delete.
     async fn has_later_puts(&self) -> bool {
         let Keys { key, range_end } = Keys::all();
         let request = pb::RangeRequest {
@@ -233,8 +243,8 @@ impl Import<'_> {
         Ok(())
     }
 
-    /// Applies changes until a signal, and then those that the source has at that moment. Returns whether an event has
-    /// reached that revision.
+    /// Applies changes until a signal, and then those that the source has at that moment. Returns
+    /// whether an event has reached that revision.
     async fn follow(&mut self, feeder: &Feeder<'_>) -> Result<bool, Stop> {
         let options = WatchOptions { start_revision: self.revision + 1, ..WatchOptions::default() };
         let mut watcher = self.source.watch(Keys::all(), options);
@@ -262,11 +272,14 @@ impl Import<'_> {
                 self.send_events(feeder, events).await?;
                 silent_since = Instant::now();
             }
-            let is_reached = |revision: i64| self.revision >= revision || silent_since.elapsed() > SILENCE;
+            let is_reached =
+                |revision: i64| self.revision >= revision || silent_since.elapsed() > SILENCE;
             if recent.is_some_and(is_reached) {
                 has_caught_up = true;
-                self.args
-                    .say(&format!("caught up at revision {}; following changes until Ctrl-C", self.revision));
+                self.args.say(&format!(
+                    "caught up at revision {}; following changes until Ctrl-C",
+                    self.revision
+                ));
             }
             if let Some(end) = end.filter(|end| is_reached(*end)) {
                 let has_all_events = self.revision >= end;
@@ -288,7 +301,9 @@ impl Import<'_> {
         let deleted: Vec<Bytes> =
             last.iter().filter(|(_, pair)| pair.is_none()).map(|(key, _)| key.clone()).collect();
         for keys in deleted.chunks(NAMES_MAX) {
-            feeder.send(Feed::Pairs(Copied { deleted: keys.to_vec(), ..Copied::default() })).await?;
+            feeder
+                .send(Feed::Pairs(Copied { deleted: keys.to_vec(), ..Copied::default() }))
+                .await?;
         }
         let mut pages = PairPages::loading(feeder, Revision(self.revision));
         for pair in last.into_values().flatten() {
@@ -308,7 +323,8 @@ impl Import<'_> {
             .buffered(CONCURRENT_LEASES);
         let statuses: Vec<_> = statuses.try_collect().await.map_err(unread).map_err(fatal)?;
         let mut ended = BTreeSet::new();
-        let mut copied = Copied { revision: Revision(self.revision + REVISION_MARGIN), ..Copied::default() };
+        let mut copied =
+            Copied { revision: Revision(self.revision + REVISION_MARGIN), ..Copied::default() };
         for (id, status) in self.leases.iter().zip(statuses) {
             // In its last second, a lease has a time to live of 0, and can still be renewed.
             if status.ttl >= 0 {
@@ -324,11 +340,17 @@ impl Import<'_> {
         feeder.send(Feed::Pairs(copied)).await.map(|()| ended)
     }
 
-    async fn compare(&self, feeder: &Feeder<'_>, ended: &BTreeSet<LeaseId>) -> Result<Counts, Stop> {
+    async fn compare(
+        &self,
+        feeder: &Feeder<'_>,
+        ended: &BTreeSet<LeaseId>,
+    ) -> Result<Counts, Stop> {
         let mut scan = Scan::new(self.revision);
         let mut pages = PairPages::comparing(feeder);
         while let Some(page) = scan.next(&self.source).await.map_err(Stop::Again)? {
-            for pair in page.into_iter().filter(|pair| pair.lease.is_none_or(|id| !ended.contains(&id))) {
+            for pair in
+                page.into_iter().filter(|pair| pair.lease.is_none_or(|id| !ended.contains(&id)))
+            {
                 pages.add(pair).await?;
             }
         }

@@ -15,8 +15,11 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure> {
-    let addresses =
-        if command.to.is_empty() { vec![super::redis::USUAL_ADDRESS.to_owned()] } else { command.to.clone() };
+    let addresses = if command.to.is_empty() {
+        vec![super::redis::USUAL_ADDRESS.to_owned()]
+    } else {
+        command.to.clone()
+    };
     let to = addresses.join(",");
     for address in &addresses {
         redis_address(address).map_err(|advice| Failure::Usage(format!("--to: {advice}")))?;
@@ -48,5 +51,8 @@ pub(super) fn import(command: &Command, paths: &[PathBuf]) -> Result<(), Failure
     block_on(async {
         redis::load(&port, port.find_cluster().await?.as_ref(), &source, files, &mut report).await
     })?;
-    report.print(&format!("loaded {source} into {to}, with {}", dump.supported.text()), command.options.json)
+    report.print(
+        &format!("loaded {source} into {to}, with {}", dump.supported.text()),
+        command.options.json,
+    )
 }

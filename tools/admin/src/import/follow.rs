@@ -1,10 +1,11 @@
 //! Follows the changes of Redis servers, as their replica.
 //!
-//! **Problem:** commands must take effect once and in order. The destination can have shards, and its nodes can fail.
+//! **Problem:** commands must take effect once and in order. The destination can have shards, and
+//! its nodes can fail.
 //!
-//! **Idea:** this command executes them in a [`Mirror`] in its own memory, and sends the changed values to hidden
-//! keyspaces, as a conversion does. In the end, the source sends a second dump. The import stops at the offset of that
-//! dump, and the destination is compared with it.
+//! **Idea:** this command executes them in a [`Mirror`] in its own memory, and sends the changed
+//! values to hidden keyspaces, as a conversion does. In the end, the source sends a second dump.
+//! The import stops at the offset of that dump, and the destination is compared with it.
 
 use super::Args;
 use super::changes::Changes;
@@ -60,7 +61,10 @@ pub(super) async fn import(
         Err(error) => {
             let advice = matches!(error, JoinError::Refused(_))
                 .then_some(". Without --follow, the source is scanned instead");
-            drop(sender.send(Err(primary.failure(&format!("{error}{}", advice.unwrap_or_default())))));
+            drop(
+                sender
+                    .send(Err(primary.failure(&format!("{error}{}", advice.unwrap_or_default())))),
+            );
             Ok(())
         }
     };
@@ -71,11 +75,13 @@ pub(super) async fn import(
         std::future::pending().await
     };
     let importing = async {
-        let files =
-            try_join_all(files).await.map_err(|error| lost.take().unwrap_or_else(|| failed(error)))?;
+        let files = try_join_all(files)
+            .await
+            .map_err(|error| lost.take().unwrap_or_else(|| failed(error)))?;
         progress.finish_and_clear();
         let is_ending = Cell::new(false);
-        let import = Import { args, primaries, port, cluster, source, lost: &lost, is_ending: &is_ending };
+        let import =
+            Import { args, primaries, port, cluster, source, lost: &lost, is_ending: &is_ending };
         import.run(files.into_iter().collect::<Result<_, _>>()?).await
     };
     tokio::select! {
@@ -98,7 +104,8 @@ struct Import<'a> {
 impl Import<'_> {
     async fn read(&self, files: Vec<Fetched>) -> Result<Dump, Failure> {
         check_complete(self.primaries).await?;
-        let reader = DumpReader::new(now(), NO_CUTOFF, self.args.source.database).map_err(failed)?;
+        let reader =
+            DumpReader::new(now(), NO_CUTOFF, self.args.source.database).map_err(failed)?;
         read_dumps(reader, files, self.args.options.skip_unsupported).await
     }
 
@@ -126,7 +133,8 @@ impl Import<'_> {
         self.port.check_empty(&first.file).await?;
         let mirror = on_thread(move || Mirror::of(&first.file).map_err(failed)).await?;
         let mut follower = Follower { import: self, mirror, streams, applied: 0, last: None };
-        let mut done = jobs::run(&cluster.api, plans, &mut follower, args.stopped(self.is_ending)).await?;
+        let mut done =
+            jobs::run(&cluster.api, plans, &mut follower, args.stopped(self.is_ending)).await?;
         if follower.last.is_none() {
             tokio::select! {
                 biased;
@@ -135,8 +143,10 @@ impl Import<'_> {
             };
         }
         let (file, mut report) = follower.last.expect("the follower has reached its end");
-        let others =
-            cluster.plans(source, &file)?.into_iter().filter(|(keyspace, _)| !followed.contains(keyspace));
+        let others = cluster
+            .plans(source, &file)?
+            .into_iter()
+            .filter(|(keyspace, _)| !followed.contains(keyspace));
         let mut files = Files { values: &file, checks: &file };
         done.extend(
             jobs::run(
@@ -167,7 +177,8 @@ struct Stream {
 }
 
 impl Stream {
-    /// Adds the changes that were skipped, or have arrived after the end, in all databases or `only` one.
+    /// Adds the changes that were skipped, or have arrived after the end, in all databases or
+    /// `only` one.
     fn report_unapplied(
         &mut self,
         primary: &Primary<'_>,
@@ -225,7 +236,10 @@ impl Source for Follower<'_> {
             if is_idle && !std::mem::replace(&mut has_caught_up, true) {
                 feeders.iter().for_each(|feeder| feeder.line.finish_and_clear());
                 let addresses: Vec<_> = primaries.iter().map(Primary::address).collect();
-                args.say(&format!("caught up with {}; following changes until Ctrl-C", addresses.join(", ")));
+                args.say(&format!(
+                    "caught up with {}; following changes until Ctrl-C",
+                    addresses.join(", ")
+                ));
             }
             tokio::time::sleep(if is_idle { IDLE_PAUSE } else { Duration::ZERO }).await;
             feeders.iter().try_for_each(|feeder| feeder.check_alive())?;
@@ -249,7 +263,9 @@ impl Follower<'_> {
     ) -> Result<(), Stop> {
         let lost = |_| Stop::Again("too many keys have changed at once".to_owned());
         while let Some(mut page) = export.read(&mut self.mirror.dataset, pass).map_err(lost)? {
-            page.retain(|database, _| self.is_imported(database.into()) || database == DATABASES_MAX);
+            page.retain(|database, _| {
+                self.is_imported(database.into()) || database == DATABASES_MAX
+            });
             send_page(feeders, page).await?;
         }
         Ok(())
@@ -265,7 +281,8 @@ impl Follower<'_> {
         let mut is_idle = true;
         for (number, primary) in self.import.primaries.iter().enumerate() {
             let Stream { changes, end, .. } = &mut self.streams[number];
-            changes.feed(&primary.spool.take(end.saturating_sub(changes.offset))?.unwrap_or_default());
+            changes
+                .feed(&primary.spool.take(end.saturating_sub(changes.offset))?.unwrap_or_default());
             is_idle &= changes.offset >= primary.received().min(*end);
             self.execute(number).map_err(|why| primary.failure(&why))?;
         }
@@ -275,7 +292,9 @@ impl Follower<'_> {
     fn execute(&mut self, number: usize) -> Result<(), String> {
         let now = now();
         while let Some((database, mut command)) = self.streams[number].changes.next()? {
-            match other_database(&command).map(|to| [database, to].map(|number| self.is_imported(number))) {
+            match other_database(&command)
+                .map(|to| [database, to].map(|number| self.is_imported(number)))
+            {
                 Some([false, true]) => {
                     return Err(format!(
                         "a key has come from database {database}, which is not imported: leave out /N, or try again"
@@ -297,9 +316,13 @@ impl Follower<'_> {
             }
             for arguments in self.streams[number].translator.translate(command)? {
                 let name = arguments[0].clone();
-                let executed =
-                    self.mirror.execute(if is_global { 0 } else { database as u16 }, arguments, now);
-                executed.map_err(|why| format!("Quorate rejects its command {}: {why}", text(&name)))?;
+                let executed = self.mirror.execute(
+                    if is_global { 0 } else { database as u16 },
+                    arguments,
+                    now,
+                );
+                executed
+                    .map_err(|why| format!("Quorate rejects its command {}: {why}", text(&name)))?;
             }
             self.applied += 1;
         }
@@ -319,13 +342,18 @@ impl Follower<'_> {
             tokio::time::sleep(Duration::ZERO).await;
         }
         if self.streams.iter().any(|stream| stream.changes.is_in_transaction()) {
-            return Err(Failure::new("the changes of the source end in the middle of a transaction"));
+            return Err(Failure::new(
+                "the changes of the source end in the middle of a transaction",
+            ));
         }
-        self.import.args.say(&format!("applied {}", counted(self.applied as usize, "command", "commands")));
+        self.import
+            .args
+            .say(&format!("applied {}", counted(self.applied as usize, "command", "commands")));
         Ok(())
     }
 
-    /// Brings the mirror to the end of the import, and checks that the destination can take its data.
+    /// Brings the mirror to the end of the import, and checks that the destination can take its
+    /// data.
     async fn finish(&mut self) -> Result<(ValueFile, Report), Failure> {
         let Import { args, port, cluster, source, .. } = self.import;
         let (file, report) =
@@ -338,7 +366,9 @@ impl Follower<'_> {
     async fn finish_now(&mut self) -> Result<(ValueFile, Report), Failure> {
         let primaries = self.import.primaries;
         let mut ends = Vec::new();
-        for (primary, offset) in primaries.iter().zip(join_all(primaries.iter().map(Primary::offset)).await) {
+        for (primary, offset) in
+            primaries.iter().zip(join_all(primaries.iter().map(Primary::offset)).await)
+        {
             if offset.is_none() {
                 eprintln!(
                     "{} does not respond to INFO: ending with the changes that have arrived",
@@ -350,8 +380,9 @@ impl Follower<'_> {
         self.apply_until(ends.into_iter()).await?;
         check_complete(primaries).await?;
         let mut file = ValueFile::new().map_err(failed)?;
-        let is_wanted =
-            |database: u16, _: &[u8]| self.is_imported(database.into()) || database == DATABASES_MAX;
+        let is_wanted = |database: u16, _: &[u8]| {
+            self.is_imported(database.into()) || database == DATABASES_MAX
+        };
         file.add(self.mirror.dataset.clone(), NO_CUTOFF, &is_wanted).map_err(failed)?;
         let report = Report { compared_with: None, ..Report::of(&file, "") };
         Ok((file, report))
@@ -360,12 +391,15 @@ impl Follower<'_> {
     async fn finish_at_dump(&mut self) -> Result<(ValueFile, Report), Failure> {
         let fetch = async |primary: &Primary<'_>| match primary.fetch(drop).await {
             Ok((_, file)) => Ok(file),
-            Err(error) => Err(primary.failure(&format!("it sends no dump for the comparison: {error}"))),
+            Err(error) => {
+                Err(primary.failure(&format!("it sends no dump for the comparison: {error}")))
+            }
         };
         let files = try_join_all(self.import.primaries.iter().map(fetch)).await?;
         self.apply_until(files.iter().map(|file| file.at.offset)).await?;
         let dump = self.import.read(files).await?;
-        // A replica does not get all of a value: the counters of a consumer group, or the bytes of a HyperLogLog.
+        // A replica does not get all of a value: the counters of a consumer group, or the bytes of
+        // a HyperLogLog.
         let copied_again = self.mirror.update(&dump.file).map_err(failed)?;
         let report = Report { copied_again, ..dump.report("a second dump of the source") };
         Ok((dump.file, report))

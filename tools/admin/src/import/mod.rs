@@ -1,4 +1,5 @@
-//! `quorate import`: copies the data of a running Redis, Valkey or etcd, and then follows its changes.
+//! `quorate import`: copies the data of a running Redis, Valkey or etcd, and then follows its
+//! changes.
 
 mod changes;
 mod cluster;
@@ -33,9 +34,10 @@ To move with a short pause: start the command with --follow and wait for \"caugh
 
 If the source is a node of a Redis Cluster, the command imports from all primaries. A Redis that refuses replicas is scanned, so its writers must be stopped first. With --follow, this command needs memory for all Redis data. The source is never changed.")]
 pub struct Command {
-    /// redis://HOST:PORT, valkey://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the host if needed;
-    /// rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one database. redis+unix://PATH and
-    /// etcd+unix://PATH name a Unix socket. Or dump files (RDB): for a Redis Cluster, one of each primary
+    /// redis://HOST:PORT, valkey://HOST:PORT or etcd://HOST:PORT, with USER:PASSWORD@ before the
+    /// host if needed; rediss://, valkeys:// and etcds:// use TLS. /N after the port selects one
+    /// database. redis+unix://PATH and etcd+unix://PATH name a Unix socket. Or dump files (RDB):
+    /// for a Redis Cluster, one of each primary
     #[arg(value_name = "URL|FILE", required = true)]
     sources: Vec<String>,
     /// Addresses of nodes that get the data, comma-separated. Redis data needs their Redis ports
@@ -45,7 +47,8 @@ pub struct Command {
     /// Apply changes of the source until this command is stopped
     #[arg(long)]
     follow: bool,
-    /// End --follow without reading the source again. The pause is shorter, and the report says "not compared"
+    /// End --follow without reading the source again. The pause is shorter, and the report says
+    /// "not compared"
     #[arg(long, requires = "follow")]
     no_compare: bool,
     /// Import dump files of Quorate nodes although some shards are in none of them
@@ -61,7 +64,8 @@ pub struct Command {
 
 impl Command {
     pub fn run(mut self) -> Result<(), Failure> {
-        let is_etcd = self.sources[0].parse::<Source>().is_ok_and(|source| matches!(source.kind, Kind::Etcd));
+        let is_etcd =
+            self.sources[0].parse::<Source>().is_ok_and(|source| matches!(source.kind, Kind::Etcd));
         // The usual address may be another server than the cluster that the user has named.
         if self.to.is_empty() && !is_etcd && !self.connection.endpoints.is_empty() {
             self.to = block_on(crate::survey::redis_addresses(&self.connection))?;
@@ -69,8 +73,9 @@ impl Command {
         if let [url] = &self.sources[..]
             && url.contains("://")
         {
-            let source =
-                url.parse().map_err(|why| Failure::Usage(format!("the source is invalid: {why}")))?;
+            let source = url
+                .parse()
+                .map_err(|why| Failure::Usage(format!("the source is invalid: {why}")))?;
             let Command { to, follow, no_compare, options, source_tls, connection, .. } = self;
             return Args { source, to, follow, no_compare, options, source_tls, connection }.run();
         }
@@ -104,7 +109,9 @@ impl Args {
         match self.source.kind {
             Kind::Redis => block_on(redis::import(self)),
             Kind::Etcd if self.options.skip_unsupported || self.options.replace => {
-                Err(Failure::Usage("--skip-unsupported and --replace need a source with redis://".to_owned()))
+                Err(Failure::Usage(
+                    "--skip-unsupported and --replace need a source with redis://".to_owned(),
+                ))
             }
             Kind::Etcd => block_on(etcd::import(self)),
         }
@@ -115,7 +122,8 @@ impl Args {
         if self.options.json { eprintln!("{line}") } else { println!("{line}") }
     }
 
-    /// Returns when the command must stop at once. With `--follow`, the first signal only sets `is_ending`.
+    /// Returns when the command must stop at once. With `--follow`, the first signal only sets
+    /// `is_ending`.
     async fn stopped(&self, is_ending: &Cell<bool>) -> Result<(), Failure> {
         if self.follow && !is_ending.get() {
             interrupted().await?;

@@ -44,7 +44,10 @@ impl Servers<'_> {
             let auth: Vec<_> =
                 [&b"AUTH"[..]].into_iter().chain(name).chain([user.password.as_bytes()]).collect();
             if let Reply::Error(text) = link.send_request(&auth).await? {
-                return Err(io::Error::other(format!("it responded: {}", String::from_utf8_lossy(&text))));
+                return Err(io::Error::other(format!(
+                    "it responded: {}",
+                    String::from_utf8_lossy(&text)
+                )));
             }
         }
         Ok(link)
@@ -60,9 +63,11 @@ impl Servers<'_> {
         }
         // The user may lack the permission. Everybody may use `HELLO`, which names the mode.
         match self.ask(address, &[b"HELLO", b"2"]).await? {
-            Reply::Array(fields) if fields.contains(&Reply::text("cluster")) => Err(io::Error::other(
-                "it is in a cluster, and refuses CLUSTER NODES: allow this command for the user",
-            )),
+            Reply::Array(fields) if fields.contains(&Reply::text("cluster")) => {
+                Err(io::Error::other(
+                    "it is in a cluster, and refuses CLUSTER NODES: allow this command for the user",
+                ))
+            }
             _ => Ok(None),
         }
     }
@@ -76,7 +81,8 @@ pub(super) struct Fetched {
 }
 
 impl Fetched {
-    /// A replica passes on the changes of its primary without a `SELECT` of its own, so the file names the database.
+    /// A replica passes on the changes of its primary without a `SELECT` of its own, so the file
+    /// names the database.
     pub(super) fn later_changes(&self) -> Result<Changes, Failure> {
         Ok(Changes::new(self.at.offset, dumps::stream_database(self.file.path())?))
     }
@@ -134,13 +140,19 @@ impl<'a> Primary<'a> {
         }
     }
 
-    async fn join(&self, from: Option<&ReplicationOffset>) -> Result<(RedisReplica, SyncKind), JoinError> {
+    async fn join(
+        &self,
+        from: Option<&ReplicationOffset>,
+    ) -> Result<(RedisReplica, SyncKind), JoinError> {
         let user = self.servers.source.user.as_ref().map(|user| (&*user.name, &*user.password));
         RedisReplica::join(&self.address(), self.servers.tls.as_ref(), user, from).await
     }
 
     /// Joins the server, and stores its dump file. `on_bytes` gets the length of each chunk.
-    pub(super) async fn fetch(&self, on_bytes: impl Fn(u64)) -> Result<(RedisReplica, Fetched), JoinError> {
+    pub(super) async fn fetch(
+        &self,
+        on_bytes: impl Fn(u64),
+    ) -> Result<(RedisReplica, Fetched), JoinError> {
         let (mut replica, SyncKind::FromDump(at)) = self.join(None).await? else {
             return Err(io::Error::other("it did not send its data").into());
         };
@@ -154,7 +166,11 @@ impl<'a> Primary<'a> {
     }
 
     /// Receives changes, and connects again when the connection is lost. Ends only with a failure.
-    pub(super) async fn receive(&self, mut replica: RedisReplica, from: ReplicationOffset) -> Failure {
+    pub(super) async fn receive(
+        &self,
+        mut replica: RedisReplica,
+        from: ReplicationOffset,
+    ) -> Failure {
         self.received.replace(from);
         let mut ticks = tokio::time::interval(ACKNOWLEDGE_INTERVAL);
         loop {
@@ -206,7 +222,9 @@ impl<'a> Primary<'a> {
         let Some((slots, addresses)) = &self.cluster else { return };
         for address in addresses.iter().filter(|address| **address != self.address()) {
             if let Ok(Some(cluster)) = self.servers.cluster(address).await {
-                cluster.primary_of(slots).inspect(|found| drop(self.address.replace((*found).to_owned())));
+                cluster
+                    .primary_of(slots)
+                    .inspect(|found| drop(self.address.replace((*found).to_owned())));
                 return;
             }
         }
@@ -243,7 +261,9 @@ pub(super) async fn read_dumps(
         for Fetched { file, slots, .. } in files {
             let is_own = |key: &[u8]| slots.as_ref().is_none_or(|slots| slots.has_key(key));
             let moved = || Failure::new(format!("nothing was imported: {SLOTS_MOVE}"));
-            dumps::read(file.path(), &mut reader, |key| is_own(key).then_some(()).ok_or_else(moved))?;
+            dumps::read(file.path(), &mut reader, |key| {
+                is_own(key).then_some(()).ok_or_else(moved)
+            })?;
         }
         Dump::of(reader, skips_unsupported)
     };

@@ -1,4 +1,5 @@
-//! Imports from a Redis or Valkey server as its replica, or from a cluster as a replica of each primary.
+//! Imports from a Redis or Valkey server as its replica, or from a cluster as a replica of each
+//! primary.
 
 use super::Args;
 use super::cluster::{Cluster, Slots};
@@ -27,8 +28,12 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let cluster = find_cluster(&servers).await?;
     let primaries = match &cluster {
         None => vec![Primary::new(&servers, &args.source.addresses[0], None)?],
-        Some(Cluster { addresses: nodes, .. }) if nodes.iter().any(|node| addresses.contains(node)) => {
-            return Err(Failure::Usage("the destination is a node of the source: use --to".to_owned()));
+        Some(Cluster { addresses: nodes, .. })
+            if nodes.iter().any(|node| addresses.contains(node)) =>
+        {
+            return Err(Failure::Usage(
+                "the destination is a node of the source: use --to".to_owned(),
+            ));
         }
         Some(Cluster { primaries, addresses, .. }) => {
             let primary = |(address, slots): &(String, Slots)| {
@@ -42,7 +47,9 @@ pub(super) async fn import(args: &Args) -> Result<(), Failure> {
     let destination = port.find_cluster().await?;
     let source = format!("Redis at {}", args.source.addresses[0]);
     let mut report = match (args.follow, &destination) {
-        (false, _) => copy(args, &servers, &primaries, &port, destination.as_ref(), &source).await?,
+        (false, _) => {
+            copy(args, &servers, &primaries, &port, destination.as_ref(), &source).await?
+        }
         (true, Some(cluster)) => follow::import(args, &primaries, &port, cluster, &source).await?,
         (true, None) => {
             return Err(Failure::new(
@@ -64,7 +71,9 @@ async fn copy(
     source: &str,
 ) -> Result<Report, Failure> {
     let progress = progress_line("received {human_pos} bytes");
-    let fetch = async |primary: &Primary<'_>| Ok(primary.fetch(|len_bytes| progress.inc(len_bytes)).await?.1);
+    let fetch = async |primary: &Primary<'_>| {
+        Ok(primary.fetch(|len_bytes| progress.inc(len_bytes)).await?.1)
+    };
     let fetched: Vec<Result<_, JoinError>> = join_all(primaries.iter().map(fetch)).await;
     progress.finish_and_clear();
     let refusal = fetched.iter().find(|file| matches!(file, Err(JoinError::Refused(_))));
@@ -80,14 +89,23 @@ async fn copy(
             .zip(primaries)
             .map(|(file, primary)| file.map_err(|error| primary.failure(&error)));
         let reader = DumpReader::new(now(), now(), args.source.database).map_err(failed)?;
-        (read_dumps(reader, files.collect::<Result<_, _>>()?, args.options.skip_unsupported).await?, None)
+        (
+            read_dumps(reader, files.collect::<Result<_, _>>()?, args.options.skip_unsupported)
+                .await?,
+            None,
+        )
     };
     check_complete(primaries).await?;
-    let mut report =
-        dump.report(if again.is_some() { "a second scan of the source" } else { "the dump of the source" });
-    report
-        .left_behind
-        .extend(again.is_none().then(|| "the writes since that dump, which --follow would apply".to_owned()));
+    let mut report = dump.report(if again.is_some() {
+        "a second scan of the source"
+    } else {
+        "the dump of the source"
+    });
+    report.left_behind.extend(
+        again
+            .is_none()
+            .then(|| "the writes since that dump, which --follow would apply".to_owned()),
+    );
     let files = Files { values: &dump.file, checks: &again.as_ref().unwrap_or(&dump).file };
     redis::load(port, cluster, source, files, &mut report).await?;
     Ok(report)

@@ -1,6 +1,7 @@
 //! Reads a Redis that accepts no replica, as most managed ones, with `SCAN` and `DUMP`.
 //!
-//! A scan shows no single moment. So the source is scanned twice, and the destination is compared with the second scan.
+//! A scan shows no single moment. So the source is scanned twice, and the destination is compared
+//! with the second scan.
 
 use super::Args;
 use super::primary::{Primary, Servers};
@@ -32,8 +33,10 @@ pub(super) async fn twice(
     let scan = async || {
         let mut reader = DumpReader::new(now(), cutoff, None).map_err(failed)?;
         for primary in primaries {
-            let mut link =
-                servers.connect(&primary.address()).await.map_err(|error| primary.failure(&error))?;
+            let mut link = servers
+                .connect(&primary.address())
+                .await
+                .map_err(|error| primary.failure(&error))?;
             scan_server(&mut link, args.source.database, &mut reader)
                 .await
                 .map_err(|error| primary.failure(&error))?;
@@ -73,7 +76,9 @@ async fn scan_server(
     let info = link.send_request(&[b"INFO", b"keyspace"]).await.map_err(failed)?;
     let databases: Vec<u16> = match only {
         Some(database) => vec![database],
-        None if info.is_error() => return Err(unexpected("INFO, so name a database with /N", &info)),
+        None if info.is_error() => {
+            return Err(unexpected("INFO, so name a database with /N", &info));
+        }
         // A proxy may list no database at all.
         None => (0..SOURCE_DATABASES_MAX)
             .filter(|number| *number == 0 || info_field(&info, &format!("db{number}")).is_some())
@@ -82,8 +87,10 @@ async fn scan_server(
     for database in databases {
         // A connection begins in database 0, and a cluster may lack the command.
         if database > 0 {
-            let reply =
-                link.send_request(&[b"SELECT", database.to_string().as_bytes()]).await.map_err(failed)?;
+            let reply = link
+                .send_request(&[b"SELECT", database.to_string().as_bytes()])
+                .await
+                .map_err(failed)?;
             (!reply.is_error()).then_some(()).ok_or_else(|| unexpected("SELECT", &reply))?;
         }
         scan_database(link, database.into(), reader).await?;
@@ -91,11 +98,16 @@ async fn scan_server(
     Ok(())
 }
 
-async fn scan_database(link: &mut RedisLink, database: u64, reader: &mut DumpReader) -> Result<(), Failure> {
+async fn scan_database(
+    link: &mut RedisLink,
+    database: u64,
+    reader: &mut DumpReader,
+) -> Result<(), Failure> {
     let progress = progress_line("scanned {human_pos} keys");
     let mut cursor = Some(Bytes::from_static(b"0"));
     while let Some(from) = cursor {
-        let reply = link.send_request(&[b"SCAN", &from, b"COUNT", SCAN_COUNT]).await.map_err(failed)?;
+        let reply =
+            link.send_request(&[b"SCAN", &from, b"COUNT", SCAN_COUNT]).await.map_err(failed)?;
         let (next, keys) = page_of(&reply).ok_or_else(|| unexpected("SCAN", &reply))?;
         cursor = (next != "0").then_some(next);
         // The deadlines are read first, so that large values do not delay them.
@@ -106,7 +118,9 @@ async fn scan_database(link: &mut RedisLink, database: u64, reader: &mut DumpRea
         let values = link.exchange().await.map_err(failed)?;
         progress.inc(keys.len() as u64);
         for ((key, time_to_live), value) in keys.iter().zip(times_to_live).zip(values) {
-            let Reply::Integer(left_ms) = time_to_live else { return Err(unexpected("PTTL", &time_to_live)) };
+            let Reply::Integer(left_ms) = time_to_live else {
+                return Err(unexpected("PTTL", &time_to_live));
+            };
             match value {
                 // A scan can return a key twice, or one that expires just then.
                 Reply::Null => {}
@@ -142,8 +156,11 @@ fn add(
 ) -> Result<(), Failure> {
     let mut value = Reader::of_value(dumped, name, VALUE_LEN_MAX_BYTES).map_err(failed)?;
     while let Some(item) = value.next().map_err(failed)? {
-        let item =
-            if let Item::Key(key) = item { Item::Key(Key { database, expires_at_ms, ..key }) } else { item };
+        let item = if let Item::Key(key) = item {
+            Item::Key(Key { database, expires_at_ms, ..key })
+        } else {
+            item
+        };
         reader.add(item).map_err(failed)?;
     }
     Ok(())

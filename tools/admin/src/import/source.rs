@@ -42,8 +42,9 @@ impl FromStr for Source {
     fn from_str(text: &str) -> Result<Source, String> {
         let usage = || "use redis://HOST:PORT or etcd://HOST:PORT".to_owned();
         let (scheme, rest) = text.split_once("://").ok_or_else(usage)?;
-        let over_socket =
-            scheme.strip_suffix("+unix").filter(|plain| ["redis", "valkey", "etcd"].contains(plain));
+        let over_socket = scheme
+            .strip_suffix("+unix")
+            .filter(|plain| ["redis", "valkey", "etcd"].contains(plain));
         let known = SCHEMES.into_iter().find(|(name, ..)| *name == over_socket.unwrap_or(scheme));
         let (_, kind, is_encrypted, port) = known.ok_or_else(usage)?;
         let (user, hosts) = match rest.rsplit_once('@') {
@@ -66,13 +67,21 @@ impl FromStr for Source {
         }
         let has_port =
             |host: &str| host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
-        let address = |host: &str| if has_port(host) { host.to_owned() } else { format!("{host}:{port}") };
-        Ok(Source { kind, is_encrypted, user, database, addresses: hosts.split(',').map(address).collect() })
+        let address =
+            |host: &str| if has_port(host) { host.to_owned() } else { format!("{host}:{port}") };
+        Ok(Source {
+            kind,
+            is_encrypted,
+            user,
+            database,
+            addresses: hosts.split(',').map(address).collect(),
+        })
     }
 }
 
 fn user_of(text: &str) -> Result<User, String> {
-    let (name, password) = text.split_once(':').ok_or("a user needs a password: NAME:PASSWORD@HOST")?;
+    let (name, password) =
+        text.split_once(':').ok_or("a user needs a password: NAME:PASSWORD@HOST")?;
     let decoded = |text: &str| {
         let decoded = percent_decode_str(text).decode_utf8();
         decoded.map(|text| text.into_owned()).map_err(|_| "the user is not valid UTF-8".to_owned())
@@ -100,8 +109,7 @@ impl Source {
         let pair = files.source_cert.clone().zip(files.source_key.clone());
         let identity = pair.map(|(cert, key)| Identity { cert, key });
         if !self.is_encrypted && (trusted_ca.is_some() || identity.is_some()) {
-            let what =
-                "--source-cacert and --source-cert need a source with TLS: rediss://, valkeys:// or etcds://";
+            let what = "--source-cacert and --source-cert need a source with TLS: rediss://, valkeys:// or etcds://";
             return Err(Failure::Usage(what.to_owned()));
         }
         Ok(self.is_encrypted.then(|| TlsOptions { identity, trusted_ca, ..TlsOptions::default() }))
@@ -129,9 +137,14 @@ mod tests {
         );
         assert_eq!(source("valkey://a").unwrap().kind, Kind::Redis);
         assert_eq!(source("redis://a:1/3").unwrap().database, Some(3));
-        for wrong in
-            ["etcd://a/3", "127.0.0.1:6379", "http://a", "redis://", "redis://a/b/c", "redis://ann@a"]
-        {
+        for wrong in [
+            "etcd://a/3",
+            "127.0.0.1:6379",
+            "http://a",
+            "redis://",
+            "redis://a/b/c",
+            "redis://ann@a",
+        ] {
             assert!(source(wrong).is_err(), "{wrong}");
         }
     }

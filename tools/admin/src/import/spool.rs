@@ -1,6 +1,7 @@
 //! Changes that were received and not applied yet, in a temporary file.
 //!
-//! While the first data is loaded, the source must not wait: it would close the connection when its own buffer is full.
+//! While the first data is loaded, the source must not wait: it would close the connection when its
+//! own buffer is full.
 
 use quorate_types::Lock;
 use std::fs::File;

@@ -1,6 +1,8 @@
-//! Turns a command that a Redis or Valkey server sends to its replicas into those that have the same effect here.
+//! Turns a command that a Redis or Valkey server sends to its replicas into those that have the
+//! same effect here.
 //!
-//! Most commands stay as they are. If the destination lacks one, it rejects it, and that stops the import.
+//! Most commands stay as they are. If the destination lacks one, it rejects it, and that stops the
+//! import.
 
 use super::cluster::{SLOTS_MOVE, Slots};
 use crate::load::dumps::kind_name;
@@ -12,9 +14,20 @@ use quorate_resp::parse_integer;
 /// A command, as its arguments.
 pub(super) type Args = Vec<Bytes>;
 
-/// The commands that change arrays and vector sets. Those of other modules have a dot in their names.
-const OF_OTHER_TYPES: [&str; 10] =
-    ["ardel", "ardelrange", "arinsert", "armset", "arring", "arseek", "arset", "vadd", "vrem", "vsetattr"];
+/// The commands that change arrays and vector sets. Those of other modules have a dot in their
+/// names.
+const OF_OTHER_TYPES: [&str; 10] = [
+    "ardel",
+    "ardelrange",
+    "arinsert",
+    "armset",
+    "arring",
+    "arseek",
+    "arset",
+    "vadd",
+    "vrem",
+    "vsetattr",
+];
 
 /// Translates the commands of one server.
 #[derive(Default)]
@@ -44,7 +57,9 @@ impl Translator {
             "xadd" => vec![without_producer(args)],
             "xnack" => vec![release(&args).unwrap_or(args)],
             "restore" => self.restore(args)?,
-            name if OF_OTHER_TYPES.contains(&name) || (name.contains('.') && find(&args[0]).is_none()) => {
+            name if OF_OTHER_TYPES.contains(&name)
+                || (name.contains('.') && find(&args[0]).is_none()) =>
+            {
                 self.skip(&format!("the command {}", name.to_uppercase()))?;
                 Vec::new()
             }
@@ -55,7 +70,8 @@ impl Translator {
     fn check_slots(&self, name: &str, args: &Args) -> Result<(), String> {
         let Some(slots) = &self.slots else { return Ok(()) };
         let has_other_key = || {
-            Command::parse(args.clone(), 0).is_ok_and(|command| command.keys().any(|key| !slots.has_key(key)))
+            Command::parse(args.clone(), 0)
+                .is_ok_and(|command| command.keys().any(|key| !slots.has_key(key)))
         };
         match name {
             "flushall" | "flushdb" | "sflush" => Err(format!(
@@ -103,14 +119,17 @@ pub(super) fn other_database(args: &[Bytes]) -> Option<u64> {
     parse_integer(number)?.try_into().ok()
 }
 
-/// Removes `IDMP` and `IDMPAUTO` from `XADD`. The source has already decided that the entry is new, and chosen its id.
+/// Removes `IDMP` and `IDMPAUTO` from `XADD`. The source has already decided that the entry is new,
+/// and chosen its id.
 fn without_producer(mut args: Args) -> Args {
     let mut at = 2;
     while let Some(option) = args.get(at) {
         match &option.to_ascii_lowercase()[..] {
             b"idmp" => drop(args.drain(at..args.len().min(at + 3))),
             b"idmpauto" => drop(args.drain(at..args.len().min(at + 2))),
-            b"maxlen" | b"minid" if args.get(at + 1).is_some_and(|sign| sign == "=" || sign == "~") => {
+            b"maxlen" | b"minid"
+                if args.get(at + 1).is_some_and(|sign| sign == "=" || sign == "~") =>
+            {
                 at += 3;
             }
             b"maxlen" | b"minid" | b"limit" => at += 2,
@@ -121,7 +140,8 @@ fn without_producer(mut args: Args) -> Args {
     args
 }
 
-/// Translates `XNACK key group mode IDS count id… [RETRYCOUNT count] [FORCE]`. `SILENT` counts as `FAIL`.
+/// Translates `XNACK key group mode IDS count id… [RETRYCOUNT count]
+/// [FORCE]`. `SILENT` counts as `FAIL`.
 fn release(args: &[Bytes]) -> Option<Args> {
     let [_, key, group, mode, options @ ..] = args else { return None };
     let mut deliveries = mode.eq_ignore_ascii_case(b"fatal").then(|| i64::MAX.to_string().into());
@@ -160,8 +180,9 @@ mod tests {
     /// The commands are those that Redis 8.8.0 sends.
     #[test]
     fn commands_of_streams_are_translated() {
-        let check =
-            |line, expect| assert_eq!(text(&Translator::default().translate(args(line)).unwrap()), expect);
+        let check = |line, expect| {
+            assert_eq!(text(&Translator::default().translate(args(line)).unwrap()), expect)
+        };
         check("XADD s IDMP producer message 5-0 idmp b", "XADD s 5-0 idmp b");
         check("XADD s ACKED MAXLEN = 8 IDMPAUTO maxlen 5-0 a b", "XADD s ACKED MAXLEN = 8 5-0 a b");
         check("XCFGSET s IDMP-DURATION 50", "");
@@ -181,10 +202,18 @@ mod tests {
     fn changes_of_other_types_stop_the_import_or_are_counted() {
         let mut skipping = Translator { skips_unsupported: true, ..Translator::default() };
         for line in ["ARSET a 0 x", "VADD v VALUES 1 1 e", "JSON.SET j $ 1"] {
-            assert!(Translator::default().translate(args(line)).unwrap_err().contains("--skip-unsupported"));
+            assert!(
+                Translator::default()
+                    .translate(args(line))
+                    .unwrap_err()
+                    .contains("--skip-unsupported")
+            );
             assert!(skipping.translate(args(line)).unwrap().is_empty());
         }
-        assert_eq!(text(&skipping.translate(args("CL.THROTTLE k 1 1 1")).unwrap()), "CL.THROTTLE k 1 1 1");
+        assert_eq!(
+            text(&skipping.translate(args("CL.THROTTLE k 1 1 1")).unwrap()),
+            "CL.THROTTLE k 1 1 1"
+        );
         assert_eq!(skipping.skipped, 3);
     }
 

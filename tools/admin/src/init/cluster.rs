@@ -1,7 +1,7 @@
 //! What the files in the directory say about the cluster, so that new files fit to them.
 //!
-//! A new cluster starts once all its initial members have been started. They have the same list of members in their
-//! configuration. Other nodes join later, and their configuration says where.
+//! A new cluster starts once all its initial members have been started. They have the same list of
+//! members in their configuration. Other nodes join later, and their configuration says where.
 
 use super::node::{CONFIG_FILE, Node, PEER_PORT};
 use quorate_command::failure::Failure;
@@ -22,7 +22,8 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// The cluster of these nodes. Some or all of them may have files already: then at least one must be named.
+    /// The cluster of these nodes. Some or all of them may have files already: then at least one
+    /// must be named.
     ///
     /// # Errors
     /// The file that is invalid, or does not fit to the nodes.
@@ -50,9 +51,9 @@ impl Cluster {
         Ok(Cluster {
             initial: match founding {
                 _ if known.is_empty() => nodes.iter().map(address).collect(),
-                Some((_, settings)) => {
-                    members(settings).map(|(name, address)| (name.to_owned(), address.to_owned())).collect()
-                }
+                Some((_, settings)) => members(settings)
+                    .map(|(name, address)| (name.to_owned(), address.to_owned()))
+                    .collect(),
                 None => Vec::new(),
             },
             join: old.into_iter().map(|node| node.at(PEER_PORT)).collect(),
@@ -70,12 +71,15 @@ impl Cluster {
 /// The configuration files of all nodes.
 fn configurations(dir: &Path) -> Result<Vec<(PathBuf, Table)>, Failure> {
     let failed = |source| Failure::File { path: dir.to_owned(), source };
-    let entries = fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(failed)?;
-    let mut paths: Vec<PathBuf> = entries.iter().map(|entry| entry.path().join(CONFIG_FILE)).collect();
+    let entries =
+        fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>).map_err(failed)?;
+    let mut paths: Vec<PathBuf> =
+        entries.iter().map(|entry| entry.path().join(CONFIG_FILE)).collect();
     paths.retain(|path| path.exists());
     paths.sort();
     let read = |path: PathBuf| {
-        let invalid = |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", path.display()));
+        let invalid =
+            |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", path.display()));
         let text = fs::read_to_string(&path).map_err(|error| invalid(&error))?;
         let settings = text.parse().map_err(|error| invalid(&error))?;
         Ok((path, settings))
@@ -86,7 +90,10 @@ fn configurations(dir: &Path) -> Result<Vec<(PathBuf, Table)>, Failure> {
 /// The members in a configuration file: names and addresses.
 fn members(settings: &Table) -> impl Iterator<Item = (&str, &str)> {
     let members = settings.get("cluster").and_then(Value::as_table);
-    members.into_iter().flatten().filter_map(|(name, address)| Some((name.as_str(), address.as_str()?)))
+    members
+        .into_iter()
+        .flatten()
+        .filter_map(|(name, address)| Some((name.as_str(), address.as_str()?)))
 }
 
 fn keyspaces(declared: &Value) -> String {
@@ -113,7 +120,8 @@ mod tests {
     use std::path::Path;
 
     fn read(dir: &Path, nodes: &[&str]) -> Result<Cluster, String> {
-        let nodes = Node::parse(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>()).expect("valid");
+        let nodes =
+            Node::parse(&nodes.iter().map(ToString::to_string).collect::<Vec<_>>()).expect("valid");
         Cluster::read(dir, &nodes).map_err(|error| error.to_string())
     }
 
@@ -128,8 +136,7 @@ mod tests {
         assert_eq!((names(&fresh).as_str(), fresh.join), ("n1 n2 n3", Vec::new()));
 
         // The first call was interrupted after the first node.
-        let config =
-            "[[keyspace]]\nname = \"a\"\n[cluster]\nn1 = \"10.0.0.1:2380\"\nn2 = \"10.0.0.2:2380\"\n";
+        let config = "[[keyspace]]\nname = \"a\"\n[cluster]\nn1 = \"10.0.0.1:2380\"\nn2 = \"10.0.0.2:2380\"\n";
         fs::create_dir(dir.path().join("n1")).expect("created");
         fs::write(dir.path().join("n1/quorate.toml"), config).expect("written");
         let more = read(dir.path(), &three).expect("an existing cluster");

@@ -40,9 +40,13 @@ impl Directory {
     /// Creates the directory and its secrets, if there are none.
     ///
     /// # Errors
-    /// A [`Failure`] that names the file. Certificates are only renewed if the directory has their authority: clients
-    /// do not trust another one.
-    pub(super) fn open(path: &Path, renews: bool, step: Option<AuthorityStep>) -> Result<Self, Failure> {
+    /// A [`Failure`] that names the file. Certificates are only renewed if the directory has their
+    /// authority: clients do not trust another one.
+    pub(super) fn open(
+        path: &Path,
+        renews: bool,
+        step: Option<AuthorityStep>,
+    ) -> Result<Self, Failure> {
         if renews && !(path.join(CA_FILE).exists() && path.join("ca-key.pem").exists()) {
             return Err(Failure::Usage(format!(
                 "{} has no ca.pem and ca-key.pem: use --dir with the directory that `quorate init` created at first",
@@ -50,7 +54,9 @@ impl Directory {
             )));
         }
         create_private_dir(path)?;
-        let path = path.canonicalize().map_err(|source| Failure::File { path: path.to_owned(), source })?;
+        let path = path
+            .canonicalize()
+            .map_err(|source| Failure::File { path: path.to_owned(), source })?;
         let authority = secrets::authority(&path, step)?;
         let mut changed = secrets::spread_secret(&path)?;
         changed.extend(step.map(|_| path.join(CA_FILE)));
@@ -69,7 +75,8 @@ impl Directory {
     /// # Errors
     /// A [`Failure`] that names the file.
     pub(super) fn add_names(&mut self, names: &[String]) -> Result<bool, Failure> {
-        let new: Vec<String> = names.iter().filter(|name| !self.names.contains(name)).cloned().collect();
+        let new: Vec<String> =
+            names.iter().filter(|name| !self.names.contains(name)).cloned().collect();
         if new.is_empty() {
             return Ok(false);
         }
@@ -91,16 +98,23 @@ impl Directory {
             create_private_dir(&dir)?;
             let identity = Identity { cert: dir.join("node.pem"), key: dir.join("node-key.pem") };
             if self.renews || !identity.cert.exists() || !identity.key.exists() {
-                let hosts = [node.host.trim_matches(['[', ']']), "localhost", "127.0.0.1"].map(str::to_owned);
-                let issued = self.authority.issue(&node.name, &[&hosts[..], &self.names].concat(), &identity);
+                let hosts = [node.host.trim_matches(['[', ']']), "localhost", "127.0.0.1"]
+                    .map(str::to_owned);
+                let issued = self.authority.issue(
+                    &node.name,
+                    &[&hosts[..], &self.names].concat(),
+                    &identity,
+                );
                 issued.map_err(|error| Failure::new(error.to_string()))?;
                 written.extend([identity.cert, identity.key]);
             }
             if cluster.starts_with(node) && !nodes.iter().all(|other| cluster.starts_with(other)) {
-                // The cluster runs, and the configuration of this node does not name all its members.
+                // The cluster runs, and the configuration of this node does not name all its
+                // members.
                 let peers: Vec<String> = nodes.iter().map(|peer| peer.at(PEER_PORT)).collect();
                 create_private_dir(&dir.join("state"))?;
-                written.extend(create(dir.join(MEMBERS_FILE), &quorate_driver::members_text(&peers))?);
+                written
+                    .extend(create(dir.join(MEMBERS_FILE), &quorate_driver::members_text(&peers))?);
             }
             let authority = fs::read_to_string(self.path.join(CA_FILE))?;
             let texts = [
@@ -172,7 +186,11 @@ ETCDCTL_USER=root:{password}
 /// A value for a shell. Systemd understands the quotes, too.
 fn quoted(text: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "/._-+".contains(c);
-    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    if text.chars().all(is_plain) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
 }
 
 /// The secret in a file. Creates it, if it does not exist.
@@ -190,7 +208,8 @@ fn kept(path: &Path) -> Result<String, Failure> {
     Ok(secret)
 }
 
-/// Writes a file that only its owner can read, unless it exists. Returns its path if it was written.
+/// Writes a file that only its owner can read, unless it exists. Returns its path if it was
+/// written.
 fn create(path: PathBuf, text: &str) -> Result<Option<PathBuf>, Failure> {
     if path.exists() {
         return Ok(None);
@@ -221,10 +240,14 @@ fn configuration(node: &Node, cluster: &Cluster) -> String {
         true => (cluster.initial.clone(), String::new()),
         false => (
             vec![(name.clone(), node.at(PEER_PORT))],
-            format!("join = \"{}\"    # first run `quorate member add` there\n", cluster.join.join(",")),
+            format!(
+                "join = \"{}\"    # first run `quorate member add` there\n",
+                cluster.join.join(",")
+            ),
         ),
     };
-    let members: String = members.iter().map(|(name, address)| format!("{name} = \"{address}\"\n")).collect();
+    let members: String =
+        members.iter().map(|(name, address)| format!("{name} = \"{address}\"\n")).collect();
     let keyspaces = &cluster.keyspaces;
     let token = toml::Value::from(cluster.token.as_str());
     format!(
@@ -324,9 +347,12 @@ mod tests {
         let write = |nodes: &[Node], renews| write(&path, nodes, renews);
         assert_eq!(write(&three, false).expect("written").len(), 3 * 7 + 6);
         for name in ["n1", "b", "n3"] {
-            let files =
-                NodeFiles::read(&path.join(name).join("quorate.toml")).expect("a valid configuration");
-            assert_eq!((files.data.as_path(), files.secrets.len()), (Path::new("/var/lib/quorate"), 3));
+            let files = NodeFiles::read(&path.join(name).join("quorate.toml"))
+                .expect("a valid configuration");
+            assert_eq!(
+                (files.data.as_path(), files.secrets.len()),
+                (Path::new("/var/lib/quorate"), 3)
+            );
         }
         #[cfg(unix)]
         for entry in [
@@ -353,11 +379,14 @@ mod tests {
         assert_eq!(fs::read_to_string(path.join("n1/quorate.toml")).expect("exists"), "# changed");
 
         let open = |dir: &str| Directory::open(&path.join(dir), true, None);
-        assert!(open("elsewhere").is_err() && !path.join("elsewhere").exists(), "another authority");
-        let moved = write(&nodes(&["n3=10.0.0.4"]), false);
         assert!(
-            moved.is_err_and(|error| error.to_string().starts_with("n3 is on 10.0.0.3, not on 10.0.0.4"))
+            open("elsewhere").is_err() && !path.join("elsewhere").exists(),
+            "another authority"
         );
+        let moved = write(&nodes(&["n3=10.0.0.4"]), false);
+        assert!(moved.is_err_and(|error| {
+            error.to_string().starts_with("n3 is on 10.0.0.3, not on 10.0.0.4")
+        }));
     }
 
     #[test]
@@ -368,7 +397,8 @@ mod tests {
         write(dir.path(), &all[..1], false).expect("written");
         let keyspace = "[[keyspace]]\nlevel = \"sequential\"\nname = \"carts\"\n";
         let first =
-            fs::read_to_string(path("n1")).expect("exists").replace("production", "restored") + keyspace;
+            fs::read_to_string(path("n1")).expect("exists").replace("production", "restored")
+                + keyspace;
         fs::write(path("n1"), first).expect("written");
         write(dir.path(), &all, false).expect("written");
         let text = fs::read_to_string(path("n2")).expect("exists");
@@ -382,7 +412,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         write(dir.path(), &nodes(&["10.0.0.1", "10.0.0.2"]), false).expect("written");
         fs::remove_file(dir.path().join("client.env")).expect("removed");
-        let written = write(dir.path(), &nodes(&["10.0.0.1", "n3=10.0.0.3"]), false).expect("written");
+        let written =
+            write(dir.path(), &nodes(&["10.0.0.1", "n3=10.0.0.3"]), false).expect("written");
         let directory = Directory::open(dir.path(), false, None).expect("it exists");
         assert_eq!(directory.outdated(&written), ["monitoring/prometheus.yml"]);
         let text = fs::read_to_string(dir.path().join("client.env")).expect("exists");

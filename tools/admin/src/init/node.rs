@@ -67,7 +67,8 @@ impl Node {
         format!("{}:{port}", self.host)
     }
 
-    /// Checks that this node has the same host in the configuration of a cluster, which exists already.
+    /// Checks that this node has the same host in the configuration of a cluster, which exists
+    /// already.
     ///
     /// # Errors
     /// The other host.
@@ -119,10 +120,13 @@ fn is_dns_name(name: &str) -> bool {
 
 /// A host as certificates spell it. A DNS name can begin with `*.`.
 pub(super) fn certificate_name(text: &str) -> Result<String, &'static str> {
-    let wildcard =
-        text.strip_prefix("*.").filter(|domain| is_dns_name(domain)).map(|_| text.to_ascii_lowercase());
-    let host =
-        wildcard.or_else(|| parse_host(text)).ok_or("use a DNS name or an IP address, without a port")?;
+    let wildcard = text
+        .strip_prefix("*.")
+        .filter(|domain| is_dns_name(domain))
+        .map(|_| text.to_ascii_lowercase());
+    let host = wildcard
+        .or_else(|| parse_host(text))
+        .ok_or("use a DNS name or an IP address, without a port")?;
     Ok(host.trim_matches(['[', ']']).to_owned())
 }
 
@@ -138,7 +142,8 @@ mod tests {
 
     #[test]
     fn nodes_have_names_and_hosts() {
-        let expect = [("n1", "10.0.0.1"), ("b", "db2.example"), ("n3", "[::1]"), ("n4", "10.0.0.4")];
+        let expect =
+            [("n1", "10.0.0.1"), ("b", "db2.example"), ("n3", "[::1]"), ("n4", "10.0.0.4")];
         assert_eq!(
             parse(&["10.0.0.1", "b=DB2.example", "::1", "[::ffff:10.0.0.4]"]),
             Ok(expect.map(|(name, host)| (name.to_owned(), host.to_owned())).into())

@@ -1,4 +1,5 @@
-//! The authority and the secret of a cluster, which change during its life. The directory of each node has a copy.
+//! The authority and the secret of a cluster, which change during its life. The directory of each
+//! node has a copy.
 
 use super::node::CONFIG_FILE;
 use quorate_command::failure::Failure;
@@ -12,7 +13,8 @@ pub(super) const SECRET_FILE: &str = "peer-secret";
 /// A step of the change to a new certificate authority.
 #[derive(clap::ValueEnum, Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AuthorityStep {
-    /// Create a new authority, and add it to ca.pem. Give that file to all clients before you use --renew
+    /// Create a new authority, and add it to ca.pem. Give that file to all clients before you use
+    /// --renew
     Add,
     /// Remove the earlier authorities from ca.pem, after all nodes have their renewed certificates
     Retire,
@@ -25,8 +27,10 @@ fn failed(error: TlsError) -> Failure {
 
 /// The files with this name in the directories of the nodes.
 fn copies(dir: &Path, name: &str) -> Result<Vec<PathBuf>, Failure> {
-    let nodes =
-        fs::read_dir(dir)?.flatten().map(|entry| entry.path()).filter(|node| node.join(CONFIG_FILE).exists());
+    let nodes = fs::read_dir(dir)?
+        .flatten()
+        .map(|entry| entry.path())
+        .filter(|node| node.join(CONFIG_FILE).exists());
     Ok(nodes.map(|node| node.join(name)).filter(|copy| copy.exists()).collect())
 }
 
@@ -36,7 +40,8 @@ pub(super) fn authority(dir: &Path, step: Option<AuthorityStep>) -> Result<Autho
     let issued = copies(dir, "node.pem")?;
     let copies = copies(dir, CA_FILE)?;
     if step == Some(AuthorityStep::Add) {
-        let earlier = [&own].into_iter().chain(&copies).find_map(|path| fs::read_to_string(path).ok());
+        let earlier =
+            [&own].into_iter().chain(&copies).find_map(|path| fs::read_to_string(path).ok());
         let earlier = earlier.unwrap_or_default();
         // Clients may have the file of the first attempt already.
         if earlier.matches("BEGIN CERTIFICATE").count() > 1 && dir.join("ca-key.pem").exists() {
@@ -66,14 +71,16 @@ pub(super) fn authority(dir: &Path, step: Option<AuthorityStep>) -> Result<Autho
     Ok(authority)
 }
 
-/// Gives all copies of the secret the content of the one that was changed last. Returns those that it has changed.
+/// Gives all copies of the secret the content of the one that was changed last. Returns those that
+/// it has changed.
 pub(super) fn spread_secret(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     let own = dir.join(SECRET_FILE);
     let mut all = copies(dir, SECRET_FILE)?;
     all.push(own.clone());
     let modified = |path: &&PathBuf| path.metadata().and_then(|file| file.modified()).ok();
     let newest = all.iter().max_by_key(modified).expect("there is one").clone();
-    let Some(secret) = fs::read_to_string(&newest).ok().filter(|secret| !secret.trim().is_empty()) else {
+    let Some(secret) = fs::read_to_string(&newest).ok().filter(|secret| !secret.trim().is_empty())
+    else {
         return Ok(Vec::new());
     };
     all.retain(|path| !fs::read_to_string(path).is_ok_and(|old| old.trim() == secret.trim()));

@@ -60,8 +60,9 @@ struct Altered<'a> {
 
 impl Args {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
-        let in_file =
-            |error: &dyn std::fmt::Display| Failure::new(format!("{}: {error}", self.file.display()));
+        let in_file = |error: &dyn std::fmt::Display| {
+            Failure::new(format!("{}: {error}", self.file.display()))
+        };
         // This finds misspelled tables, and keyspaces that contradict each other.
         NodeFiles::read(&self.file)?;
         let text = std::fs::read_to_string(&self.file).map_err(|error| in_file(&error))?;
@@ -84,11 +85,13 @@ impl Args {
         }
         if !self.dry_run {
             if asks && changes > 0 {
-                self.confirmation.ask(&format!("This makes {}.", counted(changes, "change", "changes")))?;
+                self.confirmation
+                    .ask(&format!("This makes {}.", counted(changes, "change", "changes")))?;
             }
             plan.carry_out(api).await?;
             // An earlier run may have been interrupted while it waited.
-            let now = api.list().await.map_err(|failure| Failure::OutcomeUnknown(failure.to_string()))?;
+            let now =
+                api.list().await.map_err(|failure| Failure::OutcomeUnknown(failure.to_string()))?;
             for keyspace in now.keyspaces {
                 if file.keyspace.iter().any(|declared| declared.name == keyspace.name) {
                     self.wait.for_all(api, keyspace).await?;
@@ -121,7 +124,10 @@ impl<'a> Plan<'a> {
             }
             all.push(now);
         }
-        for new in file.iter().filter(|declared| list.keyspaces.iter().all(|was| was.name != declared.name)) {
+        for new in file
+            .iter()
+            .filter(|declared| list.keyspaces.iter().all(|was| was.name != declared.name))
+        {
             plan.create.push(new.clone());
         }
         // Otherwise, the others would have to take their numbers from it.
@@ -131,19 +137,26 @@ impl<'a> Plan<'a> {
     }
 
     fn text(&self) -> String {
-        let mut lines: Vec<String> = self.create.iter().map(|new| format!("create {}", new.line())).collect();
+        let mut lines: Vec<String> =
+            self.create.iter().map(|new| format!("create {}", new.line())).collect();
         let mut weaker = Vec::new();
         for Altered { name, was, now, differences } in &self.alter {
             lines.push(format!("alter {name}{}", super::lines(&was.declaration, now)));
             weaker.extend(
-                differences.iter().any(|difference| difference.strength == Strength::Weaker).then_some(*name),
+                differences
+                    .iter()
+                    .any(|difference| difference.strength == Strength::Weaker)
+                    .then_some(*name),
             );
         }
         if lines.is_empty() {
             lines.push("nothing to change".to_owned());
         }
         if !self.not_in_file.is_empty() {
-            lines.push(format!("not in the file, and left as they are: {}", self.not_in_file.join(", ")));
+            lines.push(format!(
+                "not in the file, and left as they are: {}",
+                self.not_in_file.join(", ")
+            ));
         }
         if !weaker.is_empty() {
             lines.push(format!("warning: guarantees get weaker in {}", weaker.join(", ")));
@@ -166,8 +179,10 @@ impl<'a> Plan<'a> {
             done.push(new.name.as_str());
         }
         for Altered { name, was, differences, .. } in &self.alter {
-            let settings: BTreeMap<_, _> =
-                differences.iter().map(|difference| (&difference.setting, &difference.now)).collect();
+            let settings: BTreeMap<_, _> = differences
+                .iter()
+                .map(|difference| (&difference.setting, &difference.now))
+                .collect();
             api.alter(was, &json!(settings)).await.map_err(|failure| stopped(failure, &done))?;
             done.push(name);
         }

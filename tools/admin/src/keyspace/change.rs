@@ -14,7 +14,9 @@ use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_control::jobs::DELETED_KEPT_S;
 use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
-use quorate_node::declaration::{ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Keyspace, Settings};
+use quorate_node::declaration::{
+    ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Keyspace, Settings,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -42,9 +44,10 @@ impl Create {
         let existed = api.list().await?.keyspaces.iter().any(|keyspace| keyspace.name == self.name);
         let Settings(mut declaration) = self.settings.0.clone();
         declaration.insert("name".to_owned(), json!(self.name));
-        let created =
-            job::start(api.post(if self.keep_rights { "?keep_rights" } else { "" }, &declaration.into()))
-                .await?;
+        let created = job::start(
+            api.post(if self.keep_rights { "?keep_rights" } else { "" }, &declaration.into()),
+        )
+        .await?;
         let start = if existed { "already exists:" } else { "created" };
         report(&format!("{start} keyspace {}", created.declaration.line()), &created, json)
     }
@@ -91,7 +94,8 @@ pub(super) struct Changes {
     /// Reset settings to their defaults, such as read-only or max-staleness
     #[arg(long, value_name = "SETTING,...", value_delimiter = ',')]
     unset: Vec<String>,
-    /// Continue without the keys that the new declaration cannot hold, such as lists in a causal keyspace
+    /// Continue without the keys that the new declaration cannot hold, such as lists in a causal
+    /// keyspace
     #[arg(long)]
     pub leave_keys: bool,
 }
@@ -101,7 +105,10 @@ impl Changes {
     pub(super) fn settings(&self) -> Result<Settings, Failure> {
         let Settings(mut settings) = self.settings.0.clone();
         for setting in &self.unset {
-            if settings.insert(setting.replace('-', "_"), Value::Null).is_some_and(|value| !value.is_null()) {
+            if settings
+                .insert(setting.replace('-', "_"), Value::Null)
+                .is_some_and(|value| !value.is_null())
+            {
                 return Err(Failure::Usage(format!(
                     "--{setting} and --unset {setting} contradict each other"
                 )));
@@ -114,7 +121,8 @@ impl Changes {
 impl Alter {
     /// The command that only changes the number of shards.
     pub(super) fn of_shards(name: &str, count: u16, wait: Duration) -> Alter {
-        let settings = SettingFlags(Settings([("shards".to_owned(), json!(count))].into_iter().collect()));
+        let settings =
+            SettingFlags(Settings([("shards".to_owned(), json!(count))].into_iter().collect()));
         Alter {
             name: name.to_owned(),
             changes: Changes { settings, unset: Vec::new(), leave_keys: false },
@@ -128,12 +136,15 @@ impl Alter {
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
         let settings = self.changes.settings()?;
         if settings.0.is_empty() {
-            return Err(Failure::Usage("give at least one setting, such as --level, or --unset".to_owned()));
+            return Err(Failure::Usage(
+                "give at least one setting, such as --level, or --unset".to_owned(),
+            ));
         }
         let list = api.list().await?;
         let was = list.named(&self.name).map_err(refused)?;
         let path = format!("/v1/keyspaces/{}/convert?id={}", was.name, was.id);
-        let mut request = ConvertRequest { settings, leave_keys: self.changes.leave_keys, dry_run: true };
+        let mut request =
+            ConvertRequest { settings, leave_keys: self.changes.leave_keys, dry_run: true };
         let plan: Conversion = api.send(&path, Some(&json!(request))).await?;
         let risks = Impact::fetch(api).await.risks(&was.declaration, &plan.declaration);
         let effect = [&[describe(was, &plan)], &risks[..]].concat().join("\n");
@@ -147,11 +158,14 @@ impl Alter {
         }
         self.confirm(&plan, &effect, !risks.is_empty())?;
         if !plan.moves_keys {
-            let now = self.wait.for_all(api, api.alter(was, &json!(request.settings)).await?).await?;
+            let now =
+                self.wait.for_all(api, api.alter(was, &json!(request.settings)).await?).await?;
             return match lines(&was.declaration, &now.declaration) {
-                same if same.is_empty() => {
-                    report(&format!("keyspace {} already has these settings", self.name), &now, json)
-                }
+                same if same.is_empty() => report(
+                    &format!("keyspace {} already has these settings", self.name),
+                    &now,
+                    json,
+                ),
                 lines => report(&format!("altered keyspace {}{lines}", self.name), &now, json),
             };
         }
@@ -215,8 +229,8 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
         text += &format!("\nIt cannot hold {}:", counted(misfits as usize, "key", "keys"));
         let named = |misfit: &MisfitInfo| {
             // Functions are in no database that a client can select.
-            let place =
-                (misfit.database < DATABASES_MAX).then(|| format!(" in database {}", misfit.database));
+            let place = (misfit.database < DATABASES_MAX)
+                .then(|| format!(" in database {}", misfit.database));
             format!("\n  - {}{}: {}", misfit.key, place.unwrap_or_default(), misfit.reason)
         };
         text.extend(plan.examples.iter().map(named));
@@ -237,7 +251,8 @@ pub struct Delete {
     /// Name of the keyspace
     #[arg(value_parser = name)]
     name: String,
-    /// Only the keyspace with this id, such as the old data of a conversion. `quorate keyspace list` shows it
+    /// Only the keyspace with this id, such as the old data of a conversion.
+    /// `quorate keyspace list` shows it
     #[arg(long)]
     id: Option<u32>,
     /// How long the data is kept; 0s deletes it now [default: 24h]
@@ -260,7 +275,9 @@ impl Delete {
             Some(_) => "To keep it for another time, undelete it first".to_owned(),
         };
         let left = time_left(was);
-        Err(Failure::new(format!("keyspace {name} is already deleted, and is purged in {left}. {advice}")))
+        Err(Failure::new(format!(
+            "keyspace {name} is already deleted, and is purged in {left}. {advice}"
+        )))
     }
 
     pub(super) async fn run(&self, api: &Api, json: bool) -> Result<(), Failure> {
@@ -274,8 +291,9 @@ impl Delete {
             )),
             None => refused(ChangeRefusal::NotFound { name: name.clone() }),
         })?;
-        let keep_s =
-            self.keep.map_or(DELETED_KEPT_S, |keep| keep.as_secs() + u64::from(keep.subsec_nanos() > 0));
+        let keep_s = self
+            .keep
+            .map_or(DELETED_KEPT_S, |keep| keep.as_secs() + u64::from(keep.subsec_nanos() > 0));
         if was.state == KeyspacePhase::Deleted {
             self.check_repetition(was)?;
         }
@@ -284,7 +302,8 @@ impl Delete {
         if name == DEFAULT_KEYSPACE {
             return Err(refused(ChangeRefusal::Default));
         } else if !self.confirmation.yes && !is_repeated {
-            let when = if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
+            let when =
+                if keep_s == 0 { "now".to_owned() } else { format!("in {}", rounded(keep_s)) };
             let impact = Impact::fetch(api).await;
             let effect = match was.state {
                 KeyspacePhase::Deleted => {
@@ -300,7 +319,9 @@ impl Delete {
             };
             self.confirmation.ask_for(name, &effect)?;
         }
-        let now = api.post(&format!("/{name}/delete?id={}", was.id), &json!({ "keep_s": keep_s })).await?;
+        let now = api
+            .post(&format!("/{name}/delete?id={}", was.id), &json!({ "keep_s": keep_s }))
+            .await?;
         let done = if is_repeated {
             format!("keyspace {name} was already deleted, so nothing has changed")
         } else if was.state == KeyspacePhase::Deleted {
@@ -340,7 +361,8 @@ pub struct Undelete {
     /// Name of the deleted keyspace
     #[arg(value_parser = name)]
     name: String,
-    /// The keyspace with this id, such as the old data of a conversion. `quorate keyspace list` shows it
+    /// The keyspace with this id, such as the old data of a conversion. `quorate keyspace list`
+    /// shows it
     #[arg(long)]
     id: Option<u32>,
 }

@@ -52,15 +52,17 @@ impl Args {
         let id = source.id;
         let select = source.declaration.select.filter(|number| *number > 0);
         // The job refuses other limits that are too small, and invalid settings.
-        if let Ok(wanted) = request.settings.applied_to(&Keyspace { name: to.clone(), ..source.declaration })
+        if let Ok(wanted) =
+            request.settings.applied_to(&Keyspace { name: to.clone(), ..source.declaration })
             && wanted.hard_quota().is_none()
             && let Some(overflow) = Impact::fetch(api).await.overflow(from, &wanted)
         {
             eprintln!("warning: {overflow}");
         }
-        let started =
-            job::start(api.send(&format!("/v1/keyspaces/{from}/copy?id={id}"), Some(&json!(request))))
-                .await?;
+        let started = job::start(
+            api.send(&format!("/v1/keyspaces/{from}/copy?id={id}"), Some(&json!(request))),
+        )
+        .await?;
         let done = job::follow(api, started, self.wait.limit()).await?;
         if json {
             return Ok(print_json(&json!(done))?);

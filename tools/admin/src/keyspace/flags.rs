@@ -1,4 +1,5 @@
-//! One flag for each setting of a declaration, generated from its schema. The node checks whether they fit together.
+//! One flag for each setting of a declaration, generated from its schema. The node checks whether
+//! they fit together.
 
 use clap::builder::{PossibleValuesParser, StringValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
@@ -25,8 +26,9 @@ fn flag(setting: &'static str, [name, value]: &'static [String; 2], schema: &'st
         .visible_aliases((setting == "quota_bytes").then_some("maxmemory"))
         .help_heading("Settings");
     let types = &schema["type"];
-    let can_be =
-        |kind: &str| types == kind || types.as_array().into_iter().flatten().any(|other| other == kind);
+    let can_be = |kind: &str| {
+        types == kind || types.as_array().into_iter().flatten().any(|other| other == kind)
+    };
     let text = StringValueParser::new().map(Value::from);
     if let Some(names) = schema["enum"].as_array() {
         let names = PossibleValuesParser::new(names.iter().filter_map(Value::as_str));
@@ -50,8 +52,11 @@ fn flag(setting: &'static str, [name, value]: &'static [String; 2], schema: &'st
 
 impl clap::Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
-        command
-            .args(Settings::all().zip(&*NAMES).map(|((setting, schema), name)| flag(setting, name, schema)))
+        command.args(
+            Settings::all()
+                .zip(&*NAMES)
+                .map(|((setting, schema), name)| flag(setting, name, schema)),
+        )
     }
 
     fn augment_args_for_update(command: Command) -> Command {

@@ -1,4 +1,5 @@
-//! What a change means for the data and the clients of a keyspace, according to the nodes that respond.
+//! What a change means for the data and the clients of a keyspace, according to the nodes that
+//! respond.
 
 use crate::api::Api;
 use quorate_command::output::counted;
@@ -61,17 +62,21 @@ impl Impact {
         let name = &was.name;
         let mut risks = Vec::new();
         let differences = was.differences(now);
-        if differences
-            .iter()
-            .any(|difference| difference.strength == Strength::Weaker && difference.setting != "read_only")
-        {
-            risks.push(format!("Keyspace {name} has {}, and gets weaker guarantees.", self.content(name)));
+        if differences.iter().any(|difference| {
+            difference.strength == Strength::Weaker && difference.setting != "read_only"
+        }) {
+            risks.push(format!(
+                "Keyspace {name} has {}, and gets weaker guarantees.",
+                self.content(name)
+            ));
         }
         if (was.quota_bytes, was.eviction) != (now.quota_bytes, now.eviction) {
             risks.extend(self.overflow(name, now));
         }
         if now.may_split() && !was.may_split() {
-            risks.push("Only a conversion, which copies all keys, removes the shards again.".to_owned());
+            risks.push(
+                "Only a conversion, which copies all keys, removes the shards again.".to_owned(),
+            );
             risks.push(self.unshardable(name));
         }
         risks
@@ -81,10 +86,15 @@ impl Impact {
     pub fn overflow(&self, name: &str, now: &Keyspace) -> Option<String> {
         let limit = now.quota_bytes?.0;
         let Some(keyspace) = self.keyspace(name) else {
-            return Some(format!("It is unknown whether keyspace {name} fits into {}.", bytes(limit)));
+            return Some(format!(
+                "It is unknown whether keyspace {name} fits into {}.",
+                bytes(limit)
+            ));
         };
-        let histories = self.statuses.iter().filter_map(|status| status.keyspace(name)?.history.as_ref());
-        let len_bytes = keyspace.len_bytes + histories.map(|history| history.len_bytes).max().unwrap_or(0);
+        let histories =
+            self.statuses.iter().filter_map(|status| status.keyspace(name)?.history.as_ref());
+        let len_bytes =
+            keyspace.len_bytes + histories.map(|history| history.len_bytes).max().unwrap_or(0);
         let excess = len_bytes.checked_sub(limit).filter(|excess| *excess > 0)?;
         let percent = (excess * 100).div_ceil(len_bytes);
         let effect = match now.eviction.map(|policy| policy.0).filter(|policy| policy.evicts()) {
@@ -115,7 +125,9 @@ impl Impact {
             );
         }
         match self.statuses.iter().map(|status| status.uptime_ms).min() {
-            Some(ms) => format!("In the last {}, the nodes that respond saw no such command.", time(ms)),
+            Some(ms) => {
+                format!("In the last {}, the nodes that respond saw no such command.", time(ms))
+            }
             None => "It is unknown whether clients use such commands.".to_owned(),
         }
     }

@@ -31,20 +31,32 @@ impl List {
             print!("{}", toml::to_string(&BTreeMap::from([("keyspace", all)])).map_err(refused)?);
             return Ok(());
         }
-        let mut rows = vec![["NAME", "ID", "LEVEL", "DATA", "STATE", "SETTINGS"].map(str::to_owned)];
+        let mut rows =
+            vec![["NAME", "ID", "LEVEL", "DATA", "STATE", "SETTINGS"].map(str::to_owned)];
         rows.extend(list.iter().map(|keyspace| {
             let is_shown = |word: &&str| {
-                !word.starts_with("level=") && !word.starts_with("data=") && *word != "durability=disk"
+                !word.starts_with("level=")
+                    && !word.starts_with("data=")
+                    && *word != "durability=disk"
             };
-            let settings =
-                keyspace.declaration.line().split(' ').skip(1).filter(is_shown).collect::<Vec<_>>().join(" ");
+            let settings = keyspace
+                .declaration
+                .line()
+                .split(' ')
+                .skip(1)
+                .filter(is_shown)
+                .collect::<Vec<_>>()
+                .join(" ");
             let level = keyspace.level.to_string();
             let data = plain(&json!(keyspace.data));
             [keyspace.name.clone(), keyspace.id.to_string(), level, data, state(keyspace), settings]
         }));
         print_columns(&rows);
         if let Some(first) = list.keyspaces.first().filter(|first| !first.behind.is_empty()) {
-            println!("\nthese members do not have the last change yet: {}", first.behind.join(", "));
+            println!(
+                "\nthese members do not have the last change yet: {}",
+                first.behind.join(", ")
+            );
         }
         Ok(())
     }
@@ -68,8 +80,11 @@ impl Show {
             return Ok(print_json(&json!(one))?);
         }
         let row = |name: &str, value: String| [name.to_owned(), value];
-        let mut rows =
-            vec![row("name", one.name.clone()), row("id", one.id.to_string()), row("state", state(one))];
+        let mut rows = vec![
+            row("name", one.name.clone()),
+            row("id", one.id.to_string()),
+            row("state", state(one)),
+        ];
         let line = one.declaration.line();
         rows.extend(
             line.split(' ')
@@ -77,7 +92,10 @@ impl Show {
                 .map(|setting| row(setting.0, setting.1.to_owned())),
         );
         let databases: Vec<String> = one.databases.iter().map(u16::to_string).collect();
-        rows.extend([row("databases", databases.join(", ")), row("members behind", one.behind.join(", "))]);
+        rows.extend([
+            row("databases", databases.join(", ")),
+            row("members behind", one.behind.join(", ")),
+        ]);
         rows.push(row("voters", one.voters.join(", ")));
         if one.declaration.is_sharded() {
             let numbers: Vec<String> = one.shards.iter().map(usize::to_string).collect();

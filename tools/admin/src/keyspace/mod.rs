@@ -36,14 +36,26 @@ impl Command {
     pub fn run(&self) -> Result<(), Failure> {
         block_on(async {
             match self {
-                Command::Create(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Create(call) => {
+                    call.args.run(&Api::new(&call.connection)?, call.json).await
+                }
                 Command::List(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
                 Command::Show(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
-                Command::Alter(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
-                Command::Split(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
-                Command::Delete(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
-                Command::Undelete(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
-                Command::Apply(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
+                Command::Alter(call) => {
+                    call.args.run(&Api::new(&call.connection)?, call.json).await
+                }
+                Command::Split(call) => {
+                    call.args.run(&Api::new(&call.connection)?, call.json).await
+                }
+                Command::Delete(call) => {
+                    call.args.run(&Api::new(&call.connection)?, call.json).await
+                }
+                Command::Undelete(call) => {
+                    call.args.run(&Api::new(&call.connection)?, call.json).await
+                }
+                Command::Apply(call) => {
+                    call.args.run(&Api::new(&call.connection)?, call.json).await
+                }
                 Command::Copy(call) => call.args.run(&Api::new(&call.connection)?, call.json).await,
             }
         })
@@ -71,7 +83,10 @@ fn report(text: &str, keyspace: &KeyspaceInfo, json: bool) -> Result<(), Failure
             keyspace.awaited.join(", ")
         );
     } else if !keyspace.behind.is_empty() {
-        println!("these members get the change when they respond again: {}", keyspace.behind.join(", "));
+        println!(
+            "these members get the change when they respond again: {}",
+            keyspace.behind.join(", ")
+        );
     }
     Ok(())
 }

@@ -51,26 +51,31 @@ impl Args {
         let mut now = self.completed(api, id).await?;
         let mut has_split = false;
         while self.to.map_or(!has_split, |count| now.shards.len() < count.into()) {
-            let begun = api.post(&format!("/{name}/split?id={id}"), &json!({ "shard": self.shard })).await;
+            let begun =
+                api.post(&format!("/{name}/split?id={id}"), &json!({ "shard": self.shard })).await;
             let before = std::mem::replace(&mut now, self.completed(api, id).await?);
             match begun {
                 // An automatic split came first.
                 Err(_) if self.to.is_some() && now.shards != before.shards => {}
                 begun => has_split = begun.map(|_| true)?,
             }
-            for pair in now.shards.windows(2).filter(|pair| !json && !before.shards.contains(&pair[1])) {
+            for pair in
+                now.shards.windows(2).filter(|pair| !json && !before.shards.contains(&pair[1]))
+            {
                 println!("split shard {} into {} and {}", pair[0], pair[0], pair[1]);
             }
         }
         if json {
             return Ok(print_json(&json!(now))?);
         }
-        // Members without the newest catalog are not worth a report: they learn of a shard from its parent.
+        // Members without the newest catalog are not worth a report: they learn of a shard from its
+        // parent.
         println!("keyspace {name} has {} shards", now.shards.len());
         Ok(())
     }
 
-    /// Without a leader, no log can mark the moment of a split. So a job copies the keys into more shards.
+    /// Without a leader, no log can mark the moment of a split. So a job copies the keys into more
+    /// shards.
     async fn convert(&self, api: &Api, was: &KeyspaceInfo, json: bool) -> Result<(), Failure> {
         if self.shard.is_some() {
             return Err(Failure::Usage(
@@ -86,9 +91,15 @@ impl Args {
     async fn completed(&self, api: &Api, id: u32) -> Result<KeyspaceInfo, Failure> {
         let started = Instant::now();
         loop {
-            match api.list().await.map(|list| list.keyspaces.into_iter().find(|keyspace| keyspace.id == id)) {
+            match api
+                .list()
+                .await
+                .map(|list| list.keyspaces.into_iter().find(|keyspace| keyspace.id == id))
+            {
                 Ok(Some(now)) if now.splitting.is_none() => return Ok(now),
-                Ok(None) => return Err(refused(ChangeRefusal::NotFound { name: self.name.clone() })),
+                Ok(None) => {
+                    return Err(refused(ChangeRefusal::NotFound { name: self.name.clone() }));
+                }
                 Ok(Some(_)) | Err(Failure::Unreachable(_)) => {}
                 Err(failure) => return Err(failure),
             }

@@ -23,8 +23,13 @@ impl Wait {
         self.wait
     }
 
-    /// Waits until all members have confirmed the last change of a keyspace, and names the missing ones meanwhile.
-    pub(super) async fn for_all(&self, api: &Api, changed: KeyspaceInfo) -> Result<KeyspaceInfo, Failure> {
+    /// Waits until all members have confirmed the last change of a keyspace, and names the missing
+    /// ones meanwhile.
+    pub(super) async fn for_all(
+        &self,
+        api: &Api,
+        changed: KeyspaceInfo,
+    ) -> Result<KeyspaceInfo, Failure> {
         let started = Instant::now();
         let name = &changed.name;
         let mut named = String::new();

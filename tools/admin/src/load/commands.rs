@@ -22,8 +22,10 @@ pub(crate) async fn write(
 ) -> Result<(), Failure> {
     let mut link = port.connect().await?;
     let info = link.send_request(&[b"INFO", b"server"]).await.map_err(failed)?;
-    let mut dialect =
-        Dialect { is_quorate: info_field(&info, "quorate_version").is_some(), has_simplified: false };
+    let mut dialect = Dialect {
+        is_quorate: info_field(&info, "quorate_version").is_some(),
+        has_simplified: false,
+    };
     report.compared_with = None;
     let written = async {
         // All are deleted first, because a leaderboard takes the keys of its scores with it.
@@ -85,7 +87,11 @@ async fn delete_keys(link: &mut RedisLink, part: &Dataset) -> Result<(), Failure
     exchange(link).await.map(drop)
 }
 
-async fn write_keys(link: &mut RedisLink, dialect: &mut Dialect, part: &Dataset) -> Result<(), Failure> {
+async fn write_keys(
+    link: &mut RedisLink,
+    dialect: &mut Dialect,
+    part: &Dataset,
+) -> Result<(), Failure> {
     let mut dump = DumpWriter::new(Vec::new(), UnixMs(0)).map_err(failed)?;
     dump.add(part, 0).map_err(failed)?;
     let dump = dump.finish().map_err(failed)?;
@@ -94,7 +100,9 @@ async fn write_keys(link: &mut RedisLink, dialect: &mut Dialect, part: &Dataset)
     let mut selected = None;
     while let Some(item) = reader.next().map_err(failed)? {
         // Valkey and most versions of Redis lack this command.
-        if !dialect.is_quorate && matches!(&item, Item::Command(arguments) if arguments[0] == "XIDMPRECORD") {
+        if !dialect.is_quorate
+            && matches!(&item, Item::Command(arguments) if arguments[0] == "XIDMPRECORD")
+        {
             continue;
         }
         if let Item::Key(key) = &item

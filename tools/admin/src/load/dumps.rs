@@ -15,7 +15,8 @@ const BUFFER_LEN_BYTES: usize = 1 << 20;
 /// Whether the file is a Redis dump file, from Redis, Valkey or `quorate snapshot save`.
 pub(crate) fn is_one(path: &Path) -> bool {
     let mut begin = [0; HEADER_LEN_BYTES];
-    File::open(path).and_then(|mut file| file.read_exact(&mut begin)).is_ok() && rdb::is_file(&begin)
+    File::open(path).and_then(|mut file| file.read_exact(&mut begin)).is_ok()
+        && rdb::is_file(&begin)
 }
 
 /// Opens a Redis dump file.
@@ -24,8 +25,10 @@ pub(crate) fn is_one(path: &Path) -> bool {
 /// If the file cannot be read or has another format.
 pub(crate) fn open(path: &Path) -> Result<Reader<BufReader<File>>, Failure> {
     let file = File::open(path);
-    let file = file.map_err(|error| Failure::new(format!("cannot read {}: {error}", path.display())))?;
-    Reader::new(BufReader::with_capacity(BUFFER_LEN_BYTES, file)).map_err(|error| unreadable(path, &error))
+    let file =
+        file.map_err(|error| Failure::new(format!("cannot read {}: {error}", path.display())))?;
+    Reader::new(BufReader::with_capacity(BUFFER_LEN_BYTES, file))
+        .map_err(|error| unreadable(path, &error))
 }
 
 /// See [`Reader::stream_database`].
@@ -39,7 +42,8 @@ pub(crate) fn unreadable(path: &Path, error: &quorate_redis_data::rdb::ReadError
     Failure::new(format!("{}: {error}", path.display()))
 }
 
-/// Adds the content of a file. `check_key` gets each of its keys first. Returns [`Reader::into_buckets`].
+/// Adds the content of a file. `check_key` gets each of its keys first. Returns
+/// [`Reader::into_buckets`].
 pub(crate) fn read(
     path: &Path,
     into: &mut DumpReader,

@@ -28,13 +28,14 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 /// A job before its start.
 pub(crate) struct Plan {
     pub request: LoadRequest,
-    /// The databases of the source that it gets, with their numbers here. The two after those of clients have the
-    /// functions and the scripts.
+    /// The databases of the source that it gets, with their numbers here. The two after those of
+    /// clients have the functions and the scripts.
     pub databases: BTreeMap<u16, u16>,
 }
 
 impl Plan {
-    /// A job that creates `keyspace`. With `merge`, it changes the one with this declaration and id instead.
+    /// A job that creates `keyspace`. With `merge`, it changes the one with this declaration and id
+    /// instead.
     pub fn new(
         source: String,
         keyspace: &Keyspace,
@@ -52,7 +53,8 @@ impl Plan {
             overwrites_nothing: false,
         };
         let code_databases = if keyspace.level.has_leader() { 2 } else { 0 };
-        let databases = (0..DATABASES_MAX + code_databases).map(|number| (number, number)).collect();
+        let databases =
+            (0..DATABASES_MAX + code_databases).map(|number| (number, number)).collect();
         Ok(Plan { request: LoadRequest { load, keeps_rights: false, cluster: None }, databases })
     }
 }
@@ -99,15 +101,24 @@ async fn post(
 }
 
 impl<'a> Feeder<'a> {
-    pub async fn start(api: &'a Api, Plan { request, databases }: Plan) -> Result<Feeder<'a>, Failure> {
-        let started =
-            repeated(async || post(api, "/v1/loads", request.encoded().into(), TIMEOUT, true).await);
+    pub async fn start(
+        api: &'a Api,
+        Plan { request, databases }: Plan,
+    ) -> Result<Feeder<'a>, Failure> {
+        let started = repeated(async || {
+            post(api, "/v1/loads", request.encoded().into(), TIMEOUT, true).await
+        });
         let job = decoded(&started.await?)?;
         let line = progress_line("{elapsed:>4} {msg}");
-        let feeder = Feeder { api, job, databases, token: request.load.token, sent: Arc::default(), line };
+        let feeder =
+            Feeder { api, job, databases, token: request.load.token, sent: Arc::default(), line };
         // This thread keeps the job alive while the command reads or waits for its source.
-        let heartbeats =
-            send_heartbeats(api.another(), feeder.path(), feeder.token, Arc::downgrade(&feeder.sent));
+        let heartbeats = send_heartbeats(
+            api.another(),
+            feeder.path(),
+            feeder.token,
+            Arc::downgrade(&feeder.sent),
+        );
         std::thread::Builder::new().spawn(move || drop(block_on(heartbeats)))?;
         Ok(feeder)
     }
@@ -127,7 +138,11 @@ impl<'a> Feeder<'a> {
 
     /// Lets a source with nothing to send learn that the job was canceled.
     pub fn check_alive(&self) -> Result<(), Stop> {
-        if self.sent.hold().is_over { Err(Stop::Again("the attempt has ended".to_owned())) } else { Ok(()) }
+        if self.sent.hold().is_over {
+            Err(Stop::Again("the attempt has ended".to_owned()))
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds to the progress.
@@ -136,7 +151,8 @@ impl<'a> Feeder<'a> {
         sent.loaded += loaded as u64;
         sent.compared += compared as u64;
         let [loaded, compared, keys] = [sent.loaded, sent.compared, sent.keys].map(grouped);
-        self.line.set_message(format!("loaded {loaded} and compared {compared} of about {keys} keys"));
+        self.line
+            .set_message(format!("loaded {loaded} and compared {compared} of about {keys} keys"));
     }
 
     /// Returns why the attempt must end, if so.
@@ -148,12 +164,13 @@ impl<'a> Feeder<'a> {
         };
         let epoch = self.sent.hold().epoch.expect("an attempt has begun");
         let body = Bytes::from(FeedRequest { token: self.token, epoch, feed }.encoded());
-        let attempt = async || match post(self.api, &self.path(), body.clone(), TIMEOUT, can_repeat).await {
-            Err(Failure::OutcomeUnknown(_)) => {
-                Ok(Some(Stop::Again("a node did not respond to the command".to_owned())))
-            }
-            response => decode_whole(response?).map_err(failed),
-        };
+        let attempt =
+            async || match post(self.api, &self.path(), body.clone(), TIMEOUT, can_repeat).await {
+                Err(Failure::OutcomeUnknown(_)) => {
+                    Ok(Some(Stop::Again("a node did not respond to the command".to_owned())))
+                }
+                response => decode_whole(response?).map_err(failed),
+            };
         repeated(attempt).await
     }
 
@@ -169,13 +186,21 @@ pub(crate) fn fatal(error: impl std::fmt::Display) -> Stop {
 }
 
 /// Ends when the feeder is dropped.
-async fn send_heartbeats(api: Api, path: String, token: u64, sent: Weak<Mutex<Sent>>) -> Result<(), Failure> {
+async fn send_heartbeats(
+    api: Api,
+    path: String,
+    token: u64,
+    sent: Weak<Mutex<Sent>>,
+) -> Result<(), Failure> {
     loop {
         tokio::time::sleep(HEARTBEAT_INTERVAL).await;
         let Some(sent) = sent.upgrade() else { return Ok(()) };
-        let Sent { epoch: Some(epoch), keys, loaded, compared, .. } = *sent.hold() else { continue };
+        let Sent { epoch: Some(epoch), keys, loaded, compared, .. } = *sent.hold() else {
+            continue;
+        };
         let request = FeedRequest { token, epoch, feed: Feed::Progress { keys, loaded, compared } };
-        let Ok(body) = post(&api, &path, request.encoded().into(), HEARTBEAT_TIMEOUT, true).await else {
+        let Ok(body) = post(&api, &path, request.encoded().into(), HEARTBEAT_TIMEOUT, true).await
+        else {
             continue;
         };
         let mut sent = sent.hold();

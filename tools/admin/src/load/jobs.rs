@@ -1,4 +1,5 @@
-//! Starts the jobs of a command, gives each of their attempts its data, and follows them to their end.
+//! Starts the jobs of a command, gives each of their attempts its data, and follows them to their
+//! end.
 
 use super::feeder::{Feeder, Plan};
 use super::on_thread;
@@ -16,8 +17,8 @@ const POLL_MS: u64 = 50;
 
 /// Where the data comes from.
 pub(crate) trait Source {
-    /// Sends all keys to these jobs, and then their checks. Returns the numbers of the keys. It is called again for
-    /// each further attempt.
+    /// Sends all keys to these jobs, and then their checks. Returns the numbers of the keys. It is
+    /// called again for each further attempt.
     async fn send(&mut self, feeders: &[&Feeder<'_>]) -> Result<Counts, Stop>;
 }
 
@@ -29,7 +30,8 @@ struct Started<'a> {
     is_approved: bool,
 }
 
-/// Runs the jobs until all are done. If `interrupted` ends before they have their data, they are canceled.
+/// Runs the jobs until all are done. If `interrupted` ends before they have their data, they are
+/// canceled.
 ///
 /// # Errors
 /// A [`Failure`] that says what has become of each job.
@@ -91,14 +93,19 @@ impl Started<'_> {
             self.feeder.job = repeated(async || api.get(&path).await).await?;
             let Feeder { job, line, .. } = &self.feeder;
             let note = job.note.as_deref().unwrap_or_default();
-            if job.note != said && !note.is_empty() && !job.needs_operator && !job.phase.has_ended() {
+            if job.note != said && !note.is_empty() && !job.needs_operator && !job.phase.has_ended()
+            {
                 line.suspend(|| eprintln!("job {id}: {note}"));
             }
             match job.phase {
                 JobPhase::Done => return Ok(false),
-                JobPhase::Failed => return Err(Failure::new(format!("job {id} has failed: {note}"))),
+                JobPhase::Failed => {
+                    return Err(Failure::new(format!("job {id} has failed: {note}")));
+                }
                 JobPhase::Canceled => {
-                    return Err(Failure::new(format!("job {id} was canceled, and has been undone")));
+                    return Err(Failure::new(format!(
+                        "job {id} was canceled, and has been undone"
+                    )));
                 }
                 JobPhase::Loading if job.attempt > self.fed_attempt => break,
                 JobPhase::Loading if job.needs_operator && !self.is_approved => self.ask().await?,
@@ -135,7 +142,9 @@ impl Started<'_> {
             own
         };
         let feed = match sent {
-            Ok(counts) => Feed::Seal(Counts { keys: own(&counts.keys), expiring: own(&counts.expiring) }),
+            Ok(counts) => {
+                Feed::Seal(Counts { keys: own(&counts.keys), expiring: own(&counts.expiring) })
+            }
             Err(stop) => Feed::Stop(stop.clone()),
         };
         // If the attempt has ended meanwhile, the record of the job says why.

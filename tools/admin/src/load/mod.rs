@@ -1,4 +1,5 @@
-//! What restores, dump files and imports share: they send their data to a job of the cluster, and report alike.
+//! What restores, dump files and imports share: they send their data to a job of the cluster, and
+//! report alike.
 //!
 //! **Invariant:** clients see the data only after the job has compared it with its source (ADR 51).
 
@@ -22,7 +23,8 @@ pub(crate) fn failed(error: impl std::error::Error) -> Failure {
     Failure::new(error.to_string())
 }
 
-/// Runs work that blocks, so that signals and connections are served meanwhile. The process can end before it does.
+/// Runs work that blocks, so that signals and connections are served meanwhile. The process can end
+/// before it does.
 pub(crate) async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {

@@ -20,9 +20,16 @@ const PAIRS_LEN_BYTES: usize = 512 << 10;
 pub(crate) async fn send_page(feeders: &[&Feeder<'_>], page: Values) -> Result<(), Stop> {
     for (feeder, mut values) in feeders.iter().zip(std::iter::repeat_n(page, feeders.len())) {
         values.retain(|database, _| feeder.databases.contains_key(&database));
-        values.effects.iter_mut().for_each(|effect| effect.database = feeder.databases[&effect.database]);
-        values.checks.iter_mut().for_each(|check| check.database = feeder.databases[&check.database]);
-        let loaded = values.effects.chunk_by(|left, right| left.change.key() == right.change.key()).count();
+        values
+            .effects
+            .iter_mut()
+            .for_each(|effect| effect.database = feeder.databases[&effect.database]);
+        values
+            .checks
+            .iter_mut()
+            .for_each(|check| check.database = feeder.databases[&check.database]);
+        let loaded =
+            values.effects.chunk_by(|left, right| left.change.key() == right.change.key()).count();
         let compared = values.checks.len();
         if !values.is_empty() {
             feeder.send(Feed::Values(values)).await?;
@@ -43,7 +50,8 @@ pub(crate) async fn send_pages(
     for page in pages {
         let page = page.map_err(fatal)?;
         // Each part of a source can have the same functions.
-        let has_functions = page.effects.last().is_some_and(|effect| effect.database >= DATABASES_MAX);
+        let has_functions =
+            page.effects.last().is_some_and(|effect| effect.database >= DATABASES_MAX);
         let continues_key = last_key.is_some() && key_of(page.effects.first()) == last_key;
         let others_max = if has_functions || continues_key { 0 } else { CONCURRENT_PAGES - 1 };
         while sending.len() > others_max {

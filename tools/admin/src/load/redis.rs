@@ -6,7 +6,8 @@ use super::report::{Changes, Report};
 use super::{commands, jobs};
 use quorate_command::failure::Failure;
 
-/// Without a cluster that runs jobs, the keys are written with commands, and `report` says that they were not compared.
+/// Without a cluster that runs jobs, the keys are written with commands, and `report` says that
+/// they were not compared.
 pub(crate) async fn load(
     port: &RedisPort<'_>,
     cluster: Option<&Cluster>,

@@ -21,7 +21,8 @@ use std::cell::Cell;
 /// The flags of `quorate import` for all sources.
 #[derive(clap::Args, Clone, Copy, Debug)]
 pub(crate) struct LoadOptions {
-    /// Write into databases that already contain keys, and overwrite keys that are in both; all others stay
+    /// Write into databases that already contain keys, and overwrite keys that are in both; all
+    /// others stay
     #[arg(long)]
     pub replace: bool,
     /// Leave out keys of types that Quorate does not have, such as JSON, vector sets and arrays
@@ -64,7 +65,11 @@ pub(crate) async fn exchange(link: &mut RedisLink) -> Result<Vec<Reply>, Failure
 }
 
 impl RedisPort<'_> {
-    pub fn new(addresses: Vec<String>, connection: &ConnectionArgs, options: LoadOptions) -> RedisPort<'_> {
+    pub fn new(
+        addresses: Vec<String>,
+        connection: &ConnectionArgs,
+        options: LoadOptions,
+    ) -> RedisPort<'_> {
         RedisPort {
             addresses,
             connection,
@@ -112,21 +117,33 @@ impl RedisPort<'_> {
         super::on_thread(move || confirmation.ask(&effect)).await
     }
 
-    /// Checks that the libraries of `file` can be loaded beside the present ones. Each keyspace has its own.
+    /// Checks that the libraries of `file` can be loaded beside the present ones. Each keyspace has
+    /// its own.
     async fn check_functions(&self, link: &mut RedisLink, file: &ValueFile) -> Result<(), Failure> {
-        let gets_them =
-            |(database, keys): &(usize, &u64)| **keys > 0 || *database == 0 && file.counts.total() == 0;
-        for (database, _) in
-            file.counts.keys.iter().enumerate().filter(gets_them).filter(|_| !file.libraries.is_empty())
+        let gets_them = |(database, keys): &(usize, &u64)| {
+            **keys > 0 || *database == 0 && file.counts.total() == 0
+        };
+        for (database, _) in file
+            .counts
+            .keys
+            .iter()
+            .enumerate()
+            .filter(gets_them)
+            .filter(|_| !file.libraries.is_empty())
         {
             link.put(&[b"SELECT", database.to_string().as_bytes()]);
             link.put(&[b"FUNCTION", b"DUMP"]);
             // A keyspace without a leader has no functions.
-            let [_, Reply::Bulk(dumped)] = &link.exchange().await.map_err(failed)?[..] else { continue };
+            let [_, Reply::Bulk(dumped)] = &link.exchange().await.map_err(failed)?[..] else {
+                continue;
+            };
             let present = rdb::functions(dumped, ENTRY_LEN_MAX_BYTES).map_err(failed)?;
             let mut both = Mirror::default();
-            for code in present.iter().chain(file.libraries.iter().filter(|code| !present.contains(code))) {
-                let words = ["FUNCTION", "LOAD"].into_iter().chain(self.replaces.then_some("REPLACE"));
+            for code in
+                present.iter().chain(file.libraries.iter().filter(|code| !present.contains(code)))
+            {
+                let words =
+                    ["FUNCTION", "LOAD"].into_iter().chain(self.replaces.then_some("REPLACE"));
                 let command = words.map(Into::into).chain([code.clone()]).collect();
                 both.execute(0, command, now()).map_err(|why| {
                     Failure::new(format!(
@@ -147,7 +164,10 @@ impl RedisPort<'_> {
             let Ok(mut link) = connect_to(address, self.connection).await else { continue };
             let Ok(info) = link.send_request(&[b"INFO", b"server"]).await else { continue };
             id = id.or(info_field(&info, "quorate_cluster").and_then(|id| id.parse().ok()));
-            for url in info_field(&info, "quorate_client_urls").into_iter().flat_map(|urls| urls.split(',')) {
+            for url in info_field(&info, "quorate_client_urls")
+                .into_iter()
+                .flat_map(|urls| urls.split(','))
+            {
                 // This machine may know the node by another name than the node itself does.
                 endpoints.extend(at_host_of(address, url).filter(|other| other != url));
                 endpoints.push(url.to_owned());
@@ -155,7 +175,8 @@ impl RedisPort<'_> {
         }
         let Some(id) = id else { return Ok(None) };
         let is_named = !self.connection.endpoints.is_empty() || endpoints.is_empty();
-        let api = if is_named { Api::new(self.connection) } else { Api::at(self.connection, endpoints) }?;
+        let api =
+            if is_named { Api::new(self.connection) } else { Api::at(self.connection, endpoints) }?;
         let listed = match api.list().await {
             Err(Failure::Unreachable(why)) => Err(Failure::Unreachable(format!(
                 "{why}. This command also needs the port for etcd and HTTP clients: name it with --endpoints"
@@ -204,13 +225,15 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Checks that the keys of `file` fit, and plans a job for each keyspace that gets some. If none does, the first
-    /// one gets a job.
+    /// Checks that the keys of `file` fit, and plans a job for each keyspace that gets some. If
+    /// none does, the first one gets a job.
     pub fn plans(&self, source: &str, file: &ValueFile) -> Result<Vec<(&Keyspace, Plan)>, Failure> {
         let has_keys = |database: &u16| file.counts.keys[usize::from(*database)] > 0;
-        let has_keyspace =
-            |database: &u16| self.keyspaces.iter().any(|(_, databases)| databases.contains(database));
-        let homeless = (0..DATABASES_MAX).filter(has_keys).filter(|database| !has_keyspace(database));
+        let has_keyspace = |database: &u16| {
+            self.keyspaces.iter().any(|(_, databases)| databases.contains(database))
+        };
+        let homeless =
+            (0..DATABASES_MAX).filter(has_keys).filter(|database| !has_keyspace(database));
         let mut problems: Vec<String> = homeless
             .map(|database| {
                 format!("the destination has no database {database}, and keys keep their numbers")
@@ -227,7 +250,8 @@ impl Cluster {
         }
         let mut plans = Vec::new();
         for (keyspace, databases) in used {
-            let len_bytes = databases.iter().map(|database| file.memory_bytes[usize::from(*database)]).sum();
+            let len_bytes =
+                databases.iter().map(|database| file.memory_bytes[usize::from(*database)]).sum();
             problems.extend(misfits(keyspace, databases, file));
             if let Some(limit) = keyspace.quota_bytes.filter(|limit| limit.0 < len_bytes) {
                 let [needed, limit] = [len_bytes, limit.0].map(bytes);
@@ -238,7 +262,8 @@ impl Cluster {
             }
             let merge = Merge { mode: MergeMode::Import, selection: Selection::default() };
             let mut plan = Plan::new(source.to_owned(), keyspace, Some(merge), len_bytes)?;
-            plan.databases.retain(|database, _| *database >= DATABASES_MAX || databases.contains(database));
+            plan.databases
+                .retain(|database, _| *database >= DATABASES_MAX || databases.contains(database));
             // As for its clients, database 0 of a named keyspace stands for its own one.
             plan.databases.entry(0).and_modify(|number| *number = keyspace.select.unwrap_or(0));
             plan.request.cluster = Some(self.id);
@@ -271,7 +296,8 @@ fn misfits(keyspace: &Keyspace, databases: &[u16], file: &ValueFile) -> Vec<Stri
         if is_refused {
             let keys = counted(*keys as usize, "key", "keys");
             let key = text(&key[..key.len().min(100)]);
-            problems.push(format!("database {database} cannot hold {keys}, such as {key}: {obstacle}"));
+            problems
+                .push(format!("database {database} cannot hold {keys}, such as {key}: {obstacle}"));
         }
     }
     problems

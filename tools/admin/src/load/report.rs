@@ -13,11 +13,14 @@ pub(crate) struct Report {
     pub loaded: u64,
     pub expired: u64,
     pub skipped: u64,
-    /// The keys that were taken from the last dump, because the followed commands had led to other values.
+    /// The keys that were taken from the last dump, because the followed commands had led to other
+    /// values.
     pub copied_again: u64,
-    /// Whether data that the operator has asked for is known to be missing. `left_behind` says which.
+    /// Whether data that the operator has asked for is known to be missing. `left_behind` says
+    /// which.
     pub incomplete: bool,
-    /// What the result was compared with, if anything. A difference ends a command with an error instead.
+    /// What the result was compared with, if anything. A difference ends a command with an error
+    /// instead.
     pub compared_with: Option<String>,
     /// What the source has, and the destination does not get.
     pub left_behind: Vec<String>,
@@ -72,12 +75,14 @@ impl Report {
             .compared_with
             .as_ref()
             .map_or("not compared".to_owned(), |source| format!("0 different from {source}"));
-        let mut text =
-            format!("\n  keys:         {read} read, {loaded} loaded, {expired} expired, {skipped} skipped");
+        let mut text = format!(
+            "\n  keys:         {read} read, {loaded} loaded, {expired} expired, {skipped} skipped"
+        );
         text += &format!("\n  comparison:   {comparison}");
         text.extend(
-            (self.copied_again > 0)
-                .then(|| format!(", after {} had to be copied from it", grouped(self.copied_again))),
+            (self.copied_again > 0).then(|| {
+                format!(", after {} had to be copied from it", grouped(self.copied_again))
+            }),
         );
         text.extend(self.changes.map(|changes| format!("\n  changes:      {}", changes.text())));
         text.extend(self.left_behind.iter().map(|what| format!("\n  left behind:  {what}")));

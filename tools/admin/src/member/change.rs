@@ -26,7 +26,8 @@ pub(crate) struct Add {
 impl Add {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
         let members = client.member_list().await?.members;
-        let earlier = members.iter().find(|member| self.peer_urls.iter().any(|url| is_at(member, url)));
+        let earlier =
+            members.iter().find(|member| self.peer_urls.iter().any(|url| is_at(member, url)));
         let added = match earlier {
             Some(member) => self.check_repeated(member).map(|()| member.clone())?,
             None if self.learner
@@ -38,7 +39,11 @@ impl Add {
                     waiting.id
                 )));
             }
-            None => client.member_add(self.peer_urls.clone(), self.learner).await?.member.unwrap_or_default(),
+            None => client
+                .member_add(self.peer_urls.clone(), self.learner)
+                .await?
+                .member
+                .unwrap_or_default(),
         };
         if json {
             return Ok(print_json(&json!({ "added": as_json(&added) }))?);
@@ -51,7 +56,8 @@ impl Add {
         Ok(())
     }
 
-    /// Checks that this command has added the member before, and that it still waits for its first start.
+    /// Checks that this command has added the member before, and that it still waits for its first
+    /// start.
     fn check_repeated(&self, member: &pb::Member) -> Result<(), Failure> {
         let name = shown(member);
         let urls = member.peer_ur_ls.join(", ");
@@ -61,7 +67,8 @@ impl Add {
                  data, start it with an empty data directory: it rejoins by itself"
             )));
         }
-        if member.is_learner != self.learner || !self.peer_urls.iter().all(|url| is_at(member, url)) {
+        if member.is_learner != self.learner || !self.peer_urls.iter().all(|url| is_at(member, url))
+        {
             return Err(Failure::new(format!(
                 "member {name} was already added at {urls} with other options; nothing was changed. To add it \
                  differently, first run: quorate member remove {name}"
@@ -78,11 +85,12 @@ impl Add {
 pub(crate) struct Remove {
     /// Name or ID of the member
     member: String,
-    /// Give up data of causal and eventual keyspaces that only this member has, because it is lost. That includes
-    /// writes that it accepted while it was cut off
+    /// Give up data of causal and eventual keyspaces that only this member has, because it is lost.
+    /// That includes writes that it accepted while it was cut off
     #[arg(long)]
     accept_lost_data: bool,
-    /// Remove it even if too few replicas of some shards respond. These shards may then need `quorate member recover`
+    /// Remove it even if too few replicas of some shards respond. These shards may then need
+    /// `quorate member recover`
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -116,7 +124,9 @@ impl Remove {
 
 pub(super) fn removal_effect(member: &pb::Member, accept_lost_data: bool, force: bool) -> String {
     let mut effect = format!("{} is removed, and can never return with its data.", shown(member));
-    effect.extend(accept_lost_data.then_some(" Causal and eventual writes that only it has are lost."));
+    effect.extend(
+        accept_lost_data.then_some(" Causal and eventual writes that only it has are lost."),
+    );
     effect.extend(force.then_some(" Shards with too few other replicas stop."));
     effect
 }
@@ -150,8 +160,11 @@ impl Alter {
     pub(super) async fn run(&self, client: &Client, json: bool) -> Result<(), Failure> {
         let member = find(&client.member_list().await?.members, &self.member)?;
         let response = client.member_update(member.id, self.peer_urls.clone()).await?;
-        let text =
-            format!("member {} now has the peer address {}", shown(&member), self.peer_urls.join(", "));
+        let text = format!(
+            "member {} now has the peer address {}",
+            shown(&member),
+            self.peer_urls.join(", ")
+        );
         report(&text, &response.members, json)
     }
 }
@@ -170,7 +183,11 @@ impl Promote {
         let members = client.member_list().await?.members;
         let member = find(&members, &self.member)?;
         if !member.is_learner {
-            return report(&format!("member {} is already a voting member", shown(&member)), &members, json);
+            return report(
+                &format!("member {} is already a voting member", shown(&member)),
+                &members,
+                json,
+            );
         }
         let response = client.member_promote(member.id).await?;
         report(&format!("promoted member {}", shown(&member)), &response.members, json)

@@ -25,8 +25,8 @@ pub(crate) struct Move {
 
 impl Move {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let member =
-            quorate_driver::allow_move(&self.data).map_err(|error| Failure::new(error.to_string()))?;
+        let member = quorate_driver::allow_move(&self.data)
+            .map_err(|error| Failure::new(error.to_string()))?;
         keep_owner(&self.data)?;
         if self.json {
             return Ok(print_json(&json!({ "member": member }))?);
@@ -63,8 +63,8 @@ impl Fork {
             "The node in {} can never connect to its present cluster again.",
             self.data.display()
         ))?;
-        let (member, cluster) =
-            quorate_driver::fork(&self.data, &self.name).map_err(|error| Failure::new(error.to_string()))?;
+        let (member, cluster) = quorate_driver::fork(&self.data, &self.name)
+            .map_err(|error| Failure::new(error.to_string()))?;
         keep_owner(&self.data)?;
         if self.json {
             return Ok(print_json(&json!({ "member": member, "cluster": cluster.to_string() }))?);

@@ -51,7 +51,9 @@ impl Args {
                 Command::Add(call) => call.args.run(&call.connection.client()?, call.json).await,
                 Command::Remove(call) => call.args.run(&call.connection.client()?, call.json).await,
                 Command::Alter(call) => call.args.run(&call.connection.client()?, call.json).await,
-                Command::Promote(call) => call.args.run(&call.connection.client()?, call.json).await,
+                Command::Promote(call) => {
+                    call.args.run(&call.connection.client()?, call.json).await
+                }
                 Command::Scrub(call) => call.args.run(&call.connection, call.json).await,
                 Command::Replace(call) => {
                     call.args.run(&call.connection.client()?, &call.connection, call.json).await
@@ -70,8 +72,13 @@ enum Named {
     Removed(pb::Member),
 }
 
-/// Like [`find`], but also among the removed members. So a repeated command differs from a misspelled name.
-async fn find_or_removed(client: &Client, members: &[pb::Member], named: &str) -> Result<Named, Failure> {
+/// Like [`find`], but also among the removed members. So a repeated command differs from a
+/// misspelled name.
+async fn find_or_removed(
+    client: &Client,
+    members: &[pb::Member],
+    named: &str,
+) -> Result<Named, Failure> {
     if !members.iter().any(|member| is_named(member, named)) {
         let removed = client.member_list_removed().await?.members;
         if let Some(member) = removed.into_iter().find(|member| is_named(member, named)) {
@@ -98,7 +105,9 @@ fn find(members: &[pb::Member], named: &str) -> Result<pb::Member, Failure> {
         [] => {
             let known: Vec<String> = members.iter().map(shown).collect();
             let known = known.join(", ");
-            Err(Failure::new(format!("no member has the name or ID {named:?}; the members are {known}")))
+            Err(Failure::new(format!(
+                "no member has the name or ID {named:?}; the members are {known}"
+            )))
         }
         _ => {
             let ids: Vec<String> = found.iter().map(|member| format!("{:x}", member.id)).collect();
@@ -125,7 +134,8 @@ fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
     let others: Vec<String> = others.filter(|address| !address.is_empty()).collect();
     let is_free = |name: &String| members.iter().all(|member| member.name != *name);
     // Other members that have not started yet were told the first free names.
-    let unnamed = members.iter().filter(|member| member.name.is_empty() && member.id != added.id).count();
+    let unnamed =
+        members.iter().filter(|member| member.name.is_empty() && member.id != added.id).count();
     let name = (1..=members.len() + 1)
         .map(|number| format!("n{number}"))
         .filter(is_free)
@@ -134,9 +144,12 @@ fn start_command(added: &pb::Member, members: &[pb::Member]) -> String {
     let host = |member: &pb::Member| {
         address(member).rsplit_once(':').map(|(host, _)| host.to_owned()).unwrap_or_default()
     };
-    let started = members.iter().filter(|member| !member.name.is_empty() && !member.peer_ur_ls.is_empty());
-    let nodes: String = started.map(|member| format!(" {}={}", member.name, host(member))).collect();
-    let has_tls = members.iter().flat_map(|member| &member.peer_ur_ls).any(|url| url.starts_with("https://"));
+    let started =
+        members.iter().filter(|member| !member.name.is_empty() && !member.peer_ur_ls.is_empty());
+    let nodes: String =
+        started.map(|member| format!(" {}={}", member.name, host(member))).collect();
+    let has_tls =
+        members.iter().flat_map(|member| &member.peer_ur_ls).any(|url| url.starts_with("https://"));
     let tls = if has_tls { " --peer-auto-tls" } else { "" };
     format!(
         "quorate serve --name {name} --data-dir /var/lib/quorate --cluster {name}={address} --join {others} \\

@@ -7,7 +7,9 @@ use quorate_command::confirmation::Confirmation;
 use quorate_command::connection::ConnectionArgs;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_columns, print_json};
-use quorate_management::{AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome};
+use quorate_management::{
+    AffectedShard, OpenTransaction, RecoveryPlan, RecoveryRequest, ShardOutcome,
+};
 use serde_json::json;
 use std::time::Duration;
 
@@ -70,21 +72,26 @@ impl Args {
         )?;
         let may_empty = plan.shards.iter().any(|shard| shard.outcome == ShardOutcome::NoCopy);
         let started = self.request(&api, true).await?.job;
-        let started =
-            started.ok_or_else(|| Failure::new("the node has started no job: repeat the command"))?;
+        let started = started
+            .ok_or_else(|| Failure::new("the node has started no job: repeat the command"))?;
         job::follow(&api, started, Some(self.wait)).await?;
         if may_empty && self.allow_empty {
             eprintln!(
                 "Shards that restarted empty have no functions: load yours with FUNCTION LOAD REPLACE."
             );
         }
-        eprintln!("All shards work again. `quorate status` shows when they have all their replicas.");
+        eprintln!(
+            "All shards work again. `quorate status` shows when they have all their replicas."
+        );
         Ok(())
     }
 
     async fn request(&self, api: &Api, execute: bool) -> Result<RecoveryPlan, Failure> {
-        let request =
-            RecoveryRequest { lost: self.lost.clone(), allow_empty: execute && self.allow_empty, execute };
+        let request = RecoveryRequest {
+            lost: self.lost.clone(),
+            allow_empty: execute && self.allow_empty,
+            execute,
+        };
         let body = json!(request);
         let response = api.send("/v1/recovery", Some(&body));
         if execute { job::start(response).await } else { response.await }
@@ -92,7 +99,10 @@ impl Args {
 
     fn print(&self, plan: &RecoveryPlan) {
         if !plan.lost.is_empty() {
-            println!("These nodes will be removed, and can never return: {}\n", plan.lost.join(", "));
+            println!(
+                "These nodes will be removed, and can never return: {}\n",
+                plan.lost.join(", ")
+            );
         }
         if plan.shards.is_empty() {
             return println!("No shard needs a recovery.");
@@ -105,9 +115,10 @@ impl Args {
                     format!("continues from {node} (keys: {keys})"),
                     format!("writes that had not reached {node}"),
                 ),
-                ShardOutcome::Merges => {
-                    ("continues on its other replicas".into(), "writes that only the lost nodes have".into())
-                }
+                ShardOutcome::Merges => (
+                    "continues on its other replicas".into(),
+                    "writes that only the lost nodes have".into(),
+                ),
                 ShardOutcome::NoCopy if self.allow_empty => {
                     ("no copy: restarts empty".into(), "all keys".into())
                 }

@@ -32,11 +32,12 @@ pub(crate) struct Args {
     /// Stop waiting after this time, with exit code 4. The job continues
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10m")]
     wait: Duration,
-    /// The old member is lost: give up writes in causal and eventual keyspaces that it accepted while it was cut off
+    /// The old member is lost: give up writes in causal and eventual keyspaces that it accepted
+    /// while it was cut off
     #[arg(long)]
     accept_lost_data: bool,
-    /// Remove the old member even if too few replicas of some shards respond. They may then need `quorate member
-    /// recover`
+    /// Remove the old member even if too few replicas of some shards respond. They may then need
+    /// `quorate member recover`
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -63,15 +64,20 @@ impl Args {
             self.confirmation.ask(&removal_effect(old, self.accept_lost_data, self.force))?;
         }
         let started: JobInfo =
-            job::start(repeated(async || api.send("/v1/members/replace", Some(&request)).await)).await?;
+            job::start(repeated(async || api.send("/v1/members/replace", Some(&request)).await))
+                .await?;
         let new_id = started.new_member.clone().unwrap_or_default();
-        // A job can end before the response to its start is sent. The new member may have the name of the old one.
+        // A job can end before the response to its start is sent. The new member may have the name
+        // of the old one.
         let was_removed = named.iter().all(|member| format!("{:x}", member.id) == new_id);
         let was_done = was_removed && started.phase.has_ended();
         let members = client.member_list().await?.members;
         let added = members.iter().find(|member| format!("{:x}", member.id) == new_id);
         if let Some(added) = added.filter(|added| added.name.is_empty()) {
-            eprintln!("added member {new_id}; start it with:\n  {}", start_command(added, &members));
+            eprintln!(
+                "added member {new_id}; start it with:\n  {}",
+                start_command(added, &members)
+            );
         }
         let done = job::follow(&api, started, Some(self.wait)).await?;
         if json {

@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the command waits for a member that does not respond, and for repairs. A repair restarts the member.
+/// How long the command waits for a member that does not respond, and for repairs. A repair
+/// restarts the member.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Read all data of members now, to find and repair damage
@@ -45,9 +46,9 @@ impl Args {
         }
         match after.members.iter().all(is_sound) {
             true => Ok(()),
-            false => {
-                Err(Failure::new("not all data is known to be intact: `quorate status` says what to do"))
-            }
+            false => Err(Failure::new(
+                "not all data is known to be intact: `quorate status` says what to do",
+            )),
         }
     }
 }
@@ -81,7 +82,9 @@ impl Run {
 }
 
 fn is_sound(member: &MemberScrub) -> bool {
-    member.is_done && !member.is_damaged && member.scrub.as_ref().is_some_and(|scrub| scrub.error.is_none())
+    member.is_done
+        && !member.is_damaged
+        && member.scrub.as_ref().is_some_and(|scrub| scrub.error.is_none())
 }
 
 async fn follow(api: &Api, run: &mut Run) -> Result<ScrubProgress, Failure> {
@@ -90,7 +93,8 @@ async fn follow(api: &Api, run: &mut Run) -> Result<ScrubProgress, Failure> {
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let request = json!(run.request);
-        let progress: ScrubProgress = repeated(async || api.send("/v1/scrub", Some(&request)).await).await?;
+        let progress: ScrubProgress =
+            repeated(async || api.send("/v1/scrub", Some(&request)).await).await?;
         if !run.observe(&progress) {
             continue;
         }
@@ -118,7 +122,8 @@ fn print(member: &MemberScrub, before: Option<&MemberScrub>) {
     let Some(scrub) = member.scrub.as_ref().filter(|_| member.is_done) else {
         return println!("{name}: not checked, because it does not respond");
     };
-    let known = before.and_then(|before| before.scrub.as_ref()).map_or(&[][..], |before| &before.damage);
+    let known =
+        before.and_then(|before| before.scrub.as_ref()).map_or(&[][..], |before| &before.damage);
     let found: Vec<_> =
         scrub.damage.iter().filter(|found| member.is_damaged || !known.contains(found)).collect();
     let read = bytes(scrub.last_bytes);
@@ -127,7 +132,9 @@ fn print(member: &MemberScrub, before: Option<&MemberScrub>) {
         None if member.is_damaged => println!("{name}: read {read}; damage is not repaired yet"),
         None if found.is_empty() => println!("{name}: read {read}; no damage"),
         None => {
-            println!("{name}: read {read}; found damage, and has replaced the data or no longer needs it");
+            println!(
+                "{name}: read {read}; found damage, and has replaced the data or no longer needs it"
+            );
         }
     }
     found.iter().for_each(|found| println!("  {}", found.description));
@@ -140,8 +147,12 @@ mod tests {
     /// `is_done` is `None` if the member does not respond.
     fn progress(id: u64, is_done: Option<bool>) -> ScrubProgress {
         let scrub = is_done.map(|_| quorate_health::status::ScrubStatus::default());
-        let member =
-            MemberScrub { name: "n2".to_owned(), is_done: is_done == Some(true), is_damaged: false, scrub };
+        let member = MemberScrub {
+            name: "n2".to_owned(),
+            is_done: is_done == Some(true),
+            is_damaged: false,
+            scrub,
+        };
         ScrubProgress { id, members: vec![member] }
     }
 

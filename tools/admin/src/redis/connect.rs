@@ -47,7 +47,10 @@ async fn first_link(
 }
 
 /// Connects to one address, and logs in.
-pub(crate) async fn connect_to(address: &str, connection: &ConnectionArgs) -> Result<RedisLink, Failure> {
+pub(crate) async fn connect_to(
+    address: &str,
+    connection: &ConnectionArgs,
+) -> Result<RedisLink, Failure> {
     let unreachable = |error: io::Error| {
         Failure::Unreachable(format!(
             "cannot use {address} ({error}): --to needs the HOST:PORT of a Redis port, and TLS needs --cacert"
@@ -65,11 +68,14 @@ pub(crate) async fn connect_to(address: &str, connection: &ConnectionArgs) -> Re
         link.put(&[b"KEYSPACE", keyspace.as_bytes()]);
     }
     link.put(&[b"PING"]);
-    // A node that redirects clients forwards the commands of this one. Others refuse it, which does not matter.
+    // A node that redirects clients forwards the commands of this one. Others refuse it, which does
+    // not matter.
     link.put(&[b"ASKING"]);
 
-    let replies = tokio::time::timeout(connection.timeout.unwrap_or(LOGIN_TIMEOUT), link.exchange()).await;
-    let mut replies = replies.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map_err(unreachable)?;
+    let replies =
+        tokio::time::timeout(connection.timeout.unwrap_or(LOGIN_TIMEOUT), link.exchange()).await;
+    let mut replies =
+        replies.unwrap_or(Err(io::ErrorKind::TimedOut.into())).map_err(unreachable)?;
     replies.pop();
     match replies.into_iter().find(Reply::is_error) {
         Some(Reply::Error(error)) => Err(failure_of(&error)),
@@ -77,7 +83,8 @@ pub(crate) async fn connect_to(address: &str, connection: &ConnectionArgs) -> Re
     }
 }
 
-/// The failure for an error reply. Its first word is a code of the protocol, and decides the exit code.
+/// The failure for an error reply. Its first word is a code of the protocol, and decides the exit
+/// code.
 pub(super) fn failure_of(error: &[u8]) -> Failure {
     let error = text(error).into_owned();
     match error.split(' ').next().unwrap_or_default() {

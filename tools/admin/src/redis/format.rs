@@ -47,7 +47,9 @@ fn shape(reply: &Reply) -> Shape<'_> {
         }
         Reply::Error(text) => Shape::Error(String::from_utf8_lossy(text).into_owned()),
         Reply::Bulk(bytes) | Reply::Verbatim { text: bytes, .. } => Shape::Bytes(bytes),
-        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => Shape::List(items.iter().collect()),
+        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => {
+            Shape::List(items.iter().collect())
+        }
         Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Table(pairs) => {
             Shape::List(pairs.iter().flat_map(|(key, value)| [key, value]).collect())
         }
@@ -63,8 +65,12 @@ fn annotated(reply: &Reply) -> String {
         Shape::Error(text) => format!("(error) {}", printable(&text)),
         Shape::Bytes(bytes) => match str::from_utf8(bytes) {
             // Such as the replies to `INFO` and `CLIENT LIST`.
-            Ok(text) if text.ends_with('\n') => text.lines().map(printable).collect::<Vec<_>>().join("\n"),
-            Ok(text) => format!("\"{}\"", printable(&text.replace('\\', "\\\\").replace('"', "\\\""))),
+            Ok(text) if text.ends_with('\n') => {
+                text.lines().map(printable).collect::<Vec<_>>().join("\n")
+            }
+            Ok(text) => {
+                format!("\"{}\"", printable(&text.replace('\\', "\\\\").replace('"', "\\\"")))
+            }
             Err(_) => format!("\"{}\"", bytes.escape_ascii()),
         },
         Shape::List(items) if items.is_empty() => "(empty array)".to_owned(),
@@ -112,9 +118,8 @@ fn to_json(reply: &Reply) -> Value {
         Shape::Integer(number) => number.into(),
         Shape::Text(text) => text.into(),
         Shape::Error(text) => json!({ "error": text }),
-        Shape::Bytes(bytes) => {
-            str::from_utf8(bytes).map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from)
-        }
+        Shape::Bytes(bytes) => str::from_utf8(bytes)
+            .map_or_else(|_| json!({ "base64": STANDARD.encode(bytes) }), Value::from),
         Shape::List(items) => items.into_iter().map(to_json).collect(),
     }
 }

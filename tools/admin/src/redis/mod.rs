@@ -1,6 +1,7 @@
 //! `quorate redis`: sends any command to a Redis port, so that a new user needs no other client.
 //!
-//! **Invariant:** a command is sent at most once. Other nodes are tried only until there is a connection.
+//! **Invariant:** a command is sent at most once. Other nodes are tried only until there is a
+//! connection.
 
 pub(crate) mod connect;
 mod format;
@@ -23,13 +24,15 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// After these, the server sends messages until the connection is closed.
 const STREAMING: [&str; 4] = ["subscribe", "psubscribe", "ssubscribe", "monitor"];
-/// These change only their connection. Sent alone, they would seem to apply to the next call of this program.
+/// These change only their connection. Sent alone, they would seem to apply to the next call of
+/// this program.
 const FOR_CONNECTION: [&str; 4] = ["multi", "watch", "select", "keyspace"];
 
 /// Send any Redis command
 ///
-/// Without a command, reads one from each line of standard input, and sends all on one connection. A file or a pipe
-/// stops at the first error. A terminal shows the types of replies; other outputs get plain values.
+/// Without a command, reads one from each line of standard input, and sends all on one connection.
+/// A file or a pipe stops at the first error. A terminal shows the types of replies; other outputs
+/// get plain values.
 #[derive(clap::Args, Debug)]
 #[command(mut_arg("timeout", |flag| flag.help("Time limit for a reply [default: 15s, and none for blocking commands]")))]
 #[command(after_help = "Examples:
@@ -43,13 +46,15 @@ pub struct Args {
     /// The command and its arguments. Put -- before them if one looks like a flag
     #[arg(value_name = "COMMAND")]
     words: Vec<OsString>,
-    /// Redis ports, comma-separated; the first one that responds is used [default: those of the nodes of --endpoints]
+    /// Redis ports, comma-separated; the first one that responds is used [default: those of the
+    /// nodes of --endpoints]
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',', value_parser = redis_address)]
     to: Vec<String>,
     /// The database [default: 0]
     #[arg(long, value_name = "N")]
     select: Option<u16>,
-    /// Print each reply as a line of JSON; bytes that are not text become an object with the field base64
+    /// Print each reply as a line of JSON; bytes that are not text become an object with the field
+    /// base64
     #[arg(long)]
     json: bool,
     #[command(flatten)]
@@ -64,7 +69,8 @@ impl Args {
                 return session.run_lines().await;
             }
 
-            let words: Vec<Bytes> = self.words.iter().map(|word| word.as_bytes().to_vec().into()).collect();
+            let words: Vec<Bytes> =
+                self.words.iter().map(|word| word.as_bytes().to_vec().into()).collect();
             if is_one_of(&words, &FOR_CONNECTION) {
                 let advice = "this command lasts for one connection: use --select or --keyspace, or send \
                               several lines to standard input";
@@ -99,13 +105,18 @@ impl Args {
     }
 }
 
-/// Moves the flags before the Redis command. `arguments` follow the word `redis`, and `definition` describes them.
+/// Moves the flags before the Redis command. `arguments` follow the word `redis`, and `definition`
+/// describes them.
 ///
 /// Clap would either refuse `-inf`, or send a later `--password` to the server as data.
 ///
 /// # Errors
-/// The advice for a flag of `redis-cli`. As data, `-n 3` would let a command change the wrong database.
-pub fn flags_first(definition: &clap::Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, String> {
+/// The advice for a flag of `redis-cli`. As data, `-n 3` would let a command change the wrong
+/// database.
+pub fn flags_first(
+    definition: &clap::Command,
+    arguments: Vec<OsString>,
+) -> Result<Vec<OsString>, String> {
     if arguments == ["-h"] {
         return Ok(arguments);
     }
@@ -131,7 +142,9 @@ pub fn flags_first(definition: &clap::Command, arguments: Vec<OsString>) -> Resu
                     flags.extend(rest.next());
                 }
             }
-            None if words.is_empty() && argument.as_bytes().starts_with(b"-") => flags.push(argument),
+            None if words.is_empty() && argument.as_bytes().starts_with(b"-") => {
+                flags.push(argument)
+            }
             None => words.push(argument),
         }
     }
@@ -179,10 +192,12 @@ impl Session {
             };
             match result {
                 Ok(()) => {}
-                // For other commands, a reader that stops early is no failure. Here, later writes would be missing.
+                // For other commands, a reader that stops early is no failure. Here, later writes
+                // would be missing.
                 Err(Failure::Stdio(error)) => {
-                    let text =
-                        format!("cannot print the reply to line {number} ({error}); no later line was sent");
+                    let text = format!(
+                        "cannot print the reply to line {number} ({error}); no later line was sent"
+                    );
                     return Err(Failure::new(text));
                 }
                 // Later lines may depend on this one, such as `FLUSHDB` on `SELECT`.
@@ -198,7 +213,9 @@ impl Session {
 
     fn finish(&self) -> Result<(), Failure> {
         if self.is_in_transaction {
-            return Err(Failure::new("the input ended before EXEC, so the transaction was discarded"));
+            return Err(Failure::new(
+                "the input ended before EXEC, so the transaction was discarded",
+            ));
         }
         Ok(())
     }
@@ -207,7 +224,9 @@ impl Session {
     async fn run(&mut self, words: &[Bytes]) -> Result<(), Failure> {
         // It has a reply for each channel, and later commands would get those.
         if words[0].to_ascii_lowercase().ends_with(b"unsubscribe") {
-            return Err(Failure::Usage("this connection has no subscription; Ctrl-C ends one".to_owned()));
+            return Err(Failure::Usage(
+                "this connection has no subscription; Ctrl-C ends one".to_owned(),
+            ));
         }
 
         if is_one_of(words, &["exec", "discard", "reset"]) {
@@ -228,7 +247,9 @@ impl Session {
             self.print(&message)?;
         }
         self.is_broken = true;
-        Err(Failure::Unreachable("the node has closed the connection; later messages are missing".to_owned()))
+        Err(Failure::Unreachable(
+            "the node has closed the connection; later messages are missing".to_owned(),
+        ))
     }
 
     /// The reply to a command, unless it is an error.
@@ -248,14 +269,17 @@ impl Session {
         if command.is_some_and(|command| command.only_reads()) {
             return Err(Failure::Unreachable(reason));
         }
-        Err(Failure::OutcomeUnknown(format!("{reason}; the command may or may not have been executed")))
+        Err(Failure::OutcomeUnknown(format!(
+            "{reason}; the command may or may not have been executed"
+        )))
     }
 
     async fn exchange(&mut self, words: &[Bytes]) -> io::Result<Reply> {
         self.link.put(&words.iter().map(|word| &word[..]).collect::<Vec<_>>());
         self.link.flush().await?;
 
-        // In RESP3, only the commands for subscriptions reply with a push message. Others can follow an invalidation.
+        // In RESP3, only the commands for subscriptions reply with a push message. Others can
+        // follow an invalidation.
         let expects_push = words[0].to_ascii_lowercase().ends_with(b"subscribe");
         loop {
             match self.link.receive().await? {

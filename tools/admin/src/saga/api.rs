@@ -22,7 +22,11 @@ impl Sagas {
         self.0.call(&ApiRequest::get(path, TIMEOUT)).await
     }
 
-    pub(super) async fn post<T: DeserializeOwned>(&self, path: &str, body: &Json) -> Result<T, Failure> {
+    pub(super) async fn post<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: &Json,
+    ) -> Result<T, Failure> {
         self.send(Method::POST, path, &body.to_string(), Duration::ZERO).await
     }
 
@@ -35,7 +39,9 @@ impl Sagas {
         wait: Duration,
     ) -> Result<T, Failure> {
         let body = body.to_owned().into();
-        self.0.call(&ApiRequest { method, path, body, timeout: TIMEOUT + wait, can_repeat: true }).await
+        self.0
+            .call(&ApiRequest { method, path, body, timeout: TIMEOUT + wait, can_repeat: true })
+            .await
     }
 }
 

@@ -56,7 +56,8 @@ impl Filter {
             ("status", &self.status),
         ];
         let values = values.into_iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
-        let query = values.map(|(name, value)| format!("&{name}={}", escaped(value))).collect::<String>();
+        let query =
+            values.map(|(name, value)| format!("&{name}={}", escaped(value))).collect::<String>();
         if self.needs_operator { query + "&needs_operator" } else { query }
     }
 }
@@ -79,14 +80,15 @@ impl Target {
     /// The id, if a single saga is meant.
     ///
     /// # Errors
-    /// If it is unclear which sagas are meant. `has_step` says that `--step` belongs to the operation.
+    /// If it is unclear which sagas are meant. `has_step` says that `--step` belongs to the
+    /// operation.
     pub(super) fn single(&self, has_step: bool) -> Result<Option<&str>, Failure> {
         let step = self.filter.step.clone().filter(|_| has_step);
         let has_filter = self.filter != Filter { step, ..Filter::default() };
         match &self.id {
-            Some(_) if has_filter => {
-                Err(Failure::Usage("give either the id of a saga, or options that select sagas".to_owned()))
-            }
+            Some(_) if has_filter => Err(Failure::Usage(
+                "give either the id of a saga, or options that select sagas".to_owned(),
+            )),
             None if self.filter == Filter::default() => Err(Failure::Usage(
                 "which saga? Give its id, or options that select several, such as --needs-operator"
                     .to_owned(),
@@ -101,7 +103,8 @@ pub(super) async fn count(api: &Sagas, filter: &str) -> Result<Value, Failure> {
     let mut counts = BTreeMap::<String, (u64, Value)>::new();
     let mut after = String::new();
     loop {
-        let page: Value = api.get(&format!("/v1/sagas?count{filter}&after={}", escaped(&after))).await?;
+        let page: Value =
+            api.get(&format!("/v1/sagas?count{filter}&after={}", escaped(&after))).await?;
         for group in page["groups"].as_array().into_iter().flatten() {
             let mut kind = group.clone();
             let count = kind["count"].take().as_u64().unwrap_or_default();
@@ -155,9 +158,13 @@ pub(super) async fn change(
     loop {
         let started = Instant::now();
         let after_before = escaped(&after);
-        let path = format!("/v1/sagas?operation={operation}&limit={limit}{filter}&after={after_before}");
+        let path =
+            format!("/v1/sagas?operation={operation}&limit={limit}{filter}&after={after_before}");
         let page: Value = api.post(&path, body).await.map_err(|error| {
-            Failure::new(format!("changed {}. Then: {error}; run the command again", print::sagas(changed)))
+            Failure::new(format!(
+                "changed {}. Then: {error}; run the command again",
+                print::sagas(changed)
+            ))
         })?;
         let count = page["changed"].as_u64().unwrap_or_default();
         changed += count;
@@ -166,7 +173,8 @@ pub(super) async fn change(
         let Some(next) = page["next"].as_str() else { break };
         next.clone_into(&mut after);
         let handled = u32::try_from(count).unwrap_or(u32::MAX).saturating_add(failed as u32);
-        tokio::time::sleep_until((started + Duration::from_secs(1) * handled / target.rate).into()).await;
+        tokio::time::sleep_until((started + Duration::from_secs(1) * handled / target.rate).into())
+            .await;
     }
     if json {
         print_json(&json!({ "changed": changed, "refused": refused }))?;

@@ -15,7 +15,9 @@ pub(super) fn list(sagas: &[Value]) {
         let mut remarks = std::iter::once(paused.to_owned()).chain(reasons);
         remarks.find(|remark| !remark.is_empty()).unwrap_or_default()
     };
-    let row = |saga: &Value| [text(saga, "id"), text(saga, "definition"), text(saga, "status"), remark(saga)];
+    let row = |saga: &Value| {
+        [text(saga, "id"), text(saga, "definition"), text(saga, "status"), remark(saga)]
+    };
     let header = ["ID", "DEFINITION", "STATUS", "REMARK"].map(str::to_owned);
     print_columns(&std::iter::once(header).chain(sagas.iter().map(row)).collect::<Vec<_>>());
 }
@@ -64,7 +66,12 @@ pub(super) fn saga(value: &Json) -> io::Result<()> {
     let text = |name| value.get(name).and_then(Json::as_str);
     let Ok(saga) = serde_json::from_str::<Saga>(&value.to_string()) else {
         // It was only just started, or the user may not read it.
-        return writeln!(out, "{}: {}", text("id").unwrap_or_default(), text("status").unwrap_or("accepted"));
+        return writeln!(
+            out,
+            "{}: {}",
+            text("id").unwrap_or_default(),
+            text("status").unwrap_or("accepted")
+        );
     };
     let status = saga.status.name();
     let paused = if saga.paused { ", paused" } else { "" };
@@ -133,7 +140,10 @@ mod tests {
         }))
         .expect("a record");
         let check = |now_s, expect: &str| {
-            assert_eq!(attempts(&saga, UNIX_EPOCH + Duration::from_secs(now_s)).as_deref(), Some(expect));
+            assert_eq!(
+                attempts(&saga, UNIX_EPOCH + Duration::from_secs(now_s)).as_deref(),
+                Some(expect)
+            );
         };
         check(60, "the service of charge was called 12 times; the next attempt is in 31 s");
         check(91, "the service of charge was called 12 times");

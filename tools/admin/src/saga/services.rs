@@ -14,7 +14,8 @@ const PATH: &str = "/v1/sagas/services";
 pub(super) enum Command {
     /// Set the URL that service://NAME stands for, for the whole cluster
     ///
-    /// Running sagas use it within a second. With access control, this also allows sagas to call its host.
+    /// Running sagas use it within a second. With access control, this also allows sagas to call
+    /// its host.
     #[command(after_help = "Examples:
   quorate saga service apply payment https://payments:8443
   quorate saga service apply events kafka://broker-1:9092,broker-2:9092")]
@@ -40,7 +41,8 @@ pub(super) enum Command {
 impl Command {
     pub(super) async fn run(&self, api: &Sagas, is_json: bool) -> Result<(), Failure> {
         let change = async |method, name: &str, body: String| {
-            api.send::<Value>(method, &format!("{PATH}/{}", escaped(name)), &body, Duration::ZERO).await
+            api.send::<Value>(method, &format!("{PATH}/{}", escaped(name)), &body, Duration::ZERO)
+                .await
         };
         let response = match self {
             Command::Apply { name, url } => {
@@ -48,7 +50,8 @@ impl Command {
             }
             Command::List => api.get(PATH).await?,
             Command::Delete { name, confirmation } => {
-                confirmation.ask(&format!("This deletes the service {name}. Sagas that call it wait."))?;
+                confirmation
+                    .ask(&format!("This deletes the service {name}. Sagas that call it wait."))?;
                 change(Method::DELETE, name, String::new()).await?
             }
         };
@@ -67,7 +70,8 @@ fn print_list(list: &Value) {
     let mut rows = vec![["NAME", "URL", "REMARK"].map(str::to_owned)];
     for service in list["services"].as_array().into_iter().flatten() {
         let text = |field: &str| service[field].as_str().unwrap_or_default().to_owned();
-        let remark = if service["restored"] == true { "from another cluster: set it again" } else { "" };
+        let remark =
+            if service["restored"] == true { "from another cluster: set it again" } else { "" };
         rows.push([text("name"), text("url"), remark.to_owned()]);
     }
     print_columns(&rows);

@@ -41,13 +41,14 @@ pub(crate) const HOW_TO_START: &str = "start it with `quorate serve`, your setti
 
 Run this for every member with the same files, cluster, token and revisions. Then start each member with `quorate serve`, the same cluster and token, and your settings for TLS: a snapshot contains users, but no settings. Use a token that no cluster had before: it keeps members of the old and the new cluster apart. By default, a directory from `quorate snapshot save --all` raises the revisions, and single files keep them. Leases continue with their remaining time.")]
 pub(crate) struct Args {
-    /// A snapshot from Quorate or etcd, or the data directory of a stopped etcd; one for each keyspace. Or a directory
-    /// from `quorate snapshot save --all`
+    /// A snapshot from Quorate or etcd, or the data directory of a stopped etcd; one for each
+    /// keyspace. Or a directory from `quorate snapshot save --all`
     #[arg(required = true, value_name = "FILE")]
     files: Vec<PathBuf>,
     #[command(flatten)]
     node: NewNode,
-    /// Restore into this keyspace; for several files, one for each, comma-separated [default: those that were saved]
+    /// Restore into this keyspace; for several files, one for each, comma-separated [default: those
+    /// that were saved]
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     keyspace: Vec<String>,
     /// Leave out all changes after this revision; only with one file
@@ -55,9 +56,10 @@ pub(crate) struct Args {
     revision: Option<i64>,
     /// Raise the revision by N, and mark all earlier ones as compacted
     ///
-    /// Choose more than the old cluster can have written since the snapshot, such as 1000000000. Then revisions and
-    /// fencing tokens never decrease for clients that know the old cluster, and their watches report that they have
-    /// missed changes. 0 keeps the revisions [default: 1000000000 for a directory from `save --all`, otherwise 0]
+    /// Choose more than the old cluster can have written since the snapshot, such as 1000000000.
+    /// Then revisions and fencing tokens never decrease for clients that know the old cluster, and
+    /// their watches report that they have missed changes. 0 keeps the revisions [default:
+    /// 1000000000 for a directory from `save --all`, otherwise 0]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(0..=BUMP_MAX))]
     bump_revision: Option<i64>,
     /// Accepted as in etcdutl: --bump-revision always does this
@@ -83,7 +85,8 @@ pub(crate) struct NewNode {
     /// Data directory to create; it must not contain data [default: quorate-data/NAME]
     #[arg(long = "data-dir", value_name = "DIR")]
     data: Option<PathBuf>,
-    /// All members of the new cluster with their peer addresses, comma-separated [default: this node alone]
+    /// All members of the new cluster with their peer addresses, comma-separated [default: this
+    /// node alone]
     #[arg(long, value_name = "NAME=HOST:PORT,…", value_parser = parse_cluster)]
     cluster: Option<BTreeMap<String, String>>,
 }
@@ -127,7 +130,8 @@ impl Args {
         let restored = self.node.restore(&sources, declarations, revisions, |_, _| Ok(()))?;
         let restored = sources.keys().zip(restored);
         if self.json {
-            let keyspaces: Vec<_> = restored.map(|(name, restored)| as_json(name, &restored)).collect();
+            let keyspaces: Vec<_> =
+                restored.map(|(name, restored)| as_json(name, &restored)).collect();
             return Ok(print_json(
                 &json!({ "data_dir": self.node.dir(), "raised_by": self.bump(), "keyspaces": keyspaces }),
             )?);
@@ -153,7 +157,8 @@ impl Args {
         }
     }
 
-    /// By how much the revisions rise. Single files keep theirs, so that watches survive a move from etcd.
+    /// By how much the revisions rise. Single files keep theirs, so that watches survive a move
+    /// from etcd.
     fn bump(&self) -> Option<i64> {
         self.bump_revision.or(self.whole_cluster().map(|_| CLUSTER_BUMP)).filter(|bump| *bump > 0)
     }
@@ -166,10 +171,11 @@ impl Args {
             ));
         }
         let path = dir.join(KEYSPACES_FILE);
-        let text =
-            fs::read_to_string(&path).map_err(|source| Failure::File { path: path.clone(), source })?;
+        let text = fs::read_to_string(&path)
+            .map_err(|source| Failure::File { path: path.clone(), source })?;
         let declared = Declarations::parse(&text);
-        let declared = declared.map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
+        let declared =
+            declared.map_err(|error| Failure::new(format!("{}: {error}", path.display())))?;
         let mut sources = Sources::new();
         for keyspace in declared.iter() {
             let file = dir.join(file_name(&keyspace.name, keyspace.data));
@@ -198,7 +204,8 @@ impl Args {
         for (number, file) in self.files.iter().enumerate() {
             let backup = self.open(file)?;
             let saved_from = backup.keyspace().map_err(failed)?;
-            let keyspace = keyspace(self.keyspace.get(number).or(saved_from.as_ref()).map(String::as_str))?;
+            let keyspace =
+                keyspace(self.keyspace.get(number).or(saved_from.as_ref()).map(String::as_str))?;
             let name = keyspace.name.clone();
             if sources.insert(name.clone(), (keyspace, Source::Keys(backup))).is_some() {
                 return Err(Failure::Usage(format!(
@@ -221,7 +228,8 @@ impl Args {
         let backup = Backup::open(file, self.skip_hash_check).map_err(failed)?;
         say_origin(&backup);
         backup.check_revision(self.revision.map(Revision)).map_err(failed)?;
-        // Restored sagas must wait for an operator, even if the new cluster has the token of the old one.
+        // Restored sagas must wait for an operator, even if the new cluster has the token of the
+        // old one.
         Ok(backup.emptying(quorate_saga::STORE))
     }
 }
@@ -253,7 +261,8 @@ impl Source {
                 Ok((RestoredData::Keys(kv), Restored::Keys(filled)))
             }
             Source::Redis(file) => {
-                let mut data = RestoredRedis::new(keyspace, tables, quorate_backup::random_hash_seed());
+                let mut data =
+                    RestoredRedis::new(keyspace, tables, quorate_backup::random_hash_seed());
                 for page in file.values().chain(file.checks()) {
                     data.load(page.map_err(failed)?).map_err(failed)?;
                 }
@@ -265,8 +274,8 @@ impl Source {
 }
 
 impl NewNode {
-    /// Creates the data directory, and returns the results in the order of `sources`. `check` gets each store with etcd
-    /// keys before that is final.
+    /// Creates the data directory, and returns the results in the order of `sources`. `check` gets
+    /// each store with etcd keys before that is final.
     pub(crate) fn restore(
         &self,
         sources: &Sources,
@@ -279,8 +288,9 @@ impl NewNode {
         let config = NodeConfig { declarations, ..self.config()? };
         let restored = restore(&config, &keyspaces, |keyspace, tables| {
             let filled = sources[&keyspace.name].1.fill(keyspace, tables, revisions);
-            let (data, restored) =
-                filled.map_err(|failure| Failure::new(format!("keyspace {}: {failure}", keyspace.name)))?;
+            let (data, restored) = filled.map_err(|failure| {
+                Failure::new(format!("keyspace {}: {failure}", keyspace.name))
+            })?;
             if let RestoredData::Keys(kv) = &data {
                 check(&keyspace.name, kv)?;
             }
@@ -318,7 +328,8 @@ impl NewNode {
 /// The declaration of the restored keyspace. Its level can change when the node starts.
 fn keyspace(name: Option<&str>) -> Result<Keyspace, Failure> {
     let name = name.unwrap_or(DEFAULT_KEYSPACE);
-    let declared = Declarations::parse(&format!("[[keyspace]]\nname = {name:?}\nlevel = \"linearizable\""));
+    let declared =
+        Declarations::parse(&format!("[[keyspace]]\nname = {name:?}\nlevel = \"linearizable\""));
     let declared = declared.map_err(|error| Failure::Usage(format!("--keyspace: {error}")))?;
     Ok(declared.get(name).expect("just declared").clone())
 }
@@ -345,7 +356,11 @@ fn print(keyspace: &str, dir: &Path, restored: &Restored) {
         Restored::Keys(filled) => filled,
         Restored::Redis(report) => {
             let keys = counted(report.loaded as usize, "key", "keys");
-            println!("restored {keys} of keyspace {keyspace:?} into {}{}", dir.display(), report.text());
+            println!(
+                "restored {keys} of keyspace {keyspace:?} into {}{}",
+                dir.display(),
+                report.text()
+            );
             return;
         }
     };
@@ -357,7 +372,11 @@ fn print(keyspace: &str, dir: &Path, restored: &Restored) {
         dir.display()
     );
     if filled.unknown_leases > 0 {
-        let ended = counted(usize::try_from(filled.unknown_leases).unwrap_or(usize::MAX), "lease", "leases");
+        let ended = counted(
+            usize::try_from(filled.unknown_leases).unwrap_or(usize::MAX),
+            "lease",
+            "leases",
+        );
         println!(
             "{ended} had expired after this revision and got {LEASE_OF_UNKNOWN_TTL_S} seconds, so that clients can renew them"
         );
@@ -374,8 +393,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let bump = |flags: &[&str]| {
             let line = ["restore", dir.path().to_str().expect("a plain path"), "--cluster-token=t"];
-            let matches =
-                Args::augment_args(clap::Command::new("")).try_get_matches_from([&line, flags].concat());
+            let matches = Args::augment_args(clap::Command::new(""))
+                .try_get_matches_from([&line, flags].concat());
             Args::from_arg_matches(&matches.expect("valid")).expect("valid").bump()
         };
         let bumps = || [&[][..], &["--bump-revision=0"], &["--bump-revision=5"]].map(bump);

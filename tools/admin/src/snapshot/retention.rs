@@ -7,8 +7,8 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-/// The snapshots in `dir` to delete, so that `keep` are left together with `new`, oldest first. `new` is never among
-/// them, even if a clock was wrong.
+/// The snapshots in `dir` to delete, so that `keep` are left together with `new`, oldest first.
+/// `new` is never among them, even if a clock was wrong.
 ///
 /// # Errors
 /// If `dir` exists, but cannot be read.
@@ -31,7 +31,8 @@ pub(super) fn expired(dir: &Path, new: &Path, keep: NonZeroUsize) -> io::Result<
 /// When a snapshot was completed. `None` if the directory is incomplete, or contains anything else.
 fn saved_at(dir: &Path) -> Option<SystemTime> {
     let ends_in = |path: &Path, ending: &str| path.extension().is_some_and(|found| found == ending);
-    let belongs = |path: &Path| path.ends_with(KEYSPACES_FILE) || ends_in(path, "db") || ends_in(path, "rdb");
+    let belongs =
+        |path: &Path| path.ends_with(KEYSPACES_FILE) || ends_in(path, "db") || ends_in(path, "rdb");
     let is_snapshot = !ends_in(dir, "part")
         && dir.join("default.db").is_file()
         && fs::read_dir(dir).ok()?.all(|entry| entry.is_ok_and(|entry| belongs(&entry.path())));

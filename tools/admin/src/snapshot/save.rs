@@ -56,7 +56,8 @@ pub(crate) struct Args {
 
 /// The file in a partial snapshot that names what it lacks.
 const MISSING_FILE: &str = "MISSING.txt";
-/// A node needs some seconds to find out which shards are unavailable. So a snapshot is tried this often.
+/// A node needs some seconds to find out which shards are unavailable. So a snapshot is tried this
+/// often.
 const ATTEMPTS_MAX: u32 = 8;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
@@ -113,7 +114,9 @@ impl Args {
         for dir in expired {
             let name = dir.display();
             fs::remove_dir_all(&dir).map_err(|error| {
-                Failure::new(format!("the snapshot is complete, but {name} cannot be deleted: {error}"))
+                Failure::new(format!(
+                    "the snapshot is complete, but {name} cannot be deleted: {error}"
+                ))
             })?;
             eprintln!("deleted {name}");
         }
@@ -136,7 +139,8 @@ impl Args {
         let names: Vec<String> = expired.iter().map(|path| path.display().to_string()).collect();
         let names = if names.is_empty() { "none so far".to_owned() } else { names.join(", ") };
         // A scheduled job without --yes must fail at its first run, and not weeks later.
-        self.confirmation.ask(&format!("This deletes the snapshots before the last {keep}: {names}."))?;
+        self.confirmation
+            .ask(&format!("This deletes the snapshots before the last {keep}: {names}."))?;
         Ok(expired)
     }
 
@@ -168,7 +172,9 @@ impl Args {
     /// Adds what to do if the command has a password that no majority can confirm.
     async fn explain(&self, failure: Failure) -> Failure {
         let lacks_majority = async || {
-            self.stale_shards().await.is_ok_and(|all| all.iter().any(|(name, _)| name == DEFAULT_KEYSPACE))
+            self.stale_shards()
+                .await
+                .is_ok_and(|all| all.iter().any(|(name, _)| name == DEFAULT_KEYSPACE))
         };
         if self.connection.user.is_none() || !lacks_majority().await {
             return failure;
@@ -184,10 +190,12 @@ impl Args {
         let failed = |source| Failure::File { path: self.file.clone(), source };
         let part = begin(dir_of(&self.file), name).map_err(failed)?;
         let keyspace = self.connection.keyspace.as_deref().unwrap_or(DEFAULT_KEYSPACE).to_owned();
-        let (len_bytes, gaps) = self.receive_available(self.connection.client()?, &keyspace, &part).await?;
+        let (len_bytes, gaps) =
+            self.receive_available(self.connection.client()?, &keyspace, &part).await?;
         if self.for_valkey && !dumps::is_one(part.path()) {
             return Err(Failure::Usage(
-                "--for-valkey needs Redis data, but this keyspace has etcd keys: use --keyspace".to_owned(),
+                "--for-valkey needs Redis data, but this keyspace has etcd keys: use --keyspace"
+                    .to_owned(),
             ));
         }
         let mut saved = Saved { keyspace, file: PathBuf::new(), len_bytes, gaps };
@@ -227,7 +235,8 @@ impl Args {
         }
         self.note_stale_shards(&mut saved).await?;
         let text = toml::to_string(&BTreeMap::from([("keyspace", declarations)]));
-        let text = text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
+        let text =
+            text.map_err(|error| Failure::new(format!("cannot write {KEYSPACES_FILE}: {error}")))?;
         let mut file = begin(part.path(), KEYSPACES_FILE.as_ref()).map_err(failed)?;
         file.write_all(text.as_bytes()).and_then(|()| file.as_file().sync_all()).map_err(failed)?;
         put_in_place(file, &part.path().join(KEYSPACES_FILE)).map_err(failed)?;
@@ -247,14 +256,16 @@ impl Args {
     async fn note_stale_shards(&self, saved: &mut [Saved]) -> Result<(), Failure> {
         let stale = self.stale_shards().await?;
         for Saved { keyspace, gaps, .. } in saved {
-            let own =
-                stale.iter().filter(|(name, number)| name == keyspace && !gaps.missing.contains(number));
+            let own = stale
+                .iter()
+                .filter(|(name, number)| name == keyspace && !gaps.missing.contains(number));
             gaps.stale.extend(own.map(|(_, number)| number));
         }
         Ok(())
     }
 
-    /// The keyspace and the number of each shard that [may be stale](may_be_stale) for longer than an election takes.
+    /// The keyspace and the number of each shard that [may be stale](may_be_stale) for longer than
+    /// an election takes.
     async fn stale_shards(&self) -> Result<BTreeSet<(String, u32)>, Failure> {
         let api = Api::new(&self.connection)?;
         let look = async || {
@@ -264,7 +275,8 @@ impl Args {
             let mut stale = BTreeSet::new();
             for of in &health.keyspaces {
                 let Some(own) = status.keyspace(&of.name) else { continue };
-                let shards = of.shards.iter().filter(|shard| may_be_stale(&health, &own.declaration, shard));
+                let shards =
+                    of.shards.iter().filter(|shard| may_be_stale(&health, &own.declaration, shard));
                 stale.extend(shards.map(|shard| (of.name.clone(), shard.number)));
             }
             Some(stale)
@@ -278,7 +290,8 @@ impl Args {
     }
 
     fn client(&self, endpoints: &[String], keyspace: &str) -> Result<Client, Failure> {
-        self.connection.connect_with(endpoints, |config| config.keyspace = Some(keyspace.to_owned()))
+        self.connection
+            .connect_with(endpoints, |config| config.keyspace = Some(keyspace.to_owned()))
     }
 
     fn destination(&self, is_partial: bool) -> PathBuf {
@@ -288,7 +301,9 @@ impl Args {
     }
 
     fn name(&self) -> Result<&OsStr, Failure> {
-        self.file.file_name().ok_or_else(|| Failure::Usage("FILE must include a file name".to_owned()))
+        self.file
+            .file_name()
+            .ok_or_else(|| Failure::Usage("FILE must include a file name".to_owned()))
     }
 
     /// The other keyspaces with data, if no keyspace was named.
@@ -308,7 +323,8 @@ impl Args {
         names.filter(|name| name != DEFAULT_KEYSPACE).collect()
     }
 
-    /// Receives a whole keyspace, or else its available shards. Returns the length, and the other shards.
+    /// Receives a whole keyspace, or else its available shards. Returns the length, and the other
+    /// shards.
     async fn receive_available(
         &self,
         mut client: Client,
@@ -320,15 +336,19 @@ impl Args {
         loop {
             attempts += 1;
             let error = match self.receive(&client, &gaps.all(), part).await {
-                Err(Failure::Client(error)) if keyspace != DEFAULT_KEYSPACE && attempts < ATTEMPTS_MAX => {
+                Err(Failure::Client(error))
+                    if keyspace != DEFAULT_KEYSPACE && attempts < ATTEMPTS_MAX =>
+                {
                     error
                 }
                 received => return Ok((received?, gaps)),
             };
             let api = Api::new(&self.connection)?;
             let health = api.get::<Health>("/v1/health").await;
-            let found =
-                health.iter().flat_map(|health| &health.keyspaces).find(|listed| listed.name == keyspace);
+            let found = health
+                .iter()
+                .flat_map(|health| &health.keyspaces)
+                .find(|listed| listed.name == keyspace);
             let is_refused = matches!(error, quorate_client::Error::Refused { .. });
             let Some(found) = found.filter(|_| !is_refused) else { return Err(error.into()) };
             // The node that sends the backup adds its own replicas.
@@ -339,8 +359,10 @@ impl Args {
                 .filter(|_| found.level.has_leader())
                 .map_or(&[][..], |report| &report.shards);
             let has_replica = |number: &u32| {
-                let replica =
-                    own.iter().find(|shard| shard.number == *number).and_then(|shard| shard.replica.as_ref());
+                let replica = own
+                    .iter()
+                    .find(|shard| shard.number == *number)
+                    .and_then(|shard| shard.replica.as_ref());
                 replica.is_some_and(|replica| replica.applied_index > 0 && !replica.has_diverged)
             };
             let (stale, missing) = unavailable_shards(found).into_iter().partition(has_replica);
@@ -353,9 +375,15 @@ impl Args {
     }
 
     /// Writes the stream to a file and syncs it. Returns its length.
-    async fn receive(&self, client: &Client, skipped: &[u32], part: &NamedTempFile) -> Result<u64, Failure> {
+    async fn receive(
+        &self,
+        client: &Client,
+        skipped: &[u32],
+        part: &NamedTempFile,
+    ) -> Result<u64, Failure> {
         let failed = |source| Failure::File { path: part.path().to_owned(), source };
-        let options = SnapshotOptions { skipped_shards: skipped.to_vec(), is_for_valkey: self.for_valkey };
+        let options =
+            SnapshotOptions { skipped_shards: skipped.to_vec(), is_for_valkey: self.for_valkey };
         let mut stream = client.snapshot_with(&options).await?;
         let mut out = BufWriter::new(part.as_file());
         let progress = progress_line("{binary_bytes} of {binary_total_bytes}");
@@ -378,14 +406,17 @@ impl Args {
     }
 }
 
-/// Whether a node sends this shard without an error, although it may lack writes that an earlier snapshot had.
+/// Whether a node sends this shard without an error, although it may lack writes that an earlier
+/// snapshot had.
 fn may_be_stale(health: &Health, declared: &Keyspace, shard: &ShardHealth) -> bool {
     if declared.level.has_leader() {
         // A node sends etcd keys without asking a leader.
         return declared.data == Data::Keys && !shard.accepts_writes;
     }
-    let silent = health.nodes.iter().filter(|node| !node.responds && shard.replicas.contains(&node.name));
-    // A keyspace that acknowledges single copies accepts that one node takes the newest writes with it.
+    let silent =
+        health.nodes.iter().filter(|node| !node.responds && shard.replicas.contains(&node.name));
+    // A keyspace that acknowledges single copies accepts that one node takes the newest writes with
+    // it.
     silent.count() >= declared.writes.unwrap_or(0).max(DEFAULT_WRITE_QUORUM).into()
 }
 
@@ -401,7 +432,9 @@ fn unavailable_shards(keyspace: &KeyspaceHealth) -> Vec<u32> {
 fn missing(saved: &[Saved]) -> Option<String> {
     let mut named = Vec::new();
     for Saved { keyspace, gaps, .. } in saved {
-        for (what, shards) in [("all keys", &gaps.missing), ("perhaps the newest writes", &gaps.stale)] {
+        for (what, shards) in
+            [("all keys", &gaps.missing), ("perhaps the newest writes", &gaps.stale)]
+        {
             named.extend(
                 (!shards.is_empty())
                     .then(|| format!("{what} in the shards {shards:?} of keyspace {keyspace}")),
@@ -411,8 +444,8 @@ fn missing(saved: &[Saved]) -> Option<String> {
     (!named.is_empty()).then(|| named.join(", and "))
 }
 
-/// Creates a file beside the snapshot, which only its owner may read. It is removed when the result is dropped. Each
-/// run has its own one, because two runs may save to the same file.
+/// Creates a file beside the snapshot, which only its owner may read. It is removed when the result
+/// is dropped. Each run has its own one, because two runs may save to the same file.
 fn begin(dir: &Path, name: &OsStr) -> io::Result<NamedTempFile> {
     let mut prefix = name.to_owned();
     prefix.push(".");
@@ -452,6 +485,10 @@ mod tests {
             assert_eq!(fs::read_to_string(&file).expect("it is there"), content);
         }
         drop(failed);
-        assert_eq!(fs::read_dir(dir.path()).expect("it is there").count(), 1, "nothing is left over");
+        assert_eq!(
+            fs::read_dir(dir.path()).expect("it is there").count(),
+            1,
+            "nothing is left over"
+        );
     }
 }

@@ -74,8 +74,11 @@ impl Args {
     fn show_redis(&self) -> Result<(), Failure> {
         for (database, key_counts) in KeyCounts::of(&self.file)? {
             if self.json {
-                let kinds: Map<_, _> = key_counts.kinds().map(|(kind, keys)| (kind, keys.into())).collect();
-                print_json(&json!({ "database": database, "keys": key_counts.keys(), "kinds": kinds }))?;
+                let kinds: Map<_, _> =
+                    key_counts.kinds().map(|(kind, keys)| (kind, keys.into())).collect();
+                print_json(
+                    &json!({ "database": database, "keys": key_counts.keys(), "kinds": kinds }),
+                )?;
             } else {
                 println!("database {database}: {}", key_counts.text());
             }

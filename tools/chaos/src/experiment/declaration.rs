@@ -85,7 +85,8 @@ pub(crate) struct Pauses {
 impl Pauses {
     /// The pauses before and after an activity. `None` if one is no number.
     pub(crate) fn durations(&self) -> Option<[Duration; 2]> {
-        let read = |pause: &Value| if pause.is_null() { Some(Duration::ZERO) } else { seconds(pause) };
+        let read =
+            |pause: &Value| if pause.is_null() { Some(Duration::ZERO) } else { seconds(pause) };
         Some([read(&self.before)?, read(&self.after)?])
     }
 }
@@ -145,8 +146,8 @@ impl Strategy {
 }
 
 impl Experiment {
-    /// Reads an experiment as JSON or YAML, replaces `${name}` with the values in `configuration`, and checks that
-    /// every activity can run. `variable` returns an environment variable.
+    /// Reads an experiment as JSON or YAML, replaces `${name}` with the values in `configuration`,
+    /// and checks that every activity can run. `variable` returns an environment variable.
     ///
     /// # Errors
     /// The first mistake.
@@ -173,11 +174,13 @@ impl Experiment {
     /// Replaces references with their activities.
     fn resolve(&mut self) -> Result<(), InvalidExperiment> {
         let probes = self.hypothesis.iter().flat_map(|hypothesis| &hypothesis.probes);
-        let all: Vec<Activity> = probes.chain(&self.method).chain(&self.rollbacks).cloned().collect();
+        let all: Vec<Activity> =
+            probes.chain(&self.method).chain(&self.rollbacks).cloned().collect();
         let probes = self.hypothesis.iter_mut().flat_map(|hypothesis| &mut hypothesis.probes);
         for activity in probes.chain(&mut self.method).chain(&mut self.rollbacks) {
             if let Some(name) = activity.reference.take() {
-                let target = all.iter().find(|other| other.name == name && other.provider.is_some());
+                let target =
+                    all.iter().find(|other| other.name == name && other.provider.is_some());
                 let unknown = || InvalidExperiment::Reference(activity.name.clone(), name.clone());
                 *activity = target.ok_or_else(unknown)?.clone();
             }
@@ -186,7 +189,9 @@ impl Experiment {
             }
             match activity.provider {
                 None => return Err(InvalidExperiment::NoProvider(activity.name.clone())),
-                Some(Provider::Python {}) => return Err(InvalidExperiment::Python(activity.name.clone())),
+                Some(Provider::Python {}) => {
+                    return Err(InvalidExperiment::Python(activity.name.clone()));
+                }
                 Some(_) => {}
             }
         }
@@ -210,7 +215,8 @@ fn setting_value(
         _ => return Ok(text(setting)),
     }
     let key = setting.get("key").and_then(Value::as_str).unwrap_or_default();
-    let value = variable(key).or_else(|| setting.get("default").filter(|value| !value.is_null()).map(text));
+    let value =
+        variable(key).or_else(|| setting.get("default").filter(|value| !value.is_null()).map(text));
     value.ok_or_else(|| InvalidExperiment::Variable(name.to_owned(), key.to_owned()))
 }
 
@@ -266,7 +272,8 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!(url(&parse(|_| {}).expect("valid")), "http://a:1/x");
-        let set = parse(|value| value["configuration"]["host"]["key"] = "SET".into()).expect("valid");
+        let set =
+            parse(|value| value["configuration"]["host"]["key"] = "SET".into()).expect("valid");
         assert_eq!(url(&set), "http://b:2/x");
     }
 
@@ -280,7 +287,9 @@ mod tests {
                 "type": "http", "url": "https://${host}/", "headers": { "a": "${password} ${token}" },
             } });
         });
-        let Some(Provider::Http(request)) = &experiment.expect("valid").method[0].provider else { panic!() };
+        let Some(Provider::Http(request)) = &experiment.expect("valid").method[0].provider else {
+            panic!()
+        };
         assert_eq!((&*request.url, &request.headers["a"]), ("https://a:1/", &json!("p b:2")));
     }
 
@@ -290,7 +299,10 @@ mod tests {
             let error = parse(change).expect_err("invalid");
             assert!(error.contains(expect), "{error}");
         };
-        check(|value| drop(value["configuration"]["host"]["default"].take()), "environment variable HOST");
+        check(
+            |value| drop(value["configuration"]["host"]["default"].take()),
+            "environment variable HOST",
+        );
         check(|value| value["method"][0]["ref"] = "down".into(), "refers to `down`");
         check(|value| value["method"][0] = json!({ "name": "x" }), "`x` has no provider");
         check(
@@ -306,7 +318,10 @@ mod tests {
             |value| value["secrets"] = json!({ "a": { "b": { "type": "vault", "path": "x" } } }),
             "`b` is in a vault",
         );
-        check(|value| value["method"][0] = json!({ "name": "x", "pauses": { "after": "a" } }), "no number");
+        check(
+            |value| value["method"][0] = json!({ "name": "x", "pauses": { "after": "a" } }),
+            "no number",
+        );
     }
 
     #[test]

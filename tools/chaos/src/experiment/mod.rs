@@ -1,9 +1,10 @@
 //! Runs chaos experiments in the format of Chaos Toolkit.
 //!
-//! **Problem.** "It survives the loss of the cache" is a belief until somebody tries it, and trying it by hand leaves
-//! faults behind. **Idea.** An experiment is a file: what must hold, what to break, and how to repair it.
-//! **Invariants.** The repair runs whenever something was broken. An experiment whose fault reached nobody does not
-//! pass.
+//! **Problem.** "It survives the loss of the cache" is a belief until somebody tries it, and trying
+//! it by hand leaves faults behind. **Idea.** An experiment is a file: what must hold, what to
+//! break, and how to repair it.
+//! **Invariants.** The repair runs whenever something was broken. An experiment whose fault reached
+//! nobody does not pass.
 
 mod declaration;
 mod effects;

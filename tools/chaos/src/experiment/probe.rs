@@ -1,4 +1,5 @@
-//! Measures the latency and the errors of a page. Unlike a single request, this detects one slow instance.
+//! Measures the latency and the errors of a page. Unlike a single request, this detects one slow
+//! instance.
 
 use http::header::CONNECTION;
 use http::{Request, Uri};
@@ -32,7 +33,8 @@ pub async fn probe(url: &Uri, requests: u32, tls: TlsOptions, timeout: Duration)
         // On one connection, all requests could reach the same instance.
         let request = Request::get(url).header(CONNECTION, "close").body(Bytes::new());
         let started = Instant::now();
-        let response = client.send(request.expect("the URL is valid"), timeout, BODY_LEN_MAX_BYTES).await;
+        let response =
+            client.send(request.expect("the URL is valid"), timeout, BODY_LEN_MAX_BYTES).await;
         latencies.push(started.elapsed());
         failed += u32::from(!response.is_ok_and(|response| !response.status().is_server_error()));
     }

@@ -34,7 +34,8 @@ async fn send(request: &HttpRequest) -> Result<Value, String> {
     let method = method.as_deref().unwrap_or("GET").to_uppercase();
     let method: Method = method.parse().map_err(|_| format!("`{method}` is no method"))?;
     let kind = headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("content-type"));
-    let is_json = kind.is_some_and(|(_, kind)| kind.as_str().is_some_and(|kind| kind.contains("json")));
+    let is_json =
+        kind.is_some_and(|(_, kind)| kind.as_str().is_some_and(|kind| kind.contains("json")));
     let mut url = url.clone();
     let mut body = String::new();
     if let Some(arguments) = arguments {
@@ -46,7 +47,8 @@ async fn send(request: &HttpRequest) -> Result<Value, String> {
     }
     let mut request = Request::builder().method(method).uri(&url);
     for (name, value) in headers {
-        request = request.header(name, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+        request =
+            request.header(name, value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     }
     if !body.is_empty() && kind.is_none() {
         request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -73,15 +75,21 @@ fn form(arguments: &Value) -> String {
         utf8_percent_encode(&text, NON_ALPHANUMERIC).to_string()
     };
     let pairs = arguments.as_object().into_iter().flatten();
-    let pairs = pairs.map(|(name, value)| format!("{}={}", encode(&name.as_str().into()), encode(value)));
+    let pairs =
+        pairs.map(|(name, value)| format!("{}={}", encode(&name.as_str().into()), encode(value)));
     pairs.collect::<Vec<_>>().join("&")
 }
 
 /// Runs a program. It is killed if it takes too long.
 async fn execute(path: &str, arguments: Option<&Value>) -> Result<Value, String> {
     let mut command = Command::new(path);
-    command.args(words(arguments)).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.kill_on_drop(true).spawn().map_err(|error| format!("{path}: {error}"))?;
+    command
+        .args(words(arguments))
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let mut child =
+        command.kill_on_drop(true).spawn().map_err(|error| format!("{path}: {error}"))?;
     let stdout = child.stdout.take();
     let stderr = child.stderr.take();
     let (stdout, stderr, status) = tokio::join!(read(stdout), read(stderr), child.wait());

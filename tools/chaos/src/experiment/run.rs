@@ -1,7 +1,7 @@
 //! Runs an experiment: hypothesis, method, hypothesis, rollbacks.
 //!
-//! **Invariants.** If the method has begun, the rollbacks run, even after an error or an interruption. A fault that
-//! reached no connection is no success.
+//! **Invariants.** If the method has begun, the rollbacks run, even after an error or an
+//! interruption. A fault that reached no connection is no success.
 
 use super::declaration::{Activity, Experiment, Hypothesis};
 use super::{effects, provider, tolerance};
@@ -73,7 +73,8 @@ pub struct Journal {
     pub steady_states: SteadyStates,
     pub run: Vec<Run>,
     pub rollbacks: Vec<Run>,
-    /// Why faults did not act: an action failed, or a toxic of `quorate chaos` reached no connection.
+    /// Why faults did not act: an action failed, or a toxic of `quorate chaos` reached no
+    /// connection.
     pub idle_faults: Vec<String>,
     /// The rollbacks that failed, and why. Their faults may still be there.
     pub failed_rollbacks: Vec<String>,
@@ -93,7 +94,8 @@ struct Runner<'a> {
     report: &'a (dyn Fn(&str, &Run) + Sync),
 }
 
-/// Runs the experiment until it ends or `interrupt` completes. `report` gets each activity with the name of its phase.
+/// Runs the experiment until it ends or `interrupt` completes. `report` gets each activity with the
+/// name of its phase.
 pub async fn run(
     experiment: &Experiment,
     interrupt: impl Future<Output = ()>,
@@ -127,7 +129,8 @@ pub async fn run(
     }
     let mut interrupt = pin!(interrupt);
     let during = hypothesis.filter(|_| strategy.checks_during());
-    let frequency = strategy.frequency.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let frequency =
+        strategy.frequency.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
     let is_interrupted = tokio::select! {
         () = runner.work(&experiment.method, &mut journal.run, &mut journal.idle_faults) => false,
         () = runner.watch(during, frequency.unwrap_or(FREQUENCY), &mut journal.steady_states.during) => false,
@@ -216,7 +219,10 @@ impl Runner<'_> {
 
 /// Why an activity failed, if that is so.
 fn failure(run: &Run) -> Option<String> {
-    let why = run.exception.as_deref().or((run.tolerance_met == Some(false)).then_some("not as expected"));
+    let why = run
+        .exception
+        .as_deref()
+        .or((run.tolerance_met == Some(false)).then_some("not as expected"));
     Some(format!("`{}` failed: {}", run.name, why?))
 }
 
@@ -261,7 +267,8 @@ mod tests {
     /// `probe` and `rollback` are arguments of a shell.
     async fn outcome(probe: &str, method: &[&str], strategy: &str) -> (Status, bool, Vec<String>) {
         let journal = journal(probe, method, strategy, "true").await;
-        let done = journal.run.iter().chain(&journal.rollbacks).map(|run| run.name.clone()).collect();
+        let done =
+            journal.run.iter().chain(&journal.rollbacks).map(|run| run.name.clone()).collect();
         (journal.status, journal.holds(), done)
     }
 
@@ -295,7 +302,10 @@ mod tests {
     #[tokio::test]
     async fn rollbacks_run_whenever_the_method_has_begun() {
         let undone = |method: &str| vec![method.to_owned(), "undo".to_owned()];
-        assert_eq!(outcome("true", &["true"], "default").await, (Status::Completed, true, undone("true")));
+        assert_eq!(
+            outcome("true", &["true"], "default").await,
+            (Status::Completed, true, undone("true"))
+        );
         let failed = outcome("true", &["false"], "default").await;
         assert_eq!(failed, (Status::Completed, false, undone("false")), "nothing was tested");
         assert_eq!(outcome("false", &["true"], "default").await, (Status::Failed, false, vec![]));

@@ -27,7 +27,9 @@ pub(crate) fn read(text: &str) -> Result<Value, SyntaxError> {
 /// The same value as JSON, in which all keys are texts.
 fn json(yaml: &Yaml) -> Value {
     match yaml {
-        Yaml::Real(_) => yaml.as_f64().and_then(Number::from_f64).map_or(Value::Null, Value::Number),
+        Yaml::Real(_) => {
+            yaml.as_f64().and_then(Number::from_f64).map_or(Value::Null, Value::Number)
+        }
         Yaml::Integer(number) => (*number).into(),
         Yaml::String(text) => text.as_str().into(),
         Yaml::Boolean(flag) => (*flag).into(),

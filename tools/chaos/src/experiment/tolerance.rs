@@ -27,10 +27,12 @@ pub(crate) fn holds(tolerance: &Value, output: &Value) -> Result<bool, String> {
                     let text = target.as_str().map_or_else(|| target.to_string(), str::to_owned);
                     Ok(pattern.is_match(&text))
                 }
-                Some("range") => match rule.get("range").and_then(Value::as_array).map(Vec::as_slice) {
-                    Some([low, high]) => is_between(&target, low, high),
-                    _ => Err("a range needs two numbers".to_owned()),
-                },
+                Some("range") => {
+                    match rule.get("range").and_then(Value::as_array).map(Vec::as_slice) {
+                        Some([low, high]) => is_between(&target, low, high),
+                        _ => Err("a range needs two numbers".to_owned()),
+                    }
+                }
                 Some("jsonpath") => {
                     let found = select(&target, text("path").ok_or("a jsonpath needs a `path`")?)?;
                     let has_count = match rule.get("count").and_then(Value::as_u64) {
@@ -44,7 +46,10 @@ pub(crate) fn holds(tolerance: &Value, output: &Value) -> Result<bool, String> {
                     };
                     Ok(has_count && is_expected)
                 }
-                other => Err(format!("the tolerance type {} is not supported", other.unwrap_or("(none)"))),
+                other => Err(format!(
+                    "the tolerance type {} is not supported",
+                    other.unwrap_or("(none)")
+                )),
             }
         }
         Value::Number(_) => Ok(status.unwrap_or(output) == tolerance),
@@ -54,8 +59,8 @@ pub(crate) fn holds(tolerance: &Value, output: &Value) -> Result<bool, String> {
 
 /// The values at a JSONPath (RFC 9535).
 fn select<'a>(root: &'a Value, path: &str) -> Result<Vec<&'a Value>, String> {
-    let parsed =
-        JsonPath::parse(path.trim()).map_err(|error| format!("the path `{path}` is invalid: {error}"))?;
+    let parsed = JsonPath::parse(path.trim())
+        .map_err(|error| format!("the path `{path}` is invalid: {error}"))?;
     Ok(parsed.query(root).all())
 }
 
@@ -96,9 +101,17 @@ mod tests {
         check(json!([1, 5, 7]), &json!(3), false);
         check(json!(true), &json!(true), true);
         check(json!("x"), &json!("x"), true);
-        check(json!({ "type": "regex", "pattern": "took \\d+ ms", "target": "stdout" }), &process, true);
+        check(
+            json!({ "type": "regex", "pattern": "took \\d+ ms", "target": "stdout" }),
+            &process,
+            true,
+        );
         check(json!({ "type": "range", "range": [1, 3] }), &json!("2.5"), true);
-        check(json!({ "type": "jsonpath", "path": "$.items[*].id", "expect": [1, 2] }), &http, true);
+        check(
+            json!({ "type": "jsonpath", "path": "$.items[*].id", "expect": [1, 2] }),
+            &http,
+            true,
+        );
         check(json!({ "type": "jsonpath", "path": "$.items[*].id", "count": 3 }), &http, false);
         assert!(holds(&json!({ "type": "probe" }), &http).is_err());
         assert!(holds(&json!({ "type": "regex", "pattern": "(" }), &http).is_err());
@@ -107,8 +120,9 @@ mod tests {
     #[test]
     fn paths_select_values() {
         let root = json!({ "a": [{ "id": 1 }, { "id": 2, "b": { "id": 3 } }], "x y": 4 });
-        let check =
-            |path, expect| assert_eq!(json!(super::select(&root, path).expect("valid")), expect, "{path}");
+        let check = |path, expect| {
+            assert_eq!(json!(super::select(&root, path).expect("valid")), expect, "{path}")
+        };
         check("$.a[0].id", json!([1]));
         check("$.a[-1].b", json!([{ "id": 3 }]));
         check("$.a[*].id", json!([1, 2]));

@@ -1,7 +1,8 @@
 //! Describes a violation for a terminal.
 //!
-//! **Idea.** First a single sentence, if it is a common kind of violation ([`shapes`]); then the checker's explanation;
-//! then the operations in order of time with short names, and the proof with these names.
+//! **Idea.** First a single sentence, if it is a common kind of violation ([`shapes`]); then the
+//! checker's explanation; then the operations in order of time with short names, and the proof with
+//! these names.
 
 use super::shapes::{self, operation};
 use crate::history::{History, OpId};
@@ -15,8 +16,8 @@ const MAX_LISTED: usize = 40;
 /// Maximum length of an operation's text, in characters.
 const MAX_OP_CHARS: usize = 400;
 
-/// Describes the violation in lines of at most 100 columns, without colors. Words that are longer than a line are not
-/// split.
+/// Describes the violation in lines of at most 100 columns, without colors. Words that are longer
+/// than a line are not split.
 pub fn text(history: &History, violation: &Violation) -> String {
     let mut text = String::new();
     paragraph(&mut text, "", violation.anomaly);
@@ -48,7 +49,8 @@ pub fn text(history: &History, violation: &Violation) -> String {
     text
 }
 
-/// Short names for the operations of a violation, sorted by call: `T1`, `T2`, … for a cycle, otherwise letters.
+/// Short names for the operations of a violation, sorted by call: `T1`, `T2`, … for a cycle,
+/// otherwise letters.
 pub fn names(violation: &Violation) -> Vec<(OpId, String)> {
     Names::of(violation).listed
 }

@@ -1,17 +1,20 @@
 //! Determines what can be removed from a history without creating a new violation.
 //!
-//! **Problem.** If the write of a value is removed but a read of it stays, the read returns a value that nobody wrote.
-//! The remaining history then violates every level, but this says nothing about the whole history.
+//! **Problem.** If the write of a value is removed but a read of it stays, the read returns a value
+//! that nobody wrote. The remaining history then violates every level, but this says nothing about
+//! the whole history.
 //!
-//! **Idea.** [`Model::accesses`](crate::model::Model::accesses) shows which operations depend on others. A read depends
-//! on the writes of its value. A dequeue depends on the enqueue, and the enqueue on the dequeue. A part of a history is
-//! *closed* if it contains everything that its operations depend on. An operation whose values are unknown depends on
-//! all others, and all observing operations depend on it.
+//! **Idea.** [`Model::accesses`](crate::model::Model::accesses) shows which operations depend on
+//! others. A read depends on the writes of its value. A dequeue depends on the enqueue, and the
+//! enqueue on the dequeue. A part of a history is *closed* if it contains everything that its
+//! operations depend on. An operation whose values are unknown depends on all others, and all
+//! observing operations depend on it.
 //!
-//! **Invariant:** take a legal execution of the whole history and remove everything outside a closed part. The result
-//! is legal. So if a closed part violates a level, the whole history does. Reads do not depend on other reads. A write
-//! of a register replaces any previous value. What a queue, stack, priority queue or set does with a value depends on
-//! the other values only through their order.
+//! **Invariant:** take a legal execution of the whole history and remove everything outside a
+//! closed part. The result is legal. So if a closed part violates a level, the whole history does.
+//! Reads do not depend on other reads. A write of a register replaces any previous value. What a
+//! queue, stack, priority queue or set does with a value depends on the other values only through
+//! their order.
 
 use super::mops::{Mop, txns, values_seen};
 use crate::history::{History, OpId, Value};
@@ -23,8 +26,8 @@ use rustc_hash::{FxHashMap, FxHashSet};
 #[derive(Clone, Debug, Default)]
 pub struct Keep {
     op_count: usize,
-    /// For each node, the nodes that must be removed with it. The first `op_count` nodes are operations. The others
-    /// represent all operations that use a value.
+    /// For each node, the nodes that must be removed with it. The first `op_count` nodes are
+    /// operations. The others represent all operations that use a value.
     dependents: Vec<Vec<u32>>,
     /// For each operation, the nodes that it depends on.
     depends_on: Vec<Vec<u32>>,
@@ -49,28 +52,37 @@ impl Keep {
         Keep::of_size(history.ops.len())
     }
 
-    /// The dependencies of operations on objects. Below sequential consistency, a session sees only the effects of
-    /// other sessions' operations, not their results. So the same dequeue can remove different elements in different
-    /// views.
-    pub fn objects(model: &dyn ErasedModel, items: &[Item], history: &History, level: Level) -> Keep {
+    /// The dependencies of operations on objects. Below sequential consistency, a session sees only
+    /// the effects of other sessions' operations, not their results. So the same dequeue can remove
+    /// different elements in different views.
+    pub fn objects(
+        model: &dyn ErasedModel,
+        items: &[Item],
+        history: &History,
+        level: Level,
+    ) -> Keep {
         let is_whole = items.iter().any(|item| model.object(item.call).is_none());
         let all_results_count = level.is_at_least(Level::Sequential);
-        let effects: Vec<OpEffect> =
-            items.iter().map(|item| OpEffect::of(model, item, is_whole, all_results_count)).collect();
+        let effects: Vec<OpEffect> = items
+            .iter()
+            .map(|item| OpEffect::of(model, item, is_whole, all_results_count))
+            .collect();
         let mut kinds: FxHashMap<u32, (bool, bool)> = FxHashMap::default();
         for one in &effects {
             let kinds = kinds.entry(one.object).or_default();
             for access in &one.accesses {
                 kinds.0 |= matches!(access, Access::Write { .. });
-                kinds.1 |=
-                    matches!(access, Access::Insert { .. } | Access::Remove { .. } | Access::Add { .. });
+                kinds.1 |= matches!(
+                    access,
+                    Access::Insert { .. } | Access::Remove { .. } | Access::Add { .. }
+                );
             }
         }
         let mut keep = Keep::of_size(history.ops.len());
         let mut hubs: FxHashMap<(u32, Hub), u32> = FxHashMap::default();
         for mut one in effects {
-            // If an object has both writes of the whole state and changes of single elements, values do not identify
-            // the operations that created the state.
+            // If an object has both writes of the whole state and changes of single elements,
+            // values do not identify the operations that created the state.
             one.is_opaque |= kinds[&one.object] == (true, true) && !one.is_read;
             keep.link(&one, &mut hubs);
         }
@@ -104,7 +116,8 @@ impl Keep {
         let mut is_in = vec![false; self.op_count];
         ops.iter().for_each(|op| is_in[op.at()] = true);
         let mut is_gone = vec![false; self.dependents.len()];
-        let mut next: Vec<u32> = (0..self.op_count as u32).filter(|op| !is_in[*op as usize]).collect();
+        let mut next: Vec<u32> =
+            (0..self.op_count as u32).filter(|op| !is_in[*op as usize]).collect();
         while let Some(node) = next.pop() {
             if !std::mem::replace(&mut is_gone[node as usize], true) {
                 next.extend(&self.dependents[node as usize]);
@@ -219,13 +232,19 @@ enum Hub {
 }
 
 impl OpEffect {
-    fn of(model: &dyn ErasedModel, item: &Item, is_whole: bool, all_results_count: bool) -> OpEffect {
+    fn of(
+        model: &dyn ErasedModel,
+        item: &Item,
+        is_whole: bool,
+        all_results_count: bool,
+    ) -> OpEffect {
         let mut accesses = Vec::new();
         let mut masked = Vec::new();
         let is_known_masked = model.accesses(item.call, false, &mut masked);
         let mut is_known = model.accesses(item.call, item.certain, &mut accesses);
         if !is_known && !item.certain {
-            // A compare-and-set of unknown outcome either found its old value, or it can be omitted.
+            // A compare-and-set of unknown outcome either found its old value, or it can be
+            // omitted.
             accesses.clear();
             is_known = model.accesses(item.call, true, &mut accesses)
                 && accesses.iter().any(|access| matches!(access, Access::Write { .. }));
@@ -234,8 +253,8 @@ impl OpEffect {
             || is_known_masked && masked.is_empty() && !accesses.iter().any(changes);
         if !all_results_count {
             // A successful compare-and-set writes its value or nothing, from every point of view.
-            is_known &=
-                is_known_masked || accesses.iter().any(|access| matches!(access, Access::Write { .. }));
+            is_known &= is_known_masked
+                || accesses.iter().any(|access| matches!(access, Access::Write { .. }));
             is_read &= model.reads_only(item.call, false);
         }
         if !is_known {

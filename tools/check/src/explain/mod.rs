@@ -1,12 +1,13 @@
-//! Explains violations: finds the smallest part of a history that shows the violation, describes it, draws it, and
-//! verifies it independently.
+//! Explains violations: finds the smallest part of a history that shows the violation, describes
+//! it, draws it, and verifies it independently.
 //!
-//! **Idea.** The result of a checker is a claim with a certificate. [`verify`] checks the certificate with programs
-//! that are short enough to be reviewed easily. [`shrink`](shrink()) reduces the history to the necessary part.
-//! [`text`] and [`html`](html()) describe and draw this part.
+//! **Idea.** The result of a checker is a claim with a certificate. [`verify`] checks the
+//! certificate with programs that are short enough to be reviewed easily. [`shrink`](shrink())
+//! reduces the history to the necessary part. [`text`] and [`html`](html()) describe and draw this
+//! part.
 //!
-//! **Invariant:** this module makes no decisions. The explanation of a wrong result can be wrong; [`verify`] detects
-//! that.
+//! **Invariant:** this module makes no decisions. The explanation of a wrong result can be wrong;
+//! [`verify`] detects that.
 
 mod descriptions;
 mod html;

@@ -1,7 +1,7 @@
 //! The reads and writes of transactions, directly from the values of a history.
 //!
-//! **Idea.** The checkers of transactions use numbers and indexes. Explanations and verification parse the values
-//! again, so that a mistake in the numbering cannot go unnoticed.
+//! **Idea.** The checkers of transactions use numbers and indexes. Explanations and verification
+//! parse the values again, so that a mistake in the numbering cannot go unnoticed.
 
 use crate::history::{History, Op, OpId, Outcome, Value};
 
@@ -52,7 +52,8 @@ impl<'a> Txn<'a> {
         let reads = self.mops.iter().enumerate();
         reads.filter_map(|(at, mop)| match *mop {
             Mop::Read(key, seen) => {
-                let own = self.mops[..at].iter().any(|mop| mop.written().is_some_and(|(k, _)| k == key));
+                let own =
+                    self.mops[..at].iter().any(|mop| mop.written().is_some_and(|(k, _)| k == key));
                 (!own).then_some((key, seen))
             }
             _ => None,
@@ -75,7 +76,8 @@ impl<'a> Txn<'a> {
         self.mops.iter().any(|mop| mop.written() == Some((key, value)))
     }
 
-    /// Whether a read contradicts the transaction's own previous writes, whatever the initial state.
+    /// Whether a read contradicts the transaction's own previous writes, whatever the initial
+    /// state.
     pub fn contradicts_itself(&self) -> bool {
         self.mops.iter().enumerate().any(|(at, mop)| {
             let Mop::Read(key, seen) = *mop else { return false };
@@ -101,8 +103,8 @@ impl<'a> Txn<'a> {
     }
 }
 
-/// Parses an operation as a transaction: a list of `[f key value]`, or a single read, write or append. `None` if it is
-/// not a transaction.
+/// Parses an operation as a transaction: a list of `[f key value]`, or a single read, write or
+/// append. `None` if it is not a transaction.
 pub fn txn(id: OpId, op: &Op) -> Option<Txn<'_>> {
     let is_done = op.outcome == Outcome::Ok;
     let result = if is_done { op.output.as_list() } else { None };
@@ -160,10 +162,12 @@ pub fn txns(history: &History) -> Vec<Txn<'_>> {
 pub fn is_list(txns: &[Txn<'_>]) -> bool {
     let has = |is: fn(&Mop<'_>) -> bool| txns.iter().flat_map(|txn| &txn.mops).any(is);
     has(|mop| matches!(mop, Mop::Append(..)))
-        || has(|mop| matches!(mop, Mop::Read(_, Value::List(_)))) && !has(|mop| matches!(mop, Mop::Write(..)))
+        || has(|mop| matches!(mop, Mop::Read(_, Value::List(_))))
+            && !has(|mop| matches!(mop, Mop::Write(..)))
 }
 
-/// The values in the result of a read: the elements of a list, or the value of a register. Empty for nil.
+/// The values in the result of a read: the elements of a list, or the value of a register. Empty
+/// for nil.
 pub fn values_seen(seen: &Value) -> &[Value] {
     match seen {
         Value::Nil => &[],

@@ -1,13 +1,15 @@
 //! Describes common kinds of violations in a single sentence.
 //!
-//! **Idea.** Reads, writes and compare-and-sets are recognized by their names and values, in any model. The sentence
-//! contains only facts from the history, so it is true even if the result of the checker is wrong.
+//! **Idea.** Reads, writes and compare-and-sets are recognized by their names and values, in any
+//! model. The sentence contains only facts from the history, so it is true even if the result of
+//! the checker is wrong.
 
 use crate::explain::mops;
 use crate::history::{History, Op, OpId, Outcome, Value};
 use crate::verdict::Violation;
 
-/// Violations with more operations are described only by their proofs, because this module compares pairs.
+/// Violations with more operations are described only by their proofs, because this module compares
+/// pairs.
 const MAX_OPS: usize = 200;
 
 /// Describes what is wrong with the operations of a violation.
@@ -16,9 +18,9 @@ pub fn sentence(history: &History, violation: &Violation) -> Option<String> {
         return None;
     }
     let reads = violation.ops.iter().filter(|id| read_value(history.op(**id)).is_some());
-    let register = reads
-        .copied()
-        .find_map(|read| written_by_nobody(history, read).or_else(|| stale(history, violation, read)));
+    let register = reads.copied().find_map(|read| {
+        written_by_nobody(history, read).or_else(|| stale(history, violation, read))
+    });
     register.or_else(|| lost_update(history, violation))
 }
 
@@ -33,7 +35,9 @@ pub fn operation(history: &History, id: OpId) -> String {
         }
         (Value::Nil, Value::Nil) => String::new(),
         (Value::Nil, output) => format!(" of {output}"),
-        (Value::List(_), output @ Value::List(_)) if mops::txn(id, op).is_some() => format!(" {output}"),
+        (Value::List(_), output @ Value::List(_)) if mops::txn(id, op).is_some() => {
+            format!(" {output}")
+        }
         (input, _) => format!(" of {input}"),
     };
     format!("process {process}'s {}{value}{key}{}", op.f, op.lines)
@@ -62,7 +66,11 @@ fn written_value(op: &Op) -> Option<&Value> {
     }
 }
 
-fn writers<'h>(history: &'h History, key: &'h Value, value: &'h Value) -> impl Iterator<Item = OpId> + 'h {
+fn writers<'h>(
+    history: &'h History,
+    key: &'h Value,
+    value: &'h Value,
+) -> impl Iterator<Item = OpId> + 'h {
     let of_key = history.iter().filter(move |(_, op)| op.key == *key);
     of_key.filter(move |(_, op)| written_value(op) == Some(value)).map(|(id, _)| id)
 }
@@ -82,7 +90,8 @@ fn reading(history: &History, read: OpId) -> String {
 
 fn written_by_nobody(history: &History, read: OpId) -> Option<String> {
     let op = history.op(read);
-    let value = read_value(op).filter(|value| **value != history.initial && value.elements().is_none())?;
+    let value =
+        read_value(op).filter(|value| **value != history.initial && value.elements().is_none())?;
     // Without any write of this key, the model has different operation names.
     history.iter().find(|(_, other)| other.key == op.key && written_value(other).is_some())?;
     let reading = reading(history, read);
@@ -95,7 +104,9 @@ fn written_by_nobody(history: &History, read: OpId) -> Option<String> {
     }
     if all.iter().all(|id| history.precedes(read, *id)) {
         let write = operation(history, *first);
-        return Some(format!("{reading} and had returned before {write}, the first of that value, began."));
+        return Some(format!(
+            "{reading} and had returned before {write}, the first of that value, began."
+        ));
     }
     None
 }
@@ -105,8 +116,9 @@ fn stale(history: &History, violation: &Violation, read: OpId) -> Option<String>
     let op = history.op(read);
     let value = read_value(op)?;
     // Operations that failed or started after the read cannot have written the value.
-    let may_be_source =
-        |id: &OpId| history.op(*id).outcome != Outcome::Fail && *id != read && !history.precedes(read, *id);
+    let may_be_source = |id: &OpId| {
+        history.op(*id).outcome != Outcome::Fail && *id != read && !history.precedes(read, *id)
+    };
     let old: Vec<OpId> = writers(history, &op.key, value).filter(may_be_source).collect();
     let is_other = |id: &OpId| {
         let other = history.op(*id);
@@ -170,6 +182,7 @@ fn both_replaced<'h>(first: &'h Op, second: &'h Op) -> Option<(&'h Value, &'h Va
     }
     let first = mops::txn(id, first)?;
     let second = mops::txn(id, second)?;
-    let replaced: Vec<_> = second.external_reads().filter(|(key, _)| second.writes_key(key)).collect();
+    let replaced: Vec<_> =
+        second.external_reads().filter(|(key, _)| second.writes_key(key)).collect();
     first.external_reads().find(|read| first.writes_key(read.0) && replaced.contains(read))
 }

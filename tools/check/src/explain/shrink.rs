@@ -1,19 +1,21 @@
 //! Reduces a history to the part that a violation needs.
 //!
-//! **Problem.** A checker reports operations that contradict one another, often many more than necessary. People want
-//! to see as few as possible.
+//! **Problem.** A checker reports operations that contradict one another, often many more than
+//! necessary. People want to see as few as possible.
 //!
-//! **Idea.** Remove some operations, check again, and keep what still fails. First remove everything after the failure,
-//! then whole keys, processes and sessions, then halves, quarters, and so on, and finally single operations (delta
-//! debugging, Zeller & Hildebrandt 2002). The caller provides the check, so this works for every model and level.
+//! **Idea.** Remove some operations, check again, and keep what still fails. First remove
+//! everything after the failure, then whole keys, processes and sessions, then halves, quarters,
+//! and so on, and finally single operations (delta debugging, Zeller & Hildebrandt 2002). The
+//! caller provides the check, so this works for every model and level.
 //!
-//! **Removal.** Removing an operation means claiming that it never happened. This can create a new violation: without
-//! its write, a read returns a value that nobody wrote. Two things prevent this. [`Keep`] also removes the operations
-//! that depend on a removed one, so a violation in the remaining part proves one in the whole history. And the caller
-//! should check for the same anomaly, not for any violation.
+//! **Removal.** Removing an operation means claiming that it never happened. This can create a new
+//! violation: without its write, a read returns a value that nobody wrote. Two things prevent this.
+//! [`Keep`] also removes the operations that depend on a removed one, so a violation in the
+//! remaining part proves one in the whole history. And the caller should check for the same
+//! anomaly, not for any violation.
 //!
-//! **Invariant:** the result was confirmed by the caller's check, or is the initial history. Ids refer to the given
-//! history.
+//! **Invariant:** the result was confirmed by the caller's check, or is the initial history. Ids
+//! refer to the given history.
 
 use super::keep::Keep;
 use crate::history::{History, Op, OpId};
@@ -26,7 +28,8 @@ use std::hash::Hash;
 pub struct Shrunk {
     /// The operations that still show the violation, in ascending order.
     pub ops: Vec<OpId>,
-    /// Whether all of them are necessary: without any one of them (and those that depend on it), there is no violation.
+    /// Whether all of them are necessary: without any one of them (and those that depend on it),
+    /// there is no violation.
     pub is_minimal: bool,
     /// Number of checks.
     pub tries: usize,
@@ -34,9 +37,10 @@ pub struct Shrunk {
 
 /// Finds a minimal part of a history that still shows the violation.
 ///
-/// Starts with `ops` and what they depend on, if this is sufficient, otherwise with the whole history. `still_violates`
-/// is called with [`History::restrict`]ed histories and should check for the same anomaly. Each check costs as many
-/// steps of the budget as it has operations. When the budget is exhausted, the best part so far is returned.
+/// Starts with `ops` and what they depend on, if this is sufficient, otherwise with the whole
+/// history. `still_violates` is called with [`History::restrict`]ed histories and should check for
+/// the same anomaly. Each check costs as many steps of the budget as it has operations. When the
+/// budget is exhausted, the best part so far is returned.
 pub fn shrink(
     history: &History,
     ops: &[OpId],
@@ -80,20 +84,26 @@ impl Search<'_, '_> {
         Ok(true)
     }
 
-    /// Finds the shortest prefix that shows the violation, by binary search. If a later operation can repair an earlier
-    /// violation, the result is a prefix with a violation, but not necessarily the shortest one.
+    /// Finds the shortest prefix that shows the violation, by binary search. If a later operation
+    /// can repair an earlier violation, the result is a prefix with a violation, but not
+    /// necessarily the shortest one.
     fn shortest_prefix(&mut self) -> Result<(), Exhausted> {
         let all = self.best.clone();
         let mut passes = 0;
         let mut fails = all.len();
         while fails - passes > 1 {
             let middle = usize::midpoint(passes, fails);
-            if self.take(&self.keep.closed_part(&all[..middle]))? { fails = middle } else { passes = middle }
+            if self.take(&self.keep.closed_part(&all[..middle]))? {
+                fails = middle
+            } else {
+                passes = middle
+            }
         }
         Ok(())
     }
 
-    /// Removes each group of operations with the same key, process or session, if it is not necessary.
+    /// Removes each group of operations with the same key, process or session, if it is not
+    /// necessary.
     fn without_groups<G: Eq + Hash>(&mut self, group: impl Fn(&Op) -> G) -> Result<(), Exhausted> {
         let mut positions: FxHashMap<G, usize> = FxHashMap::default();
         let mut groups: Vec<Vec<OpId>> = Vec::new();
@@ -114,7 +124,8 @@ impl Search<'_, '_> {
             let mut at = 0;
             let mut is_smaller = false;
             while at < groups.len() {
-                let mut out: Vec<OpId> = groups.iter().skip(at).take(size).flatten().copied().collect();
+                let mut out: Vec<OpId> =
+                    groups.iter().skip(at).take(size).flatten().copied().collect();
                 out.sort_unstable();
                 let mut rest = self.best.clone();
                 rest.retain(|id| out.binary_search(id).is_err());
@@ -137,7 +148,8 @@ impl Search<'_, '_> {
         Ok(())
     }
 
-    /// Removes single operations until all are necessary. Starts with later ones, because they depend on earlier ones.
+    /// Removes single operations until all are necessary. Starts with later ones, because they
+    /// depend on earlier ones.
     fn one_by_one(&mut self) -> Result<(), Exhausted> {
         let mut unchanged = 0;
         let mut at = self.best.len();

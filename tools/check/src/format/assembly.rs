@@ -1,8 +1,9 @@
 //! Builds a history from events.
 //!
-//! **Idea.** Events go to the [`Builder`] in the order of the file. The first event of an operation determines the kind
-//! of the file: calls and returns, whose order is real time; completions only (as Elle accepts), which order only the
-//! operations of each session; or whole operations with timestamps.
+//! **Idea.** Events go to the [`Builder`] in the order of the file. The first event of an operation
+//! determines the kind of the file: calls and returns, whose order is real time; completions only
+//! (as Elle accepts), which order only the operations of each session; or whole operations with
+//! timestamps.
 //!
 //! **Invariant:** all operations of a file are of the same kind.
 //!
@@ -102,7 +103,9 @@ impl Assembly {
                 self.whole(Event { value: input, ..event }, whole)
             }
             (EventKind::Whole(whole), kind) if (kind == Kind::Stamped) == whole.start.is_some() => {
-                let input = if whole.outcome == Outcome::Ok && is_repeated(&event.f) && !whole.output.is_nil()
+                let input = if whole.outcome == Outcome::Ok
+                    && is_repeated(&event.f)
+                    && !whole.output.is_nil()
                 {
                     Value::Nil
                 } else {
@@ -148,7 +151,9 @@ impl Assembly {
     fn decide(&mut self, event: &Event) -> Result<Kind, (u32, Reason)> {
         let (kind, order) = match &event.what {
             EventKind::Whole(whole) if whole.start.is_some() => (Kind::Stamped, Order::RealTime),
-            EventKind::Return(_) | EventKind::Whole(_) => (Kind::Completions(event.line), Order::Sessions),
+            EventKind::Return(_) | EventKind::Whole(_) => {
+                (Kind::Completions(event.line), Order::Sessions)
+            }
             _ => (Kind::Events, Order::RealTime),
         };
         self.kind = Some(kind);
@@ -235,14 +240,16 @@ impl Assembly {
         self.call(event, stamp(whole.start))?;
         let Whole { outcome, output, start, end } = whole;
         let output = if outcome == Outcome::Info { Value::Nil } else { output };
-        // An operation with unknown outcome has no end, but its timestamp must not be before its start.
+        // An operation with unknown outcome has no end, but its timestamp must not be before its
+        // start.
         let at = stamp(if outcome == Outcome::Info { start } else { end });
         let ret = Return { outcome, output, at, line, time: end };
         Ok(self.builder.ret(&process, ret)?)
     }
 }
 
-/// Whether the result of a successful operation repeats its arguments in full, so that they need not be kept.
+/// Whether the result of a successful operation repeats its arguments in full, so that they need
+/// not be kept.
 fn is_repeated(f: &str) -> bool {
     f == "txn"
 }

@@ -119,7 +119,10 @@ pub enum ScanError {
 impl ScanError {
     /// An error for a token that is not allowed at `at`.
     pub fn unexpected(bytes: &[u8], at: usize, wanted: &'static str) -> ScanError {
-        ScanError::bad(at, Reason::Unexpected { found: excerpt(&bytes[at.min(bytes.len())..]), wanted })
+        ScanError::bad(
+            at,
+            Reason::Unexpected { found: excerpt(&bytes[at.min(bytes.len())..]), wanted },
+        )
     }
 
     pub fn bad(at: usize, reason: Reason) -> ScanError {
@@ -135,7 +138,8 @@ pub fn excerpt(bytes: &[u8]) -> String {
     let first = text.chars().next();
     let Some(first) = first else { return "the end of the text".to_owned() };
     let ends = |c: char| c.is_whitespace() || "[](){},;".contains(c);
-    let rest: String = text[first.len_utf8()..].chars().take_while(|c| !ends(*c)).take(MOST).collect();
+    let rest: String =
+        text[first.len_utf8()..].chars().take_while(|c| !ends(*c)).take(MOST).collect();
     let word = if ends(first) { first.to_string() } else { format!("{first}{rest}") };
     format!("`{}`", word.escape_debug())
 }

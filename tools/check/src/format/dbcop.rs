@@ -9,8 +9,9 @@
 //!                                │   committed: 1 byte
 //! ```
 //!
-//! Version 2 is a list of sessions, each a list of transactions `{"events": [{"Read": {"variable": 0, "version":
-//! null}}, …], "committed": true}`, or an object with this list under `data`.
+//! Version 2 is a list of sessions, each a list of transactions
+//! `{"events": [{"Read": {"variable": 0, "version": null}}, …], "committed":
+//! true}`, or an object with this list under `data`.
 
 use super::bad_input::{Reason, ScanError, excerpt};
 use super::json::Scanner;
@@ -52,15 +53,17 @@ impl<'a> Bytes<'a> {
         match self.take(1)? {
             [0] => Ok(false),
             [1] => Ok(true),
-            found => {
-                Err(Reason::Unexpected { found: excerpt(found), wanted: "a byte 0 or 1 in dbcop's data" })
-            }
+            found => Err(Reason::Unexpected {
+                found: excerpt(found),
+                wanted: "a byte 0 or 1 in dbcop's data",
+            }),
         }
     }
 
     fn value(&mut self) -> Result<Value, Reason> {
         let number = self.number()?;
-        Ok(i64::try_from(number).map_or_else(|_| Value::Other(number.to_string().into()), Value::Int))
+        Ok(i64::try_from(number)
+            .map_or_else(|_| Value::Other(number.to_string().into()), Value::Int))
     }
 }
 
@@ -91,14 +94,20 @@ pub fn bincode(bytes: &[u8]) -> Result<Vec<Transaction>, Reason> {
                 }
             }
             let outcome = if bytes.flag()? { Outcome::Ok } else { Outcome::Fail };
-            transactions.push(Transaction { session: Arc::clone(&session), outcome, micro_ops, line: 0 });
+            transactions.push(Transaction {
+                session: Arc::clone(&session),
+                outcome,
+                micro_ops,
+                line: 0,
+            });
         }
     }
     match bytes.rest {
         [] => Ok(transactions),
-        rest => {
-            Err(Reason::Unexpected { found: excerpt(rest), wanted: "nothing more after dbcop's sessions" })
-        }
+        rest => Err(Reason::Unexpected {
+            found: excerpt(rest),
+            wanted: "nothing more after dbcop's sessions",
+        }),
     }
 }
 
@@ -118,7 +127,11 @@ pub fn json(bytes: &[u8], keywords: &mut Keywords) -> Result<Vec<Transaction>, S
     } else {
         json_sessions(&mut scanner, bytes, &mut transactions)?;
     }
-    if scanner.is_over()? { Ok(transactions) } else { Err(scanner.unexpected(scanner.at(), "the end")) }
+    if scanner.is_over()? {
+        Ok(transactions)
+    } else {
+        Err(scanner.unexpected(scanner.at(), "the end"))
+    }
 }
 
 fn json_sessions(

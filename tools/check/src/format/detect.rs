@@ -59,7 +59,8 @@ fn object(text: &str) -> Format {
 /// Whether the first key of a map is a string followed by a colon.
 fn is_json(text: &str) -> bool {
     let inside = text[1..].trim_start();
-    let after_key = inside.strip_prefix('"').and_then(|rest| rest.split_once('"')).map(|(_, rest)| rest);
+    let after_key =
+        inside.strip_prefix('"').and_then(|rest| rest.split_once('"')).map(|(_, rest)| rest);
     after_key.is_some_and(|rest| {
         let close = rest.starts_with(':');
         let rest = rest.trim_start();
@@ -94,8 +95,9 @@ mod tests {
 
     #[test]
     fn each_format_is_recognised() {
-        let check =
-            |text: &str, expect: Option<Format>| assert_eq!(detect(text.as_bytes()), expect, "{text}");
+        let check = |text: &str, expect: Option<Format>| {
+            assert_eq!(detect(text.as_bytes()), expect, "{text}")
+        };
         for text in [
             "{:type :ok}",
             "; {\"a\": 1}\n\n{:a 1}",
@@ -110,7 +112,9 @@ mod tests {
         ] {
             check(text, Some(Format::Edn));
         }
-        for text in ["{\"type\": \"ok\"}", "{\"type\":\"ok\"}", "{ \"type\" : \"ok\"}", "\u{FEFF}{\"a\":1}"] {
+        for text in
+            ["{\"type\": \"ok\"}", "{\"type\":\"ok\"}", "{ \"type\" : \"ok\"}", "\u{FEFF}{\"a\":1}"]
+        {
             check(text, Some(Format::JsonLines));
         }
         check("[{\"type\":\"ok\"}]", Some(Format::Json));

@@ -1,13 +1,14 @@
 //! EDN scanner.
 //!
-//! **Idea.** One pass over the bytes without a tree of tokens: values are built only where they are needed, and skipped
-//! elsewhere. Values that no checker inspects (floats, ratios, characters, tagged values) are kept as written.
+//! **Idea.** One pass over the bytes without a tree of tokens: values are built only where they are
+//! needed, and skipped elsewhere. Values that no checker inspects (floats, ratios, characters,
+//! tagged values) are kept as written.
 //!
-//! **Invariant:** the scanner never reads past `bytes`, returns [`ScanError::Incomplete`] if the form may continue
-//! after them, and recurses at most [`MAX_DEPTH`] levels.
+//! **Invariant:** the scanner never reads past `bytes`, returns [`ScanError::Incomplete`] if the
+//! form may continue after them, and recurses at most [`MAX_DEPTH`] levels.
 //!
-//! Source: the EDN specification, and what Clojure prints beyond it: `##Inf`, `#"regex"`, `#:ns{…}`, `^meta`, octal
-//! escapes.
+//! Source: the EDN specification, and what Clojure prints beyond it: `##Inf`, `#"regex"`,
+//! `#:ns{…}`, `^meta`, octal escapes.
 
 use super::MAX_DEPTH;
 use super::bad_input::{Reason, ScanError};
@@ -133,7 +134,8 @@ impl<'a, 'w> Scanner<'a, 'w> {
     }
 
     fn text(&self, from: usize, to: usize) -> Result<&'a str, ScanError> {
-        std::str::from_utf8(&self.bytes[from..to]).map_err(|_| ScanError::bad(from, Reason::NotUtf8))
+        std::str::from_utf8(&self.bytes[from..to])
+            .map_err(|_| ScanError::bad(from, Reason::NotUtf8))
     }
 
     /// Reads one value, after skipping blanks.
@@ -144,7 +146,9 @@ impl<'a, 'w> Scanner<'a, 'w> {
         self.skip_blank()?;
         match self.peek()? {
             b'0'..=b'9' => self.number(),
-            b'-' | b'+' if self.bytes.get(self.at + 1).is_some_and(u8::is_ascii_digit) => self.number(),
+            b'-' | b'+' if self.bytes.get(self.at + 1).is_some_and(u8::is_ascii_digit) => {
+                self.number()
+            }
             b':' => self.keyword(),
             b'[' => Ok(Value::List(self.elements(b']')?.collect())),
             b'(' => Ok(Value::List(self.elements(b')')?.collect())),
@@ -163,8 +167,8 @@ impl<'a, 'w> Scanner<'a, 'w> {
         }
     }
 
-    /// Reads the values up to a closing bracket. They are collected at the end of `stack`, so that each list is
-    /// allocated once, with its final size.
+    /// Reads the values up to a closing bracket. They are collected at the end of `stack`, so that
+    /// each list is allocated once, with its final size.
     fn elements(&mut self, close: u8) -> Result<std::vec::Drain<'_, Value>, ScanError> {
         if self.depth == MAX_DEPTH {
             return Err(ScanError::bad(self.at, Reason::TooDeep));
@@ -253,7 +257,8 @@ impl<'a, 'w> Scanner<'a, 'w> {
         Ok(Value::Other(self.keywords.share(self.text(start, self.at)?)))
     }
 
-    /// Reads a form that begins with `#`: a set, a regular expression, a symbolic or a tagged value.
+    /// Reads a form that begins with `#`: a set, a regular expression, a symbolic or a tagged
+    /// value.
     fn dispatched(&mut self) -> Result<Value, ScanError> {
         let start = self.at;
         match self.after_next()? {
@@ -298,7 +303,9 @@ impl<'a, 'w> Scanner<'a, 'w> {
         }
         match unescape(inside) {
             Ok(text) => Ok(Text::Unescaped(text)),
-            Err(at) => Err(self.unexpected(start + 1 + at, "an escape such as \\n, \\\" or \\u00e9")),
+            Err(at) => {
+                Err(self.unexpected(start + 1 + at, "an escape such as \\n, \\\" or \\u00e9"))
+            }
         }
     }
 
@@ -396,7 +403,8 @@ fn written_number(token: &str) -> Option<Value> {
     if let Some(digits) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
         return i64::from_str_radix(&format!("{sign}{digits}"), 16).ok().map(Value::Int);
     }
-    let is_ratio = digits.split_once('/').is_some_and(|(over, under)| is_digits(over) && is_digits(under));
+    let is_ratio =
+        digits.split_once('/').is_some_and(|(over, under)| is_digits(over) && is_digits(under));
     (is_ratio || is_decimal(digits)).then(|| Value::Other(token.into()))
 }
 
@@ -404,7 +412,9 @@ fn written_number(token: &str) -> Option<Value> {
 fn is_decimal(digits: &str) -> bool {
     let digits = digits.strip_suffix('M').unwrap_or(digits);
     let (number, exponent) = match digits.split_once(['e', 'E']) {
-        Some((number, exponent)) => (number, Some(exponent.strip_prefix(['+', '-']).unwrap_or(exponent))),
+        Some((number, exponent)) => {
+            (number, Some(exponent.strip_prefix(['+', '-']).unwrap_or(exponent)))
+        }
         None => (digits, None),
     };
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -438,7 +448,8 @@ fn unescape(text: &str) -> Result<String, usize> {
                 taken += length;
             }
             '0'..='7' => {
-                taken = escape.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
+                taken =
+                    escape.bytes().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
                 let code = u32::from_str_radix(&escape[..taken], 8).map_err(|_| bad)?;
                 out.push(char::from_u32(code).ok_or(bad)?);
             }
@@ -450,11 +461,12 @@ fn unescape(text: &str) -> Result<String, usize> {
     Ok(out)
 }
 
-/// Decodes what follows `\u`: four digits, or eight with another `\u` between them for a surrogate pair. Also returns
-/// the length.
+/// Decodes what follows `\u`: four digits, or eight with another `\u` between them for a surrogate
+/// pair. Also returns the length.
 fn unicode_escape(text: &str) -> Option<(char, usize)> {
     let code = |text: &str| {
-        let digits = text.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
+        let digits =
+            text.get(..4).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()))?;
         u32::from_str_radix(digits, 16).ok()
     };
     let first = code(text)?;

@@ -1,6 +1,7 @@
 //! One map of a history file, and its conversion to an event.
 //!
-//! **Idea.** Both syntaxes fill the same slots, one per known field. Other fields are skipped without being parsed.
+//! **Idea.** Both syntaxes fill the same slots, one per known field. Other fields are skipped
+//! without being parsed.
 //!
 //! **Invariant:** a slot whose bit is not set contains nil.
 
@@ -163,7 +164,8 @@ impl Entry {
         }
     }
 
-    /// The process name, and whether the process injects faults: its name is then a keyword or the text `nemesis`.
+    /// The process name, and whether the process injects faults: its name is then a keyword or the
+    /// text `nemesis`.
     fn process(&mut self, keywords: &mut Keywords) -> Result<(Option<Arc<str>>, bool), Reason> {
         match self.take(Field::Process) {
             Value::Nil => Ok((None, false)),
@@ -196,7 +198,10 @@ impl Entry {
             Some("info") => Outcome::Info,
             None if is_whole && !self.has(Field::Type) => Outcome::Ok,
             None if !self.has(Field::Type) => {
-                return Err(Reason::Missing { field: "type", hint: "write invoke, ok, fail or info" });
+                return Err(Reason::Missing {
+                    field: "type",
+                    hint: "write invoke, ok, fail or info",
+                });
             }
             _ => return Err(self.wrong(Field::Type, WANTED)),
         };
@@ -215,7 +220,12 @@ impl Entry {
             let hint = "an operation with `start` needs it too, unless its type is info";
             return Err(Reason::Missing { field: "end", hint });
         }
-        Ok(EventKind::Whole(Box::new(Whole { outcome, output: self.take(Field::Output), start, end })))
+        Ok(EventKind::Whole(Box::new(Whole {
+            outcome,
+            output: self.take(Field::Output),
+            start,
+            end,
+        })))
     }
 
     fn number(&mut self, field: Field) -> Result<Option<i64>, Reason> {
@@ -246,7 +256,9 @@ impl Entry {
             Value::Nil if matches!(event.what, EventKind::Nemesis | EventKind::FaultEnd(_)) => {
                 Ok(keywords.share("fault"))
             }
-            Value::Nil => Err(Reason::Missing { field: "f", hint: "write what was called, such as read" }),
+            Value::Nil => {
+                Err(Reason::Missing { field: "f", hint: "write what was called, such as read" })
+            }
             other => Err(wrong_field("f", &other, "a word such as read")),
         }
     }
@@ -254,8 +266,9 @@ impl Entry {
 
 /// Whether a value is a list of micro-operations like `[:r 1 nil]`. Some files omit `:f :txn`.
 fn looks_transactional(value: &Value) -> bool {
-    let is_micro_op =
-        |value: &Value| value.as_list().is_some_and(|parts| parts.len() >= 2 && parts[0].as_word().is_some());
+    let is_micro_op = |value: &Value| {
+        value.as_list().is_some_and(|parts| parts.len() >= 2 && parts[0].as_word().is_some())
+    };
     value.as_list().is_some_and(|values| !values.is_empty() && values.iter().all(is_micro_op))
 }
 

@@ -15,11 +15,12 @@ pub struct Event {
     pub f: Arc<str>,
     /// The object, if it is separate from the arguments; otherwise nil.
     pub key: Value,
-    /// The arguments of a call or whole operation, or the result of a return. In the header, the initial value of each
-    /// object.
+    /// The arguments of a call or whole operation, or the result of a return. In the header, the
+    /// initial value of each object.
     pub value: Value,
     pub index: Option<i64>,
-    /// The timestamp, in files that are ordered by timestamps. Whole operations have two others instead.
+    /// The timestamp, in files that are ordered by timestamps. Whole operations have two others
+    /// instead.
     pub stamp: Option<i64>,
     /// The clock time, for display only.
     pub time: Option<Nanos>,

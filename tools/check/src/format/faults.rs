@@ -1,8 +1,9 @@
 //! Reads faults as Jepsen's nemesis logs them.
 //!
-//! **Idea.** A nemesis logs each of its operations twice, when it starts and when it is done, both as `:info`. An
-//! operation such as `:start-partition` begins a fault that lasts until `:stop-partition` is done. An operation without
-//! a counterpart, such as `:truncate-file`, is a fault only while it runs.
+//! **Idea.** A nemesis logs each of its operations twice, when it starts and when it is done, both
+//! as `:info`. An operation such as `:start-partition` begins a fault that lasts until
+//! `:stop-partition` is done. An operation without a counterpart, such as `:truncate-file`, is a
+//! fault only while it runs.
 
 use super::bad_input::Reason;
 use super::event::{Event, EventKind};
@@ -23,7 +24,8 @@ const PAIRS: [(&str, &[&str]); 10] = [
     ("slow", &["fast"]),
 ];
 /// Prefixes that begin and end a fault: `stop-x` ends `start-x`.
-const PREFIXES: [(&str, &str); 3] = [("start-", "stop-"), ("begin-", "end-"), ("enable-", "disable-")];
+const PREFIXES: [(&str, &str); 3] =
+    [("start-", "stop-"), ("begin-", "end-"), ("enable-", "disable-")];
 
 /// The open faults.
 #[derive(Debug, Default)]
@@ -92,7 +94,8 @@ impl Faults {
 }
 
 fn lasts(f: &str) -> bool {
-    PAIRS.iter().any(|(begin, _)| *begin == f) || PREFIXES.iter().any(|(begin, _)| f.starts_with(begin))
+    PAIRS.iter().any(|(begin, _)| *begin == f)
+        || PREFIXES.iter().any(|(begin, _)| f.starts_with(begin))
 }
 
 fn is_ended_by(begin: &str, end: &str) -> bool {
@@ -109,9 +112,12 @@ mod tests {
 
     #[test]
     fn operations_that_begin_and_end_faults_match() {
-        for (begin, end) in
-            [("start", "stop"), ("kill", "start"), ("start-skew", "stop-skew"), ("partition", "heal")]
-        {
+        for (begin, end) in [
+            ("start", "stop"),
+            ("kill", "start"),
+            ("start-skew", "stop-skew"),
+            ("partition", "heal"),
+        ] {
             assert!(lasts(begin) && is_ended_by(begin, end), "{begin} {end}");
         }
         assert!(!is_ended_by("start-a", "stop-b") && !is_ended_by("kill", "stop"));

@@ -1,7 +1,8 @@
 //! Reads the maps of an EDN or JSON file.
 //!
-//! **Idea.** A file is a sequence of maps, or one list of them. Each map is read directly from the window into an
-//! [`Entry`]. If the map continues after the window, the window grows and the map is read again from its start.
+//! **Idea.** A file is a sequence of maps, or one list of them. Each map is read directly from the
+//! window into an [`Entry`]. If the map continues after the window, the window grows and the map is
+//! read again from its start.
 
 use super::bad_input::{BadInput, Reason, ScanError};
 use super::entry::{Entry, Field};
@@ -80,7 +81,9 @@ impl<R: BufRead> Forms<R> {
                 }
                 Syntax::Json => {
                     let scanner = json::Scanner::new(window, ended, &mut self.keywords);
-                    json_map(scanner, &mut self.list, |scanner| json_fields(scanner, &mut self.entry))
+                    json_map(scanner, &mut self.list, |scanner| {
+                        json_fields(scanner, &mut self.entry)
+                    })
                 }
                 Syntax::Operations => {
                     let scanner = json::Scanner::new(window, ended, &mut self.keywords);
@@ -96,12 +99,16 @@ impl<R: BufRead> Forms<R> {
                     let line = self.source.line_at(start);
                     self.source.consume(end);
                     let event = match self.syntax {
-                        Syntax::Operations => operations::event(&self.operation, &mut self.keywords, line),
+                        Syntax::Operations => {
+                            operations::event(&self.operation, &mut self.keywords, line)
+                        }
                         Syntax::Edn | Syntax::Json => self.entry.event(&mut self.keywords, line),
                     };
                     return event.map(Some).map_err(|reason| self.bad(line, reason));
                 }
-                Err(ScanError::Bad { at, reason }) => return Err(self.bad(self.source.line_at(at), *reason)),
+                Err(ScanError::Bad { at, reason }) => {
+                    return Err(self.bad(self.source.line_at(at), *reason));
+                }
                 Err(ScanError::Incomplete) if ended => return Err(self.unclosed()),
                 Err(ScanError::Incomplete) => {
                     self.list = list;

@@ -1,15 +1,17 @@
 //! JSON scanner.
 //!
-//! **Idea.** Works like [`super::edn`]. Values that JSON lacks are encoded: a keyword as a string that begins with a
-//! colon (`":r"`), others as an object with one key: `{"$set": […]}`, `{"$map": [[k, v], …]}`, `{"$text": ":not a
-//! keyword"}` and `{"$edn": "1/3"}`.
+//! **Idea.** Works like [`super::edn`]. Values that JSON lacks are encoded: a keyword as a string
+//! that begins with a colon (`":r"`), others as an object with one key: `{"$set": […]}`,
+//! `{"$map": [[k, v], …]}`, `{"$text": ":not a keyword"}` and `{"$edn": "1/3"}`.
 //!
-//! `serde_json` reads strings, numbers and literals. This module reads the brackets and commas around them, because it
-//! must stop at the end of a window of the file, and keep the exact text of numbers.
+//! `serde_json` reads strings, numbers and literals. This module reads the brackets and commas
+//! around them, because it must stop at the end of a window of the file, and keep the exact text of
+//! numbers.
 //!
 //! **Invariant:** as in [`super::edn`].
 //!
-//! Source: RFC 8259. Trailing commas are accepted, and commas between the maps of a file are optional.
+//! Source: RFC 8259. Trailing commas are accepted, and commas between the maps of a file are
+//! optional.
 
 use super::MAX_DEPTH;
 use super::bad_input::{Reason, ScanError};
@@ -191,12 +193,16 @@ impl<'a, 'w> Scanner<'a, 'w> {
         let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
         match values.next().ok_or(ScanError::Incomplete)? {
             // A number may continue in the next window.
-            Ok(_) if values.byte_offset() == rest.len() && !self.ended => Err(ScanError::Incomplete),
+            Ok(_) if values.byte_offset() == rest.len() && !self.ended => {
+                Err(ScanError::Incomplete)
+            }
             Ok(value) => {
                 self.at += values.byte_offset();
                 Ok(value)
             }
-            Err(error) if error.is_eof() && (is_string || !self.ended) => Err(ScanError::Incomplete),
+            Err(error) if error.is_eof() && (is_string || !self.ended) => {
+                Err(ScanError::Incomplete)
+            }
             Err(_) => Err(self.unexpected(self.at, wanted)),
         }
     }
@@ -214,9 +220,13 @@ impl<'a, 'w> Scanner<'a, 'w> {
         let written = str::from_utf8(&self.bytes[start + 1..self.at - 1]);
         let written = written.map_err(|_| ScanError::bad(start, Reason::NotUtf8))?;
         let Cow::Owned(bytes) = bytes else { return Ok(Cow::Borrowed(written)) };
-        // Half of a surrogate pair is three invalid bytes from 0xED on. It becomes one replacement character.
+        // Half of a surrogate pair is three invalid bytes from 0xED on. It becomes one replacement
+        // character.
         let replacement = |invalid: &[u8]| if invalid == [0xED] { "\u{FFFD}" } else { "" };
-        Ok(bytes.utf8_chunks().flat_map(|chunk| [chunk.valid(), replacement(chunk.invalid())]).collect())
+        Ok(bytes
+            .utf8_chunks()
+            .flat_map(|chunk| [chunk.valid(), replacement(chunk.invalid())])
+            .collect())
     }
 
     /// Skips one value.
@@ -237,8 +247,9 @@ fn escaped(key: &str, value: Value) -> Result<Value, &'static str> {
     match (key, value) {
         ("$set", Value::List(values)) => Ok(Value::set(values.into_vec())),
         ("$map", Value::List(pairs)) => {
-            let pairs =
-                pairs.iter().map(|pair| pair.as_pair().map(|(key, value)| (key.clone(), value.clone())));
+            let pairs = pairs
+                .iter()
+                .map(|pair| pair.as_pair().map(|(key, value)| (key.clone(), value.clone())));
             pairs.collect::<Option<Vec<_>>>().map(Value::map).ok_or("`$map` with a list of pairs")
         }
         ("$text", Value::Text(text)) => Ok(Value::Text(text)),

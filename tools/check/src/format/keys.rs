@@ -1,13 +1,15 @@
 //! Splits keys from values in Jepsen's histories.
 //!
-//! **Problem.** `jepsen.independent` runs one test on many keys and turns each value into a tuple `[key value]`, which
-//! looks like any other list of two in EDN. **Idea.** The arguments of some operations, such as `read`, `write` and
-//! `add`, are always single values. If each of them in the whole history is a list of two, these lists are tuples. A
-//! compare-and-set then contains `[key [old new]]`, but does not count as evidence.
+//! **Problem.** `jepsen.independent` runs one test on many keys and turns each value into a tuple
+//! `[key value]`, which looks like any other list of two in EDN. **Idea.** The arguments of some
+//! operations, such as `read`, `write` and `add`, are always single values. If each of them in the
+//! whole history is a list of two, these lists are tuples. A compare-and-set then contains
+//! `[key [old new]]`, but does not count as evidence.
 //!
-//! The history stays unchanged if an operation is a transaction or already has a key, if any value is not a list of
-//! two, or if there is no operation with a single value. A register whose values are all pairs is mistaken for one with
-//! keys if its reads are not invoked with nil: the file should then name the keys.
+//! The history stays unchanged if an operation is a transaction or already has a key, if any value
+//! is not a list of two, or if there is no operation with a single value. A register whose values
+//! are all pairs is mistaken for one with keys if its reads are not invoked with nil: the file
+//! should then name the keys.
 
 use crate::history::{History, Op, Outcome, Value};
 
@@ -31,7 +33,8 @@ const SINGLE: [&str; 16] = [
     "set",
 ];
 
-/// If all values are tuples, moves the first part of each input and output to [`Op::key`]. Returns whether it did.
+/// If all values are tuples, moves the first part of each input and output to [`Op::key`]. Returns
+/// whether it did.
 pub fn split_keys(history: &mut History) -> bool {
     let mut decided = false;
     for op in &history.ops {

@@ -1,8 +1,8 @@
 //! Interns keywords and other short strings.
 //!
-//! **Idea.** A history may contain `:append` a million times. Short strings are looked up in a table, so that equal
-//! strings share one allocation. The size of the table is limited, because some histories contain many different
-//! values.
+//! **Idea.** A history may contain `:append` a million times. Short strings are looked up in a
+//! table, so that equal strings share one allocation. The size of the table is limited, because
+//! some histories contain many different values.
 
 use rustc_hash::FxHashMap;
 use std::sync::Arc;

@@ -1,12 +1,13 @@
 //! Reads and writes histories.
 //!
-//! **Problem.** Each tool has its own format for histories. **Idea.** All of them are read as [`Event`]s, from which a
-//! [`History`](crate::history::History) is built. Formats that contain only transactions and sessions are read as a
-//! whole. The format is detected from the beginning of the text.
+//! **Problem.** Each tool has its own format for histories. **Idea.** All of them are read as
+//! [`Event`]s, from which a [`History`](crate::history::History) is built. Formats that contain
+//! only transactions and sessions are read as a whole. The format is detected from the beginning of
+//! the text.
 //!
-//! **Invariant:** any input results in a history or in a [`BadInput`] with the reason and, if the format has lines, the
-//! line number; nothing is guessed. Formats that consist of events are read through a window and never held in memory
-//! as a whole.
+//! **Invariant:** any input results in a history or in a [`BadInput`] with the reason and, if the
+//! format has lines, the line number; nothing is guessed. Formats that consist of events are read
+//! through a window and never held in memory as a whole.
 //!
 //! `docs/internals/history-formats.md` describes each format.
 
@@ -56,7 +57,8 @@ pub fn value(text: &str) -> Option<Value> {
 /// A history format.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub enum Format {
-    /// Jepsen's operations as EDN maps, in sequence or in one list. Also porcupine's key-value logs.
+    /// Jepsen's operations as EDN maps, in sequence or in one list. Also porcupine's key-value
+    /// logs.
     Edn,
     /// Jepsen's operations as one JSON array, as elle-cli accepts it.
     Json,

@@ -1,9 +1,11 @@
-//! Reads porcupine's operations as JSON: `{"ClientId": 1, "Input": …, "Call": 10, "Output": …, "Return": 20}`.
+//! Reads porcupine's operations as JSON: `{"ClientId": 1, "Input": …, "Call": 10, "Output": …,
+//! "Return": 20}`.
 //!
-//! **Idea.** Porcupine defines the names of the timestamps and the client; each test defines its own inputs and
-//! outputs. An input object contains the operation under one of a few names (`op`, `f`, `type`, …), the key and the
-//! value; without a value, its remaining fields are the argument. If an output object contains a value, that is the
-//! result. With an error or a field that marks it as unknown, the outcome is unknown.
+//! **Idea.** Porcupine defines the names of the timestamps and the client; each test defines its
+//! own inputs and outputs. An input object contains the operation under one of a few names (`op`,
+//! `f`, `type`, …), the key and the value; without a value, its remaining fields are the argument.
+//! If an output object contains a value, that is the result. With an error or a field that marks it
+//! as unknown, the outcome is unknown.
 
 use super::bad_input::Reason;
 use super::event::{Event, EventKind, Whole};
@@ -63,7 +65,8 @@ fn argument(input: &Value) -> Value {
     }
     let Value::Map(pairs) = input else { return Value::Nil };
     let is_taken = |key| is_named(key, &["f", "op", "type", "operation", "kind", "key", "k"]);
-    let left: Vec<(Value, Value)> = pairs.iter().filter(|(key, _)| !is_taken(key)).cloned().collect();
+    let left: Vec<(Value, Value)> =
+        pairs.iter().filter(|(key, _)| !is_taken(key)).cloned().collect();
     if left.is_empty() { Value::Nil } else { Value::map(left) }
 }
 

@@ -1,8 +1,9 @@
 //! Reads the logs of porcupine's tests.
 //!
-//! They are Jepsen's log lines, `INFO  jepsen.util - 3  :invoke  :write  4`, with tabs or blanks between the words.
-//! Lines without an operation are skipped. A compare-and-set fails only if the value does not match, so it becomes a
-//! successful operation that returned `false`. A read that timed out had no effect, so it becomes a failed one.
+//! They are Jepsen's log lines, `INFO jepsen.util - 3 :invoke :write 4`, with tabs or blanks
+//! between the words. Lines without an operation are skipped. A compare-and-set fails only if the
+//! value does not match, so it becomes a successful operation that returned `false`. A read that
+//! timed out had no effect, so it becomes a failed one.
 //!
 //! (The logs of porcupine's key-value test are EDN with a `:key`, and are read as EDN.)
 //!
@@ -47,7 +48,10 @@ pub fn event(text: &str, keywords: &mut Keywords, line: u32) -> Result<Option<Ev
         return Ok(Some(event));
     }
     if process.parse::<u64>().is_err() {
-        return Err(Reason::Unexpected { found: excerpt(process.as_bytes()), wanted: "a process number" });
+        return Err(Reason::Unexpected {
+            found: excerpt(process.as_bytes()),
+            wanted: "a process number",
+        });
     }
     if let Some(outcome) = outcome {
         let is_mismatch = outcome == Outcome::Fail && f == "cas";

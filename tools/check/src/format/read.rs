@@ -43,9 +43,13 @@ pub fn read_as(name: &str, bytes: &[u8], format: Option<Format>) -> Result<Loade
 /// Like [`read_as`], from a file that may be larger than memory.
 ///
 /// # Errors
-/// If the bytes are not a valid history, or if event indices do not ascend ([`Reason::OutOfOrder`]). [`read_as`]
-/// handles the latter.
-pub fn read_from(name: &str, reader: impl BufRead, format: Option<Format>) -> Result<Loaded, BadInput> {
+/// If the bytes are not a valid history, or if event indices do not ascend
+/// ([`Reason::OutOfOrder`]). [`read_as`] handles the latter.
+pub fn read_from(
+    name: &str,
+    reader: impl BufRead,
+    format: Option<Format>,
+) -> Result<Loaded, BadInput> {
     let (mut source, format) = open(name, reader, format)?;
     if let Some(syntax) = syntax(format) {
         let mut events = Events::new(name, syntax, source);
@@ -70,13 +74,16 @@ fn transactions(name: &str, bytes: &[u8], format: Format) -> Result<History, Bad
         Format::Plume => (by_lines(text::plume)?, true),
         Format::Awdit => (by_lines(text::awdit)?, true),
         Format::DbcopText => (by_lines(text::dbcop)?, false),
-        Format::DbcopBincode => (dbcop::bincode(bytes).map_err(|reason| bad(name, 0, reason))?, true),
+        Format::DbcopBincode => {
+            (dbcop::bincode(bytes).map_err(|reason| bad(name, 0, reason))?, true)
+        }
         _ => {
             let read = dbcop::json(bytes, &mut Keywords::default());
             (read.map_err(|error| placed(name, bytes, error))?, false)
         }
     };
-    transactions::history(transactions, zero_is_initial).map_err(|misuse| bad(name, 0, misuse.into()))
+    transactions::history(transactions, zero_is_initial)
+        .map_err(|misuse| bad(name, 0, misuse.into()))
 }
 
 fn placed(name: &str, bytes: &[u8], error: ScanError) -> BadInput {
@@ -113,7 +120,11 @@ fn read_sorted(name: &str, bytes: &[u8], format: Option<Format>) -> Result<Loade
 ///
 /// # Errors
 /// If the format is unknown or does not consist of events.
-pub fn events<R: BufRead>(name: &str, reader: R, format: Option<Format>) -> Result<Events<R>, BadInput> {
+pub fn events<R: BufRead>(
+    name: &str,
+    reader: R,
+    format: Option<Format>,
+) -> Result<Events<R>, BadInput> {
     let (source, format) = open(name, reader, format)?;
     match syntax(format) {
         Some(syntax) => Ok(Events::new(name, syntax, source)),
@@ -121,13 +132,18 @@ pub fn events<R: BufRead>(name: &str, reader: R, format: Option<Format>) -> Resu
     }
 }
 
-fn open<R: BufRead>(name: &str, reader: R, format: Option<Format>) -> Result<(Source<R>, Format), BadInput> {
+fn open<R: BufRead>(
+    name: &str,
+    reader: R,
+    format: Option<Format>,
+) -> Result<(Source<R>, Format), BadInput> {
     let mut source = Source::new(reader);
     while source.window().len() < DETECT_BYTES && !source.ended() {
         source.more().map_err(|error| bad(name, 0, Reason::Io(error)))?;
     }
     let is_empty = source.ended() && source.window().trim_ascii().is_empty();
-    let unknown = || if is_empty { bad(name, 0, Reason::Empty) } else { bad(name, 1, Reason::Unrecognised) };
+    let unknown =
+        || if is_empty { bad(name, 0, Reason::Empty) } else { bad(name, 1, Reason::Unrecognised) };
     let format = format.or_else(|| detect(source.window())).ok_or_else(unknown)?;
     const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
     if source.window().starts_with(BYTE_ORDER_MARK) && format != Format::DbcopBincode {
@@ -149,7 +165,11 @@ fn syntax(format: Format) -> Option<Structure> {
         Format::Json | Format::JsonLines => Some(Structure::Forms(Syntax::Json)),
         Format::Operations => Some(Structure::Forms(Syntax::Operations)),
         Format::PorcupineLog => Some(Structure::Lines),
-        Format::Plume | Format::Awdit | Format::DbcopBincode | Format::DbcopJson | Format::DbcopText => None,
+        Format::Plume
+        | Format::Awdit
+        | Format::DbcopBincode
+        | Format::DbcopJson
+        | Format::DbcopText => None,
     }
 }
 
@@ -183,9 +203,8 @@ impl<R: BufRead> Events<R> {
     fn step(&mut self) -> Result<Option<Event>, BadInput> {
         match &mut self.reader {
             Reader::Forms(forms) => forms.next_event(),
-            Reader::Lines(source, keywords) => {
-                next_line_event(source, keywords).map_err(|(line, reason)| bad(&self.name, line, reason))
-            }
+            Reader::Lines(source, keywords) => next_line_event(source, keywords)
+                .map_err(|(line, reason)| bad(&self.name, line, reason)),
         }
     }
 }

@@ -1,9 +1,11 @@
 //! A window over a text that may be larger than memory.
 //!
-//! **Idea.** The parser reads a form from the available bytes. If the form continues after them, the parser asks for
-//! more and starts the form again, so it never has to save its state. The window doubles if one form fills it.
+//! **Idea.** The parser reads a form from the available bytes. If the form continues after them,
+//! the parser asks for more and starts the form again, so it never has to save its state. The
+//! window doubles if one form fills it.
 //!
-//! **Invariant:** all text before the window has been consumed, and `line` is the line on which the window begins.
+//! **Invariant:** all text before the window has been consumed, and `line` is the line on which the
+//! window begins.
 
 use std::io::{self, BufRead};
 
@@ -97,7 +99,9 @@ impl<R: BufRead> Source<R> {
 fn newlines(bytes: &[u8]) -> u32 {
     // Each block's count fits into a byte, so that the compiler can vectorize the sum.
     let blocks = bytes.chunks(255);
-    blocks.map(|block| u32::from(block.iter().map(|byte| u8::from(*byte == b'\n')).sum::<u8>())).sum()
+    blocks
+        .map(|block| u32::from(block.iter().map(|byte| u8::from(*byte == b'\n')).sum::<u8>()))
+        .sum()
 }
 
 #[cfg(test)]

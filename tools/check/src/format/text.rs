@@ -38,7 +38,8 @@ fn atom(text: &str) -> Value {
 /// With the line number.
 pub fn plume(text: &str) -> Read {
     let mut transactions: Vec<Transaction> = Vec::new();
-    // Lines of a transaction may be interleaved with others. Each run of aborted lines in a session is one transaction.
+    // Lines of a transaction may be interleaved with others. Each run of aborted lines in a session
+    // is one transaction.
     let mut open: FxHashMap<(&str, &str), usize> = FxHashMap::default();
     let mut before = ("", "");
     for (line, text) in lines(text) {
@@ -57,11 +58,17 @@ pub fn plume(text: &str) -> Read {
             return Err(bad());
         }
         let aborted = txn == "-1";
-        let known = open.get(&(session, txn)).copied().filter(|_| !aborted || before == (session, txn));
+        let known =
+            open.get(&(session, txn)).copied().filter(|_| !aborted || before == (session, txn));
         let at = known.unwrap_or(transactions.len());
         if at == transactions.len() {
             let outcome = if aborted { Outcome::Fail } else { Outcome::Ok };
-            transactions.push(Transaction { session: session.into(), outcome, micro_ops: Vec::new(), line });
+            transactions.push(Transaction {
+                session: session.into(),
+                outcome,
+                micro_ops: Vec::new(),
+                line,
+            });
             open.insert((session, txn), at);
         }
         transactions[at].micro_ops.push((is_write, atom(key), atom(value)));
@@ -97,7 +104,12 @@ pub fn awdit(text: &str) -> Read {
         };
         if !is_open {
             let session = Arc::clone(&session);
-            transactions.push(Transaction { session, outcome: Outcome::Ok, micro_ops: Vec::new(), line });
+            transactions.push(Transaction {
+                session,
+                outcome: Outcome::Ok,
+                micro_ops: Vec::new(),
+                line,
+            });
             is_open = true;
         }
         let current = transactions.last_mut().expect("a transaction was just begun");
@@ -124,9 +136,12 @@ pub fn dbcop(text: &str) -> Read {
         let mut rest = text;
         while !rest.is_empty() && !rest.starts_with("//") {
             let bad = |found: &str, wanted| (line, unexpected(found, wanted));
-            let inside = rest.strip_prefix('[').ok_or_else(|| bad(rest, "a transaction like [x:=1 y==2]"))?;
-            let (inside, after) =
-                inside.split_once(']').ok_or_else(|| bad(rest, "a closing bracket on the same line"))?;
+            let inside = rest
+                .strip_prefix('[')
+                .ok_or_else(|| bad(rest, "a transaction like [x:=1 y==2]"))?;
+            let (inside, after) = inside
+                .split_once(']')
+                .ok_or_else(|| bad(rest, "a closing bracket on the same line"))?;
             let after_mark = after.trim_start().strip_prefix('!');
             let outcome = if after_mark.is_some() { Outcome::Fail } else { Outcome::Ok };
             let micro_ops = inside
@@ -160,8 +175,9 @@ mod tests {
 
     fn check(read: fn(&str) -> Read, zero_is_initial: bool, text: &str, expect: &[&str]) {
         let history = history(read(text).unwrap(), zero_is_initial).unwrap();
-        let ops: Vec<String> =
-            (0..history.ops.len()).map(|at| history.describe(crate::history::OpId(at as u32))).collect();
+        let ops: Vec<String> = (0..history.ops.len())
+            .map(|at| history.describe(crate::history::OpId(at as u32)))
+            .collect();
         let ops: Vec<&str> = ops.iter().map(String::as_str).collect();
         assert_eq!(ops, expect);
     }
@@ -223,7 +239,11 @@ mod tests {
             assert_eq!(format!("{line}: {reason}"), expect);
         };
         let plume_wants = "w(key,value,session,txn) or r(key,value,session,txn)";
-        check(plume, "w(1,2,3,4)\nw(1,2,3)", &format!("2: found `w(1,2,3)`, expected {plume_wants}"));
+        check(
+            plume,
+            "w(1,2,3,4)\nw(1,2,3)",
+            &format!("2: found `w(1,2,3)`, expected {plume_wants}"),
+        );
         check(plume, "x(1,2,3,4)", &format!("1: found `x(1,2,3,4)`, expected {plume_wants}"));
         check(plume, "é", &format!("1: found `é`, expected {plume_wants}"));
         check(awdit, "w 1", "1: found `w 1`, expected w key value, r key value, ----- or =====");

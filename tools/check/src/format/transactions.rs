@@ -1,10 +1,10 @@
 //! Builds histories from formats of transactions without time.
 //!
-//! **Idea.** The input consists of sessions of transactions of reads and writes. They become `txn` operations on lists
-//! of `[:r k v]` and `[:w k v]`, ordered only within each session.
+//! **Idea.** The input consists of sessions of transactions of reads and writes. They become `txn`
+//! operations on lists of `[:r k v]` and `[:w k v]`, ordered only within each session.
 //!
-//! In formats that write the initial version as 0, a read of 0 becomes a read of nil, unless the file itself writes 0
-//! to that key.
+//! In formats that write the initial version as 0, a read of 0 becomes a read of nil, unless the
+//! file itself writes 0 to that key.
 
 use crate::history::{Builder, History, Invoke, Misuse, Order, Outcome, Return, Stamp, Value};
 use rustc_hash::FxHashMap;
@@ -28,7 +28,10 @@ pub struct Transaction {
 ///
 /// # Errors
 /// If there are too many.
-pub fn history(mut transactions: Vec<Transaction>, zero_is_initial: bool) -> Result<History, Misuse> {
+pub fn history(
+    mut transactions: Vec<Transaction>,
+    zero_is_initial: bool,
+) -> Result<History, Misuse> {
     const ZERO: Value = Value::Int(0);
     let mut writes_zero: FxHashMap<Value, ()> = FxHashMap::default();
     if zero_is_initial {
@@ -40,7 +43,8 @@ pub fn history(mut transactions: Vec<Transaction>, zero_is_initial: bool) -> Res
     let [txn, read, write]: [Arc<str>; 3] = ["txn", "r", "w"].map(Arc::from);
     for transaction in &mut transactions {
         let micro_ops = transaction.micro_ops.drain(..).map(|(is_write, key, value)| {
-            let is_initial = zero_is_initial && !is_write && value == ZERO && !writes_zero.contains_key(&key);
+            let is_initial =
+                zero_is_initial && !is_write && value == ZERO && !writes_zero.contains_key(&key);
             let word = Value::Keyword(Arc::clone(if is_write { &write } else { &read }));
             Value::list([word, key, if is_initial { Value::Nil } else { value }])
         });
@@ -54,8 +58,19 @@ pub fn history(mut transactions: Vec<Transaction>, zero_is_initial: bool) -> Res
         let f = Arc::clone(&txn);
         let at = Stamp::Next;
         let key = Value::Nil;
-        builder.call(Invoke { process, session: None, node: None, f, key, input, at, line, time: None })?;
-        builder.ret(process, Return { outcome: transaction.outcome, output, at, line, time: None })?;
+        builder.call(Invoke {
+            process,
+            session: None,
+            node: None,
+            f,
+            key,
+            input,
+            at,
+            line,
+            time: None,
+        })?;
+        builder
+            .ret(process, Return { outcome: transaction.outcome, output, at, line, time: None })?;
     }
     builder.finish()
 }

@@ -1,17 +1,18 @@
 //! Writes histories as Jepsen's EDN or as JSON Lines.
 //!
-//! **Idea.** Calls, returns and faults become events, in the order of their ranks. Reading them back gives the same
-//! ranks, counted from zero. If the history orders only sessions, each operation becomes one line, in call order.
+//! **Idea.** Calls, returns and faults become events, in the order of their ranks. Reading them
+//! back gives the same ranks, counted from zero. If the history orders only sessions, each
+//! operation becomes one line, in call order.
 //!
-//! Processes named `nemesis`, or with a name that begins with a colon, would be read back as faults: clients must not
-//! have such names.
+//! Processes named `nemesis`, or with a name that begins with a colon, would be read back as
+//! faults: clients must not have such names.
 
 use super::json::is_number;
 use crate::history::{Fault, History, Nanos, Op, Order, Outcome, Point, Value, request_of};
 use std::io::{self, Write};
 
-/// Writes a history as Jepsen does: EDN, one event per line. A header is written only for an initial value other than
-/// nil.
+/// Writes a history as Jepsen does: EDN, one event per line. A header is written only for an
+/// initial value other than nil.
 ///
 /// # Errors
 /// If the writer fails.
@@ -66,7 +67,8 @@ enum Line<'h> {
 
 impl<'h, W: Write> Writer<'h, W> {
     fn history(mut self) -> io::Result<()> {
-        // Per process: its open operation with unknown outcome, and the number of such operations so far.
+        // Per process: its open operation with unknown outcome, and the number of such operations
+        // so far.
         let mut doubts: Vec<(Option<&Op>, u32)> = vec![(None, 0); self.history.processes.len()];
         for line in self.lines() {
             let (Line::Invoke(op) | Line::Whole(op)) = line else {
@@ -120,7 +122,8 @@ impl<'h, W: Write> Writer<'h, W> {
         lines.into_iter().map(|(_, line)| line).collect()
     }
 
-    /// Writes one line. `doubts` is the number of earlier operations of its process with unknown outcome.
+    /// Writes one line. `doubts` is the number of earlier operations of its process with unknown
+    /// outcome.
     fn line(&mut self, line: Line<'h>, doubts: u32) -> io::Result<()> {
         self.out.write_all(b"{")?;
         match line {
@@ -178,8 +181,8 @@ impl<'h, W: Write> Writer<'h, W> {
     fn client_fields(&mut self, op: &Op, doubts: u32) -> io::Result<()> {
         let process = &self.history.processes[op.process.0 as usize];
         self.name("process", process)?;
-        // The builder adds this suffix to sessions after an operation with unknown outcome, and will add it again on
-        // reading.
+        // The builder adds this suffix to sessions after an operation with unknown outcome, and
+        // will add it again on reading.
         let session = &self.history.sessions[op.session.0 as usize];
         let suffix = if doubts == 0 { String::new() } else { format!("~{doubts}") };
         let session = session.strip_suffix(&suffix).unwrap_or(session);
@@ -199,13 +202,19 @@ impl<'h, W: Write> Writer<'h, W> {
     }
 
     fn function(&mut self, f: &str) -> io::Result<()> {
-        self.field("f", &if self.syntax == Syntax::Edn { Value::Keyword(f.into()) } else { name_value(f) })
+        self.field(
+            "f",
+            &if self.syntax == Syntax::Edn { Value::Keyword(f.into()) } else { name_value(f) },
+        )
     }
 
-    /// Writes a keyword in EDN, or text in JSON. The field `type` comes first; a comma precedes all others.
+    /// Writes a keyword in EDN, or text in JSON. The field `type` comes first; a comma precedes all
+    /// others.
     fn word(&mut self, field: &str, word: &str) -> io::Result<()> {
         match self.syntax {
-            Syntax::Edn => write!(self.out, "{}:{field} :{word}", if field == "type" { "" } else { ", " }),
+            Syntax::Edn => {
+                write!(self.out, "{}:{field} :{word}", if field == "type" { "" } else { ", " })
+            }
             Syntax::Json => {
                 write!(self.out, "{}\"{field}\":\"{word}\"", if field == "type" { "" } else { "," })
             }
@@ -237,7 +246,8 @@ impl<'h, W: Write> Writer<'h, W> {
     }
 }
 
-/// A name as a JSON value. A name that begins with a colon must be a keyword, which adds another colon.
+/// A name as a JSON value. A name that begins with a colon must be a keyword, which adds another
+/// colon.
 fn name_value(name: &str) -> Value {
     if name.starts_with(':') { Value::Keyword(name.into()) } else { Value::text(name) }
 }
@@ -279,7 +289,9 @@ fn json(out: &mut impl Write, value: &Value) -> io::Result<()> {
             out.write_all(b"}")
         }
         Value::Text(text) => quoted(out, text),
-        Value::Other(text) if is_number(text) && text.parse::<i64>().is_err() => write!(out, "{text}"),
+        Value::Other(text) if is_number(text) && text.parse::<i64>().is_err() => {
+            write!(out, "{text}")
+        }
         Value::Other(text) => {
             out.write_all(b"{\"$edn\":")?;
             quoted(out, text)?;
@@ -321,14 +333,16 @@ fn joined<W: Write, T>(
 }
 
 fn is_edn_word(word: &str) -> bool {
-    let ends =
-        |byte: u8| b",;\"()[]{}".contains(&byte) || byte.is_ascii_whitespace() || byte.is_ascii_control();
+    let ends = |byte: u8| {
+        b",;\"()[]{}".contains(&byte) || byte.is_ascii_whitespace() || byte.is_ascii_control()
+    };
     !word.is_empty() && !word.bytes().any(ends)
 }
 
 fn is_json_object(pairs: &[(Value, Value)]) -> bool {
     let is_text = pairs.iter().all(|(key, _)| matches!(key, Value::Text(_)));
-    let is_escape = pairs.len() == 1 && pairs[0].0.as_word().is_some_and(|key| key.starts_with('$'));
+    let is_escape =
+        pairs.len() == 1 && pairs[0].0.as_word().is_some_and(|key| key.starts_with('$'));
     is_text && !is_escape
 }
 

@@ -1,6 +1,8 @@
 //! Builds a [`History`] from calls and returns, in any order that a source provides.
 
-use super::{Fault, History, Lines, Nanos, Op, OpId, Order, Outcome, Point, ProcessId, SessionId, Value};
+use super::{
+    Fault, History, Lines, Nanos, Op, OpId, Order, Outcome, Point, ProcessId, SessionId, Value,
+};
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
 
@@ -12,7 +14,8 @@ pub const MAX_OPS: usize = (u32::MAX / 2 - 1) as usize;
 pub enum Stamp {
     /// After all events so far.
     Next,
-    /// At this clock reading. With equal readings, calls come before returns, so operations that touch are concurrent.
+    /// At this clock reading. With equal readings, calls come before returns, so operations that
+    /// touch are concurrent.
     At(i64),
 }
 
@@ -144,7 +147,8 @@ impl Builder {
         self.states[*id as usize].open.map(|at| at as usize)
     }
 
-    /// The function and the arguments of a process's pending call. The arguments can be changed until the call returns.
+    /// The function and the arguments of a process's pending call. The arguments can be changed
+    /// until the call returns.
     pub fn open_input(&mut self, process: &str) -> Option<(&str, &mut Value)> {
         let at = self.open(process)?;
         let (op, ..) = &mut self.ops[at];
@@ -154,7 +158,8 @@ impl Builder {
     /// Adds a call.
     ///
     /// # Errors
-    /// If the process has a pending call, or if there are too many operations. Then nothing is added.
+    /// If the process has a pending call, or if there are too many operations. Then nothing is
+    /// added.
     pub fn call(&mut self, call: Invoke<'_>) -> Result<(), Misuse> {
         if self.ops.len() >= MAX_OPS {
             return Err(Misuse::TooMany);
@@ -202,7 +207,10 @@ impl Builder {
         let at = self.reading(ret.at);
         let (op, called_at, returned_at) = &mut self.ops[open as usize];
         if at < *called_at {
-            return Err(Misuse::EndsBeforeItBegins { process: process.into(), line: op.lines.call });
+            return Err(Misuse::EndsBeforeItBegins {
+                process: process.into(),
+                line: op.lines.call,
+            });
         }
         op.outcome = ret.outcome;
         op.output = ret.output;
@@ -219,7 +227,11 @@ impl Builder {
     pub fn fault(&mut self, f: Arc<str>, value: Value, at: Stamp, line: u32) -> usize {
         let at = self.reading(at);
         let lines = Lines { call: line, ret: 0 };
-        self.faults.push((Fault { f, value, from: Point(0), until: Point::NEVER, lines }, at, None));
+        self.faults.push((
+            Fault { f, value, from: Point(0), until: Point::NEVER, lines },
+            at,
+            None,
+        ));
         self.faults.len() - 1
     }
 
@@ -256,17 +268,19 @@ impl Builder {
         faults.sort_by_key(|fault| fault.from);
         let processes = self.processes.names;
         let sessions = self.sessions.names;
-        let history = History { ops, faults, order: self.order, initial: Value::Nil, processes, sessions };
+        let history =
+            History { ops, faults, order: self.order, initial: Value::Nil, processes, sessions };
         check_sessions(&history)?;
         Ok(history)
     }
 
-    /// Converts clock readings to ranks: first by reading, then calls before returns, then in the order in which they
-    /// were added.
+    /// Converts clock readings to ranks: first by reading, then calls before returns, then in the
+    /// order in which they were added.
     fn rank(&mut self) {
         const CALL: u8 = 0;
         const RETURN: u8 = 1;
-        let mut points: Vec<(i64, u8, u32)> = Vec::with_capacity(2 * (self.ops.len() + self.faults.len()));
+        let mut points: Vec<(i64, u8, u32)> =
+            Vec::with_capacity(2 * (self.ops.len() + self.faults.len()));
         let readings = self.ops.iter().map(|(_, call, ret)| (call, ret));
         let readings = readings.chain(self.faults.iter().map(|(_, from, until)| (from, until)));
         for (at, (begin, end)) in readings.enumerate() {
@@ -295,7 +309,11 @@ fn check_sessions(history: &History) -> Result<(), Misuse> {
         {
             let first = before.lines.call;
             let second = op.lines.call;
-            return Err(Misuse::Overlap { session: Arc::clone(&history.sessions[session]), first, second });
+            return Err(Misuse::Overlap {
+                session: Arc::clone(&history.sessions[session]),
+                first,
+                second,
+            });
         }
         last[session] = Some(id);
     }
@@ -310,7 +328,17 @@ mod tests {
     fn call(process: &str, at: Stamp) -> Invoke<'_> {
         let key = Value::Nil;
         let input = Value::Nil;
-        Invoke { process, session: None, node: None, f: "read".into(), key, input, at, line: 0, time: None }
+        Invoke {
+            process,
+            session: None,
+            node: None,
+            f: "read".into(),
+            key,
+            input,
+            at,
+            line: 0,
+            time: None,
+        }
     }
 
     fn ret(outcome: Outcome, at: Stamp) -> Return {

@@ -1,11 +1,11 @@
 //! Histories: operations as their clients saw them.
 //!
-//! **Idea.** An operation is an interval from its call to its return, if it returned. Time is reduced to ranks: `a`
-//! happened before `b` in real time exactly if `a.ret < b.call`. So histories with clocks, with event numbers, or with
-//! only an order of lines have the same representation.
+//! **Idea.** An operation is an interval from its call to its return, if it returned. Time is
+//! reduced to ranks: `a` happened before `b` in real time exactly if `a.ret < b.call`. So histories
+//! with clocks, with event numbers, or with only an order of lines have the same representation.
 //!
-//! **Invariant:** operations are sorted by `call`, and operations of a session never overlap. An operation with an
-//! unknown result never returns and is the last one of its session.
+//! **Invariant:** operations are sorted by `call`, and operations of a session never overlap. An
+//! operation with an unknown result never returns and is the last one of its session.
 //!
 //! Source: Herlihy & Wing 1990 §2; Jepsen's history format for the outcomes.
 
@@ -35,8 +35,8 @@ impl OpId {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct ProcessId(pub u32);
 
-/// The position of a session in [`History::sessions`]. A session is a client that expects its operations to happen in
-/// order.
+/// The position of a session in [`History::sessions`]. A session is a client that expects its
+/// operations to happen in order.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub struct SessionId(pub u32);
 
@@ -72,7 +72,8 @@ pub struct Op {
     pub key: Value,
     /// The arguments. Some formats repeat them in the result of an `Ok` operation.
     pub input: Value,
-    /// The result. Nil unless the outcome is `Ok`, or the format contains results of failed operations.
+    /// The result. Nil unless the outcome is `Ok`, or the format contains results of failed
+    /// operations.
     pub output: Value,
     pub outcome: Outcome,
     pub call: Point,
@@ -87,15 +88,16 @@ pub struct Op {
 impl Op {
     /// The operation as it was before it returned.
     fn pending(&self) -> Op {
-        // For a successful transaction, formats contain only the result, which repeats the arguments.
+        // For a successful transaction, formats contain only the result, which repeats the
+        // arguments.
         let is_repeated = self.input.is_nil() && matches!(&*self.f, "txn" | "transaction");
         let input = if is_repeated { request_of(&self.output) } else { self.input.clone() };
         Op { input, output: Value::Nil, outcome: Outcome::Info, ret: Point::NEVER, ..self.clone() }
     }
 }
 
-/// The micro-operations of a transaction as they were requested, without the results of reads. Nil if the output is not
-/// a transaction.
+/// The micro-operations of a transaction as they were requested, without the results of reads. Nil
+/// if the output is not a transaction.
 pub fn request_of(output: &Value) -> Value {
     let Some(micro_ops) = output.as_list() else { return Value::Nil };
     Value::list(micro_ops.iter().map(|micro_op| match micro_op.as_list() {
@@ -167,34 +169,37 @@ impl History {
         self.ops.iter().enumerate().map(|(at, op)| (OpId(at as u32), op))
     }
 
-    /// Whether `a` returned before `b` was called. Always false for different sessions if the history has no real-time
-    /// order.
+    /// Whether `a` returned before `b` was called. Always false for different sessions if the
+    /// history has no real-time order.
     pub fn precedes(&self, a: OpId, b: OpId) -> bool {
         let first = self.op(a);
         let second = self.op(b);
-        first.ret < second.call && (self.order == Order::RealTime || first.session == second.session)
+        first.ret < second.call
+            && (self.order == Order::RealTime || first.session == second.session)
     }
 
-    /// The history with only these operations. Ranks, lines and names do not change. `ids` must be in ascending order.
-    /// `OpId(n)` in the new history is `ids[n]` in this one.
+    /// The history with only these operations. Ranks, lines and names do not change. `ids` must be
+    /// in ascending order. `OpId(n)` in the new history is `ids[n]` in this one.
     pub fn restrict(&self, ids: &[OpId]) -> History {
         debug_assert!(ids.is_sorted());
         History { ops: ids.iter().map(|id| self.op(*id).clone()).collect(), ..self.without_ops() }
     }
 
-    /// The history up to a point in time. Later calls are missing, and calls that had not returned have an unknown
-    /// result.
+    /// The history up to a point in time. Later calls are missing, and calls that had not returned
+    /// have an unknown result.
     ///
-    /// **Claim.** If this part is not linearizable, the whole history is not linearizable either. Proof: take a
-    /// linearization of the whole history, and its shortest prefix that contains all operations that had returned at
-    /// this point. The prefix is legal and respects real time, like every prefix. Each of its operations was called
-    /// before this point: an operation that was called later cannot precede one that had already returned. So the
-    /// prefix is a linearization of the part.
+    /// **Claim.** If this part is not linearizable, the whole history is not linearizable either.
+    /// Proof: take a linearization of the whole history, and its shortest prefix that contains all
+    /// operations that had returned at this point. The prefix is legal and respects real time, like
+    /// every prefix. Each of its operations was called before this point: an operation that was
+    /// called later cannot precede one that had already returned. So the prefix is a linearization
+    /// of the part.
     #[must_use]
     pub fn until(&self, moment: Point) -> History {
         let called = self.ops.iter().take_while(|op| op.call <= moment);
-        let ops = called
-            .map(|op| if op.ret > moment && op.outcome == Outcome::Ok { op.pending() } else { op.clone() });
+        let ops = called.map(|op| {
+            if op.ret > moment && op.outcome == Outcome::Ok { op.pending() } else { op.clone() }
+        });
         History { ops: ops.collect(), ..self.without_ops() }
     }
 

@@ -1,11 +1,13 @@
 //! Records the operations of clients while they run.
 //!
-//! **Idea.** Every call and every return acquires a lock and becomes an event. The order of the events is the order of
-//! the history. This is real time: if an operation returned before another was called, it had the lock first.
+//! **Idea.** Every call and every return acquires a lock and becomes an event. The order of the
+//! events is the order of the history. This is real time: if an operation returned before another
+//! was called, it had the lock first.
 //!
-//! **Invariant:** a client has at most one pending call (its [`Pending`] borrows the client). A call that is dropped
-//! without a result has an unknown result. After the limit is reached, nothing is recorded anymore, not even returns of
-//! pending calls. So the recorded history is a true prefix, and a violation in it is a real one.
+//! **Invariant:** a client has at most one pending call (its [`Pending`] borrows the client). A
+//! call that is dropped without a result has an unknown result. After the limit is reached, nothing
+//! is recorded anymore, not even returns of pending calls. So the recorded history is a true
+//! prefix, and a violation in it is a real one.
 //!
 //! It works in threads and in async tasks: the lock is held only while an event is added.
 
@@ -34,12 +36,14 @@ impl Recorder {
     pub fn new(max_ops: usize) -> Self {
         let builder = Builder::new(Order::RealTime);
         let max_ops = max_ops.min(super::MAX_OPS);
-        let shared = Shared { builder, names: Vec::new(), max_ops, fault_count: 0, refused_count: 0 };
+        let shared =
+            Shared { builder, names: Vec::new(), max_ops, fault_count: 0, refused_count: 0 };
         Recorder { shared: Arc::new(Mutex::new(shared)) }
     }
 
-    /// Creates a client with this name. Each client is its own process and session. If the name is in use, a number is
-    /// appended. The name `nemesis` and names that start with a colon denote faults in files, so do not use them.
+    /// Creates a client with this name. Each client is its own process and session. If the name is
+    /// in use, a number is appended. The name `nemesis` and names that start with a colon denote
+    /// faults in files, so do not use them.
     pub fn client(&self, name: &str) -> Client {
         let mut shared = self.lock();
         let mut own: Arc<str> = name.into();
@@ -53,7 +57,8 @@ impl Recorder {
         Client { recorder: self.clone(), name: own, node: None, functions: Vec::new(), time: None }
     }
 
-    /// Records the start of a fault. It ends when the guard is dropped. The limit applies to faults as well.
+    /// Records the start of a fault. It ends when the guard is dropped. The limit applies to faults
+    /// as well.
     pub fn fault(&self, f: &str, value: impl Into<Value>) -> ActiveFault {
         let mut shared = self.lock();
         let is_full = shared.refused_count > 0 || shared.fault_count >= shared.max_ops;
@@ -79,13 +84,15 @@ impl Recorder {
         finished(builder)
     }
 
-    /// Number of calls that were not recorded, because the limit was reached or the recorder had finished.
+    /// Number of calls that were not recorded, because the limit was reached or the recorder had
+    /// finished.
     pub fn refused_count(&self) -> u64 {
         self.lock().refused_count
     }
 
     fn lock(&self) -> MutexGuard<'_, Shared> {
-        // A panic cannot leave an incomplete event: the builder validates before it changes anything.
+        // A panic cannot leave an incomplete event: the builder validates before it changes
+        // anything.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -123,7 +130,12 @@ impl Client {
     }
 
     /// Records a call. `key` is nil if the function has no object.
-    pub fn invoke(&mut self, f: &str, key: impl Into<Value>, input: impl Into<Value>) -> Pending<'_> {
+    pub fn invoke(
+        &mut self,
+        f: &str,
+        key: impl Into<Value>,
+        input: impl Into<Value>,
+    ) -> Pending<'_> {
         let f = self.function(f);
         let time = self.time.take();
         let mut shared = self.recorder.lock();
@@ -133,7 +145,17 @@ impl Client {
             let key = key.into();
             let input = input.into();
             let process = &self.name;
-            let call = Invoke { process, session: None, node, f, key, input, at: Stamp::Next, line: 0, time };
+            let call = Invoke {
+                process,
+                session: None,
+                node,
+                f,
+                key,
+                input,
+                at: Stamp::Next,
+                line: 0,
+                time,
+            };
             shared.builder.call(call).is_ok()
         };
         shared.refused_count += u64::from(!recorded);
@@ -264,7 +286,10 @@ mod tests {
         a.invoke("read", "x", Value::Nil).ok(3);
         let history = recorder.finish();
         let outcomes: Vec<_> = history.ops.iter().map(|op| (op.outcome, op.session.0)).collect();
-        assert_eq!(outcomes, [(Outcome::Info, 0), (Outcome::Fail, 1), (Outcome::Info, 1), (Outcome::Ok, 2)]);
+        assert_eq!(
+            outcomes,
+            [(Outcome::Info, 0), (Outcome::Fail, 1), (Outcome::Info, 1), (Outcome::Ok, 2)]
+        );
     }
 
     #[test]
@@ -279,7 +304,10 @@ mod tests {
         open.ok(Value::Nil);
         assert_eq!(recorder.refused_count(), 1);
         let history = recorder.finish();
-        assert_eq!(show(&history), ["process a: write \"x\" 1 unknown", "process a#2: read \"x\" → nil"]);
+        assert_eq!(
+            show(&history),
+            ["process a: write \"x\" 1 unknown", "process a#2: read \"x\" → nil"]
+        );
     }
 
     #[test]

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-/// An argument or a result. Equal values are equal in every format: vectors and lists are the same type, and sets and
-/// maps are sorted.
+/// An argument or a result. Equal values are equal in every format: vectors and lists are the same
+/// type, and sets and maps are sorted.
 #[derive(Clone, PartialEq, Eq, Hash, PartialOrd, Ord, Debug, Default)]
 pub enum Value {
     /// `nil` or `null`.
@@ -16,7 +16,8 @@ pub enum Value {
     /// An EDN keyword or symbol, without its colon.
     Keyword(Arc<str>),
     Text(Arc<str>),
-    /// Any other value (a float, a ratio, a tagged value), as written. It is equal only to the same text.
+    /// Any other value (a float, a ratio, a tagged value), as written. It is equal only to the same
+    /// text.
     Other(Arc<str>),
     /// A vector or a list.
     List(Box<[Value]>),

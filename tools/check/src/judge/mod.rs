@@ -1,10 +1,10 @@
-//! Runs all checks for a history: the result for each level, the strongest level that holds, and the violations of the
-//! others.
+//! Runs all checks for a history: the result for each level, the strongest level that holds, and
+//! the violations of the others.
 //!
-//! **Idea.** The requested level is decided first, then the others, the strongest first. Each result is entered
-//! together with everything that it implies. So a linearizable history needs one decision instead of ten. Violations
-//! are reduced to their smallest form. After the requested level is known to be violated, the others get little time
-//! ([`Allowance::settle`]).
+//! **Idea.** The requested level is decided first, then the others, the strongest first. Each
+//! result is entered together with everything that it implies. So a linearizable history needs one
+//! decision instead of ten. Violations are reduced to their smallest form. After the requested
+//! level is known to be violated, the others get little time ([`Allowance::settle`]).
 //!
 //! **Invariant:** the results in a report never contradict the lattice of [`Level::implies`].
 
@@ -30,8 +30,8 @@ pub trait Allowance {
     /// The budget for one phase. It ends when the next phase starts.
     fn budget(&self, phase: &str, share: Share) -> Budget<'_>;
 
-    /// Reports that the requested level is decided. The remaining work may take about as long as that decision, but no
-    /// longer.
+    /// Reports that the requested level is decided. The remaining work may take about as long as
+    /// that decision, but no longer.
     fn settle(&self) {}
 }
 
@@ -55,8 +55,8 @@ impl Allowance for Unlimited {
 /// The settings of a check.
 #[derive(Clone, Copy)]
 pub struct Settings<'a> {
-    /// The requested level. The report contains it and everything that its decision implies. If `None`, all levels are
-    /// checked, starting with the [`demanded`] one.
+    /// The requested level. The report contains it and everything that its decision implies. If
+    /// `None`, all levels are checked, starting with the [`demanded`] one.
     pub level: Option<Level>,
     pub allowance: &'a dyn Allowance,
     pub runner: &'a dyn Runner,
@@ -105,7 +105,9 @@ pub fn levels(subject: Subject) -> &'static [Level] {
 
 /// The default level for a history with this subject: the strongest one that the history can show.
 pub fn demanded(subject: Subject, history: &History) -> Level {
-    let knows = |level: &&Level| history.order == crate::history::Order::RealTime || !level.needs_real_time();
+    let knows = |level: &&Level| {
+        history.order == crate::history::Order::RealTime || !level.needs_real_time()
+    };
     *levels(subject).iter().find(knows).expect("each subject has a level without real time")
 }
 
@@ -116,7 +118,11 @@ pub fn demanded(subject: Subject, history: &History) -> Level {
 ///
 /// # Panics
 /// If two methods contradict each other. Then a checker has a bug.
-pub fn judge(history: &History, subject: Subject, settings: Settings<'_>) -> Result<Report, BadHistory> {
+pub fn judge(
+    history: &History,
+    subject: Subject,
+    settings: Settings<'_>,
+) -> Result<Report, BadHistory> {
     let fitting = levels(subject);
     if let Some(level) = settings.level.filter(|level| !fitting.contains(level)) {
         return Err(BadHistory::Level { level, model: subject.name(), levels: fitting.to_vec() });
@@ -135,12 +141,18 @@ pub fn judge(history: &History, subject: Subject, settings: Settings<'_>) -> Res
 trait Decider {
     fn decide(&self, level: Level, budget: &Budget<'_>) -> Verdict;
 
-    /// The violation in the smallest part of the history that shows it. `None` if no such part was found.
-    fn smallest(&self, level: Level, violation: &Violation, budget: &Budget<'_>) -> Option<Violation>;
+    /// The violation in the smallest part of the history that shows it. `None` if no such part was
+    /// found.
+    fn smallest(
+        &self,
+        level: Level,
+        violation: &Violation,
+        budget: &Budget<'_>,
+    ) -> Option<Violation>;
 }
 
-/// Decides the levels in `plan` that do not have a result yet. A violation of the demanded level is reduced before the
-/// weaker levels are decided.
+/// Decides the levels in `plan` that do not have a result yet. A violation of the demanded level is
+/// reduced before the weaker levels are decided.
 fn decide_all(
     table: &mut VerdictTable,
     plan: &[Level],
@@ -156,7 +168,8 @@ fn decide_all(
     for (at, level) in plan.iter().copied().enumerate() {
         if !table.knows(level) {
             let is_last = at + 1 == plan.len() && !is_settled;
-            let budget = allowance.budget(level.name(), if is_last { Share::Rest } else { Share::Part });
+            let budget =
+                allowance.budget(level.name(), if is_last { Share::Rest } else { Share::Part });
             let mut verdict = decider.decide(level, &budget);
             if let Verdict::Unknown(unknown) = &mut verdict
                 && is_settled
@@ -180,13 +193,14 @@ impl Report {
         self.levels.iter().find(|(at, _)| *at == level).map(|(_, verdict)| verdict)
     }
 
-    /// Makes each level unknown that is not violated, because no operation succeeded. Such a history satisfies every
-    /// level, but a test of a system that was down must not pass. [`judge`] leaves this to its caller: a part of a
-    /// test, such as one keyspace, may well have no success.
+    /// Makes each level unknown that is not violated, because no operation succeeded. Such a
+    /// history satisfies every level, but a test of a system that was down must not pass. [`judge`]
+    /// leaves this to its caller: a part of a test, such as one keyspace, may well have no success.
     pub fn mark_no_success(&mut self) {
         for (_, verdict) in &mut self.levels {
             if verdict.kind() != VerdictKind::Violated {
-                *verdict = Verdict::Unknown(Unknown { cause: Cause::NoSuccess, progress: String::new() });
+                *verdict =
+                    Verdict::Unknown(Unknown { cause: Cause::NoSuccess, progress: String::new() });
             }
         }
     }
@@ -197,7 +211,8 @@ impl Report {
             let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds(_));
             self.levels.iter().filter(move |(_, verdict)| holds(verdict)).map(|(level, _)| *level)
         };
-        let is_weaker = |level: Level| holding().any(|other| other != level && other.is_at_least(level));
+        let is_weaker =
+            |level: Level| holding().any(|other| other != level && other.is_at_least(level));
         holding().filter(|level| !is_weaker(*level)).collect()
     }
 }

@@ -11,16 +11,26 @@ use crate::verdict::{Cause, Refutation, Report, Unknown, Verdict, Violation};
 use crate::{linear, order};
 use rustc_hash::FxHashSet;
 
-pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Result<Report, BadHistory> {
+pub(super) fn judge(
+    history: &History,
+    kind: Kind,
+    settings: Settings<'_>,
+) -> Result<Report, BadHistory> {
     let mut table = VerdictTable::new(&OBJECT_LEVELS);
     let demanded = settings.level.unwrap_or_else(|| demanded(Subject::Objects(kind), history));
     let problem = Problem { calls: kind.parse(history)?, history, runner: settings.runner };
     decide_all(&mut table, &plan(settings.level, demanded), demanded, settings.allowance, &problem);
-    Ok(Report { model: kind.name(), levels: table.finish(), findings: Vec::new(), statistics: Vec::new() })
+    Ok(Report {
+        model: kind.name(),
+        levels: table.finish(),
+        findings: Vec::new(),
+        statistics: Vec::new(),
+    })
 }
 
-/// The order in which levels are decided. Linearizability comes first even if only a weaker level is requested: it is
-/// decided separately for each object, and if it holds, the requested level holds as well.
+/// The order in which levels are decided. Linearizability comes first even if only a weaker level
+/// is requested: it is decided separately for each object, and if it holds, the requested level
+/// holds as well.
 fn plan(wanted: Option<Level>, demanded: Level) -> Vec<Level> {
     match wanted {
         None => [demanded]
@@ -43,7 +53,12 @@ impl Decider for Problem<'_> {
         decide(level, &self.calls, self.history, budget, self.runner)
     }
 
-    fn smallest(&self, level: Level, violation: &Violation, budget: &Budget<'_>) -> Option<Violation> {
+    fn smallest(
+        &self,
+        level: Level,
+        violation: &Violation,
+        budget: &Budget<'_>,
+    ) -> Option<Violation> {
         if level == Level::Linearizable {
             return self.earliest(violation, budget);
         }
@@ -77,8 +92,8 @@ impl Problem<'_> {
         }
     }
 
-    /// The violation in the smallest part of a history that shows it. An operation that returns at `needed` stays in
-    /// this part.
+    /// The violation in the smallest part of a history that shows it. An operation that returns at
+    /// `needed` stays in this part.
     fn smallest_of(
         &self,
         level: Level,
@@ -100,8 +115,8 @@ impl Problem<'_> {
         Some(Violation { ops: ids, ..found })
     }
 
-    /// The violation at the first return that no order explains, with as few operations as possible. Later operations
-    /// are irrelevant.
+    /// The violation at the first return that no order explains, with as few operations as
+    /// possible. Later operations are irrelevant.
     fn earliest(&self, violation: &Violation, budget: &Budget<'_>) -> Option<Violation> {
         let scope = self.same_objects(&violation.ops);
         let part = self.history.restrict(&scope);
@@ -125,7 +140,8 @@ impl Problem<'_> {
         Some(smallest)
     }
 
-    /// The operations on the same objects as `ops`. Others are irrelevant for a violation of linearizability.
+    /// The operations on the same objects as `ops`. Others are irrelevant for a violation of
+    /// linearizability.
     fn same_objects(&self, ops: &[OpId]) -> Vec<OpId> {
         let Calls { model, items } = &self.calls;
         let named = items.iter().filter(|item| ops.binary_search(&item.id).is_ok());
@@ -135,15 +151,21 @@ impl Problem<'_> {
         items.iter().filter(same).map(|item| item.id).collect()
     }
 
-    /// The operation whose return makes the history impossible, found by binary search; see [`History::until`]. `None`
-    /// if the budget is exhausted.
-    fn first_failure(&self, history: &History, named: &[OpId], budget: &Budget<'_>) -> Option<OpId> {
+    /// The operation whose return makes the history impossible, found by binary search; see
+    /// [`History::until`]. `None` if the budget is exhausted.
+    fn first_failure(
+        &self,
+        history: &History,
+        named: &[OpId],
+        budget: &Budget<'_>,
+    ) -> Option<OpId> {
         let ended = |id: &OpId| history.op(*id).outcome == Outcome::Ok;
         let mut returns: Vec<OpId> = history.iter().map(|(id, _)| id).filter(ended).collect();
         returns.sort_by_key(|id| history.op(*id).ret);
         let fails_by = |count: usize| {
             let moment = history.op(returns[count - 1]).ret;
-            let fails = self.violation_of(Level::Linearizable, &history.until(moment), budget).is_some();
+            let fails =
+                self.violation_of(Level::Linearizable, &history.until(moment), budget).is_some();
             budget.poll().ok().map(|()| fails)
         };
         let mut passes = 0;

@@ -1,20 +1,20 @@
 //! Extracts a few transactions from a history, as if the others had never existed.
 //!
-//! **Problem.** Three transactions contradict one another, but the lists that they read contain the appends of a
-//! hundred others. If these elements stay, they are values that nobody wrote. If their transactions stay as well, the
-//! result has a hundred transactions instead of three.
+//! **Problem.** Three transactions contradict one another, but the lists that they read contain the
+//! appends of a hundred others. If these elements stay, they are values that nobody wrote. If their
+//! transactions stay as well, the result has a hundred transactions instead of three.
 //!
-//! **Idea.** Remove a transaction together with all its effects: the elements that it appended to lists that others
-//! read, and the reads of its register values.
+//! **Idea.** Remove a transaction together with all its effects: the elements that it appended to
+//! lists that others read, and the reads of its register values.
 //!
-//! **Invariant:** an order that explains the whole history also explains the extracted part, without the removed
-//! transactions. So if the part violates a level, the whole history does.
+//! **Invariant:** an order that explains the whole history also explains the extracted part,
+//! without the removed transactions. So if the part violates a level, the whole history does.
 
 use crate::history::{History, Op, OpId, Value};
 use rustc_hash::FxHashSet;
 
-/// The history of only these transactions. `ids` must be in ascending order. Operation `n` of the result is `ids[n]` of
-/// the whole history.
+/// The history of only these transactions. `ids` must be in ascending order. Operation `n` of the
+/// result is `ids[n]` of the whole history.
 pub(super) fn project(history: &History, ids: &[OpId]) -> History {
     let mut part = history.restrict(ids);
     let written = |op: &Op| -> Vec<(Value, Value)> {
@@ -27,9 +27,15 @@ pub(super) fn project(history: &History, ids: &[OpId]) -> History {
         .iter()
         .flat_map(|op| mops(&op.output).filter(|(f, ..)| is_read(f)).map(|(_, key, _)| key))
         .collect();
-    let touches = |op: &&Op| mops(&op.input).chain(mops(&op.output)).any(|(_, key, _)| keys.contains(key));
-    let gone: FxHashSet<(Value, Value)> =
-        history.ops.iter().filter(touches).flat_map(written).filter(|write| !kept.contains(write)).collect();
+    let touches =
+        |op: &&Op| mops(&op.input).chain(mops(&op.output)).any(|(_, key, _)| keys.contains(key));
+    let gone: FxHashSet<(Value, Value)> = history
+        .ops
+        .iter()
+        .filter(touches)
+        .flat_map(written)
+        .filter(|write| !kept.contains(write))
+        .collect();
     for op in &mut part.ops {
         op.output = without(&op.output, &gone);
     }
@@ -43,7 +49,9 @@ fn without(result: &Value, gone: &FxHashSet<(Value, Value)>) -> Value {
         Some([f, key, seen]) if is_read(f) => {
             let is_gone = |value: &Value| gone.contains(&(key.clone(), value.clone()));
             let left = match seen.as_list() {
-                Some(elements) => Value::list(elements.iter().filter(|value| !is_gone(value)).cloned()),
+                Some(elements) => {
+                    Value::list(elements.iter().filter(|value| !is_gone(value)).cloned())
+                }
                 None if is_gone(seen) => return None,
                 None => seen.clone(),
             };

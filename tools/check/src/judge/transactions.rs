@@ -11,7 +11,11 @@ use crate::txn::{self, Analysis, Kind, Txns, isolation};
 use crate::verdict::{Cause, Report, Unknown, Verdict, Violation};
 
 /// Finds anomalies, and then decides each level that they do not exclude.
-pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Result<Report, BadHistory> {
+pub(super) fn judge(
+    history: &History,
+    kind: Kind,
+    settings: Settings<'_>,
+) -> Result<Report, BadHistory> {
     let txns = txn::parse(history, kind)?;
     let budget = settings.allowance.budget("anomalies", Share::Part);
     let analysis = match txn::analyse(&txns, history, &budget, settings.runner) {
@@ -21,7 +25,8 @@ pub(super) fn judge(history: &History, kind: Kind, settings: Settings<'_>) -> Re
     let mut table = VerdictTable::new(&TXN_LEVELS);
     enter_findings(&mut table, &analysis);
     let demanded = settings.level.unwrap_or_else(|| demanded(Subject::Txns(kind), history));
-    let others = TXN_LEVELS.into_iter().filter(|level| settings.level.is_none() && *level != demanded);
+    let others =
+        TXN_LEVELS.into_iter().filter(|level| settings.level.is_none() && *level != demanded);
     let plan: Vec<Level> = [demanded].into_iter().chain(others).collect();
     let scope = Scope { history, kind, txns: &txns, analysis: &analysis };
     decide_all(&mut table, &plan, demanded, settings.allowance, &scope);
@@ -56,15 +61,25 @@ impl Decider for Scope<'_> {
         isolation::decide(level, self.txns, &self.analysis.versions, self.history, budget)
     }
 
-    fn smallest(&self, level: Level, violation: &Violation, budget: &Budget<'_>) -> Option<Violation> {
+    fn smallest(
+        &self,
+        level: Level,
+        violation: &Violation,
+        budget: &Budget<'_>,
+    ) -> Option<Violation> {
         self.reduced(Some(level), violation, budget)
     }
 }
 
 impl Scope<'_> {
-    /// The violation in the smallest part of the history that shows it. `None` if the named operations alone do not
-    /// show it.
-    fn reduced(&self, level: Option<Level>, violation: &Violation, budget: &Budget<'_>) -> Option<Violation> {
+    /// The violation in the smallest part of the history that shows it. `None` if the named
+    /// operations alone do not show it.
+    fn reduced(
+        &self,
+        level: Option<Level>,
+        violation: &Violation,
+        budget: &Budget<'_>,
+    ) -> Option<Violation> {
         let part = project(self.history, &violation.ops);
         let find = |part: &History, quoted: &History| {
             find(level, violation.anomaly, self.kind, part, quoted, budget)
@@ -80,8 +95,8 @@ impl Scope<'_> {
     }
 }
 
-/// The violation with this name in `part`, if there is one. Its description quotes `quoted`, which contains the same
-/// operations with everything that they read.
+/// The violation with this name in `part`, if there is one. Its description quotes `quoted`, which
+/// contains the same operations with everything that they read.
 fn find(
     level: Option<Level>,
     anomaly: &str,
@@ -92,19 +107,25 @@ fn find(
 ) -> Option<Violation> {
     let txns = txn::parse(part, kind).ok()?;
     let analysis = txn::analyse(&txns, quoted, budget, &InTurn).ok()?;
-    let found =
-        analysis.findings.iter().map(|finding| &finding.violation).find(|found| found.anomaly == anomaly);
+    let found = analysis
+        .findings
+        .iter()
+        .map(|finding| &finding.violation)
+        .find(|found| found.anomaly == anomaly);
     match (found, level) {
         (Some(found), _) => Some(found.clone()),
-        (None, Some(level)) => match isolation::decide(level, &txns, &analysis.versions, quoted, budget) {
-            Verdict::Violated(found) if found.anomaly == anomaly => Some(*found),
-            _ => None,
-        },
+        (None, Some(level)) => {
+            match isolation::decide(level, &txns, &analysis.versions, quoted, budget) {
+                Verdict::Violated(found) if found.anomaly == anomaly => Some(*found),
+                _ => None,
+            }
+        }
         (None, None) => None,
     }
 }
 
-/// Starts with the weakest levels, so that each level gets its own anomaly instead of an implied one.
+/// Starts with the weakest levels, so that each level gets its own anomaly instead of an implied
+/// one.
 fn enter_findings(table: &mut VerdictTable, analysis: &Analysis) {
     for level in TXN_LEVELS.into_iter().rev() {
         let finding = analysis.findings.iter().find(|finding| finding.rules_out.contains(&level));

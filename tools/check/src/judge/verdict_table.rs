@@ -3,7 +3,8 @@
 use crate::level::Level;
 use crate::verdict::{Refutation, Verdict, VerdictKind, Violation, Witness};
 
-/// The results for all levels, entered in any order. Each result is entered together with those that it implies.
+/// The results for all levels, entered in any order. Each result is entered together with those
+/// that it implies.
 ///
 /// **Invariant:** if `a` implies `b`, the table never contains `a` as holding and `b` as violated.
 pub(super) struct VerdictTable {
@@ -33,7 +34,10 @@ impl VerdictTable {
     }
 
     /// Replaces each new violation by its smallest form, also in the results that it implies.
-    pub(super) fn reduce(&mut self, smallest: &mut dyn FnMut(Level, &Violation) -> Option<Violation>) {
+    pub(super) fn reduce(
+        &mut self,
+        smallest: &mut dyn FnMut(Level, &Violation) -> Option<Violation>,
+    ) {
         for at in 0..self.entries.len() {
             let Entry { level, verdict, is_reduced } = &mut self.entries[at];
             let (level, Some(Verdict::Violated(violation))) = (*level, verdict) else { continue };
@@ -53,8 +57,8 @@ impl VerdictTable {
         }
     }
 
-    /// Enters a result and everything that it implies. An unknown result can be replaced by a known one. Known results
-    /// never change.
+    /// Enters a result and everything that it implies. An unknown result can be replaced by a known
+    /// one. Known results never change.
     ///
     /// # Panics
     /// If the result contradicts an earlier one. Then a checker has a bug.
@@ -127,7 +131,8 @@ mod tests {
         }
         let verdicts = table.finish();
         for (level, verdict_kind) in expect {
-            let found = verdicts.iter().find(|(at, _)| at == level).map(|(_, verdict)| verdict.kind());
+            let found =
+                verdicts.iter().find(|(at, _)| at == level).map(|(_, verdict)| verdict.kind());
             assert_eq!(found, *verdict_kind, "{level}");
         }
     }

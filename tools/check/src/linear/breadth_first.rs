@@ -1,15 +1,17 @@
 //! Breadth-first search: all configurations at once, return by return.
 //!
-//! **Idea.** At each return, keep every configuration in which the returning operation is placed, and place other
-//! operations only if that is necessary. If no configuration is left, there is no order. Nothing before the current
-//! return is needed anymore. So a long history takes only as much memory as its busiest moment, while the depth-first
-//! search would remember more and more failures. But at a busy moment there can be too many configurations. Then this
-//! search gives up.
+//! **Idea.** At each return, keep every configuration in which the returning operation is placed,
+//! and place other operations only if that is necessary. If no configuration is left, there is no
+//! order. Nothing before the current return is needed anymore. So a long history takes only as much
+//! memory as its busiest moment, while the depth-first search would remember more and more
+//! failures. But at a busy moment there can be too many configurations. Then this search gives up.
 //!
-//! **Invariant:** `current` covers every configuration that an order can have at the current return.
+//! **Invariant:** `current` covers every configuration that an order can have at the current
+//! return.
 //!
-//! Source: Lowe, *Testing for linearizability*, 2017 §3 (just-in-time linearization). Deviations: the rules of
-//! [`Moves`]; of configurations that differ only in their spent operations, only the smallest remain.
+//! Source: Lowe, *Testing for linearizability*, 2017 §3 (just-in-time linearization). Deviations:
+//! the rules of [`Moves`]; of configurations that differ only in their spent operations, only the
+//! smallest remain.
 
 use super::configs::{Config, Configs};
 use super::end::{End, NoOrder};
@@ -48,7 +50,13 @@ struct Configurations<'a> {
 
 impl<'a> Configurations<'a> {
     fn new(words: usize, budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
-        Ok(Configurations { heads: Vec::new(), done: Vec::new(), words, paid: 0, held: budget.hold(0)? })
+        Ok(Configurations {
+            heads: Vec::new(),
+            done: Vec::new(),
+            words,
+            paid: 0,
+            held: budget.hold(0)?,
+        })
     }
 
     fn push(&mut self, head: Head, done: &[u64]) -> Result<(), Exhausted> {
@@ -179,8 +187,8 @@ impl<'a> BreadthFirst<'a> {
             if !insert(&mut self.visited, &self.window, space, &head, &done, &mut self.free)? {
                 continue;
             }
-            // The configurations that a move leads to need not pass the return as well: passing first and moving later
-            // gives the same result.
+            // The configurations that a move leads to need not pass the return as well: passing
+            // first and moving later gives the same result.
             if is_overwrite && front < head.freed && at <= came {
                 let link = self.tree.push(head.link, front | HIDDEN)?;
                 done[word] |= bit;
@@ -223,7 +231,12 @@ impl<'a> BreadthFirst<'a> {
     }
 
     /// Extends `current` with the configurations that the moves lead to.
-    fn expand(&mut self, space: &mut Space<'a>, head: Head, done: &mut [u64]) -> Result<(), Exhausted> {
+    fn expand(
+        &mut self,
+        space: &mut Space<'a>,
+        head: Head,
+        done: &mut [u64],
+    ) -> Result<(), Exhausted> {
         for op in self.moves.ops() {
             let state = space.machine.step(head.state, op)?.expect("only legal moves are found");
             let slot = space.timeline.slot[op as usize];
@@ -263,7 +276,9 @@ impl<'a> BreadthFirst<'a> {
             return Ok(());
         }
         let mut order: Vec<u32> = (0..self.current.heads.len() as u32).collect();
-        sort_by_key(&mut order, &|at| space.spent.len(self.current.heads[at as usize].spent).into());
+        sort_by_key(&mut order, &|at| {
+            space.spent.len(self.current.heads[at as usize].spent).into()
+        });
         self.next.clear();
         for at in order {
             self.next.push(self.current.heads[at as usize], self.current.done(at as usize))?;

@@ -1,14 +1,15 @@
 //! A set of configurations, compared exactly.
 //!
-//! **Idea.** A configuration contains everything that determines the future: which operations are placed, and the
-//! state. All operations that returned before the front are placed. So the front and one bit per slot determine which
-//! of the certain operations are placed; see [`Timeline`](super::timeline::Timeline) and [`Spent`]. If two
-//! configurations differ only in their spent operations of unknown outcome, the one with fewer can do everything that
-//! the other one can. So a lookup also finds configurations that have spent fewer. In the same way, a free overwrite
-//! (see [`Moves`](super::moves::Moves)) covers a placed one and one that is not placed.
+//! **Idea.** A configuration contains everything that determines the future: which operations are
+//! placed, and the state. All operations that returned before the front are placed. So the front
+//! and one bit per slot determine which of the certain operations are placed; see
+//! [`Timeline`](super::timeline::Timeline) and [`Spent`]. If two configurations differ only in
+//! their spent operations of unknown outcome, the one with fewer can do everything that the other
+//! one can. So a lookup also finds configurations that have spent fewer. In the same way, a free
+//! overwrite (see [`Moves`](super::moves::Moves)) covers a placed one and one that is not placed.
 //!
-//! Source: Lowe, *Testing for linearizability*, 2017 §4 (the memo of visited configurations). Deviations: the window
-//! and the comparison of spent operations.
+//! Source: Lowe, *Testing for linearizability*, 2017 §4 (the memo of visited configurations).
+//! Deviations: the window and the comparison of spent operations.
 
 use super::spent::{Spent, SpentId};
 use crate::index::{Index, hash_of};
@@ -48,7 +49,14 @@ impl<'a> Configs<'a> {
     pub fn new(words: usize, budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
         let index = Index::new(budget)?;
         let held = budget.hold(0)?;
-        Ok(Configs { keys: Vec::new(), spent: Vec::new(), stride: 2 * words + 1, index, held, paid: 0 })
+        Ok(Configs {
+            keys: Vec::new(),
+            spent: Vec::new(),
+            stride: 2 * words + 1,
+            index,
+            held,
+            paid: 0,
+        })
     }
 
     pub fn len(&self) -> usize {
@@ -91,7 +99,8 @@ impl<'a> Configs<'a> {
             let (done, free) = key[1..].split_at(config.done.len());
             key[0] == head(config)
                 && (0..done.len()).all(|word| {
-                    let differs = (config.done[word] ^ done[word]) | (config.free[word] & !free[word]);
+                    let differs =
+                        (config.done[word] ^ done[word]) | (config.free[word] & !free[word]);
                     differs & !free[word] == 0
                 })
                 && spent.within(self.spent[at as usize], config.spent)
@@ -107,7 +116,8 @@ fn head(config: Config<'_>) -> u64 {
 /// A hash of the parts that are equal in configurations that cover one another.
 fn hash(config: Config<'_>) -> u32 {
     let word = |at: usize| config.done[at] & !config.overwrites[at];
-    (1..config.done.len()).fold(hash_of(&(head(config), word(0))), |hash, at| hash_of(&(hash, word(at))))
+    (1..config.done.len())
+        .fold(hash_of(&(head(config), word(0))), |hash, at| hash_of(&(hash, word(at))))
 }
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
 //! Depth-first search: builds one order, and backtracks when it is stuck.
 //!
-//! **Idea.** Place operations one after another: first the one that must return next, if possible; otherwise one that
-//! makes it legal; otherwise any. A configuration from which everything failed is remembered, so that it fails
-//! immediately the next time. Nothing else needs to be remembered: an order only grows, so a configuration on the
-//! current path cannot occur again before it has failed. So a history that needs no backtracking takes no memory beyond
-//! the order itself.
+//! **Idea.** Place operations one after another: first the one that must return next, if possible;
+//! otherwise one that makes it legal; otherwise any. A configuration from which everything failed
+//! is remembered, so that it fails immediately the next time. Nothing else needs to be remembered:
+//! an order only grows, so a configuration on the current path cannot occur again before it has
+//! failed. So a history that needs no backtracking takes no memory beyond the order itself.
 //!
-//! **Invariant:** at each choice, no legal open read is left, and the operation at the front is not placed.
+//! **Invariant:** at each choice, no legal open read is left, and the operation at the front is not
+//! placed.
 //!
-//! Source: Wing & Gong, *Testing and verifying concurrent objects*, 1993; Lowe, *Testing for linearizability*, 2017 §4.
-//! Deviations: the rules of [`Moves`], the memo contains only failures, and frames are undone by moving a window
-//! instead of editing a linked list.
+//! Source: Wing & Gong, *Testing and verifying concurrent objects*, 1993; Lowe, *Testing for
+//! linearizability*, 2017 §4. Deviations: the rules of [`Moves`], the memo contains only failures,
+//! and frames are undone by moving a window instead of editing a linked list.
 
 use super::configs::{Config, Configs};
 use super::end::{End, NoOrder};
@@ -39,8 +40,8 @@ struct Frame {
 const FORCED: u32 = u32::MAX;
 /// Number of returns that the heuristic looks at.
 const FORESIGHT: usize = 64;
-/// The memo of failures is cleared at this size when the search gets farther than ever before, because it will probably
-/// not backtrack.
+/// The memo of failures is cleared at this size when the search gets farther than ever before,
+/// because it will probably not backtrack.
 const FAILED_MAX: usize = 1 << 16;
 
 pub struct DepthFirst<'a> {
@@ -91,9 +92,13 @@ impl<'a> DepthFirst<'a> {
         self.best.order.len().max(self.frames.len())
     }
 
-    /// Continues the search until it ends, or until `max_stalled` configurations in a row have failed without getting
-    /// farther than before.
-    pub fn run(&mut self, space: &mut Space<'a>, max_stalled: usize) -> Result<Option<End>, Exhausted> {
+    /// Continues the search until it ends, or until `max_stalled` configurations in a row have
+    /// failed without getting farther than before.
+    pub fn run(
+        &mut self,
+        space: &mut Space<'a>,
+        max_stalled: usize,
+    ) -> Result<Option<End>, Exhausted> {
         let mut stalled = 0;
         loop {
             space.budget.step(1)?;
@@ -162,19 +167,28 @@ impl<'a> DepthFirst<'a> {
             }
             self.next = 2;
         }
-        self.moves.find(space, &self.window, self.state, self.spent, &self.done, after.is_some())?;
+        self.moves.find(
+            space,
+            &self.window,
+            self.state,
+            self.spent,
+            &self.done,
+            after.is_some(),
+        )?;
         let Some(op) = self.moves.ops().nth(self.next as usize - 2) else { return Ok(None) };
         let state = space.machine.step(self.state, op)?;
         Ok(Some((op, state.expect("only legal moves are found"))))
     }
 
-    /// Whether the next returning operations fit one state better than another. This heuristic only determines the
-    /// order of attempts.
+    /// Whether the next returning operations fit one state better than another. This heuristic only
+    /// determines the order of attempts.
     fn prefers(&self, space: &mut Space<'a>, state: u32, over: u32) -> Result<bool, Exhausted> {
         let front = self.window.front() as usize;
         let called = self.timeline.called[front];
         let next = &self.timeline.returns[front + 1..];
-        for op in next.iter().take(FORESIGHT).filter(|op| self.timeline.kind(**op) != Kind::Overwrite) {
+        for op in
+            next.iter().take(FORESIGHT).filter(|op| self.timeline.kind(**op) != Kind::Overwrite)
+        {
             let (word, bit) = word_and_bit(self.timeline.slot[*op as usize]);
             if *op < called && self.done[word] & bit != 0 {
                 continue;
@@ -187,7 +201,13 @@ impl<'a> DepthFirst<'a> {
         Ok(false)
     }
 
-    fn place(&mut self, space: &mut Space<'a>, op: u32, state: u32, next: u32) -> Result<(), Exhausted> {
+    fn place(
+        &mut self,
+        space: &mut Space<'a>,
+        op: u32,
+        state: u32,
+        next: u32,
+    ) -> Result<(), Exhausted> {
         let front = self.window.front();
         let freed = self.freed;
         self.frames.push(Frame { op, front, state: self.state, spent: self.spent, freed, next });
@@ -286,8 +306,8 @@ struct Best {
 }
 
 impl Best {
-    /// Keeps the order of the frames if it is longer. Returns whether its front is farther. Copies only what has
-    /// changed since the last call.
+    /// Keeps the order of the frames if it is longer. Returns whether its front is farther. Copies
+    /// only what has changed since the last call.
     fn offer(&mut self, front: u32, frames: &[Frame]) -> bool {
         let is_farther = front > self.front;
         if is_farther || (front == self.front && frames.len() > self.order.len()) {

@@ -1,7 +1,7 @@
 //! Applies operations to the states of one object.
 //!
-//! **Idea.** States have numbers. If there are few classes of calls, results are cached in a table by state and class,
-//! as in Knossos. So a model with a small domain computes each step only once.
+//! **Idea.** States have numbers. If there are few classes of calls, results are cached in a table
+//! by state and class, as in Knossos. So a model with a small domain computes each step only once.
 
 use super::timeline::Timeline;
 use crate::limits::{Budget, Exhausted, Held};
@@ -19,7 +19,8 @@ pub struct Machine<'a> {
     timeline: &'a Timeline<'a>,
     states: Box<dyn States + 'a>,
     state_count: u32,
-    /// The number of the next state, [`ILLEGAL`] or [`NOT_COMPUTED`]. One row for each of the first states.
+    /// The number of the next state, [`ILLEGAL`] or [`NOT_COMPUTED`]. One row for each of the first
+    /// states.
     table: Vec<u32>,
     /// The length of a row; 0 if there is no table.
     row: usize,
@@ -39,7 +40,8 @@ impl<'a> Machine<'a> {
         let row = if classes <= CLASSES_MAX { classes } else { 0 };
         let states = model.states(budget)?;
         let held = budget.hold(0)?;
-        let mut machine = Machine { items, timeline, states, state_count: 0, table: Vec::new(), row, held };
+        let mut machine =
+            Machine { items, timeline, states, state_count: 0, table: Vec::new(), row, held };
         machine.add_row()?;
         Ok(machine)
     }

@@ -1,13 +1,15 @@
 //! Linearizability.
 //!
-//! **Problem.** Is there one order of all operations in which each takes effect between its call and its return, and
-//! has the result that the model requires? This is NP-complete, but most histories have few choices at any time.
+//! **Problem.** Is there one order of all operations in which each takes effect between its call
+//! and its return, and has the result that the model requires? This is NP-complete, but most
+//! histories have few choices at any time.
 //!
-//! **Idea.** Linearizability is local: a history is linearizable exactly if the operations on each object are (Herlihy
-//! & Wing 1990, theorem 1). For each object, a method without search is used if one applies, and a search otherwise.
+//! **Idea.** Linearizability is local: a history is linearizable exactly if the operations on each
+//! object are (Herlihy & Wing 1990, theorem 1). For each object, a method without search is used if
+//! one applies, and a search otherwise.
 //!
-//! **Invariant:** the result does not depend on the order in which objects are decided. If several objects have
-//! violations, the first object's is reported.
+//! **Invariant:** the result does not depend on the order in which objects are decided. If several
+//! objects have violations, the first object's is reported.
 
 mod breadth_first;
 mod configs;
@@ -86,7 +88,11 @@ pub fn decide_with(
 /// The items sorted by object, unless there is only one object, and the range of each object.
 type Partition = (Option<Vec<Item>>, Vec<Part>);
 
-fn partition(model: &dyn ErasedModel, items: &[Item], budget: &Budget<'_>) -> Result<Partition, Exhausted> {
+fn partition(
+    model: &dyn ErasedModel,
+    items: &[Item],
+    budget: &Budget<'_>,
+) -> Result<Partition, Exhausted> {
     let whole = |scope| Ok((None, vec![Part { scope, items: 0..items.len() }]));
     let objects: Option<Vec<u32>> = items.iter().map(|item| model.object(item.call)).collect();
     let Some(objects) = objects else { return whole(String::new()) };
@@ -131,7 +137,11 @@ fn decide_object(
     }
 }
 
-fn join(parts: &[Part], results: impl Iterator<Item = Option<ObjectResult>>, ops: usize) -> Verdict {
+fn join(
+    parts: &[Part],
+    results: impl Iterator<Item = Option<ObjectResult>>,
+    ops: usize,
+) -> Verdict {
     let mut orders = Vec::with_capacity(parts.len());
     let mut placed = 0;
     let mut decided = 0;
@@ -161,8 +171,11 @@ fn join(parts: &[Part], results: impl Iterator<Item = Option<ObjectResult>>, ops
 }
 
 fn unknown(why: Exhausted, placed: usize, ops: usize, decided: usize, objects: usize) -> Verdict {
-    let objects =
-        if objects > 1 { format!(", {decided} of {objects} objects decided") } else { String::new() };
+    let objects = if objects > 1 {
+        format!(", {decided} of {objects} objects decided")
+    } else {
+        String::new()
+    };
     let progress = format!("{placed} of {ops} operations placed{objects}");
     Verdict::Unknown(Unknown { cause: Cause::Exhausted(why), progress })
 }

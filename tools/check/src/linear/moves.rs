@@ -1,32 +1,36 @@
 //! The possible next operations, the best ones first.
 //!
-//! Five rules reduce the choice without losing a solution. In each, an *order* is a legal order of all operations that
-//! must still be placed.
+//! Five rules reduce the choice without losing a solution. In each, an *order* is a legal order of
+//! all operations that must still be placed.
 //!
-//! **Place reads immediately.** Let `r` be an open operation that certainly happened, is legal now, and leaves *every*
-//! state unchanged. If an order contains `r` later, moving `r` to the start keeps the order legal: `r` changes nothing,
-//! so the other operations are not affected, and `r` itself is legal now. So `r` is placed immediately. (It is not
-//! enough that `r` leaves the *current* state unchanged: a write of the current value may be needed later.)
+//! **Place reads immediately.** Let `r` be an open operation that certainly happened, is legal now,
+//! and leaves *every* state unchanged. If an order contains `r` later, moving `r` to the start
+//! keeps the order legal: `r` changes nothing, so the other operations are not affected, and `r`
+//! itself is legal now. So `r` is placed immediately. (It is not enough that `r` leaves the
+//! *current* state unchanged: a write of the current value may be needed later.)
 //!
-//! **Earliest of a class.** Let `a` and `b` be open operations that behave the same in every state, where `a` returns
-//! no later than `b`. If an order places `b` now, exchange `a` and `b`, or replace `b` by `a` if the order does not
-//! contain `a`. The result is legal and respects real time: `a` is open now, and `b` returns no earlier than `a`. So
-//! only `a` is tried. Operations of unknown outcome never return.
+//! **Earliest of a class.** Let `a` and `b` be open operations that behave the same in every state,
+//! where `a` returns no later than `b`. If an order places `b` now, exchange `a` and `b`, or
+//! replace `b` by `a` if the order does not contain `a`. The result is legal and respects real
+//! time: `a` is open now, and `b` returns no earlier than `a`. So only `a` is tried. Operations of
+//! unknown outcome never return.
 //!
-//! **No useless uncertain operations.** An operation of unknown outcome that leaves the current state unchanged need
-//! not be placed now: the same order without it is legal.
+//! **No useless uncertain operations.** An operation of unknown outcome that leaves the current
+//! state unchanged need not be placed now: the same order without it is legal.
 //!
-//! **Free overwrites.** Let `w` and `z` be legal in every state and always lead to the same state, like writes of a
-//! register. If `w` was open and not placed when `z` was placed, `w` can be inserted immediately before `z` at any
-//! later time, because no operation observes it there. So `w` is *free*: it can be placed for its effect, or pass its
-//! return without any effect. All overwrites that were open when the last overwrite was placed are free, so a single
-//! number describes them. A configuration in which `w` is free can do everything that is possible if `w` is placed, and
-//! everything that is possible if it is not.
+//! **Free overwrites.** Let `w` and `z` be legal in every state and always lead to the same state,
+//! like writes of a register. If `w` was open and not placed when `z` was placed, `w` can be
+//! inserted immediately before `z` at any later time, because no operation observes it there. So
+//! `w` is *free*: it can be placed for its effect, or pass its return without any effect. All
+//! overwrites that were open when the last overwrite was placed are free, so a single number
+//! describes them. A configuration in which `w` is free can do everything that is possible if `w`
+//! is placed, and everything that is possible if it is not.
 //!
-//! **No useless overwrites.** Let `w` be an overwrite other than the operation at the front, and let no open operation
-//! except overwrites be legal immediately after it. If an order places `w` now, there are two cases. Either an
-//! overwrite follows, which hides `w`, so `w` can stay free instead. Or the operation at the front is free and passes,
-//! which it can also do before `w`. So `w` is not tried.
+//! **No useless overwrites.** Let `w` be an overwrite other than the operation at the front, and
+//! let no open operation except overwrites be legal immediately after it. If an order places `w`
+//! now, there are two cases. Either an overwrite follows, which hides `w`, so `w` can stay free
+//! instead. Or the operation at the front is free and passes, which it can also do before `w`. So
+//! `w` is not tried.
 
 use super::machine::Machine;
 use super::spent::{Spent, SpentId};
@@ -51,7 +55,8 @@ struct Move {
     op: u32,
 }
 
-/// Operations that make the one at the front legal come first, and certain operations before uncertain ones.
+/// Operations that make the one at the front legal come first, and certain operations before
+/// uncertain ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum Priority {
     Serves,
@@ -74,7 +79,8 @@ pub struct Moves {
 }
 
 impl Moves {
-    /// Finds all moves other than the operation at the front. `is_legal` says whether that operation is legal now.
+    /// Finds all moves other than the operation at the front. `is_legal` says whether that
+    /// operation is legal now.
     pub fn find(
         &mut self,
         space: &mut Space<'_>,
@@ -143,7 +149,8 @@ impl Moves {
         self.round += 1;
     }
 
-    /// Whether an operation is an overwrite after which no open operation except overwrites is legal.
+    /// Whether an operation is an overwrite after which no open operation except overwrites is
+    /// legal.
     fn is_idle(
         &self,
         timeline: &Timeline<'_>,

@@ -1,12 +1,12 @@
 //! Converts the order that a search finds to the order in the result.
 //!
-//! **Idea.** A search appends operations at the end. But an overwrite that was free when it had to be placed belongs
-//! immediately before the last overwrite, where no operation observes it.
+//! **Idea.** A search appends operations at the end. But an overwrite that was free when it had to
+//! be placed belongs immediately before the last overwrite, where no operation observes it.
 
 use super::timeline::{Kind, Timeline};
 
-/// Marks an operation that belongs before the last overwrite. [`MAX_OPS`](crate::history::MAX_OPS) keeps this bit
-/// unused.
+/// Marks an operation that belongs before the last overwrite. [`MAX_OPS`](crate::history::MAX_OPS)
+/// keeps this bit unused.
 pub const HIDDEN: u32 = 1 << 31;
 
 /// Moves hidden operations to their positions.

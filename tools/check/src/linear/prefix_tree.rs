@@ -1,8 +1,9 @@
 //! A prefix tree that stores many orders of operations.
 //!
-//! **Idea.** Each order is a chain of links back to the root. Abandoned orders leave unreachable links. When most links
-//! may be unreachable, the others are compacted. Long-running orders have a common past, like the survivor paths of the
-//! Viterbi algorithm, so what remains is one long trunk with a few short branches.
+//! **Idea.** Each order is a chain of links back to the root. Abandoned orders leave unreachable
+//! links. When most links may be unreachable, the others are compacted. Long-running orders have a
+//! common past, like the survivor paths of the Viterbi algorithm, so what remains is one long trunk
+//! with a few short branches.
 
 use crate::limits::{Budget, Exhausted, Held};
 

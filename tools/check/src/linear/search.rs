@@ -1,9 +1,10 @@
 //! Searches one object.
 //!
-//! **Idea.** The depth-first search decides most histories, almost without backtracking. When it stalls, the
-//! breadth-first search takes over, because it forgets the past. When that one has too many configurations at once, the
-//! depth-first search continues. Each turn has four times the limit of the previous one. So the total cost is not much
-//! higher than that of the search that finishes first.
+//! **Idea.** The depth-first search decides most histories, almost without backtracking. When it
+//! stalls, the breadth-first search takes over, because it forgets the past. When that one has too
+//! many configurations at once, the depth-first search continues. Each turn has four times the
+//! limit of the previous one. So the total cost is not much higher than that of the search that
+//! finishes first.
 
 use super::breadth_first::BreadthFirst;
 use super::depth_first::DepthFirst;
@@ -18,7 +19,8 @@ use crate::limits::{Budget, Exhausted};
 use crate::model::{ErasedModel, Item};
 use crate::verdict::Violation;
 
-/// The methods to try, and the limits for the first turn of each search. This affects only the cost, never the result.
+/// The methods to try, and the limits for the first turn of each search. This affects only the
+/// cost, never the result.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SearchOptions {
     /// Number of failed configurations without progress after which the depth-first search stops.
@@ -84,7 +86,11 @@ fn run<'a>(
     }
 }
 
-fn find_end(space: &mut Space<'_>, mut effort: SearchOptions, placed: &mut usize) -> Result<End, Exhausted> {
+fn find_end(
+    space: &mut Space<'_>,
+    mut effort: SearchOptions,
+    placed: &mut usize,
+) -> Result<End, Exhausted> {
     let mut deep = DepthFirst::new(space)?;
     let mut broad = None;
     loop {

@@ -1,8 +1,8 @@
 //! Sets of *spent* operations: operations of unknown outcome that a search has placed in its order.
 //!
-//! **Idea.** Such operations stay open forever, so there would not be enough slots for them. But among operations that
-//! behave the same, only the number of placed ones matters, because the earliest can replace any other. So a set
-//! consists of one count per group, and sets are interned.
+//! **Idea.** Such operations stay open forever, so there would not be enough slots for them. But
+//! among operations that behave the same, only the number of placed ones matters, because the
+//! earliest can replace any other. So a set consists of one count per group, and sets are interned.
 
 use crate::index::{Index, hash_of};
 use crate::limits::{Budget, Exhausted, Held};
@@ -22,7 +22,8 @@ pub struct Spent<'a> {
 
 impl<'a> Spent<'a> {
     pub fn new(budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
-        let mut spent = Spent { sets: Vec::new(), index: Index::new(budget)?, held: budget.hold(0)? };
+        let mut spent =
+            Spent { sets: Vec::new(), index: Index::new(budget)?, held: budget.hold(0)? };
         spent.intern(Vec::new())?;
         Ok(spent)
     }
@@ -50,7 +51,9 @@ impl<'a> Spent<'a> {
     /// Whether `part` is a subset of `whole`.
     pub fn within(&self, part: SpentId, whole: SpentId) -> bool {
         part == whole
-            || self.sets[part as usize].iter().all(|(group, count)| *count <= self.count(whole, *group))
+            || self.sets[part as usize]
+                .iter()
+                .all(|(group, count)| *count <= self.count(whole, *group))
     }
 
     fn intern(&mut self, set: Vec<(u32, u32)>) -> Result<SpentId, Exhausted> {

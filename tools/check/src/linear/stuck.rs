@@ -1,8 +1,8 @@
 //! Explains why there is no order.
 //!
-//! **Idea.** A failed search knows a return that no order can pass. Later calls are irrelevant. The longest order up to
-//! this return leads to a state in which no open operation can have its result. The returning operation is the one to
-//! report. Its values determine the name of the anomaly.
+//! **Idea.** A failed search knows a return that no order can pass. Later calls are irrelevant. The
+//! longest order up to this return leads to a state in which no open operation can have its result.
+//! The returning operation is the one to report. Its values determine the name of the anomaly.
 
 use super::end::NoOrder;
 use super::machine::Machine;
@@ -30,7 +30,8 @@ pub fn violation(
     let called = timeline.called[dead.front as usize];
     let (order, open, state) = extend(timeline, machine, dead.order, called)?;
     let state = machine.show(state);
-    let blocked = |op: &u32| (item(*op).id, format!("its result is impossible when the state is {state}"));
+    let blocked =
+        |op: &u32| (item(*op).id, format!("its result is impossible when the state is {state}"));
     let ids = |ops: &[u32]| -> Vec<OpId> { ops.iter().map(|op| item(*op).id).collect() };
     let all: Vec<u32> = (0..called).collect();
     let mut ops = ids(&all);
@@ -51,8 +52,8 @@ pub fn violation(
     Ok(Violation { anomaly, ops, reason, refutation: Refutation::Stuck(stuck) })
 }
 
-/// Appends other operations that certainly happened, were called, and are legal, the earliest return first. Returns the
-/// order, the remaining operations, and the state.
+/// Appends other operations that certainly happened, were called, and are legal, the earliest
+/// return first. Returns the order, the remaining operations, and the state.
 fn extend(
     timeline: &Timeline<'_>,
     machine: &mut Machine<'_>,
@@ -102,11 +103,15 @@ fn name(model: &dyn ErasedModel, items: &[Item], blamed: &Item) -> (&'static str
                     return found;
                 }
             }
-            Access::Remove { object, value } if !all.iter().any(|(_, by)| makes(by, *object, *value)) => {
+            Access::Remove { object, value }
+                if !all.iter().any(|(_, by)| makes(by, *object, *value)) =>
+            {
                 return (NOBODY, String::new());
             }
             Access::Saw { object, values, .. }
-                if values.iter().any(|value| !all.iter().any(|(_, by)| makes(by, *object, *value))) =>
+                if values
+                    .iter()
+                    .any(|value| !all.iter().any(|(_, by)| makes(by, *object, *value))) =>
             {
                 return (NOBODY, String::new());
             }
@@ -122,12 +127,14 @@ fn makes(accesses: &[Access], object: u32, value: u32) -> bool {
         Access::Write { object: to, value: new }
         | Access::Insert { object: to, value: new, .. }
         | Access::Add { object: to, value: new } => (*to, *new) == (object, value),
-        Access::Read { .. } | Access::Remove { .. } | Access::Empty { .. } | Access::Saw { .. } => false,
+        Access::Read { .. } | Access::Remove { .. } | Access::Empty { .. } | Access::Saw { .. } => {
+            false
+        }
     })
 }
 
-/// A read is stale if another value was written or read after all writes of its value had returned and before the read
-/// was called.
+/// A read is stale if another value was written or read after all writes of its value had returned
+/// and before the read was called.
 fn judge_read(
     all: &[(&Item, Vec<Access>)],
     read: &Item,
@@ -151,10 +158,16 @@ fn judge_read(
             Access::Read { object: from, value: seen } => *from == object && *seen != value,
             _ => false,
         });
-        shows_other && item.certain && item.until < read.from && ended.is_none_or(|ended| ended < item.from)
+        shows_other
+            && item.certain
+            && item.until < read.from
+            && ended.is_none_or(|ended| ended < item.from)
     })?;
     let wrote = accesses.iter().any(|access| matches!(access, Access::Write { .. }));
     let id = other.id.0;
     let did = if wrote { "wrote" } else { "saw" };
-    Some((STALE, format!("it gives a value that had been overwritten when operation {id} {did} another; ")))
+    Some((
+        STALE,
+        format!("it gives a value that had been overwritten when operation {id} {did} another; "),
+    ))
 }

@@ -1,8 +1,8 @@
 //! The operations on one object, in order of time.
 //!
-//! **Idea.** Operations return one after another. Each operation that returns has a slot from its call to its return.
-//! So one bit per slot is enough to say which of the operations that are open at a return are already placed. Calls
-//! that behave the same share a class.
+//! **Idea.** Operations return one after another. Each operation that returns has a slot from its
+//! call to its return. So one bit per slot is enough to say which of the operations that are open
+//! at a return are already placed. Calls that behave the same share a class.
 //!
 //! **Invariant:** operations that are open at the same time have different slots.
 
@@ -24,7 +24,8 @@ pub enum Kind {
     Other,
 }
 
-/// The relevant operations on one object, numbered by call. Reads whose result is unknown are omitted.
+/// The relevant operations on one object, numbered by call. Reads whose result is unknown are
+/// omitted.
 pub struct Timeline<'a> {
     /// The position of each operation in the items.
     pub items: Vec<u32>,
@@ -47,7 +48,11 @@ pub struct Timeline<'a> {
 }
 
 impl<'a> Timeline<'a> {
-    pub fn new(model: &dyn ErasedModel, items: &[Item], budget: &'a Budget<'a>) -> Result<Self, Exhausted> {
+    pub fn new(
+        model: &dyn ErasedModel,
+        items: &[Item],
+        budget: &'a Budget<'a>,
+    ) -> Result<Self, Exhausted> {
         let held = budget.hold(items.len() as u64 * 24)?;
         let mut by_call: Vec<u32> = (0..items.len() as u32).collect();
         sort_by_key(&mut by_call, &|at| items[at as usize].from.0.into());
@@ -112,7 +117,8 @@ impl<'a> Timeline<'a> {
                 slot[next as usize] = if item(next).certain {
                     free.take()
                 } else {
-                    let group = *groups.entry(self.class[next as usize]).or_insert(maybe.len() as u32);
+                    let group =
+                        *groups.entry(self.class[next as usize]).or_insert(maybe.len() as u32);
                     maybe.resize(maybe.len().max(group as usize + 1), Vec::new());
                     maybe[group as usize].push(next);
                     group

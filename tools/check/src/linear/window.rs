@@ -1,10 +1,11 @@
 //! The operations that are open at a point in time.
 //!
-//! **Idea.** The front is the first return whose operation is not placed. Only operations that were called before it
-//! can come next. When the front moves, each call and return changes a few entries, and these changes can be undone.
+//! **Idea.** The front is the first return whose operation is not placed. Only operations that were
+//! called before it can come next. When the front moves, each call and return changes a few
+//! entries, and these changes can be undone.
 //!
-//! **Invariant:** `at[slot]` is the operation whose bit is set in `open`. Moving forward and back again changes
-//! nothing.
+//! **Invariant:** `at[slot]` is the operation whose bit is set in `open`. Moving forward and back
+//! again changes nothing.
 
 use super::timeline::{Kind, Timeline};
 

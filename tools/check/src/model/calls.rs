@@ -1,9 +1,10 @@
 //! The calls of a history, without the types of their model.
 //!
-//! **Problem.** Code that is generic over the model is compiled separately for each model, and the checkers are large.
+//! **Problem.** Code that is generic over the model is compiled separately for each model, and the
+//! checkers are large.
 //!
-//! **Idea.** Checkers refer to calls and states by number, so they are compiled only once. Only this file is compiled
-//! for each model.
+//! **Idea.** Checkers refer to calls and states by number, so they are compiled only once. Only
+//! this file is compiled for each model.
 
 use super::{Access, BadOperation, Discipline, Item, Model, UnsupportedOp};
 use crate::history::{History, Op, OpId, Outcome};
@@ -64,7 +65,8 @@ fn parse_items(
     Ok(items)
 }
 
-/// A [`Model`] with the calls of one history. The methods correspond to those of [`Model`] with the same name.
+/// A [`Model`] with the calls of one history. The methods correspond to those of [`Model`] with the
+/// same name.
 pub trait ErasedModel: Send + Sync {
     /// [`Model::NAME`].
     fn name(&self) -> &'static str;
@@ -99,7 +101,8 @@ pub trait States {
     fn step(&mut self, state: u32, call: u32, seen: bool) -> Result<Option<u32>, Exhausted>;
     /// The effect of a call, without adding the state after it.
     fn peek(&self, state: u32, call: u32, seen: bool) -> CallEffect;
-    /// Whether `then` is legal after `first`. The flag of each call says whether its result is known.
+    /// Whether `then` is legal after `first`. The flag of each call says whether its result is
+    /// known.
     fn allows(&self, state: u32, first: u32, first_seen: bool, then: u32, then_seen: bool) -> bool;
     /// [`Model::show_state`].
     fn show(&self, state: u32) -> String;
@@ -116,7 +119,8 @@ pub struct CallEffect {
 
 /// The current states of all objects. Unlike [`States`], it does not keep earlier ones.
 pub trait Objects<'a> {
-    /// Applies a call to an object. Returns `false` and changes nothing if the call cannot have its result.
+    /// Applies a call to an object. Returns `false` and changes nothing if the call cannot have its
+    /// result.
     fn apply(&mut self, object: u32, call: u32, seen: bool) -> bool;
     /// A copy in the same states.
     fn copy(&self) -> Box<dyn Objects<'a> + 'a>;
@@ -194,7 +198,8 @@ struct Table<'a, M: Model> {
 impl<M: Model> Table<'_, M> {
     fn number(&mut self, state: M::State) -> Result<u32, Exhausted> {
         let hash = hash_of(&state);
-        if let Some(number) = self.index.find(hash, |number| self.states[number as usize] == state) {
+        if let Some(number) = self.index.find(hash, |number| self.states[number as usize] == state)
+        {
             return Ok(number);
         }
         let number = self.states.len() as u32;

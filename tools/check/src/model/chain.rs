@@ -1,9 +1,10 @@
 //! A persistent sequence that changes only at its end and is copied in constant time.
 //!
-//! **Problem.** A search copies a state at every step. A state such as a stack can be as large as the history.
-//! **Idea.** Sequences share their prefixes: each element points to the previous one. Each element also has the hash of
-//! everything up to itself. So different sequences are distinguished immediately, and the comparison of equal ones ends
-//! where their shared part starts.
+//! **Problem.** A search copies a state at every step. A state such as a stack can be as large as
+//! the history.
+//! **Idea.** Sequences share their prefixes: each element points to the previous one. Each element
+//! also has the hash of everything up to itself. So different sequences are distinguished
+//! immediately, and the comparison of equal ones ends where their shared part starts.
 //!
 //! **Invariant:** equal sequences have equal hashes.
 
@@ -58,7 +59,8 @@ impl<T> Chain<T> {
 
     /// From the last to the first element.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
-        std::iter::successors(self.last.as_ref(), |link| link.before.as_ref()).map(|link| &link.value)
+        std::iter::successors(self.last.as_ref(), |link| link.before.as_ref())
+            .map(|link| &link.value)
     }
 }
 
@@ -127,9 +129,9 @@ mod tests {
     use super::Chain;
 
     fn chain(values: &[u32]) -> Chain<u32> {
-        values
-            .iter()
-            .fold(Chain::default(), |chain, value| chain.push(*value, chain.hash() * 31 + u64::from(*value)))
+        values.iter().fold(Chain::default(), |chain, value| {
+            chain.push(*value, chain.hash() * 31 + u64::from(*value))
+        })
     }
 
     #[test]

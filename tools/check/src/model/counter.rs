@@ -13,8 +13,8 @@ use crate::history::{Op, Value};
 /// | `add-and-get` (`increment-and-get`, `incr-and-get`) | the difference; nil for 1 | the new number |
 /// | `fetch-and-add` (`get-and-add`, `fetch-add`, `get-and-increment`) | the difference; nil for 1 | the previous number |
 ///
-/// Jepsen repeats the input of an operation in its result. So a result of `add` could be such an echo, and any other
-/// number is rejected.
+/// Jepsen repeats the input of an operation in its result. So a result of `add` could be such an
+/// echo, and any other number is rejected.
 #[derive(Clone, Debug, Default)]
 pub struct Counter {
     objects: Interner,
@@ -59,7 +59,8 @@ fn echo(op: &Op) -> Result<Option<Returned>, UnsupportedOp> {
     match &op.output {
         Value::Int(after) if op.input.is_nil() => Ok(Some(Returned::After(*after))),
         Value::Int(_) if op.output != op.input => {
-            let wanted = "no result, or its input again (add-and-get and fetch-and-add have results)";
+            let wanted =
+                "no result, or its input again (add-and-get and fetch-and-add have results)";
             Err(UnsupportedOp::value::<Counter>(op, wanted, &op.output))
         }
         _ => Ok(None),
@@ -77,7 +78,9 @@ impl Model for Counter {
             "read" | "r" | "get" if op.output.is_nil() => (0, Some(Returned::Before(self.initial))),
             "read" | "r" | "get" => (0, returned(op)?.map(Returned::Before)),
             "add" | "incr-by" | "inc" | "increment" | "incr" => (delta(op)?, echo(op)?),
-            "sub" | "decr-by" | "dec" | "decrement" | "decr" => (delta(op)?.wrapping_neg(), echo(op)?),
+            "sub" | "decr-by" | "dec" | "decrement" | "decr" => {
+                (delta(op)?.wrapping_neg(), echo(op)?)
+            }
             "add-and-get" | "increment-and-get" | "incr-and-get" => {
                 (delta(op)?, returned(op)?.map(Returned::After))
             }

@@ -3,7 +3,8 @@
 use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, ProcessId, Value};
 
-/// A lock with an owner. Each holder gets a larger token than all previous ones. A resource rejects old tokens.
+/// A lock with an owner. Each holder gets a larger token than all previous ones. A resource rejects
+/// old tokens.
 ///
 /// | operation | input | output |
 /// |---|---|---|
@@ -12,10 +13,12 @@ use crate::history::{Op, Outcome, ProcessId, Value};
 /// | `expire` | | the holder loses the lock, for example because its lease expired |
 /// | `guarded` (`write-with-token`, `guarded-write`) | the token, or `[token …]`, or a map as above | `false` if a newer token was used before, otherwise any value |
 ///
-/// The owner is the process. The resource learns tokens only from guarded operations. It accepts a token that is at
-/// least as new as the newest one so far, and rejects older ones, whoever holds the lock.
+/// The owner is the process. The resource learns tokens only from guarded operations. It accepts a
+/// token that is at least as new as the newest one so far, and rejects older ones, whoever holds
+/// the lock.
 ///
-/// An `acquire` without a result took an unknown token. The model assumes the smallest possible one.
+/// An `acquire` without a result took an unknown token. The model assumes the smallest possible
+/// one.
 ///
 /// Source: Kleppmann, *How to do distributed locking*, 2016; Jepsen's fenced mutex for Hazelcast.
 #[derive(Clone, Debug, Default)]
@@ -74,7 +77,9 @@ impl Model for FencedLock {
         let what = match &*op.f {
             "acquire" | "lock" if op.outcome != Outcome::Ok || !done => Function::Acquire(None),
             "acquire" | "lock" => {
-                let wrong = || UnsupportedOp::value::<Self>(op, "a token or false as its result", &op.output);
+                let wrong = || {
+                    UnsupportedOp::value::<Self>(op, "a token or false as its result", &op.output)
+                };
                 Function::Acquire(Some(token(&op.output).ok_or_else(wrong)?))
             }
             "release" | "unlock" => Function::Release { done },
@@ -115,13 +120,15 @@ impl Model for FencedLock {
             Function::Acquire(None) => state.owner.is_some().then(|| state.clone()),
             Function::Release { done } => {
                 let fits = state.owner == owner;
-                let after = || if fits { LockState { owner: None, ..*state } } else { state.clone() };
+                let after =
+                    || if fits { LockState { owner: None, ..*state } } else { state.clone() };
                 (!seen || fits == done).then(after)
             }
             Function::Expire => Some(LockState { owner: None, ..*state }),
             Function::Guarded { token, admitted } => {
                 let fits = state.met.is_none_or(|met| met <= token);
-                let after = || if fits { LockState { met: Some(token), ..*state } } else { state.clone() };
+                let after =
+                    || if fits { LockState { met: Some(token), ..*state } } else { state.clone() };
                 (!seen || fits == admitted).then(after)
             }
         }
@@ -135,7 +142,8 @@ impl Model for FencedLock {
     }
 
     fn show_state(&self, state: &LockState) -> String {
-        let number = |token: Option<i64>| token.map_or_else(|| "none".to_owned(), |token| token.to_string());
+        let number =
+            |token: Option<i64>| token.map_or_else(|| "none".to_owned(), |token| token.to_string());
         let held = if state.owner.is_some() { "held" } else { "free" };
         format!("{held}, newest token given {}, met {}", number(state.given), number(state.met))
     }

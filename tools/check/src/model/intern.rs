@@ -14,8 +14,8 @@ impl Interner {
     /// The number of a value.
     ///
     /// # Panics
-    /// If there are more than `u32::MAX` values. A history of [`crate::history::MAX_OPS`] operations cannot have so
-    /// many within memory.
+    /// If there are more than `u32::MAX` values. A history of [`crate::history::MAX_OPS`]
+    /// operations cannot have so many within memory.
     pub fn id(&mut self, value: &Value) -> u32 {
         if let Some(id) = self.ids.get(value) {
             return *id;

@@ -1,8 +1,8 @@
 //! The names of the models.
 
 use super::{
-    BadOperation, Calls, Counter, FencedLock, Kv, Leaderboard, Model, MultiRegister, Mutex, PriorityQueue,
-    Queue, RateLimiter, Register, Set, Stack,
+    BadOperation, Calls, Counter, FencedLock, Kv, Leaderboard, Model, MultiRegister, Mutex,
+    PriorityQueue, Queue, RateLimiter, Register, Set, Stack,
 };
 use crate::history::History;
 use std::fmt;
@@ -121,7 +121,9 @@ impl FromStr for Kind {
     type Err = NoSuchKind;
 
     fn from_str(given: &str) -> Result<Self, NoSuchKind> {
-        let kind = Kind::ALL.into_iter().find(|kind| kind.name() == given || kind.aliases().contains(&given));
+        let kind = Kind::ALL
+            .into_iter()
+            .find(|kind| kind.name() == given || kind.aliases().contains(&given));
         kind.ok_or_else(|| NoSuchKind { given: given.to_owned() })
     }
 }

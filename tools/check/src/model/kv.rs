@@ -16,9 +16,10 @@ use std::sync::Arc;
 /// | `delete` (`remove`, `del`) | | |
 /// | `cas` (`compare-and-set`) | `[old new]` | `false` if the value was not `old`, otherwise any value |
 ///
-/// If the history has no separate key, the input starts with it: `get` of `k`, `put` of `[k value]`, `cas` of `[k old
-/// new]` or `[k [old new]]`. If there is no key at all, all operations use a single one without a name. Numbers,
-/// booleans and keywords count as the texts that represent them.
+/// If the history has no separate key, the input starts with it: `get` of `k`, `put` of
+/// `[k value]`, `cas` of `[k old new]` or `[k [old new]]`. If there is no key at all, all
+/// operations use a single one without a name. Numbers, booleans and keywords count as the texts
+/// that represent them.
 #[derive(Clone, Debug, Default)]
 pub struct Kv {
     keys: Interner,
@@ -64,7 +65,8 @@ pub struct Text {
     len_bytes: usize,
 }
 
-/// The text as a number in base [`BASE`]. The hash of a concatenation can be computed from those of its parts.
+/// The text as a number in base [`BASE`]. The hash of a concatenation can be computed from those of
+/// its parts.
 fn hash_of(text: &str) -> u64 {
     text.bytes().fold(0, |hash, byte| hash.wrapping_mul(BASE).wrapping_add(u64::from(byte) + 1))
 }
@@ -128,7 +130,9 @@ fn keyed(op: &Op, has_argument: bool) -> (&Value, &[Value]) {
         key if !has_argument => (key, &[]),
         Value::List(values) => match &**values {
             // A pair consists of a key and a value. For `cas`, it consists of two values.
-            [old, new] if op.f.starts_with('c') && old.as_list().is_none() && new.as_list().is_none() => {
+            [old, new]
+                if op.f.starts_with('c') && old.as_list().is_none() && new.as_list().is_none() =>
+            {
                 (UNNAMED, whole)
             }
             [key, arguments @ ..] => (key, arguments),
@@ -187,7 +191,9 @@ impl Model for Kv {
         let what = match f {
             // Without a separate key, the result can repeat the key.
             "get" | "read" | "r" => match (&op.key, op.output.as_pair()) {
-                (Value::Nil, Some((again, value))) if again == key => Function::Get(self.chunk(op, value)?),
+                (Value::Nil, Some((again, value))) if again == key => {
+                    Function::Get(self.chunk(op, value)?)
+                }
                 _ => Function::Get(self.chunk(op, &op.output)?),
             },
             "put" | "write" | "w" | "set" => Function::Put(self.argument(op, arguments)?),
@@ -213,7 +219,9 @@ impl Model for Kv {
 
     fn step(&self, state: &Text, call: &KvCall, seen: bool) -> Option<Text> {
         match &call.what {
-            Function::Get(returned) => (!seen || state.is(returned.as_ref())).then(|| state.clone()),
+            Function::Get(returned) => {
+                (!seen || state.is(returned.as_ref())).then(|| state.clone())
+            }
             Function::Put(chunk) => Some(Text::of(chunk.as_ref())),
             Function::Append(Some(chunk)) => Some(state.with(chunk)),
             Function::Append(None) => Some(state.clone()),
@@ -263,8 +271,9 @@ impl Model for Kv {
                 out.push(Access::Write { object, value: new.id });
                 true
             }
-            // These cannot be described by accesses: the value after an append depends on the previous one, a missing
-            // value equals the initial one, and a failed compare-and-set only excludes one value.
+            // These cannot be described by accesses: the value after an append depends on the
+            // previous one, a missing value equals the initial one, and a failed compare-and-set
+            // only excludes one value.
             Function::Append(Some(_)) | Function::Put(None) | Function::Cas { .. } => false,
         }
     }

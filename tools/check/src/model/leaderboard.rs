@@ -6,8 +6,9 @@ use super::{Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 use std::sync::Arc;
 
-/// Members with integer scores, the highest score first. Of members with equal scores, the one with the larger name
-/// comes first, compared byte by byte, as in a Redis sorted set in reverse order. Initially empty.
+/// Members with integer scores, the highest score first. Of members with equal scores, the one with
+/// the larger name comes first, compared byte by byte, as in a Redis sorted set in reverse order.
+/// Initially empty.
 ///
 /// | operation | input | output |
 /// |---|---|---|
@@ -55,7 +56,10 @@ impl Standings {
         let Standings { scores, order } = self.without(member);
         let by_member = Arc::clone(member);
         let by_score = Arc::clone(member);
-        Standings { scores: scores.with(by_member, score), order: order.with((score, by_score), ()) }
+        Standings {
+            scores: scores.with(by_member, score),
+            order: order.with((score, by_score), ()),
+        }
     }
 
     fn without(&self, member: &Member) -> Standings {
@@ -101,18 +105,23 @@ fn number(op: &Op) -> Result<Option<i64>, UnsupportedOp> {
         Value::Int(number) => Ok(Some(*number)),
         Value::Nil => Ok(None),
         _ if op.outcome != Outcome::Ok => Ok(None),
-        given => Err(UnsupportedOp::value::<Leaderboard>(op, "a number or nil as its result", given)),
+        given => {
+            Err(UnsupportedOp::value::<Leaderboard>(op, "a number or nil as its result", given))
+        }
     }
 }
 
 fn top(op: &Op) -> Result<Function, UnsupportedOp> {
     let wrong_input = || UnsupportedOp::value::<Leaderboard>(op, "how many", &op.input);
-    let count = op.input.as_int().and_then(|count| usize::try_from(count).ok()).ok_or_else(wrong_input)?;
+    let count =
+        op.input.as_int().and_then(|count| usize::try_from(count).ok()).ok_or_else(wrong_input)?;
     let returned: &[Value] = match &op.output {
         Value::List(returned) => returned,
         Value::Nil => &[],
         _ if op.outcome != Outcome::Ok => &[],
-        given => return Err(UnsupportedOp::value::<Leaderboard>(op, "a list as its result", given)),
+        given => {
+            return Err(UnsupportedOp::value::<Leaderboard>(op, "a list as its result", given));
+        }
     };
     let entries = returned.iter().map(|entry| match entry.as_pair() {
         Some((name, Value::Int(score))) => (member(name), Some(*score)),
@@ -137,7 +146,9 @@ impl Model for Leaderboard {
                 let (member, delta) = scored(op)?;
                 Function::Increment { member, delta, after: op.output.as_int() }
             }
-            "remove" | "zrem" => Function::Remove { member: member(&op.input), was_there: truth(op) },
+            "remove" | "zrem" => {
+                Function::Remove { member: member(&op.input), was_there: truth(op) }
+            }
             "score" | "zscore" => Function::Score { member: member(&op.input), score: number(op)? },
             "rank" | "zrevrank" => Function::Rank { member: member(&op.input), rank: number(op)? },
             "top" | "top-n" | "zrevrange" => top(op)?,
@@ -159,14 +170,17 @@ impl Model for Leaderboard {
     }
 
     fn step(&self, state: &Standings, call: &BoardCall, seen: bool) -> Option<Standings> {
-        let fits = |returned: Option<bool>, is: bool| !seen || returned.is_none_or(|returned| returned == is);
+        let fits = |returned: Option<bool>, is: bool| {
+            !seen || returned.is_none_or(|returned| returned == is)
+        };
         match &call.what {
             Function::Add { member, score, was_new } => {
                 fits(*was_new, state.score(member).is_none()).then(|| state.with(member, *score))
             }
             Function::Increment { member, delta, after } => {
                 let score = state.score(member).unwrap_or(0).wrapping_add(*delta);
-                (!seen || after.is_none_or(|after| after == score)).then(|| state.with(member, score))
+                (!seen || after.is_none_or(|after| after == score))
+                    .then(|| state.with(member, score))
             }
             Function::Remove { member, was_there } => {
                 fits(*was_there, state.score(member).is_some()).then(|| state.without(member))
@@ -174,7 +188,9 @@ impl Model for Leaderboard {
             Function::Score { member, score } => {
                 (!seen || state.score(member) == *score).then(|| state.clone())
             }
-            Function::Rank { member, rank } => (!seen || state.rank(member) == *rank).then(|| state.clone()),
+            Function::Rank { member, rank } => {
+                (!seen || state.rank(member) == *rank).then(|| state.clone())
+            }
             Function::Top { count, returned } => {
                 (!seen || state.has_top(*count, returned)).then(|| state.clone())
             }
@@ -187,8 +203,8 @@ impl Model for Leaderboard {
 
     fn show_state(&self, state: &Standings) -> String {
         let entries = state.order.iter_back();
-        let entries =
-            entries.map(|((score, member), ())| Value::list([Value::text(member), Value::Int(*score)]));
+        let entries = entries
+            .map(|((score, member), ())| Value::list([Value::text(member), Value::Int(*score)]));
         Value::list(entries).to_string()
     }
 }

@@ -1,7 +1,8 @@
 //! Sequential specifications: the behavior of an object without concurrency.
 //!
-//! **Idea.** A model parses each operation once into a call with small numbers instead of values, and applies calls to
-//! states. [`Model::accesses`] describes what a call says about values in any state, for methods that need no search.
+//! **Idea.** A model parses each operation once into a call with small numbers instead of values,
+//! and applies calls to states. [`Model::accesses`] describes what a call says about values in any
+//! state, for methods that need no search.
 //!
 //! **Invariant:** `step` is deterministic. A call whose result is unknown is legal in every state.
 
@@ -48,8 +49,9 @@ use std::hash::Hash;
 pub trait Model: Clone + Send + Sync + 'static {
     /// The state of one object.
     type State: Clone + Eq + Hash + Debug + Send + Sync;
-    /// A parsed operation: its arguments and, if known, its result. The `Debug` form must contain all of it, as a
-    /// derived one does, because calls with the same `Debug` form are treated as equal.
+    /// A parsed operation: its arguments and, if known, its result. The `Debug` form must contain
+    /// all of it, as a derived one does, because calls with the same `Debug` form are treated as
+    /// equal.
     type Call: Clone + Debug + Send + Sync;
 
     /// The name on the command line and in reports.
@@ -61,12 +63,12 @@ pub trait Model: Clone + Send + Sync + 'static {
     /// If the model does not support the operation or its values.
     fn parse(&mut self, op: &Op) -> Result<Self::Call, UnsupportedOp>;
 
-    /// The object that a call uses, if it is a single one. Calls on different objects commute. With `None`, the whole
-    /// history is about one object.
+    /// The object that a call uses, if it is a single one. Calls on different objects commute. With
+    /// `None`, the whole history is about one object.
     fn object(&self, call: &Self::Call) -> Option<u32>;
 
-    /// Sets the initial value of each object. Returns false if the model does not support initial values. Called once,
-    /// before anything is parsed.
+    /// Sets the initial value of each object. Returns false if the model does not support initial
+    /// values. Called once, before anything is parsed.
     fn start_from(&mut self, initial: &Value) -> bool {
         initial.is_nil()
     }
@@ -77,8 +79,9 @@ pub trait Model: Clone + Send + Sync + 'static {
     /// The initial state of each object.
     fn initial(&self) -> Self::State;
 
-    /// The state after a call. `None` if the call cannot have its result in this state. If the result is not `seen`,
-    /// every call is legal, and a call that would fail does not change the state.
+    /// The state after a call. `None` if the call cannot have its result in this state. If the
+    /// result is not `seen`, every call is legal, and a call that would fail does not change the
+    /// state.
     fn step(&self, state: &Self::State, call: &Self::Call, seen: bool) -> Option<Self::State>;
 
     /// Whether the call never changes the state. A wrong `false` only makes the search slower.
@@ -90,8 +93,8 @@ pub trait Model: Clone + Send + Sync + 'static {
             })
     }
 
-    /// Whether the call is legal in every state and always leads to the same one, for example a write of the whole
-    /// state. A wrong `false` only makes the search slower.
+    /// Whether the call is legal in every state and always leads to the same one, for example a
+    /// write of the whole state. A wrong `false` only makes the search slower.
     fn overwrites(&self, call: &Self::Call, seen: bool) -> bool {
         let _ = (call, seen);
         false
@@ -112,15 +115,17 @@ pub trait Model: Clone + Send + Sync + 'static {
         Discipline::Other
     }
 
-    /// Describes the call as [`Access`]es, which hold in any state. If its result is not `seen`, only its changes are
-    /// included. Returns false if the accesses do not describe the call completely. Then only a search can decide.
+    /// Describes the call as [`Access`]es, which hold in any state. If its result is not `seen`,
+    /// only its changes are included. Returns false if the accesses do not describe the call
+    /// completely. Then only a search can decide.
     fn accesses(&self, call: &Self::Call, seen: bool, out: &mut Vec<Access>) -> bool {
         let _ = (call, seen, out);
         false
     }
 }
 
-/// The kind of object that a model describes. It determines which value an [`Access::Remove`] must return.
+/// The kind of object that a model describes. It determines which value an [`Access::Remove`] must
+/// return.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
 pub enum Discipline {
     /// Has one value.
@@ -143,7 +148,8 @@ pub enum Discipline {
 pub enum Access {
     /// Replaces the whole state of an object with `value`.
     Write { object: u32, value: u32 },
-    /// Read the whole state of an object; `None` is the initial state. Reads of a call happen before its writes.
+    /// Read the whole state of an object; `None` is the initial state. Reads of a call happen
+    /// before its writes.
     Read { object: u32, value: Option<u32> },
     /// Adds a value to a queue, stack or priority queue.
     Insert {

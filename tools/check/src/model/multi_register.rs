@@ -4,7 +4,8 @@ use super::ordered::Ordered;
 use super::{Access, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 
-/// Registers by key, with atomic transactions. The initial value is nil unless the history specifies another one.
+/// Registers by key, with atomic transactions. The initial value is nil unless the history
+/// specifies another one.
 ///
 /// | operation | input | output |
 /// |---|---|---|
@@ -84,7 +85,8 @@ impl MultiRegister {
             if a == b {
                 continue;
             }
-            // The smaller group becomes a child of the larger one, so that paths have logarithmic length.
+            // The smaller group becomes a child of the larger one, so that paths have logarithmic
+            // length.
             let is_smaller = self.group_size[a as usize] < self.group_size[b as usize];
             let (low, high) = if is_smaller { (a, b) } else { (b, a) };
             self.toward_root[low as usize] = high;
@@ -106,11 +108,14 @@ impl Model for MultiRegister {
             "write" | "w" => Some(false),
             _ => return Err(UnsupportedOp::function::<Self>(op, "txn, read and write")),
         };
-        let source = if op.outcome == Outcome::Ok && !op.output.is_nil() { &op.output } else { &op.input };
+        let source =
+            if op.outcome == Outcome::Ok && !op.output.is_nil() { &op.output } else { &op.input };
         let mops = match (is_read, source) {
             (Some(true), _) if !op.key.is_nil() => [self.mop(&op.key, &op.output, true)].into(),
             (Some(false), _) if !op.key.is_nil() => [self.mop(&op.key, &op.input, false)].into(),
-            (Some(true), Value::Map(pairs)) => pairs.iter().map(|(k, v)| self.mop(k, v, true)).collect(),
+            (Some(true), Value::Map(pairs)) => {
+                pairs.iter().map(|(k, v)| self.mop(k, v, true)).collect()
+            }
             (Some(false), _) if matches!(op.input, Value::Map(_)) => match &op.input {
                 Value::Map(pairs) => pairs.iter().map(|(k, v)| self.mop(k, v, false)).collect(),
                 _ => Box::default(),
@@ -146,7 +151,12 @@ impl Model for MultiRegister {
         Ordered::default()
     }
 
-    fn step(&self, state: &Ordered<u32, u32>, call: &TxnCall, seen: bool) -> Option<Ordered<u32, u32>> {
+    fn step(
+        &self,
+        state: &Ordered<u32, u32>,
+        call: &TxnCall,
+        seen: bool,
+    ) -> Option<Ordered<u32, u32>> {
         let mut state = state.clone();
         for mop in &call.mops {
             if mop.is_read {
@@ -169,8 +179,8 @@ impl Model for MultiRegister {
 
     fn show_state(&self, state: &Ordered<u32, u32>) -> String {
         let pairs = state.iter();
-        let pairs =
-            pairs.map(|(key, value)| (self.keys.value(*key).clone(), self.values.value(*value).clone()));
+        let pairs = pairs
+            .map(|(key, value)| (self.keys.value(*key).clone(), self.values.value(*value).clone()));
         Value::map(pairs).to_string()
     }
 

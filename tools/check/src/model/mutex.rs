@@ -10,8 +10,8 @@ use crate::history::{Op, ProcessId, Value};
 /// | `acquire` (`lock`) | | `false` if the lock was taken, otherwise any value |
 /// | `release` (`unlock`) | | `false` if the caller did not hold the lock, otherwise any value |
 ///
-/// The owner is the process. If its `acquire` had no result, it may hold the lock and may release it. The holder cannot
-/// acquire the lock again.
+/// The owner is the process. If its `acquire` had no result, it may hold the lock and may release
+/// it. The holder cannot acquire the lock again.
 #[derive(Clone, Debug, Default)]
 pub struct Mutex {
     objects: Interner,
@@ -53,7 +53,12 @@ impl Model for Mutex {
         None
     }
 
-    fn step(&self, owner: &Option<ProcessId>, call: &MutexCall, seen: bool) -> Option<Option<ProcessId>> {
+    fn step(
+        &self,
+        owner: &Option<ProcessId>,
+        call: &MutexCall,
+        seen: bool,
+    ) -> Option<Option<ProcessId>> {
         let (fits, after) = if call.is_acquire {
             (owner.is_none(), Some(call.process))
         } else {

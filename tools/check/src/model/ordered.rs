@@ -1,15 +1,16 @@
 //! A persistent sorted map that is copied in constant time and changed in logarithmic time.
 //!
-//! **Problem.** A search copies, compares and hashes a state at every step. A set or a leaderboard can be as large as
-//! the history. **Idea.** A treap whose priorities are hashes of the keys: equal entries always give the same tree, in
-//! whatever order they were added. So trees share their unchanged parts and can be compared by structure. Each node has
-//! the size and the hash of its subtree.
+//! **Problem.** A search copies, compares and hashes a state at every step. A set or a leaderboard
+//! can be as large as the history. **Idea.** A treap whose priorities are hashes of the keys: equal
+//! entries always give the same tree, in whatever order they were added. So trees share their
+//! unchanged parts and can be compared by structure. Each node has the size and the hash of its
+//! subtree.
 //!
-//! **Invariant:** keys are sorted from left to right. The (priority, key) of a node is above those of its children.
-//! Equal maps have equal shapes.
+//! **Invariant:** keys are sorted from left to right. The (priority, key) of a node is above those
+//! of its children. Equal maps have equal shapes.
 //!
-//! Source: Seidel & Aragon, *Randomized search trees*, Algorithmica 1996. With random hashes, the depth is logarithmic,
-//! and so is the recursion.
+//! Source: Seidel & Aragon, *Randomized search trees*, Algorithmica 1996. With random hashes, the
+//! depth is logarithmic, and so is the recursion.
 
 use super::chain::spread;
 use rustc_hash::FxHasher;
@@ -54,7 +55,15 @@ impl<K: Clone + Ord + Hash, V: Clone + Hash> Node<K, V> {
         let priority = hash_of(&key);
         let own = spread(priority ^ hash_of(&value).rotate_left(32));
         let hash = own.wrapping_add(hash(&left)).wrapping_add(hash(&right));
-        Arc::new(Node { priority, size: size(&left) + size(&right) + 1, hash, key, value, left, right })
+        Arc::new(Node {
+            priority,
+            size: size(&left) + size(&right) + 1,
+            hash,
+            key,
+            value,
+            left,
+            right,
+        })
     }
 
     fn with(&self, left: Tree<K, V>, right: Tree<K, V>) -> Tree<K, V> {
@@ -154,7 +163,10 @@ impl<K: Clone + Ord + Hash, V: Clone + Hash> Ordered<K, V> {
 }
 
 /// The entries with smaller keys and those with larger keys.
-fn split<K: Clone + Ord + Hash, V: Clone + Hash>(tree: &Tree<K, V>, key: &K) -> (Tree<K, V>, Tree<K, V>) {
+fn split<K: Clone + Ord + Hash, V: Clone + Hash>(
+    tree: &Tree<K, V>,
+    key: &K,
+) -> (Tree<K, V>, Tree<K, V>) {
     let Some(node) = tree else { return (None, None) };
     match key.cmp(&node.key) {
         Ordering::Equal => (node.left.clone(), node.right.clone()),
@@ -170,7 +182,10 @@ fn split<K: Clone + Ord + Hash, V: Clone + Hash>(tree: &Tree<K, V>, key: &K) -> 
 }
 
 /// Joins two trees. All keys of the first one must be smaller than those of the second one.
-fn join<K: Clone + Ord + Hash, V: Clone + Hash>(less: &Tree<K, V>, more: &Tree<K, V>) -> Tree<K, V> {
+fn join<K: Clone + Ord + Hash, V: Clone + Hash>(
+    less: &Tree<K, V>,
+    more: &Tree<K, V>,
+) -> Tree<K, V> {
     match (less, more) {
         (None, tree) | (tree, None) => tree.clone(),
         (Some(a), Some(b)) if a.is_above(b) => a.with(a.left.clone(), join(&a.right, more)),
@@ -220,7 +235,9 @@ impl<K, V> Hash for Ordered<K, V> {
     }
 }
 
-impl<K: Clone + Ord + Hash + fmt::Debug, V: Clone + Hash + fmt::Debug> fmt::Debug for Ordered<K, V> {
+impl<K: Clone + Ord + Hash + fmt::Debug, V: Clone + Hash + fmt::Debug> fmt::Debug
+    for Ordered<K, V>
+{
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_map().entries(self.iter()).finish()
     }
@@ -259,9 +276,13 @@ mod tests {
                 assert_eq!(map.get(&probe), naive.get(&probe), "seed {seed}");
                 assert_eq!(map.rank(&probe), naive.range(..probe).count(), "seed {seed}");
                 assert_eq!(map.first(), naive.first_key_value(), "seed {seed}");
-                assert!(map.iter().eq(&naive) && map.iter_back().eq(naive.iter().rev()), "seed {seed}");
+                assert!(
+                    map.iter().eq(&naive) && map.iter_back().eq(naive.iter().rev()),
+                    "seed {seed}"
+                );
                 // The same entries give the same map, in whatever order they were added.
-                let rebuilt: Ordered<u32, u64> = naive.iter().rev().map(|(k, v)| (*k, *v)).collect();
+                let rebuilt: Ordered<u32, u64> =
+                    naive.iter().rev().map(|(k, v)| (*k, *v)).collect();
                 assert_eq!(
                     (map.hash(), &map, map.len()),
                     (rebuilt.hash(), &rebuilt, naive.len()),

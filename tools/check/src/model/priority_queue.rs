@@ -11,8 +11,8 @@ use crate::history::{Op, Value};
 /// | `insert` (`enqueue`, `push`, `add`, `offer`) | `[priority value]`, or a number that is its own priority | |
 /// | `delete-min` (`dequeue`, `pop`, `pop-min`, `extract-min`, `poll`, `remove-min`) | | `[priority value]`, or the value; nil if the queue was empty |
 ///
-/// Values with equal priority are removed in any order. So after an operation with an unknown result, the queue can
-/// have one of several contents. A state includes all of them.
+/// Values with equal priority are removed in any order. So after an operation with an unknown
+/// result, the queue can have one of several contents. A state includes all of them.
 #[derive(Clone, Debug, Default)]
 pub struct PriorityQueue {
     objects: Interner,
@@ -112,7 +112,10 @@ fn removed(content: &Content, returned: Option<Returned>, out: &mut Vec<Content>
             }
         }
         None => {
-            let ties = content.iter().map(|(entry, _)| *entry).take_while(|(priority, _)| priority == least);
+            let ties = content
+                .iter()
+                .map(|(entry, _)| *entry)
+                .take_while(|(priority, _)| priority == least);
             out.extend(ties.map(|entry| remove(content, entry)));
         }
     }
@@ -126,18 +129,25 @@ impl Model for PriorityQueue {
 
     fn parse(&mut self, op: &Op) -> Result<HeapCall, UnsupportedOp> {
         let what = match &*op.f {
-            "insert" | "enqueue" | "push" | "add" | "offer" => match (&op.input, op.input.as_pair()) {
-                (_, Some((Value::Int(priority), value))) if !value.is_nil() => {
-                    Function::Insert { priority: *priority, value: self.values.id(value) }
+            "insert" | "enqueue" | "push" | "add" | "offer" => {
+                match (&op.input, op.input.as_pair()) {
+                    (_, Some((Value::Int(priority), value))) if !value.is_nil() => {
+                        Function::Insert { priority: *priority, value: self.values.id(value) }
+                    }
+                    (Value::Int(priority), _) => {
+                        Function::Insert { priority: *priority, value: self.values.id(&op.input) }
+                    }
+                    _ => {
+                        return Err(UnsupportedOp::value::<Self>(
+                            op,
+                            "[priority value] or a number",
+                            &op.input,
+                        ));
+                    }
                 }
-                (Value::Int(priority), _) => {
-                    Function::Insert { priority: *priority, value: self.values.id(&op.input) }
-                }
-                _ => return Err(UnsupportedOp::value::<Self>(op, "[priority value] or a number", &op.input)),
-            },
-            "delete-min" | "dequeue" | "pop" | "pop-min" | "extract-min" | "poll" | "remove-min" => {
-                Function::DeleteMin(self.returned(&op.output))
             }
+            "delete-min" | "dequeue" | "pop" | "pop-min" | "extract-min" | "poll"
+            | "remove-min" => Function::DeleteMin(self.returned(&op.output)),
             _ => return Err(UnsupportedOp::function::<Self>(op, FUNCTIONS)),
         };
         if let Function::Insert { priority, value } = what {
@@ -162,8 +172,12 @@ impl Model for PriorityQueue {
         let mut after: Vec<Content> = Vec::with_capacity(state.0.len());
         for content in &state.0 {
             match call.what {
-                Function::Insert { priority, value } => after.push(insert(content, (priority, value))),
-                Function::DeleteMin(returned) => removed(content, seen.then_some(returned), &mut after),
+                Function::Insert { priority, value } => {
+                    after.push(insert(content, (priority, value)))
+                }
+                Function::DeleteMin(returned) => {
+                    removed(content, seen.then_some(returned), &mut after)
+                }
             }
         }
         if after.len() > 1 {
@@ -199,10 +213,13 @@ impl Model for PriorityQueue {
             Function::DeleteMin(Returned::Value { value, priority: None }) => {
                 Access::Remove { object, value }
             }
-            // If the value was inserted with only one priority, the priority in the result adds no information.
+            // If the value was inserted with only one priority, the priority in the result adds no
+            // information.
             Function::DeleteMin(Returned::Value { value, priority: Some(priority) }) => {
                 match self.priorities.get(value as usize) {
-                    Some(Inserted::With(only)) if *only == priority => Access::Remove { object, value },
+                    Some(Inserted::With(only)) if *only == priority => {
+                        Access::Remove { object, value }
+                    }
                     _ => return false,
                 }
             }

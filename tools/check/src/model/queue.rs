@@ -36,7 +36,8 @@ pub struct Line {
     front: Arc<[u32]>,
     taken: usize,
     back: Chain<u32>,
-    /// The sum over all values: the hash of the value times [`BASE`] to the power of the number of elements behind it.
+    /// The sum over all values: the hash of the value times [`BASE`] to the power of the number of
+    /// elements behind it.
     hash: u64,
 }
 
@@ -47,21 +48,28 @@ impl Line {
 
     fn push(&self, value: u32) -> Line {
         let hash = self.hash.wrapping_mul(BASE).wrapping_add(spread(value.into()));
-        Line { front: Arc::clone(&self.front), taken: self.taken, back: self.back.push(value, hash), hash }
+        Line {
+            front: Arc::clone(&self.front),
+            taken: self.taken,
+            back: self.back.push(value, hash),
+            hash,
+        }
     }
 
-    /// The first element and the remaining queue. When `front` is empty, `back` is reversed once. So the average cost
-    /// is low.
+    /// The first element and the remaining queue. When `front` is empty, `back` is reversed once.
+    /// So the average cost is low.
     fn pop(&self) -> Option<(u32, Line)> {
         if self.taken == self.front.len() {
             let mut front: Vec<u32> = self.back.iter().copied().collect();
             front.reverse();
-            let turned = Line { front: front.into(), taken: 0, back: Chain::default(), hash: self.hash };
+            let turned =
+                Line { front: front.into(), taken: 0, back: Chain::default(), hash: self.hash };
             return if turned.front.is_empty() { None } else { turned.pop() };
         }
         let first = self.front[self.taken];
         let behind = (self.len() - 1) as u32;
-        let hash = self.hash.wrapping_sub(spread(first.into()).wrapping_mul(BASE.wrapping_pow(behind)));
+        let hash =
+            self.hash.wrapping_sub(spread(first.into()).wrapping_mul(BASE.wrapping_pow(behind)));
         let front = Arc::clone(&self.front);
         let taken = self.taken + 1;
         let back = self.back.clone();
@@ -105,7 +113,9 @@ impl Model for Queue {
             }
             "enqueue" | "enq" | "offer" | "send" => Function::Enqueue(self.values.id(&op.input)),
             "dequeue" | "deq" | "poll" | "receive" if op.output.is_nil() => Function::Dequeue(None),
-            "dequeue" | "deq" | "poll" | "receive" => Function::Dequeue(Some(self.values.id(&op.output))),
+            "dequeue" | "deq" | "poll" | "receive" => {
+                Function::Dequeue(Some(self.values.id(&op.output)))
+            }
             _ => return Err(UnsupportedOp::function::<Self>(op, "enqueue and dequeue")),
         };
         Ok(QueueCall { object: self.objects.id(&op.key), what })
@@ -138,7 +148,8 @@ impl Model for Queue {
     }
 
     fn show_state(&self, state: &Line) -> String {
-        Value::list(state.values().into_iter().map(|value| self.values.value(value).clone())).to_string()
+        Value::list(state.values().into_iter().map(|value| self.values.value(value).clone()))
+            .to_string()
     }
 
     fn accesses(&self, call: &QueueCall, seen: bool, out: &mut Vec<Access>) -> bool {

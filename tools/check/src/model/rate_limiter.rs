@@ -9,19 +9,21 @@ use crate::history::{Op, Outcome, Value};
 /// |---|---|---|
 /// | `allow` (`acquire`, `try-acquire`, `request`, `take`) | the request: see below | `true` or `false` |
 ///
-/// A request is a map with `now`, `limit`, `window`, and optionally `cost` (default 1), `key` and `algorithm`; or `[now
-/// limit window]`. If the model has default limits ([`RateLimiter::new`]), the request can also be `now` or `[key
-/// now]`. All requests with the same key have the same limits. Only the time in the request counts, not the clock of
-/// the history. Time never goes back: a request with an earlier time than the last admitted one counts as if it had the
-/// time of that one.
+/// A request is a map with `now`, `limit`, `window`, and optionally `cost` (default 1), `key` and
+/// `algorithm`; or `[now limit window]`. If the model has default limits ([`RateLimiter::new`]),
+/// the request can also be `now` or `[key now]`. All requests with the same key have the same
+/// limits. Only the time in the request counts, not the clock of the history. Time never goes back:
+/// a request with an earlier time than the last admitted one counts as if it had the time of that
+/// one.
 ///
 /// A request is admitted exactly if its cost fits at its time. The algorithms are:
-/// - `sliding-window` (default): the total cost admitted after `now - window`, including this request, is at most
-///   `limit`.
-/// - `fixed-window`: windows start at multiples of `window`. The total cost admitted in the current window, including
-///   this request, is at most `limit`.
-/// - `token-bucket`: the bucket holds up to `limit` tokens and is initially full. It gains `limit` tokens per `window`,
-///   evenly distributed. The request removes as many tokens as its cost, if there are enough.
+/// - `sliding-window` (default): the total cost admitted after `now - window`, including this
+///   request, is at most `limit`.
+/// - `fixed-window`: windows start at multiples of `window`. The total cost admitted in the current
+///   window, including this request, is at most `limit`.
+/// - `token-bucket`: the bucket holds up to `limit` tokens and is initially full. It gains `limit`
+///   tokens per `window`, evenly distributed. The request removes as many tokens as its cost, if
+///   there are enough.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimiter {
     objects: Interner,
@@ -62,8 +64,8 @@ pub struct Usage {
     last: Option<i64>,
     /// Sliding window: time and cost of the requests that may still count, oldest first.
     admitted: Box<[(i64, i64)]>,
-    /// Fixed window: the cost admitted in the window of `last`. Token bucket: the number of missing tokens at time
-    /// `last`, multiplied by the window.
+    /// Fixed window: the cost admitted in the window of `last`. Token bucket: the number of missing
+    /// tokens at time `last`, multiplied by the window.
     used: i128,
 }
 
@@ -84,8 +86,9 @@ impl Usage {
                 (used + cost_wide <= limit).then_some(Usage { last, admitted, used: 0 })
             }
             Algorithm::FixedWindow => {
-                let is_same =
-                    self.last.is_some_and(|last| last.div_euclid(rule.window) == now.div_euclid(rule.window));
+                let is_same = self.last.is_some_and(|last| {
+                    last.div_euclid(rule.window) == now.div_euclid(rule.window)
+                });
                 let used = if is_same { self.used } else { 0 } + cost_wide;
                 (used <= limit).then_some(Usage { last, admitted: Box::default(), used })
             }
@@ -123,7 +126,11 @@ impl RateLimiter {
             Value::Int(now) => Some(Request { key, now: *now, cost: 1, rule: self.default }),
             Value::List(parts) => match &**parts {
                 [Value::Int(now), Value::Int(limit), Value::Int(window)] => {
-                    let rule = Rule { algorithm: Algorithm::SlidingWindow, limit: *limit, window: *window };
+                    let rule = Rule {
+                        algorithm: Algorithm::SlidingWindow,
+                        limit: *limit,
+                        window: *window,
+                    };
                     Some(Request { key, now: *now, cost: 1, rule: Some(rule) })
                 }
                 [within, Value::Int(now)] if key.is_nil() => {
@@ -149,7 +156,8 @@ impl RateLimiter {
             (None, None) => self.default,
             (limit, window) => Some(Rule { algorithm, limit: limit??, window: window?? }),
         };
-        let key = if op.key.is_nil() { op.input.get("key").unwrap_or(&Value::Nil) } else { &op.key };
+        let key =
+            if op.key.is_nil() { op.input.get("key").unwrap_or(&Value::Nil) } else { &op.key };
         Some(Request { key, now: number("now")??, cost: number("cost").unwrap_or(Some(1))?, rule })
     }
 }
@@ -166,11 +174,19 @@ impl Model for RateLimiter {
         }
         let wrong = || UnsupportedOp::value::<Self>(op, REQUEST, &op.input);
         let Request { key, now, cost, rule } = self.request(op).ok_or_else(wrong)?;
-        let rule = rule.filter(|rule| rule.window > 0 && rule.limit >= 0 && cost >= 0).ok_or_else(wrong)?;
+        let rule = rule
+            .filter(|rule| rule.window > 0 && rule.limit >= 0 && cost >= 0)
+            .ok_or_else(wrong)?;
         let admitted = match op.output {
             Value::Bool(admitted) => admitted,
             _ if op.outcome != Outcome::Ok => true,
-            _ => return Err(UnsupportedOp::value::<Self>(op, "true or false as its result", &op.output)),
+            _ => {
+                return Err(UnsupportedOp::value::<Self>(
+                    op,
+                    "true or false as its result",
+                    &op.output,
+                ));
+            }
         };
         let object = self.objects.id(key);
         if object as usize == self.rules.len() {

@@ -3,8 +3,8 @@
 use super::{Access, Interner, Model, UnsupportedOp};
 use crate::history::{Op, Outcome, Value};
 
-/// A single value with read, write and compare-and-set. The initial value is `nil`, unless the history specifies
-/// another one.
+/// A single value with read, write and compare-and-set. The initial value is `nil`, unless the
+/// history specifies another one.
 ///
 /// | operation | input | output |
 /// |---|---|---|
@@ -123,8 +123,8 @@ impl Model for Register {
                 out.push(Access::Write { object, value });
                 true
             }
-            // A write of the initial value cannot be distinguished from the initial state. A failed compare-and-set
-            // only excludes one value.
+            // A write of the initial value cannot be distinguished from the initial state. A failed
+            // compare-and-set only excludes one value.
             Function::Write(None) | Function::Cas { .. } => false,
         }
     }

@@ -13,7 +13,8 @@ use crate::history::{Op, Outcome, Value};
 /// | `contains` (`contains?`, `member?`, `has`) | an element | `true` or `false` |
 /// | `read` (`read-all`, `members`, `elements`) | | all elements, as a set or a list in any order; nil if there are none |
 ///
-/// If the elements are booleans, a result of `add` or `remove` could be an echo of the input, so it is ignored.
+/// If the elements are booleans, a result of `add` or `remove` could be an echo of the input, so it
+/// is ignored.
 #[derive(Clone, Debug, Default)]
 pub struct Set {
     objects: Interner,
@@ -34,7 +35,8 @@ enum Function {
     Read(Content),
 }
 
-/// The result of a read. It must be cheap to build: reducing a violation parses a history hundreds of times.
+/// The result of a read. It must be cheap to build: reducing a violation parses a history hundreds
+/// of times.
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Content {
     /// In ascending order.
@@ -45,7 +47,8 @@ struct Content {
 
 impl Content {
     fn equals(&self, state: &Ordered<u32>) -> bool {
-        // States of the same size mostly differ in their newest elements, which have the highest numbers.
+        // States of the same size mostly differ in their newest elements, which have the highest
+        // numbers.
         let stored = state.iter_back().map(|(element, ())| element);
         state.len() == self.elements.len() && stored.eq(self.elements.iter().rev())
     }
@@ -58,11 +61,13 @@ impl Set {
         let given: &[Value] = match &op.output {
             Value::Nil => &[],
             output => {
-                let wrong = || UnsupportedOp::value::<Self>(op, "a set or a list as its result", output);
+                let wrong =
+                    || UnsupportedOp::value::<Self>(op, "a set or a list as its result", output);
                 output.elements().ok_or_else(wrong)?
             }
         };
-        let mut elements: Vec<u32> = given.iter().map(|element| self.elements.id(element)).collect();
+        let mut elements: Vec<u32> =
+            given.iter().map(|element| self.elements.id(element)).collect();
         elements.sort_unstable();
         let is_set = elements.windows(2).all(|pair| pair[0] != pair[1]);
         Ok(Content { elements: elements.into(), is_set })
@@ -84,7 +89,9 @@ impl Model for Set {
 
     fn parse(&mut self, op: &Op) -> Result<SetCall, UnsupportedOp> {
         let what = match &*op.f {
-            "add" | "insert" => Function::Add { element: self.elements.id(&op.input), was_new: truth(op) },
+            "add" | "insert" => {
+                Function::Add { element: self.elements.id(&op.input), was_new: truth(op) }
+            }
             "remove" | "delete" | "del" => {
                 Function::Remove { element: self.elements.id(&op.input), was_there: truth(op) }
             }
@@ -121,7 +128,9 @@ impl Model for Set {
     }
 
     fn step(&self, state: &Ordered<u32>, call: &SetCall, seen: bool) -> Option<Ordered<u32>> {
-        let fits = |returned: Option<bool>, is: bool| !seen || returned.is_none_or(|returned| returned == is);
+        let fits = |returned: Option<bool>, is: bool| {
+            !seen || returned.is_none_or(|returned| returned == is)
+        };
         match &call.what {
             Function::Add { element, was_new } => {
                 let is_new = state.get(element).is_none();
@@ -147,7 +156,8 @@ impl Model for Set {
     }
 
     fn show_state(&self, state: &Ordered<u32>) -> String {
-        Value::set(state.iter().map(|(element, ())| self.elements.value(*element).clone())).to_string()
+        Value::set(state.iter().map(|(element, ())| self.elements.value(*element).clone()))
+            .to_string()
     }
 
     fn accesses(&self, call: &SetCall, seen: bool, out: &mut Vec<Access>) -> bool {

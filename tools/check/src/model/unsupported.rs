@@ -11,6 +11,11 @@ impl UnsupportedOp {
 
     /// The value `given` in `op` is not what the model `wanted`.
     pub fn value<M: Model>(op: &Op, wanted: &'static str, given: &Value) -> Self {
-        UnsupportedOp::WrongValue { model: M::NAME, f: op.f.to_string(), wanted, given: given.to_string() }
+        UnsupportedOp::WrongValue {
+            model: M::NAME,
+            f: op.f.to_string(),
+            wanted,
+            given: given.to_string(),
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! The input of the checkers in this directory: numbered operations with their session and position in it.
+//! The input of the checkers in this directory: numbered operations with their session and position
+//! in it.
 
 use crate::history::{History, OpId};
 use crate::limits::Budget;
@@ -15,8 +16,8 @@ pub(super) struct Case<'a> {
 }
 
 pub(super) struct Sessions {
-    /// The operations of each session in order. Sessions without operations are omitted; the others are sorted by first
-    /// operation.
+    /// The operations of each session in order. Sessions without operations are omitted; the others
+    /// are sorted by first operation.
     pub ops: Vec<Vec<u32>>,
     /// By operation: its session's index in `ops`.
     pub of: Vec<u32>,

@@ -1,20 +1,22 @@
-//! Checks causal consistency (CC), causal convergence (CCv) and causal memory (CM) if the values identify the source of
-//! each read.
+//! Checks causal consistency (CC), causal convergence (CCv) and causal memory (CM) if the values
+//! identify the source of each read.
 //!
-//! **Problem.** Is there a causal order that explains each operation (CC), with one arbitration order for all (CCv), or
-//! with one view per session (CM)?
+//! **Problem.** Is there a causal order that explains each operation (CC), with one arbitration
+//! order for all (CCv), or with one view per session (CM)?
 //!
-//! **Idea.** The smallest causal order contains the order of each session, and each read after its source. A larger one
-//! only adds conditions. With this order, each level is equivalent to the absence of a cycle. CC forbids `WriteCORead`
-//! (the reader's past contains a write that overwrote the source) and `WriteCOInitRead`. CCv also orders every write in
-//! a reader's past before the reader's source, in one graph for all sessions. CM does this separately for each session
+//! **Idea.** The smallest causal order contains the order of each session, and each read after its
+//! source. A larger one only adds conditions. With this order, each level is equivalent to the
+//! absence of a cycle. CC forbids `WriteCORead` (the reader's past contains a write that overwrote
+//! the source) and `WriteCOInitRead`. CCv also orders every write in a reader's past before the
+//! reader's source, in one graph for all sessions. CM does this separately for each session
 //! ([`super::views`]).
 //!
 //! **Invariant:** without a cycle, a topological order is the witness.
 //!
-//! Source: Bouajjani, Enea, Guerraoui & Hamza, *On verifying causal consistency*, POPL 2017, §5. Deviation: an
-//! operation may read several objects. CC then needs an additional check of each such operation ([`contradicts`]),
-//! because its reads together may cause a cycle that no single read causes.
+//! Source: Bouajjani, Enea, Guerraoui & Hamza, *On verifying causal consistency*, POPL 2017, §5.
+//! Deviation: an operation may read several objects. CC then needs an additional check of each such
+//! operation ([`contradicts`]), because its reads together may cause a cycle that no single read
+//! causes.
 
 use super::case::Case;
 use super::clocks::{Clocks, last_among};
@@ -25,9 +27,12 @@ use crate::level::Level;
 use crate::limits::Exhausted;
 use crate::verdict::{Sequence, Verdict, Witness};
 
-const CYCLIC_CO: Anomaly = Anomaly { name: "CyclicCO", meaning: "An operation causally depends on itself" };
-const WRITE_CO_READ: Anomaly =
-    Anomaly { name: "WriteCORead", meaning: "A value was read although its reader knew a later one" };
+const CYCLIC_CO: Anomaly =
+    Anomaly { name: "CyclicCO", meaning: "An operation causally depends on itself" };
+const WRITE_CO_READ: Anomaly = Anomaly {
+    name: "WriteCORead",
+    meaning: "A value was read although its reader knew a later one",
+};
 const WRITE_CO_INIT_READ: Anomaly = Anomaly {
     name: "WriteCOInitRead",
     meaning: "The initial value was read although its reader knew a write",
@@ -95,8 +100,7 @@ pub(super) fn decide(
     if level == Level::CausalConvergence {
         return convergence(case, rw_sets, causality);
     }
-    let why =
-        "sessions and reads-from relations form no cycle, and no operation's causes overwrite what it read";
+    let why = "sessions and reads-from relations form no cycle, and no operation's causes overwrite what it read";
     Ok(rw_sets.complete.then_some(Verdict::Holds(Witness::Argument(why))))
 }
 
@@ -125,8 +129,9 @@ pub(super) fn weak(
             }
         }
         let clocks = &causality.clocks;
-        let overwritten =
-            excluded.iter().find(|(write, source)| clocks.precedes(&case.sessions, *source, *write));
+        let overwritten = excluded
+            .iter()
+            .find(|(write, source)| clocks.precedes(&case.sessions, *source, *write));
         if let Some((write, source)) = overwritten {
             let why = Why::Before { reader: op, shown: Visibility::Path };
             causality.graph.add(*write, *source, why, 1);
@@ -145,8 +150,8 @@ pub(super) fn weak(
     Ok(None)
 }
 
-/// Visits the last write of the object by each session in the operation's past, except the source itself and writes
-/// that precede it.
+/// Visits the last write of the object by each session in the operation's past, except the source
+/// itself and writes that precede it.
 fn known_writes(
     case: &Case<'_>,
     rw_sets: &ReadWriteSets,
@@ -159,7 +164,9 @@ fn known_writes(
     case.budget.step(1 + writers.len() as u64)?;
     let past = clocks.past(op);
     for (session, ops) in writers {
-        let Some(write) = last_among(ops, past[*session as usize], &case.sessions) else { continue };
+        let Some(write) = last_among(ops, past[*session as usize], &case.sessions) else {
+            continue;
+        };
         let is_implied = read.source != INITIAL
             && (write == read.source || clocks.precedes(&case.sessions, write, read.source));
         if !is_implied {
@@ -169,9 +176,13 @@ fn known_writes(
     Ok(())
 }
 
-/// Each write that an operation's reads exclude must precede the source of that read. Returns whether these conditions
-/// and the causal order form a cycle.
-fn contradicts(case: &Case<'_>, clocks: &Clocks, excluded: &[(u32, u32)]) -> Result<bool, Exhausted> {
+/// Each write that an operation's reads exclude must precede the source of that read. Returns
+/// whether these conditions and the causal order form a cycle.
+fn contradicts(
+    case: &Case<'_>,
+    clocks: &Clocks,
+    excluded: &[(u32, u32)],
+) -> Result<bool, Exhausted> {
     let mut graph = Graph::new(excluded.len());
     for (first, (_, source)) in excluded.iter().enumerate() {
         case.budget.step(excluded.len() as u64)?;
@@ -215,7 +226,11 @@ fn convergence(
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn close(case: &Case<'_>, graph: &Graph, anomaly: Anomaly) -> Result<Verdict, Exhausted> {
+pub(super) fn close(
+    case: &Case<'_>,
+    graph: &Graph,
+    anomaly: Anomaly,
+) -> Result<Verdict, Exhausted> {
     let last = graph.edges.len() as u32 - 1;
     let edge = graph.edges[last as usize];
     let mut cycle = vec![last];

@@ -1,8 +1,8 @@
 //! Vector clocks of operations: one count per session.
 //!
-//! **Idea.** In a relation that includes the session order, the predecessors of an operation are a prefix of each
-//! session. The lengths of these prefixes describe them completely, so any two operations can be compared in constant
-//! time (Fidge 1988, Mattern 1988).
+//! **Idea.** In a relation that includes the session order, the predecessors of an operation are a
+//! prefix of each session. The lengths of these prefixes describe them completely, so any two
+//! operations can be compared in constant time (Fidge 1988, Mattern 1988).
 
 use super::case::Sessions;
 use super::graph::Graph;
@@ -15,8 +15,8 @@ pub(super) struct Clocks {
 }
 
 impl Clocks {
-    /// Computes the clocks for `graph`, which must include the session order. `order` is a topological order of the
-    /// graph.
+    /// Computes the clocks for `graph`, which must include the session order. `order` is a
+    /// topological order of the graph.
     ///
     /// # Errors
     /// If the budget is exhausted.

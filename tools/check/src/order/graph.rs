@@ -1,11 +1,12 @@
 //! A graph of ordering conditions and their reasons.
 //!
-//! **Idea.** An edge between two operations means that the first must come before the second, and stores the reason.
-//! Any topological order satisfies all conditions. Without one, a cycle is the explanation. An edge that was derived
-//! from a path is valid only with this path, so each edge has a round number.
+//! **Idea.** An edge between two operations means that the first must come before the second, and
+//! stores the reason. Any topological order satisfies all conditions. Without one, a cycle is the
+//! explanation. An edge that was derived from a path is valid only with this path, so each edge has
+//! a round number.
 //!
-//! **Invariant:** an edge of round `r` is derived only from edges of earlier rounds, so the explanation of an edge is
-//! finite.
+//! **Invariant:** an edge of round `r` is derived only from edges of earlier rounds, so the
+//! explanation of an edge is finite.
 
 use crate::limits::{Budget, Exhausted};
 use std::cmp::Reverse;
@@ -28,10 +29,11 @@ pub(super) enum Why {
     Session,
     /// `to` read the value that `from` wrote.
     Read,
-    /// `reader` read the value that `to` wrote, and `from` writes the same object and precedes `reader` or is visible
-    /// to it.
+    /// `reader` read the value that `to` wrote, and `from` writes the same object and precedes
+    /// `reader` or is visible to it.
     Before { reader: u32, shown: Visibility },
-    /// `from` read the value that `writer` wrote, and `to` writes the same object and comes after `writer`.
+    /// `from` read the value that `writer` wrote, and `to` writes the same object and comes after
+    /// `writer`.
     After { writer: u32 },
     /// `from` read the initial value of an object that `to` writes.
     Initial,
@@ -52,7 +54,8 @@ pub(super) struct Graph {
     /// Number of nodes.
     pub nodes: usize,
     pub edges: Vec<Edge>,
-    /// The knowledge of operation `op` has the node `op + knows`. 0 if operations have no separate node for it.
+    /// The knowledge of operation `op` has the node `op + knows`. 0 if operations have no separate
+    /// node for it.
     pub knows: u32,
 }
 
@@ -131,10 +134,15 @@ impl Graph {
                 }
             }
         }
-        if order.len() == self.nodes { Ok(Sorted::Order(order)) } else { self.cycle(&left, &index, budget) }
+        if order.len() == self.nodes {
+            Ok(Sorted::Order(order))
+        } else {
+            self.cycle(&left, &index, budget)
+        }
     }
 
-    /// Finds a short cycle among the nodes that could not be sorted: the shortest one through any of a few nodes.
+    /// Finds a short cycle among the nodes that could not be sorted: the shortest one through any
+    /// of a few nodes.
     fn cycle(&self, left: &[u32], index: &Index, budget: &Budget<'_>) -> Result<Sorted, Exhausted> {
         const TRIES: usize = 32;
         let mut before = vec![u32::MAX; self.nodes];
@@ -143,7 +151,8 @@ impl Graph {
                 before[edge.to as usize] = edge.from;
             }
         }
-        let mut node = left.iter().position(|left| *left > 0).expect("something was not sorted") as u32;
+        let mut node =
+            left.iter().position(|left| *left > 0).expect("something was not sorted") as u32;
         let mut seen = vec![false; self.nodes];
         while !seen[node as usize] {
             seen[node as usize] = true;
@@ -152,7 +161,9 @@ impl Graph {
         let start: u32 = node;
         let mut best: Option<Vec<u32>> = None;
         for _ in 0..TRIES {
-            let cycle = self.path_in(index, node, node, u32::MAX, budget)?.expect("the node lies on a cycle");
+            let cycle = self
+                .path_in(index, node, node, u32::MAX, budget)?
+                .expect("the node lies on a cycle");
             if best.as_ref().is_none_or(|best| cycle.len() < best.len()) {
                 best = Some(cycle);
             }
@@ -164,7 +175,8 @@ impl Graph {
         Ok(Sorted::Cycle(best.expect("at least one was tried")))
     }
 
-    /// Finds a path of at least one edge, from rounds before `round`, with the fewest edges that are not session order.
+    /// Finds a path of at least one edge, from rounds before `round`, with the fewest edges that
+    /// are not session order.
     ///
     /// # Errors
     /// If the budget is exhausted.
@@ -207,7 +219,11 @@ impl Graph {
                     continue;
                 }
                 reached[edge.to as usize] = (cost, *at);
-                if is_free { next.push_front((edge.to, cost)) } else { next.push_back((edge.to, cost)) }
+                if is_free {
+                    next.push_front((edge.to, cost))
+                } else {
+                    next.push_back((edge.to, cost))
+                }
             }
         }
         if reached[to as usize].1 == u32::MAX {

@@ -1,25 +1,29 @@
 //! Checks the four session guarantees if the values identify the source of each read.
 //!
-//! **Problem.** For each session `s`, is there an order of all writes, and a set of visible writes for each of its
-//! operations, such that the guarantee holds and each read returns the last visible write of its object?
+//! **Problem.** For each session `s`, is there an order of all writes, and a set of visible writes
+//! for each of its operations, such that the guarantee holds and each read returns the last visible
+//! write of its object?
 //!
-//! **Idea.** More visible writes only add conditions, so each operation sees only what the guarantee requires: its
-//! sources and what follows from them. Each visible write of an object that it reads must then precede the source. If
-//! these edges and the order that the guarantee itself requires form a cycle, the guarantee is violated. Otherwise, any
-//! topological order is a valid order of writes.
+//! **Idea.** More visible writes only add conditions, so each operation sees only what the
+//! guarantee requires: its sources and what follows from them. Each visible write of an object that
+//! it reads must then precede the source. If these edges and the order that the guarantee itself
+//! requires form a cycle, the guarantee is violated. Otherwise, any topological order is a valid
+//! order of writes.
 //!
-//! *Sufficient:* let `ar` be an order that satisfies all edges, and let each operation see only the required writes.
-//! These sets satisfy the rules of the guarantee, and `ar` satisfies the order that it requires. A read of `x` from `w`
-//! sees `w`. Every other visible write of `x` has an edge to `w`, so `w` is the last one, and the read returns its
-//! value. A read of the initial value sees no write of `x`. *Necessary:* all possible sets contain the required writes,
-//! so every edge is a condition on `ar`.
+//! *Sufficient:* let `ar` be an order that satisfies all edges, and let each operation see only the
+//! required writes. These sets satisfy the rules of the guarantee, and `ar` satisfies the order
+//! that it requires. A read of `x` from `w` sees `w`. Every other visible write of `x` has an edge
+//! to `w`, so `w` is the last one, and the read returns its value. A read of the initial value sees
+//! no write of `x`. *Necessary:* all possible sets contain the required writes, so every edge is a
+//! condition on `ar`.
 //!
-//! **Invariant:** the edges of a session's graph are exactly the conditions on its order of writes. For
-//! writes-follow-reads, each operation has a second node, which represents its knowledge. It has edges from the sources
-//! of the operation, and to the knowledge of the session's next operation and the operation's own write.
+//! **Invariant:** the edges of a session's graph are exactly the conditions on its order of writes.
+//! For writes-follow-reads, each operation has a second node, which represents its knowledge. It
+//! has edges from the sources of the operation, and to the knowledge of the session's next
+//! operation and the operation's own write.
 //!
-//! Source: Terry et al., *Session guarantees for weakly consistent replicated data*, PDIS 1994, in an existential form
-//! and without real time.
+//! Source: Terry et al., *Session guarantees for weakly consistent replicated data*, PDIS 1994, in
+//! an existential form and without real time.
 
 use super::case::Case;
 use super::clocks::last_among;
@@ -30,16 +34,18 @@ use crate::level::Level;
 use crate::limits::Exhausted;
 use crate::verdict::{Verdict, View, Witness};
 
-const FUTURE: Anomaly = Anomaly { name: "future read", meaning: "A session read a value before it wrote it" };
+const FUTURE: Anomaly =
+    Anomaly { name: "future read", meaning: "A session read a value before it wrote it" };
 
 fn anomaly(level: Level) -> Anomaly {
     match level {
         Level::ReadYourWrites => {
             Anomaly { name: "own write not read", meaning: "A session missed its own write" }
         }
-        Level::MonotonicReads => {
-            Anomaly { name: "reads went backward", meaning: "A session saw less than it had seen before" }
-        }
+        Level::MonotonicReads => Anomaly {
+            name: "reads went backward",
+            meaning: "A session saw less than it had seen before",
+        },
         Level::MonotonicWrites => Anomaly {
             name: "writes out of order",
             meaning: "A session's write was seen without an earlier one of the same session",
@@ -66,8 +72,14 @@ pub(super) fn decide(
     let is_write = |op: &u32| !rw_sets.writes[*op as usize].is_empty();
     for session in 0..case.sessions.ops.len() {
         let mut graph = Graph { nodes: base.nodes, edges: base.edges.clone(), knows: base.knows };
-        let mut conditions =
-            Conditions { case, rw_sets, level, graph: &mut graph, pending: Vec::new(), own: Vec::new() };
+        let mut conditions = Conditions {
+            case,
+            rw_sets,
+            level,
+            graph: &mut graph,
+            pending: Vec::new(),
+            own: Vec::new(),
+        };
         for op in &case.sessions.ops[session] {
             if let Some(verdict) = conditions.see(*op)? {
                 return Ok(Some(verdict));
@@ -92,8 +104,8 @@ fn demanded(case: &Case<'_>, rw_sets: &ReadWriteSets, level: Level) -> Graph {
     let count = case.len();
     let mut graph = Graph::new(count);
     if matches!(level, Level::MonotonicWrites | Level::ReadYourWrites) {
-        // Read-your-writes requires only the order of the session's own writes in its view. The order of its writes to
-        // the same object suffices; `Conditions::remember` adds it.
+        // Read-your-writes requires only the order of the session's own writes in its view. The
+        // order of its writes to the same object suffices; `Conditions::remember` adds it.
         if level == Level::MonotonicWrites {
             for ops in &case.sessions.ops {
                 for pair in ops.windows(2) {
@@ -127,8 +139,8 @@ struct Conditions<'a> {
     rw_sets: &'a ReadWriteSets,
     level: Level,
     graph: &'a mut Graph,
-    /// For monotonic reads. By object: writes that became visible since the session last read it, each with the
-    /// operation that made it visible.
+    /// For monotonic reads. By object: writes that became visible since the session last read it,
+    /// each with the operation that made it visible.
     pending: Vec<Vec<(u32, u32)>>,
     /// For read-your-writes. By object: the session's last write.
     own: Vec<u32>,
@@ -144,7 +156,8 @@ impl Conditions<'_> {
         let is_future = |source: u32| {
             let of = &case.sessions.of;
             let position = &case.sessions.position;
-            of[source as usize] == of[op as usize] && position[source as usize] >= position[op as usize]
+            of[source as usize] == of[op as usize]
+                && position[source as usize] >= position[op as usize]
         };
         let sources = reads.iter().map(|read| read.source).filter(|source| *source != INITIAL);
         if let Some(source) = sources.clone().find(|source| is_future(*source)) {
@@ -159,8 +172,10 @@ impl Conditions<'_> {
         }
         let visible = self.visible(op)?;
         for (object, write, shown) in visible {
-            let read =
-                reads.iter().find(|read| read.object == object).expect("the operation reads this object");
+            let read = reads
+                .iter()
+                .find(|read| read.object == object)
+                .expect("the operation reads this object");
             if read.source == write {
                 continue;
             }
@@ -168,7 +183,8 @@ impl Conditions<'_> {
                 self.graph.add(write, op + self.graph.knows, Why::Visible(shown), 1);
                 self.graph.add(op + self.graph.knows, write, Why::Initial, 1);
                 let last = self.graph.edges.len() as u32 - 1;
-                return report::cycle(case, self.graph, &[last - 1, last], anomaly(self.level)).map(Some);
+                return report::cycle(case, self.graph, &[last - 1, last], anomaly(self.level))
+                    .map(Some);
             }
             self.graph.add(write, read.source, Why::Before { reader: op, shown }, 1);
         }
@@ -176,7 +192,8 @@ impl Conditions<'_> {
         Ok(None)
     }
 
-    /// The visible writes of the objects that an operation reads, except those that are known to precede the source.
+    /// The visible writes of the objects that an operation reads, except those that are known to
+    /// precede the source.
     fn visible(&mut self, op: u32) -> Result<Vec<(u32, u32, Visibility)>, Exhausted> {
         let case = self.case;
         let rw_sets = self.rw_sets;
@@ -187,7 +204,8 @@ impl Conditions<'_> {
         if reads.len() > 1 {
             // The source of one object may also write another object that the operation reads.
             for source in sources() {
-                let writes = rw_sets.writes[source as usize].iter().filter(|object| is_read(object));
+                let writes =
+                    rw_sets.writes[source as usize].iter().filter(|object| is_read(object));
                 visible.extend(writes.map(|object| (*object, source, Visibility::By(op))));
             }
         }
@@ -204,7 +222,9 @@ impl Conditions<'_> {
                 self.pending.resize(rw_sets.writers.len(), Vec::new());
                 for read in reads {
                     let pending = self.pending[read.object as usize].drain(..);
-                    visible.extend(pending.map(|(write, via)| (read.object, write, Visibility::By(via))));
+                    visible.extend(
+                        pending.map(|(write, via)| (read.object, write, Visibility::By(via))),
+                    );
                 }
             }
             Level::MonotonicWrites => {
@@ -214,21 +234,25 @@ impl Conditions<'_> {
                     for read in reads {
                         let writers = &rw_sets.writers[read.object as usize];
                         case.budget.step(1)?;
-                        let Ok(at) = writers.binary_search_by_key(&session, |(writer, _)| *writer) else {
+                        let Ok(at) = writers.binary_search_by_key(&session, |(writer, _)| *writer)
+                        else {
                             continue;
                         };
                         let last = last_among(&writers[at].1, count, &case.sessions);
-                        visible.extend(last.map(|write| (read.object, write, Visibility::By(source))));
+                        visible
+                            .extend(last.map(|write| (read.object, write, Visibility::By(source))));
                     }
                 }
             }
             _ if reads.len() > 1 => {
                 for write in known(case, rw_sets, op)? {
-                    let writes = rw_sets.writes[write as usize].iter().filter(|object| is_read(object));
+                    let writes =
+                        rw_sets.writes[write as usize].iter().filter(|object| is_read(object));
                     visible.extend(writes.map(|object| (*object, write, Visibility::Path)));
                 }
             }
-            // The session of the source had read all other visible writes before, so they already precede the source.
+            // The session of the source had read all other visible writes before, so they already
+            // precede the source.
             _ => {}
         }
         Ok(visible)
@@ -255,8 +279,8 @@ impl Conditions<'_> {
     }
 }
 
-/// For writes-follow-reads: the writes that are visible to an operation, because it or the sessions of visible writes
-/// had read them.
+/// For writes-follow-reads: the writes that are visible to an operation, because it or the sessions
+/// of visible writes had read them.
 fn known(case: &Case<'_>, rw_sets: &ReadWriteSets, op: u32) -> Result<Vec<u32>, Exhausted> {
     let mut writes = Vec::new();
     let mut seen = vec![false; case.len()];

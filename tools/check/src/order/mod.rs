@@ -1,16 +1,18 @@
 //! Checks sequential and causal consistency, PRAM and session guarantees.
 //!
-//! **Problem.** Which of the object levels below linearizability does a history satisfy? Only the order within sessions
-//! counts, not real time.
+//! **Problem.** Which of the object levels below linearizability does a history satisfy? Only the
+//! order within sessions counts, not real time.
 //!
-//! **Idea.** If each value that was read has exactly one writer, the causal levels, PRAM and the guarantees are each
-//! equivalent to the absence of a cycle, which takes polynomial time to check. Sequential consistency and all levels of
-//! other models need a search. Implications between levels and the complete enumeration of small histories decide some
-//! of the remaining cases. The others are unknown.
+//! **Idea.** If each value that was read has exactly one writer, the causal levels, PRAM and the
+//! guarantees are each equivalent to the absence of a cycle, which takes polynomial time to check.
+//! Sequential consistency and all levels of other models need a search. Implications between levels
+//! and the complete enumeration of small histories decide some of the remaining cases. The others
+//! are unknown.
 //!
-//! **Definitions.** The *effect* of an operation is its change of the state, whatever its result. An operation with
-//! unknown outcome has an effect but no result; it is the last of its session, so assuming that it took effect never
-//! causes a violation. A sequence is legal if each operation whose result is checked returns this result.
+//! **Definitions.** The *effect* of an operation is its change of the state, whatever its result.
+//! An operation with unknown outcome has an effect but no result; it is the last of its session, so
+//! assuming that it took effect never causes a violation. A sequence is legal if each operation
+//! whose result is checked returns this result.
 //!
 //! | level | there is … |
 //! |---|---|
@@ -27,8 +29,8 @@
 //!
 //! **Invariant:** `Holds` and `Violated` are proven. Everything else is `Unknown`.
 //!
-//! Sources: [`crate::level`] and each submodule. Deviation: the session guarantees of Terry et al. 1994 refer to real
-//! servers. Here, they hold if views that satisfy them exist.
+//! Sources: [`crate::level`] and each submodule. Deviation: the session guarantees of Terry et al.
+//! 1994 refer to real servers. Here, they hold if views that satisfy them exist.
 
 mod case;
 mod causal;
@@ -93,7 +95,9 @@ fn decide_case(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
     }
     let decided = match (rw_sets, level) {
         (None, _) => None,
-        (Some(rw_sets), Level::Causal | Level::CausalConvergence) => causal::decide(case, rw_sets, level)?,
+        (Some(rw_sets), Level::Causal | Level::CausalConvergence) => {
+            causal::decide(case, rw_sets, level)?
+        }
         (Some(rw_sets), Level::CausalMemory | Level::Pram) => views::decide(case, rw_sets, level)?,
         (Some(rw_sets), _) => guarantees::decide(case, rw_sets, level)?,
     };
@@ -105,7 +109,8 @@ fn decide_case(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
 
 /// Checks a level without knowing the sources of reads.
 fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
-    /// Maximum number of steps to try a stronger level: enough for histories that are almost linearizable.
+    /// Maximum number of steps to try a stronger level: enough for histories that are almost
+    /// linearizable.
     const TRY: u64 = 1 << 16;
     let steps = TRY + 4 * case.len() as u64;
     let found = ReadWriteSets::find(case, Results::All)?;
@@ -123,7 +128,10 @@ fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
             let violation = Violation { anomaly: "PRAM violated", ops, reason, refutation };
             return Ok(Verdict::Violated(Box::new(violation)));
         }
-        (Verdict::Holds(_), Level::ReadYourWrites | Level::MonotonicReads | Level::MonotonicWrites) => {
+        (
+            Verdict::Holds(_),
+            Level::ReadYourWrites | Level::MonotonicReads | Level::MonotonicWrites,
+        ) => {
             return Ok(Verdict::Holds(Witness::Implied(Level::Pram)));
         }
         _ => {}
@@ -138,20 +146,32 @@ fn generic(case: &Case<'_>, level: Level) -> Result<Verdict, Exhausted> {
             "of all possible causal orders, one explains all results",
         )));
     }
-    let stuck = Stuck { scope: String::new(), order: Vec::new(), state: String::new(), blocked: Vec::new() };
-    let anomaly =
-        Anomaly { name: "no explanation", meaning: "No possible causal order explains all results" };
+    let stuck = Stuck {
+        scope: String::new(),
+        order: Vec::new(),
+        state: String::new(),
+        blocked: Vec::new(),
+    };
+    let anomaly = Anomaly {
+        name: "no explanation",
+        meaning: "No possible causal order explains all results",
+    };
     Ok(sequential::stuck_at(case, stuck, anomaly))
 }
 
-/// The verdict for `level` if this order proves sequential consistency, which implies all other levels.
+/// The verdict for `level` if this order proves sequential consistency, which implies all other
+/// levels.
 fn by_one_order(case: &Case<'_>, level: Level, order: Vec<u32>) -> Verdict {
     let order = case.ids(order);
     let witness = match level {
-        Level::CausalConvergence => Witness::Orders(vec![Sequence { scope: String::new(), ops: order }]),
+        Level::CausalConvergence => {
+            Witness::Orders(vec![Sequence { scope: String::new(), ops: order }])
+        }
         Level::CausalMemory | Level::Pram => {
             let sessions = case.sessions.ops.iter().map(|ops| case.items[ops[0] as usize].session);
-            Witness::Views(sessions.map(|session| View { session, op: None, order: order.clone() }).collect())
+            Witness::Views(
+                sessions.map(|session| View { session, op: None, order: order.clone() }).collect(),
+            )
         }
         _ => Witness::Implied(Level::Sequential),
     };
@@ -174,7 +194,8 @@ fn pram(case: &Case<'_>, steps: u64) -> Result<Verdict, Exhausted> {
                 return Ok(sequential::stuck_at(case, stuck, NO_VIEW));
             }
             Outcome::GaveUp(placed) => {
-                let progress = format!("{placed} of {} operations placed for one session", case.len());
+                let progress =
+                    format!("{placed} of {} operations placed for one session", case.len());
                 return Ok(unknown(Cause::NoMethod, progress));
             }
         }

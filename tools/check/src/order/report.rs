@@ -1,7 +1,8 @@
 //! Describes a cycle and the operations that it needs.
 //!
-//! **Idea.** A derived edge depends on a path, whose edges may be derived too. All operations on these paths together
-//! form a part of the history that violates the level by itself, because every edge can be derived again from it.
+//! **Idea.** A derived edge depends on a path, whose edges may be derived too. All operations on
+//! these paths together form a part of the history that violates the level by itself, because every
+//! edge can be derived again from it.
 
 use super::case::Case;
 use super::graph::{Edge, Graph, Visibility, Why};
@@ -16,8 +17,8 @@ pub(super) struct Anomaly {
     pub meaning: &'static str,
 }
 
-/// The violation proven by a cycle of edges. Nodes after those of operations represent the knowledge of operations, see
-/// `guarantees`.
+/// The violation proven by a cycle of edges. Nodes after those of operations represent the
+/// knowledge of operations, see `guarantees`.
 ///
 /// # Errors
 /// If the budget is exhausted.
@@ -32,8 +33,12 @@ pub(super) fn cycle(
     ops.sort_unstable();
     ops.dedup();
     let reason = format!("{}: {}.", anomaly.meaning, chain(&edges));
-    let violation =
-        Violation { anomaly: anomaly.name, ops: case.ids(ops), reason, refutation: Refutation::Cycle(edges) };
+    let violation = Violation {
+        anomaly: anomaly.name,
+        ops: case.ids(ops),
+        reason,
+        refutation: Refutation::Cycle(edges),
+    };
     Ok(Verdict::Violated(Box::new(violation)))
 }
 
@@ -90,10 +95,14 @@ fn shown(case: &Case<'_>, edge: Edge) -> verdict::Edge {
         }
         Why::After { writer } => {
             let writer = case.describe(writer);
-            let why = format!("[{from}] read what [{writer}] wrote before [{to}], so it came before [{to}]");
+            let why = format!(
+                "[{from}] read what [{writer}] wrote before [{to}], so it came before [{to}]"
+            );
             (Relation::ReadWrite, why)
         }
-        Why::Initial => (Relation::ReadWrite, format!("[{from}] read the value before the write of [{to}]")),
+        Why::Initial => {
+            (Relation::ReadWrite, format!("[{from}] read the value before the write of [{to}]"))
+        }
         Why::Visible(Visibility::By(via)) if via != edge.to && via != edge.from => {
             (Relation::Derived, format!("[{to}] sees [{from}], as [{}] shows", case.describe(via)))
         }
@@ -114,7 +123,8 @@ fn support(case: &Case<'_>, graph: &Graph, cycle: &[u32]) -> Result<Vec<u32>, Ex
         }
         case.budget.step(1)?;
         let edge = graph.edges[at as usize];
-        // Within a session, the first and last operation would suffice; later steps remove the others.
+        // Within a session, the first and last operation would suffice; later steps remove the
+        // others.
         ops.extend([edge.from % count, edge.to % count]);
         let (path, more) = match edge.why {
             Why::Session | Why::Read | Why::Initial => continue,
@@ -138,7 +148,13 @@ fn support(case: &Case<'_>, graph: &Graph, cycle: &[u32]) -> Result<Vec<u32>, Ex
 }
 
 /// Removes operations that only connect others of their session.
-fn thin(case: &Case<'_>, graph: &Graph, cycle: &[u32], known: &[bool], mut ops: Vec<u32>) -> Vec<u32> {
+fn thin(
+    case: &Case<'_>,
+    graph: &Graph,
+    cycle: &[u32],
+    known: &[bool],
+    mut ops: Vec<u32>,
+) -> Vec<u32> {
     let count = case.len() as u32;
     let mut needed = vec![false; case.len()];
     let used = known.iter().zip(&graph.edges).filter(|(known, _)| **known).map(|(_, edge)| edge);

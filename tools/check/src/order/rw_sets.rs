@@ -1,13 +1,14 @@
 //! Finds the source of each read: the write whose value it returned.
 //!
-//! **Idea.** If each value that was read has exactly one writer, the reads-from relation is known without a search. A
-//! set whose elements are added only once is treated as one register per element: adding an element sets its register,
-//! and reading the set reads all registers. So sets need no separate method.
+//! **Idea.** If each value that was read has exactly one writer, the reads-from relation is known
+//! without a search. A set whose elements are added only once is treated as one register per
+//! element: adding an element sets its register, and reading the set reads all registers. So sets
+//! need no separate method.
 //!
-//! **Invariant:** with [`ReadWriteSets::complete`], an order of operations is legal if and only if each read of `x`
-//! comes after its source, without another write of `x` in between. Otherwise, this is necessary only for writes that
-//! are `sure`: an operation such as compare-and-set by another session, whose result is not checked, may have left the
-//! object unchanged.
+//! **Invariant:** with [`ReadWriteSets::complete`], an order of operations is legal if and only if
+//! each read of `x` comes after its source, without another write of `x` in between. Otherwise,
+//! this is necessary only for writes that are `sure`: an operation such as compare-and-set by
+//! another session, whose result is not checked, may have left the object unchanged.
 
 use super::case::Case;
 use crate::limits::{Exhausted, Held};

@@ -1,15 +1,15 @@
-//! Searches for one legal order of all operations that extends the session order. For sequential consistency all
-//! results count, for a session's PRAM view only its own.
+//! Searches for one legal order of all operations that extends the session order. For sequential
+//! consistency all results count, for a session's PRAM view only its own.
 //!
-//! **Idea.** Depth-first search over configurations: the position in each session, and the state of each object.
-//! Configurations without a solution are remembered. If a read is legal now and never changes a state, it can always
-//! come next, so the search tries nothing else. Sessions are tried in real-time order, so the search is immediately
-//! successful for linearizable histories.
+//! **Idea.** Depth-first search over configurations: the position in each session, and the state of
+//! each object. Configurations without a solution are remembered. If a read is legal now and never
+//! changes a state, it can always come next, so the search tries nothing else. Sessions are tried
+//! in real-time order, so the search is immediately successful for linearizable histories.
 //!
 //! **Invariant:** a returned order is legal. Without one, every reachable configuration was tried.
 //!
-//! Source: Gibbons & Korach, *Testing shared memories*, SIAM J. Comput. 1997 (the frontier graph); Lowe 2017
-//! (remembering configurations).
+//! Source: Gibbons & Korach, *Testing shared memories*, SIAM J. Comput. 1997 (the frontier graph);
+//! Lowe 2017 (remembering configurations).
 
 use super::case::Case;
 use super::clocks::Clocks;
@@ -83,7 +83,8 @@ struct Frame {
     log: usize,
 }
 
-/// Tracks the readers of each current value. No write may replace the value before all of them are placed.
+/// Tracks the readers of each current value. No write may replace the value before all of them are
+/// placed.
 struct PendingReaders {
     /// By object: the writer of the current value.
     writer: Vec<u32>,
@@ -126,8 +127,11 @@ impl PendingReaders {
             let object = *object as usize;
             match self.writer[object] {
                 INITIAL => self.initial[object] > 0,
-                // If an operation wrote several objects, its remaining readers may need only another object.
-                writer => self.readers[writer as usize] > 0 && rw_sets.writes[writer as usize].len() == 1,
+                // If an operation wrote several objects, its remaining readers may need only
+                // another object.
+                writer => {
+                    self.readers[writer as usize] > 0 && rw_sets.writes[writer as usize].len() == 1
+                }
             }
         };
         if rw_sets.writes[op as usize].iter().any(is_wanted) {
@@ -158,8 +162,10 @@ impl<'a> Search<'a> {
         for (item, session) in case.items.iter().zip(&case.sessions.of) {
             let next = slots.len() as u32;
             objects.push(*slots.entry(case.model.object(item.call)).or_insert(next));
-            // A dequeue that found the queue empty may remove an element if its result does not count.
-            let seen = item.certain && hints.own.is_none_or(|observer| *session as usize == observer);
+            // A dequeue that found the queue empty may remove an element if its result does not
+            // count.
+            let seen =
+                item.certain && hints.own.is_none_or(|observer| *session as usize == observer);
             is_pure.push(case.model.reads_only(item.call, seen));
         }
         Ok(Search {
@@ -210,8 +216,10 @@ impl<'a> Search<'a> {
     }
 
     fn seen(&self, op: u32) -> bool {
-        let is_own =
-            self.hints.own.is_none_or(|observer| self.case.sessions.of[op as usize] as usize == observer);
+        let is_own = self
+            .hints
+            .own
+            .is_none_or(|observer| self.case.sessions.of[op as usize] as usize == observer);
         is_own && self.case.items[op as usize].certain
     }
 
@@ -222,7 +230,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The remaining operations of other sessions can follow in any order, because their results do not count.
+    /// The remaining operations of other sessions can follow in any order, because their results do
+    /// not count.
     fn complete(mut self) -> Vec<u32> {
         for (ops, count) in self.case.sessions.ops.iter().zip(&self.frontier) {
             self.placed.extend(&ops[*count as usize..]);
@@ -231,7 +240,9 @@ impl<'a> Search<'a> {
     }
 
     fn next(&self, session: u32) -> Option<u32> {
-        self.case.sessions.ops[session as usize].get(self.frontier[session as usize] as usize).copied()
+        self.case.sessions.ops[session as usize]
+            .get(self.frontier[session as usize] as usize)
+            .copied()
     }
 
     fn is_free(&self, op: u32) -> bool {
@@ -258,12 +269,14 @@ impl<'a> Search<'a> {
         let sessions = 0..self.frontier.len() as u32;
         let open: Vec<(u32, u32)> =
             sessions.filter_map(|session| self.next(session).map(|op| (session, op))).collect();
-        let greedy =
-            open.iter().find(|(_, op)| self.is_pure[*op as usize] && self.is_free(*op) && self.is_legal(*op));
+        let greedy = open
+            .iter()
+            .find(|(_, op)| self.is_pure[*op as usize] && self.is_free(*op) && self.is_legal(*op));
         match greedy {
             Some((session, _)) => self.choices.push(*session),
             None => {
-                let free: Vec<(u32, u32)> = open.into_iter().filter(|(_, op)| self.is_free(*op)).collect();
+                let free: Vec<(u32, u32)> =
+                    open.into_iter().filter(|(_, op)| self.is_free(*op)).collect();
                 self.choices.extend(free.iter().map(|(session, _)| session));
                 let case = self.case;
                 let frontier = &self.frontier;
@@ -287,7 +300,8 @@ impl<'a> Search<'a> {
                 return Ok(false);
             }
         }
-        frame.before = std::mem::replace(&mut self.states[self.objects[op as usize] as usize], state);
+        frame.before =
+            std::mem::replace(&mut self.states[self.objects[op as usize] as usize], state);
         self.frontier[session as usize] += 1;
         self.placed.push(op);
         Ok(true)
@@ -350,14 +364,22 @@ impl<'a> Search<'a> {
             let slot = self.objects[at] as usize;
             if slot == shown.len() {
                 let state = self.table.show(self.states[slot]);
-                let name =
-                    self.case.model.object(item.call).map(|object| self.case.model.object_name(object));
+                let name = self
+                    .case
+                    .model
+                    .object(item.call)
+                    .map(|object| self.case.model.object_name(object));
                 shown.push(match name.filter(|name| !name.is_empty()) {
                     Some(name) => format!("{name}: {state}"),
                     None => state,
                 });
             }
         }
-        Ok(Stuck { scope: String::new(), order: self.case.ids(order), state: shown.join(", "), blocked })
+        Ok(Stuck {
+            scope: String::new(),
+            order: self.case.ids(order),
+            state: shown.join(", "),
+            blocked,
+        })
     }
 }

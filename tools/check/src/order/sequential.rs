@@ -1,18 +1,20 @@
 //! Checks sequential consistency.
 //!
-//! **Problem.** Is there one legal order of all operations on all objects that extends the session order? This is
-//! NP-complete even for registers whose values are all different (Gibbons & Korach 1997), and objects cannot be checked
-//! separately.
+//! **Problem.** Is there one legal order of all operations on all objects that extends the session
+//! order? This is NP-complete even for registers whose values are all different (Gibbons & Korach
+//! 1997), and objects cannot be checked separately.
 //!
-//! **Idea.** First, a short search that starts with the real-time order succeeds for histories that are linearizable or
-//! almost linearizable. Then, if the sources of reads are known, edges are added until nothing changes: a write that
-//! must precede a read must precede the read's source, and a write that must follow a source must follow its readers. A
-//! cycle proves a violation. If the edges order each source relative to all other writes of its object, any topological
-//! order is legal. Otherwise, a search that respects the edges decides.
+//! **Idea.** First, a short search that starts with the real-time order succeeds for histories that
+//! are linearizable or almost linearizable. Then, if the sources of reads are known, edges are
+//! added until nothing changes: a write that must precede a read must precede the read's source,
+//! and a write that must follow a source must follow its readers. A cycle proves a violation. If
+//! the edges order each source relative to all other writes of its object, any topological order is
+//! legal. Otherwise, a search that respects the edges decides.
 //!
 //! **Invariant:** every legal order satisfies every edge.
 //!
-//! Source: Gibbons & Korach, SIAM J. Comput. 26(4), 1997; adding edges as in Biswas & Enea, OOPSLA 2019.
+//! Source: Gibbons & Korach, SIAM J. Comput. 26(4), 1997; adding edges as in Biswas & Enea,
+//! OOPSLA 2019.
 
 use super::case::{Case, unknown};
 use super::causal;
@@ -24,14 +26,19 @@ use super::search::{Hints, Outcome, search};
 use crate::limits::Exhausted;
 use crate::verdict::{Cause, Refutation, Sequence, Stuck, Verdict, Violation, Witness};
 
-const NO_ORDER: Anomaly =
-    Anomaly { name: "no common order", meaning: "No single order of all operations explains every session" };
+const NO_ORDER: Anomaly = Anomaly {
+    name: "no common order",
+    meaning: "No single order of all operations explains every session",
+};
 
 /// Checks the level.
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub(super) fn decide(case: &Case<'_>, rw_sets: Option<&ReadWriteSets>) -> Result<Verdict, Exhausted> {
+pub(super) fn decide(
+    case: &Case<'_>,
+    rw_sets: Option<&ReadWriteSets>,
+) -> Result<Verdict, Exhausted> {
     let hints = Hints { own: None, clocks: None, rw_sets, steps: 4 * case.len() as u64 + 64 };
     if let Outcome::Order(order) = search(case, hints)? {
         return Ok(holds(case, order));
@@ -41,7 +48,9 @@ pub(super) fn decide(case: &Case<'_>, rw_sets: Option<&ReadWriteSets>) -> Result
     match saturate(case, rw_sets)? {
         Saturated::Cycle(verdict) => Ok(verdict),
         Saturated::Order(order) => Ok(holds(case, order)),
-        Saturated::Open(clocks) => searched(case, Hints { clocks: Some(&clocks), steps: u64::MAX, ..hints }),
+        Saturated::Open(clocks) => {
+            searched(case, Hints { clocks: Some(&clocks), steps: u64::MAX, ..hints })
+        }
     }
 }
 
@@ -117,8 +126,8 @@ fn saturate(case: &Case<'_>, rw_sets: &ReadWriteSets) -> Result<Saturated, Exhau
     unreachable!("each round adds an edge that orders one more pair")
 }
 
-/// Adds the edges that follow from the existing ones. Returns whether some write and source of an object are still not
-/// ordered.
+/// Adds the edges that follow from the existing ones. Returns whether some write and source of an
+/// object are still not ordered.
 fn derive(
     case: &Case<'_>,
     rw_sets: &ReadWriteSets,
@@ -142,16 +151,20 @@ fn derive(
                     let why = Why::Before { reader: op, shown: Visibility::Path };
                     graph.add(write, read.source, why, round);
                 }
-                let first = ops.partition_point(|write| !clocks.precedes(sessions, read.source, *write));
+                let first =
+                    ops.partition_point(|write| !clocks.precedes(sessions, read.source, *write));
                 let after = ops[first..].iter().find(|write| **write != op);
                 if let Some(write) = after
                     && !clocks.precedes(sessions, op, *write)
                 {
                     graph.add(op, *write, Why::After { writer: read.source }, round);
                 }
-                // All writes before the first one that follows the source should precede the source.
-                let last = ops[..first].iter().rev().find(|write| **write != read.source && **write != op);
-                is_open |= last.is_some_and(|write| !clocks.precedes(sessions, *write, read.source));
+                // All writes before the first one that follows the source should precede the
+                // source.
+                let last =
+                    ops[..first].iter().rev().find(|write| **write != read.source && **write != op);
+                is_open |=
+                    last.is_some_and(|write| !clocks.precedes(sessions, *write, read.source));
             }
         }
     }

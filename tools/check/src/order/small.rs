@@ -1,14 +1,16 @@
-//! Checks causal levels and session guarantees for small histories of any model, by complete enumeration.
+//! Checks causal levels and session guarantees for small histories of any model, by complete
+//! enumeration.
 //!
-//! **Problem.** If the values do not identify the sources of reads (counters, queues, repeated values), all possible
-//! causes must be tried. No polynomial algorithm is known.
+//! **Problem.** If the values do not identify the sources of reads (counters, queues, repeated
+//! values), all possible causes must be tried. No polynomial algorithm is known.
 //!
-//! **Idea.** With at most [`MOST`] operations, a set of operations fits into the bits of an integer. For causal levels,
-//! operations are placed one after the other, each with a set of earlier ones as its causes. For session guarantees,
-//! every order of all effects is tried, with every visible set for each operation.
+//! **Idea.** With at most [`MOST`] operations, a set of operations fits into the bits of an
+//! integer. For causal levels, operations are placed one after the other, each with a set of
+//! earlier ones as its causes. For session guarantees, every order of all effects is tried, with
+//! every visible set for each operation.
 //!
-//! **Invariant:** the code follows the definitions of the parent module literally. It skips only what it has already
-//! tried.
+//! **Invariant:** the code follows the definitions of the parent module literally. It skips only
+//! what it has already tried.
 
 use super::case::Case;
 use crate::level::Level;
@@ -89,7 +91,13 @@ impl<'a> Small<'a> {
                 earlier[pair[1] as usize] = earlier[pair[0] as usize] | 1 << pair[0];
             }
         }
-        Ok(Small { case, slots, objects: known.len(), earlier, states: case.model.states(case.budget)? })
+        Ok(Small {
+            case,
+            slots,
+            objects: known.len(),
+            earlier,
+            states: case.model.states(case.budget)?,
+        })
     }
 
     fn initial(&self) -> World {
@@ -127,7 +135,8 @@ impl<'a> Small<'a> {
         if placed.order.len() == self.case.len() {
             return Ok(true);
         }
-        let order = if level == Level::CausalConvergence { placed.order.clone() } else { Vec::new() };
+        let order =
+            if level == Level::CausalConvergence { placed.order.clone() } else { Vec::new() };
         if !tried.insert((order, placed.causes, placed.set)) {
             return Ok(false);
         }
@@ -139,7 +148,8 @@ impl<'a> Small<'a> {
             for more in subsets(placed.set & !earlier) {
                 self.case.budget.step(1)?;
                 let past = earlier | more;
-                let is_closed = members(past).all(|cause| placed.causes[cause as usize] & !past == 0);
+                let is_closed =
+                    members(past).all(|cause| placed.causes[cause as usize] & !past == 0);
                 if !is_closed || !self.explains(level, placed, op, past)? {
                     continue;
                 }
@@ -158,7 +168,13 @@ impl<'a> Small<'a> {
     }
 
     /// Whether the result of an operation is possible after its causes.
-    fn explains(&mut self, level: Level, placed: &Placed, op: u32, past: Set) -> Result<bool, Exhausted> {
+    fn explains(
+        &mut self,
+        level: Level,
+        placed: &Placed,
+        op: u32,
+        past: Set,
+    ) -> Result<bool, Exhausted> {
         if level == Level::CausalConvergence {
             let mut world = self.initial();
             for cause in placed.order.iter().filter(|cause| past >> **cause & 1 == 1) {
@@ -172,8 +188,8 @@ impl<'a> Small<'a> {
         Ok(ends.iter().any(|world| self.is_legal(world, op)))
     }
 
-    /// All possible worlds after the operations in `set`, in any order that extends the causal order. Results of
-    /// operations in `seen` count.
+    /// All possible worlds after the operations in `set`, in any order that extends the causal
+    /// order. Results of operations in `seen` count.
     fn ends(&mut self, set: Set, seen: Set, causes: &[Set]) -> Result<FxHashSet<World>, Exhausted> {
         let mut ends: FxHashMap<Set, FxHashSet<World>> = FxHashMap::default();
         ends.entry(0).or_default().insert(self.initial());
@@ -232,7 +248,12 @@ impl<'a> Small<'a> {
     }
 
     /// Whether each session has an order of effects that explains it.
-    fn all_sessions(&mut self, level: Level, sources: &[Set], causes: &[Set]) -> Result<bool, Exhausted> {
+    fn all_sessions(
+        &mut self,
+        level: Level,
+        sources: &[Set],
+        causes: &[Set],
+    ) -> Result<bool, Exhausted> {
         let mut before = causes.to_vec();
         for session in 0..self.case.sessions.ops.len() {
             for (op, before) in before.iter_mut().enumerate() {
@@ -275,7 +296,8 @@ impl<'a> Small<'a> {
         Ok(false)
     }
 
-    /// Whether this order of effects, with a permitted visible set for each operation, explains the session.
+    /// Whether this order of effects, with a permitted visible set for each operation, explains the
+    /// session.
     fn explains_session(
         &mut self,
         level: Level,
@@ -304,7 +326,8 @@ impl<'a> Small<'a> {
             let mut next = Vec::new();
             for set in subsets(self.seeable(*op)) {
                 let is_allowed = demanded & !set == 0
-                    && (matches!(level, Level::ReadYourWrites | Level::MonotonicReads) || is_closed(set))
+                    && (matches!(level, Level::ReadYourWrites | Level::MonotonicReads)
+                        || is_closed(set))
                     && (level != Level::MonotonicReads || seen.iter().any(|less| less & !set == 0));
                 if is_allowed && self.is_legal(&worlds[set as usize], *op) {
                     next.push(set);

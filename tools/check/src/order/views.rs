@@ -1,21 +1,24 @@
-//! Checks PRAM and causal memory if the values identify the source of each read, with one view per session.
+//! Checks PRAM and causal memory if the values identify the source of each read, with one view per
+//! session.
 //!
-//! **Problem.** For session `s`, is there an order of all writes and its own reads that extends the base order
-//! (sessions for PRAM, causality for CM) and in which each own read is legal?
+//! **Problem.** For session `s`, is there an order of all writes and its own reads that extends the
+//! base order (sessions for PRAM, causality for CM) and in which each own read is legal?
 //!
-//! **Idea.** The operations of `s` are totally ordered, so the set of operations that must precede the `i`-th grows
-//! with `i`. It is a prefix of each session, stored as one count per session. If the set contains a write of an object
-//! that the `i`-th operation reads, this write must precede the read's source, and must be in every set that contains
-//! the source. This is repeated until nothing changes. If the resulting edges form no cycle, the view consists of the
-//! sets one after the other, each sorted by the edges: all operations in the set of an own read precede it, and its
-//! source is the last write of the object among them.
+//! **Idea.** The operations of `s` are totally ordered, so the set of operations that must precede
+//! the `i`-th grows with `i`. It is a prefix of each session, stored as one count per session. If
+//! the set contains a write of an object that the `i`-th operation reads, this write must precede
+//! the read's source, and must be in every set that contains the source. This is repeated until
+//! nothing changes. If the resulting edges form no cycle, the view consists of the sets one after
+//! the other, each sorted by the edges: all operations in the set of an own read precede it, and
+//! its source is the last write of the object among them.
 //!
 //! **Invariant:** a set only grows, and only as required. So a cycle is a violation.
 //!
-//! Source: Bouajjani et al., POPL 2017, §5.3 (the relation HB and the patterns `CyclicHB`, `WriteHBInitRead`).
-//! Deviations: the view of the last operation is used for the whole session. This is equivalent for reads of registers,
-//! because the part of this view that contains the causes of an earlier operation still explains it. PRAM uses the same
-//! algorithm with a smaller base order.
+//! Source: Bouajjani et al., POPL 2017, §5.3 (the relation HB and the patterns `CyclicHB`,
+//! `WriteHBInitRead`). Deviations: the view of the last operation is used for the whole session.
+//! This is equivalent for reads of registers, because the part of this view that contains the
+//! causes of an earlier operation still explains it. PRAM uses the same algorithm with a smaller
+//! base order.
 
 use super::case::Case;
 use super::causal::{self, Causality, sessions};
@@ -85,7 +88,8 @@ struct Predecessors<'a> {
     base: &'a Causality,
     own: &'a [u32],
     session: usize,
-    /// By own operation: the number of operations of each session that precede it, including itself.
+    /// By own operation: the number of operations of each session that precede it, including
+    /// itself.
     sets: Vec<Vec<u32>>,
     /// By operation: the first own operation whose set contains it, or `NEVER`.
     layers: Vec<u32>,
@@ -99,7 +103,12 @@ struct Predecessors<'a> {
 const NEVER: u32 = u32::MAX;
 
 impl<'a> Predecessors<'a> {
-    fn new(case: &'a Case<'a>, rw_sets: &'a ReadWriteSets, base: &'a Causality, session: usize) -> Self {
+    fn new(
+        case: &'a Case<'a>,
+        rw_sets: &'a ReadWriteSets,
+        base: &'a Causality,
+        session: usize,
+    ) -> Self {
         let own = &case.sessions.ops[session][..];
         let mut graph = Graph::new(case.len());
         graph.edges.clone_from(&base.graph.edges);
@@ -131,8 +140,10 @@ impl<'a> Predecessors<'a> {
     /// Returns the view or the violation.
     fn view(&mut self, [cycle, initial]: [Anomaly; 2]) -> Result<Result<View, Verdict>, Exhausted> {
         let width = self.case.sessions.ops.len();
-        let _held =
-            self.case.budget.hold((self.own.len() * width * 4 + self.graph.edges.len() * 24) as u64)?;
+        let _held = self
+            .case
+            .budget
+            .hold((self.own.len() * width * 4 + self.graph.edges.len() * 24) as u64)?;
         let mut round = 1;
         loop {
             self.case.budget.step((self.case.len() + self.own.len() * width) as u64)?;
@@ -142,8 +153,11 @@ impl<'a> Predecessors<'a> {
                 return Ok(Err(causal::close(self.case, &self.graph, initial)?));
             }
             let is_stable = !self.grow()?;
-            let is_absurd =
-                self.sets.iter().enumerate().any(|(position, set)| set[self.session] > position as u32 + 1);
+            let is_absurd = self
+                .sets
+                .iter()
+                .enumerate()
+                .any(|(position, set)| set[self.session] > position as u32 + 1);
             if is_stable || is_absurd {
                 break;
             }
@@ -152,8 +166,8 @@ impl<'a> Predecessors<'a> {
         match self.graph.sort(self.case.budget)? {
             Sorted::Cycle(edges) => Ok(Err(report::cycle(self.case, &self.graph, &edges, cycle)?)),
             Sorted::Order(mut order) => {
-                // The sort is stable: within a layer, the order of the edges is kept. An own operation is the last of
-                // its layer.
+                // The sort is stable: within a layer, the order of the edges is kept. An own
+                // operation is the last of its layer.
                 sort_by_key(&mut order, &|op| {
                     let layer = self.layers[op as usize];
                     let ends = layer != NEVER && self.own[layer as usize] == op;
@@ -178,8 +192,9 @@ impl<'a> Predecessors<'a> {
         }
     }
 
-    /// Orders each write before the source of the first own read whose set contains the write. Thus each source also
-    /// precedes the next one. Returns an own read of the initial value and a write in its set, if they exist.
+    /// Orders each write before the source of the first own read whose set contains the write. Thus
+    /// each source also precedes the next one. Returns an own read of the initial value and a write
+    /// in its set, if they exist.
     fn add_edges(&mut self, round: u32) -> Result<Option<(u32, u32)>, Exhausted> {
         for write in 0..self.case.len() {
             let layer = self.layers[write];
@@ -190,7 +205,8 @@ impl<'a> Predecessors<'a> {
                 let reads = &self.reads[*object as usize];
                 let mut at = reads.partition_point(|(position, _)| {
                     // An operation's own write comes after its reads.
-                    *position < layer || (*position == layer && self.own[layer as usize] == write as u32)
+                    *position < layer
+                        || (*position == layer && self.own[layer as usize] == write as u32)
                 });
                 self.case.budget.step(1)?;
                 while reads.get(at).is_some_and(|(_, source)| *source == write as u32) {
@@ -211,8 +227,8 @@ impl<'a> Predecessors<'a> {
         Ok(None)
     }
 
-    /// Adds each write to every set that contains a source which the write must precede. Returns whether a set has
-    /// grown.
+    /// Adds each write to every set that contains a source which the write must precede. Returns
+    /// whether a set has grown.
     fn grow(&mut self) -> Result<bool, Exhausted> {
         let sessions = &self.case.sessions;
         let mut has_grown = false;

@@ -1,16 +1,16 @@
 //! Checks a counter that supports additions and reads.
 //!
-//! **Levels.** [`Level::Invariant`]: each read is between the minimum and the maximum possible value. Additions
-//! acknowledged before the read's call count. Additions that overlap the read, and those with unknown outcome that were
-//! called before its return, may count. Failed ones do not. [`Level::Linearizable`]: violated if a read is outside of
-//! these bounds. Otherwise unknown, because a read within the bounds may still not be a possible sum, or contradict
-//! another read.
+//! **Levels.** [`Level::Invariant`]: each read is between the minimum and the maximum possible
+//! value. Additions acknowledged before the read's call count. Additions that overlap the read, and
+//! those with unknown outcome that were called before its return, may count. Failed ones do not.
+//! [`Level::Linearizable`]: violated if a read is outside of these bounds. Otherwise unknown,
+//! because a read within the bounds may still not be a possible sum, or contradict another read.
 //!
-//! **Memory.** [`OPEN_BYTES`] for each open operation. If a read's verdict depends on additions that were open when it
-//! returned, [`OPEN_BYTES`] for the read and for each of them.
+//! **Memory.** [`OPEN_BYTES`] for each open operation. If a read's verdict depends on additions
+//! that were open when it returned, [`OPEN_BYTES`] for the read and for each of them.
 //!
-//! Source: Jepsen's counter checker. Jepsen removes failed additions in advance; here, reads wait until the outcome is
-//! known.
+//! Source: Jepsen's counter checker. Jepsen removes failed additions in advance; here, reads wait
+//! until the outcome is known.
 
 use super::steps::{Called, Ended, Open, Step};
 use super::{Check, Stop, direct_violation, progress, violated};
@@ -163,7 +163,9 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
             true
         });
         self.held.shrink(freed);
-        decided.into_iter().for_each(|(read, line, value, bounds)| self.outside(read, line, value, bounds));
+        decided
+            .into_iter()
+            .for_each(|(read, line, value, bounds)| self.outside(read, line, value, bounds));
     }
 
     fn end_read(&mut self, ended: &Ended<'_>) -> Result<(), Stop> {
@@ -176,7 +178,9 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
         let value = match ended.output {
             // A counter without additions may not exist yet.
             Value::Nil => 0,
-            output => i128::from(output.as_int().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?),
+            output => {
+                i128::from(output.as_int().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?)
+            }
         };
         self.read_count += 1;
         let since = self.called.minus(window.called).minus(self.failed.minus(window.failed));
@@ -208,7 +212,9 @@ impl<'b, 'a> CounterCheck<'b, 'a> {
 fn delta(called: &Called) -> Result<i128, Stop> {
     let number = match &called.input {
         Value::Nil => None,
-        input => Some(i128::from(input.as_int().ok_or_else(|| Stop::unsupported(called, input, KNOWN))?)),
+        input => {
+            Some(i128::from(input.as_int().ok_or_else(|| Stop::unsupported(called, input, KNOWN))?))
+        }
     };
     match (&*called.f, number) {
         ("add", Some(number)) => Ok(number),
@@ -244,10 +250,13 @@ impl Check for CounterCheck<'_, '_> {
                 findings.push(finding);
                 (level, verdict)
             }
-            None => (level, stopped.map_or(otherwise, |stop| stop.verdict(progress(self.op_count)))),
+            None => {
+                (level, stopped.map_or(otherwise, |stop| stop.verdict(progress(self.op_count))))
+            }
         };
         let undecided = "the bounds do not decide it";
-        let undecided = Verdict::Unknown(Unknown { cause: Cause::NoMethod, progress: undecided.to_owned() });
+        let undecided =
+            Verdict::Unknown(Unknown { cause: Cause::NoMethod, progress: undecided.to_owned() });
         let argument = "each read is between the minimum and the maximum possible value";
         let levels = vec![
             judge(Level::Linearizable, undecided),

@@ -1,9 +1,11 @@
 //! A set of values that stores consecutive numbers compactly.
 //!
-//! **Invariant:** runs of numbers neither touch nor overlap. The set is exact; it does not store hashes.
+//! **Invariant:** runs of numbers neither touch nor overlap. The set is exact; it does not store
+//! hashes.
 //!
-//! **Memory:** [`RUN_BYTES`] for each run of consecutive numbers, and [`VALUE_BYTES`] for each other value. If numbers
-//! are assigned in order, there are about as many runs as failed and open calls.
+//! **Memory:** [`RUN_BYTES`] for each run of consecutive numbers, and [`VALUE_BYTES`] for each
+//! other value. If numbers are assigned in order, there are about as many runs as failed and open
+//! calls.
 
 use crate::history::Value;
 use crate::limits::{Budget, Exhausted, Held};
@@ -98,7 +100,8 @@ impl<'b, 'a> Elements<'b, 'a> {
     /// Returns up to `most` values that are not in `sorted`, which must be ascending.
     pub fn missing_from(&self, sorted: &[&Value], most: usize) -> Vec<Value> {
         let has = |value: &Value| sorted.binary_search(&value).is_ok();
-        let numbers: Vec<i128> = sorted.iter().filter_map(|value| value.as_int()).map(i128::from).collect();
+        let numbers: Vec<i128> =
+            sorted.iter().filter_map(|value| value.as_int()).map(i128::from).collect();
         let mut missing: Vec<Value> = Vec::new();
         let mut take = |gap: std::ops::Range<i128>| {
             let gap = gap.filter_map(|number| i64::try_from(number).ok()).map(Value::Int);
@@ -162,8 +165,10 @@ mod tests {
                     assert_eq!(elements.insert(&value), Ok(plain.insert(value)), "seed {seed}");
                 }
                 assert_eq!(elements.count(), plain.len() as u64, "seed {seed}");
-                let given: Vec<Value> =
-                    (0..rng.below(6)).map(|at| Value::Int(i64::MAX - 2 * at as i64)).rev().collect();
+                let given: Vec<Value> = (0..rng.below(6))
+                    .map(|at| Value::Int(i64::MAX - 2 * at as i64))
+                    .rev()
+                    .collect();
                 let missing: Vec<Value> =
                     plain.iter().filter(|value| !given.contains(value)).cloned().collect();
                 let given: Vec<&Value> = given.iter().collect();

@@ -1,10 +1,11 @@
 //! Checks histories in bounded memory.
 //!
-//! **Problem.** A history may be larger than memory, or a service may need verdicts while it runs. **Idea.** Each check
-//! sees every event once and keeps only what it still needs. This memory counts against the budget. If it is exhausted,
-//! the verdict is unknown.
+//! **Problem.** A history may be larger than memory, or a service may need verdicts while it runs.
+//! **Idea.** Each check sees every event once and keeps only what it still needs. This memory
+//! counts against the budget. If it is exhausted, the verdict is unknown.
 //!
-//! **Invariant:** a verdict never contradicts that of a check of the whole history. Each check documents what it keeps:
+//! **Invariant:** a verdict never contradicts that of a check of the whole history. Each check
+//! documents what it keeps:
 //!
 //! | check | keeps |
 //! |---|---|

@@ -1,20 +1,23 @@
 //! Checks linearizability of registers per key, with read, write, delete and compare-and-set as in
 //! [`crate::model::Register`].
 //!
-//! **Idea.** The check tracks all possible states of each key: the value, and the open operations that have already
-//! taken effect. When an operation returns, only states remain in which it has taken effect. If none is left, the
-//! history is not linearizable. This needs the operation's result while it is still open, so events wait until the
-//! oldest open call has returned. Operations that never change the value, such as reads, take effect as early as
-//! possible; this loses no solutions.
+//! **Idea.** The check tracks all possible states of each key: the value, and the open operations
+//! that have already taken effect. When an operation returns, only states remain in which it has
+//! taken effect. If none is left, the history is not linearizable. This needs the operation's
+//! result while it is still open, so events wait until the oldest open call has returned.
+//! Operations that never change the value, such as reads, take effect as early as possible; this
+//! loses no solutions.
 //!
-//! **Invariant:** if two states differ only in operations with unknown outcome, and one used a subset of those of the
-//! other, only this one is kept.
+//! **Invariant:** if two states differ only in operations with unknown outcome, and one used a
+//! subset of those of the other, only this one is kept.
 //!
-//! **Memory.** [`EVENT_BYTES`] for each event since the key's oldest open call, at least [`STATE_BYTES`] for each
-//! possible state, and [`KEY_BYTES`] for each key. Operations with unknown outcome stay open forever, and each may
-//! double the number of states until the budget is exhausted.
+//! **Memory.** [`EVENT_BYTES`] for each event since the key's oldest open call, at least
+//! [`STATE_BYTES`] for each possible state, and [`KEY_BYTES`] for each key. Operations with unknown
+//! outcome stay open forever, and each may double the number of states until the budget is
+//! exhausted.
 //!
-//! Source: Lowe, *Testing for linearizability*, 2017 (just-in-time linearization), but with results known in advance.
+//! Source: Lowe, *Testing for linearizability*, 2017 (just-in-time linearization), but with results
+//! known in advance.
 
 use super::steps::{Called, Ended, Step};
 use super::{Check, Stop, progress};
@@ -102,7 +105,8 @@ impl Action {
             "delete" => Ok(Action::Write(Value::Nil)),
             "cas" | "compare-and-set" => {
                 let pair = called.input.as_pair();
-                let (old, new) = pair.ok_or_else(|| Stop::unsupported(called, &called.input, KNOWN))?;
+                let (old, new) =
+                    pair.ok_or_else(|| Stop::unsupported(called, &called.input, KNOWN))?;
                 let done = (outcome == Outcome::Ok).then(|| *output != Value::Bool(false));
                 Ok(Action::Cas { old: old.clone(), new: new.clone(), done })
             }
@@ -197,9 +201,13 @@ impl Object {
         }
     }
 
-    /// Processes events as far as their results are known. Returns the operation that makes the history invalid, if
-    /// any.
-    fn advance(&mut self, budget: &Budget<'_>, held: &mut Held<'_, '_>) -> Result<Option<OpId>, Stop> {
+    /// Processes events as far as their results are known. Returns the operation that makes the
+    /// history invalid, if any.
+    fn advance(
+        &mut self,
+        budget: &Budget<'_>,
+        held: &mut Held<'_, '_>,
+    ) -> Result<Option<OpId>, Stop> {
         loop {
             match self.waiting.front() {
                 None | Some(Event::Call(_, None, _)) => return Ok(None),
@@ -224,8 +232,14 @@ impl Object {
         }
     }
 
-    /// Keeps the states in which `id` has taken effect or can do so now. Returns whether there are any.
-    fn returned(&mut self, id: OpId, budget: &Budget<'_>, held: &mut Held<'_, '_>) -> Result<bool, Stop> {
+    /// Keeps the states in which `id` has taken effect or can do so now. Returns whether there are
+    /// any.
+    fn returned(
+        &mut self,
+        id: OpId,
+        budget: &Budget<'_>,
+        held: &mut Held<'_, '_>,
+    ) -> Result<bool, Stop> {
         let mut left: Vec<Candidate> = Vec::new();
         let mut seen: Vec<Candidate> = Vec::new();
         let mut next = self.states.clone();
@@ -275,10 +289,16 @@ impl Object {
         });
         let what = what.unwrap_or_default();
         let near = if line == 0 { String::new() } else { format!(" (found on line {line})") };
-        let reason = format!("operation {} {what}, which no order of the operations{of} allows{near}", id.0);
+        let reason =
+            format!("operation {} {what}, which no order of the operations{of} allows{near}", id.0);
         let mut ops: Vec<OpId> = self.active.iter().map(|op| op.id).collect();
         ops.sort_unstable();
-        let stuck = Stuck { scope, order: Vec::new(), state: values.join(" or "), blocked: vec![(id, what)] };
+        let stuck = Stuck {
+            scope,
+            order: Vec::new(),
+            state: values.join(" or "),
+            blocked: vec![(id, what)],
+        };
         Violation { anomaly: "not linearizable", ops, reason, refutation: Refutation::Stuck(stuck) }
     }
 }
@@ -312,7 +332,9 @@ impl<'b, 'a> RegisterCheck<'b, 'a> {
 
     fn end(&mut self, ended: &Ended<'_>) -> Result<(), Stop> {
         let Ended { called, outcome, output } = ended;
-        let Some(object) = self.objects.get_mut(self.keys.id(&called.key) as usize) else { return Ok(()) };
+        let Some(object) = self.objects.get_mut(self.keys.id(&called.key) as usize) else {
+            return Ok(());
+        };
         let what = Action::of(called, *outcome, output)?;
         let result = match (outcome, what) {
             (Outcome::Fail, _) | (Outcome::Info, Action::Read(_)) => OpOutcome::Nothing,
@@ -351,23 +373,28 @@ impl Check for RegisterCheck<'_, '_> {
             // Operations that never returned may have happened.
             for event in &mut object.waiting {
                 if let Event::Call(_, op_outcome @ None, doubtful) = event {
-                    *op_outcome = Some(doubtful.take().map_or(OpOutcome::Nothing, OpOutcome::Doubtful));
+                    *op_outcome =
+                        Some(doubtful.take().map_or(OpOutcome::Nothing, OpOutcome::Doubtful));
                 }
             }
             match object.advance(self.budget, &mut self.held) {
-                Ok(Some(id)) => self.violation = Some(object.violation(self.keys.value(key), id, 0)),
+                Ok(Some(id)) => {
+                    self.violation = Some(object.violation(self.keys.value(key), id, 0))
+                }
                 Ok(None) => {}
                 Err(stop) => stopped = Some(stop),
             }
         }
-        let argument = "for each key, some order of its operations remained possible at every return";
+        let argument =
+            "for each key, some order of its operations remained possible at every return";
         let verdict = match (&self.violation, &stopped) {
             (Some(violation), _) => Verdict::Violated(Box::new(violation.clone())),
             (None, Some(stop)) => stop.verdict(progress(self.op_count)),
             (None, None) => Verdict::Holds(Witness::Argument(argument)),
         };
         let findings = self.violation.into_iter();
-        let findings = findings.map(|violation| Finding { violation, rules_out: vec![Level::Linearizable] });
+        let findings =
+            findings.map(|violation| Finding { violation, rules_out: vec![Level::Linearizable] });
         let statistics = vec![("keys".to_owned(), self.objects.len().to_string())];
         let levels = vec![(Level::Linearizable, verdict)];
         Report { model: "register", levels, findings: findings.collect(), statistics }

@@ -8,8 +8,12 @@ use crate::model::Kind;
 use crate::subject::Subject;
 use crate::verdict::Report;
 
-const SESSION_GUARANTEES: [Level; 4] =
-    [Level::ReadYourWrites, Level::MonotonicReads, Level::MonotonicWrites, Level::WritesFollowReads];
+const SESSION_GUARANTEES: [Level; 4] = [
+    Level::ReadYourWrites,
+    Level::MonotonicReads,
+    Level::MonotonicWrites,
+    Level::WritesFollowReads,
+];
 
 /// Why [`check`] has no report.
 #[derive(Debug, thiserror::Error)]
@@ -25,7 +29,8 @@ pub enum StreamError {
     KeysInValues,
 }
 
-/// Checks events while reading them. Returns the level, which is the model's default without `level`, and the report.
+/// Checks events while reading them. Returns the level, which is the model's default without
+/// `level`, and the report.
 ///
 /// # Errors
 /// [`StreamError`].
@@ -57,8 +62,8 @@ pub fn check(
     if has_tuples { Err(StreamError::KeysInValues) } else { Ok(checked) }
 }
 
-/// Whether this is a read with the input `[k nil]`, as tests with independent keys write it. Whole histories are split
-/// by key, single events are not.
+/// Whether this is a read with the input `[k nil]`, as tests with independent keys write it. Whole
+/// histories are split by key, single events are not.
 fn names_key_in_tuple(event: &Event) -> bool {
     let is_read = matches!(&*event.f, "read" | "r" | "get");
     let is_call = matches!(event.what, EventKind::Invoke | EventKind::Whole(_));

@@ -1,9 +1,11 @@
-//! Checks the four session guarantees for registers whose written values are numbers, each written once per key.
+//! Checks the four session guarantees for registers whose written values are numbers, each written
+//! once per key.
 //!
-//! **Idea.** If the numbers that each session reads from a key never decrease, the order of the numbers explains all
-//! results, even if the system used another order. So one number per session and key is enough to prove a guarantee. A
-//! decrease is a violation if no order can explain it, or if the caller guarantees that versions grow with their
-//! numbers. Otherwise the verdict is unknown.
+//! **Idea.** If the numbers that each session reads from a key never decrease, the order of the
+//! numbers explains all results, even if the system used another order. So one number per session
+//! and key is enough to prove a guarantee. A decrease is a violation if no order can explain it, or
+//! if the caller guarantees that versions grow with their numbers. Otherwise the verdict is
+//! unknown.
 //!
 //! | guarantee | holds if | violated by | also violated if versions grow, by |
 //! |---|---|---|---|
@@ -12,11 +14,12 @@
 //! | monotonic writes | the numbers of each key grow in call order | | a smaller number written than before |
 //! | writes follow reads | the same, and nothing is read before it is written | | a smaller number written than the session has read |
 //!
-//! A value that was never written violates all guarantees. Failed writes do not count; those with unknown outcome do.
-//! If the check ends before the end of the history, the verdict is unknown, because a later write could explain a read.
+//! A value that was never written violates all guarantees. Failed writes do not count; those with
+//! unknown outcome do. If the check ends before the end of the history, the verdict is unknown,
+//! because a later write could explain a read.
 //!
-//! **Memory.** [`SEEN_BYTES`] for each session and key that it used, until an operation of the session has an unknown
-//! outcome; [`KEY_BYTES`] and the runs of [`Elements`] for each key.
+//! **Memory.** [`SEEN_BYTES`] for each session and key that it used, until an operation of the
+//! session has an unknown outcome; [`KEY_BYTES`] and the runs of [`Elements`] for each key.
 //!
 //! Source: Terry et al. 1994, in the existential form of [`crate::level`].
 
@@ -42,12 +45,17 @@ pub const KEY_BYTES: u64 = 320;
 pub enum Versions {
     /// The order is unknown.
     Unordered,
-    /// The versions of a key grow with their numbers, for example because the system assigned the numbers.
+    /// The versions of a key grow with their numbers, for example because the system assigned the
+    /// numbers.
     Growing,
 }
 
-const LEVELS: [Level; 4] =
-    [Level::ReadYourWrites, Level::MonotonicReads, Level::MonotonicWrites, Level::WritesFollowReads];
+const LEVELS: [Level; 4] = [
+    Level::ReadYourWrites,
+    Level::MonotonicReads,
+    Level::MonotonicWrites,
+    Level::WritesFollowReads,
+];
 
 /// Checks the four session guarantees.
 pub struct Sessions<'b, 'a> {
@@ -116,14 +124,17 @@ impl<'b, 'a> Sessions<'b, 'a> {
     }
 
     fn violate(&mut self, level: Level, anomaly: &'static str, ops: Vec<OpId>, reason: String) {
-        self.guarantee(level).violation.get_or_insert_with(|| direct_violation(anomaly, ops, reason));
+        self.guarantee(level)
+            .violation
+            .get_or_insert_with(|| direct_violation(anomaly, ops, reason));
     }
 
     fn doubt(&mut self, level: Level, reason: &str) {
         self.guarantee(level).doubt.get_or_insert_with(|| reason.to_owned());
     }
 
-    /// Records a violation if the caller guarantees the order of versions. Otherwise the verdict becomes unknown.
+    /// Records a violation if the caller guarantees the order of versions. Otherwise the verdict
+    /// becomes unknown.
     fn descend(&mut self, level: Level, anomaly: &'static str, ops: Vec<OpId>, reason: String) {
         match self.versions {
             Versions::Growing => self.violate(level, anomaly, ops, reason),
@@ -135,7 +146,12 @@ impl<'b, 'a> Sessions<'b, 'a> {
         if !self.keys.contains_key(key) {
             self.held.grow(KEY_BYTES)?;
             let written = Elements::new(self.budget);
-            let fresh = Key { written, open: Vec::new(), largest_called: None, early: FxHashMap::default() };
+            let fresh = Key {
+                written,
+                open: Vec::new(),
+                largest_called: None,
+                early: FxHashMap::default(),
+            };
             self.keys.insert(key.clone(), fresh);
         }
         Ok(self.keys.get_mut(key).expect("it was just inserted"))
@@ -154,7 +170,8 @@ impl<'b, 'a> Sessions<'b, 'a> {
         if !is_write(called)? {
             return Ok(());
         }
-        let number = called.input.as_int().ok_or_else(|| Stop::unsupported(called, &called.input, KNOWN))?;
+        let number =
+            called.input.as_int().ok_or_else(|| Stop::unsupported(called, &called.input, KNOWN))?;
         let key = self.key(&called.key)?;
         if !key.written.insert(&called.input)? {
             return Err(Stop::unsupported(called, &called.input, KNOWN));
@@ -163,7 +180,8 @@ impl<'b, 'a> Sessions<'b, 'a> {
         let grows = key.largest_called.is_none_or(|largest| largest < number);
         key.largest_called = key.largest_called.max(Some(number));
         if !grows {
-            let reason = format!("the write of {number} on line {} follows a larger one", called.line);
+            let reason =
+                format!("the write of {number} on line {} follows a larger one", called.line);
             self.doubt(Level::MonotonicWrites, &reason);
             self.doubt(Level::WritesFollowReads, &reason);
         }
@@ -208,7 +226,12 @@ impl<'b, 'a> Sessions<'b, 'a> {
                 "a session writes {number} on line {} after {} on line {}",
                 own.line, before.number, before.line
             );
-            self.descend(Level::MonotonicWrites, "writes out of order", vec![before.id, own.id], reason);
+            self.descend(
+                Level::MonotonicWrites,
+                "writes out of order",
+                vec![before.id, own.id],
+                reason,
+            );
         }
         if let Some(read) = read.filter(|read| read.number > number) {
             let reason = format!(
@@ -238,12 +261,24 @@ impl<'b, 'a> Sessions<'b, 'a> {
                     "the read on line {line} gives nil after the session's own write on line {}",
                     written.line
                 );
-                self.violate(Level::ReadYourWrites, "own write not seen", vec![written.id, id], reason);
+                self.violate(
+                    Level::ReadYourWrites,
+                    "own write not seen",
+                    vec![written.id, id],
+                    reason,
+                );
             }
             if let Some(read) = read {
-                let reason =
-                    format!("the read on line {line} gives nil after {} on line {}", read.number, read.line);
-                self.violate(Level::MonotonicReads, "non-monotonic read", vec![read.id, id], reason);
+                let reason = format!(
+                    "the read on line {line} gives nil after {} on line {}",
+                    read.number, read.line
+                );
+                self.violate(
+                    Level::MonotonicReads,
+                    "non-monotonic read",
+                    vec![read.id, id],
+                    reason,
+                );
             }
             return Ok(());
         }
@@ -304,7 +339,12 @@ impl<'b, 'a> Sessions<'b, 'a> {
                     "the read on line {line} gives {number} after {} on line {}",
                     largest.number, largest.line
                 );
-                self.descend(Level::MonotonicReads, "non-monotonic read", vec![largest.id, id], reason);
+                self.descend(
+                    Level::MonotonicReads,
+                    "non-monotonic read",
+                    vec![largest.id, id],
+                    reason,
+                );
             }
             _ => {}
         }
@@ -320,7 +360,9 @@ impl<'b, 'a> Sessions<'b, 'a> {
         let Some((name, value, id, line)) = unwritten.min_by_key(|(.., id, _)| *id) else { return };
         let of = if name.is_nil() { String::new() } else { format!(" of {name}") };
         let reason = format!("the read on line {line} gives {value}{of}, which was never written");
-        LEVELS.iter().for_each(|level| self.violate(*level, "garbage read", vec![id], reason.clone()));
+        LEVELS
+            .iter()
+            .for_each(|level| self.violate(*level, "garbage read", vec![id], reason.clone()));
     }
 }
 
@@ -356,9 +398,9 @@ impl Check for Sessions<'_, '_> {
                 (None, None, Some(doubt)) => {
                     Verdict::Unknown(Unknown { cause: Cause::NoMethod, progress: doubt })
                 }
-                (None, None, None) => {
-                    Verdict::Holds(Witness::Argument("the order of the numbers explains every session"))
-                }
+                (None, None, None) => Verdict::Holds(Witness::Argument(
+                    "the order of the numbers explains every session",
+                )),
             };
             (level, verdict)
         });

@@ -1,14 +1,15 @@
 //! Checks a set that supports adding elements and reading all of them.
 //!
-//! **Levels.** [`Level::Invariant`]: the last read contains every element whose `add` was acknowledged before the
-//! read's call; others are `lost`. Each read contains only elements with an `add` that was called before the read
-//! returned and did not fail; others are `unexpected`. The last read is the successful one that was called last.
-//! Without a read, the verdict is unknown. [`Level::Linearizable`]: violated by an unexpected element, or if any read
-//! lacks an element that was acknowledged before its call (`stale read`). Otherwise unknown, because two reads may
+//! **Levels.** [`Level::Invariant`]: the last read contains every element whose `add` was
+//! acknowledged before the read's call; others are `lost`. Each read contains only elements with an
+//! `add` that was called before the read returned and did not fail; others are `unexpected`. The
+//! last read is the successful one that was called last. Without a read, the verdict is unknown.
+//! [`Level::Linearizable`]: violated by an unexpected element, or if any read lacks an element that
+//! was acknowledged before its call (`stale read`). Otherwise unknown, because two reads may
 //! contradict each other.
 //!
-//! **Memory.** Two sets of [`Elements`], the open adds, and the elements acknowledged since the call of the oldest open
-//! read.
+//! **Memory.** Two sets of [`Elements`], the open adds, and the elements acknowledged since the
+//! call of the oldest open read.
 
 use super::elements::{Elements, VALUE_BYTES};
 use super::steps::{Called, Ended, Open, Step};
@@ -48,8 +49,8 @@ pub struct SetCheck<'b, 'a> {
 #[derive(Debug, Default)]
 struct OpenAdds {
     ids: Vec<OpId>,
-    /// A read that contains the element although only open adds explain it, and those of them that have not failed so
-    /// far.
+    /// A read that contains the element although only open adds explain it, and those of them that
+    /// have not failed so far.
     seen: Option<(Seen, Vec<OpId>)>,
 }
 
@@ -122,8 +123,11 @@ impl<'b, 'a> SetCheck<'b, 'a> {
                         "the read on line {} has {element}, whose add on line {} failed",
                         seen.line, called.line
                     );
-                    self.unexpected =
-                        Some(direct_violation("unexpected element", vec![seen.read, called.id], reason));
+                    self.unexpected = Some(direct_violation(
+                        "unexpected element",
+                        vec![seen.read, called.id],
+                        reason,
+                    ));
                 }
             }
             (seen @ Some(_), _) => {
@@ -145,7 +149,9 @@ impl<'b, 'a> SetCheck<'b, 'a> {
         if ended.outcome == Outcome::Ok {
             let elements = match ended.output {
                 Value::Nil => &[],
-                output => output.elements().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?,
+                output => {
+                    output.elements().ok_or_else(|| Stop::unsupported(called, output, KNOWN))?
+                }
             };
             let mut elements: Vec<&Value> = elements.iter().collect();
             elements.sort_unstable();
@@ -170,22 +176,27 @@ impl<'b, 'a> SetCheck<'b, 'a> {
             }
             match self.open.get_mut(*element) {
                 Some(adds) if adds.seen.is_none() => {
-                    adds.seen = Some((Seen { read: called.id, line: called.line }, adds.ids.clone()));
+                    adds.seen =
+                        Some((Seen { read: called.id, line: called.line }, adds.ids.clone()));
                 }
                 Some(_) => {}
                 None => unexpected.push(element),
             }
         }
         if !unexpected.is_empty() && self.unexpected.is_none() {
-            let reason =
-                format!("the read on line {} has {}, which was never added", called.line, named(&unexpected));
+            let reason = format!(
+                "the read on line {} has {}, which was never added",
+                called.line,
+                named(&unexpected)
+            );
             self.unexpected = Some(direct_violation("unexpected element", vec![called.id], reason));
         }
     }
 
     /// Checks that all elements acknowledged before the call are present.
     fn find_lost(&mut self, called: &Called, before: u64, elements: &[&Value]) {
-        let during = self.recent.iter().filter(|(number, _)| *number > before).map(|(_, element)| element);
+        let during =
+            self.recent.iter().filter(|(number, _)| *number > before).map(|(_, element)| element);
         let mut excused: Vec<&Value> = elements.to_vec();
         excused.extend(during);
         excused.sort_unstable();
@@ -200,7 +211,8 @@ impl<'b, 'a> SetCheck<'b, 'a> {
             direct_violation("lost element", vec![called.id], reason)
         });
         if self.stale.is_none() {
-            self.stale = violation.clone().map(|violation| Violation { anomaly: "stale read", ..violation });
+            self.stale =
+                violation.clone().map(|violation| Violation { anomaly: "stale read", ..violation });
         }
         if self.last.as_ref().is_none_or(|(id, _)| *id < called.id) {
             self.last = Some((called.id, violation));
@@ -219,7 +231,9 @@ impl Check for SetCheck<'_, '_> {
         match step {
             Step::Call(_, Order::Sessions) => Err(Stop::NoRealTime),
             Step::Call(called, Order::RealTime) => self.call(called),
-            Step::End(ended) if &*ended.called.f == "add" => self.end_add(ended.called, ended.outcome),
+            Step::End(ended) if &*ended.called.f == "add" => {
+                self.end_add(ended.called, ended.outcome)
+            }
             Step::End(ended) => self.end_read(ended),
         }
     }
@@ -232,13 +246,16 @@ impl Check for SetCheck<'_, '_> {
                 findings.push(finding);
                 (level, verdict)
             }
-            None => (level, stopped.map_or(otherwise, |stop| stop.verdict(progress(self.op_count)))),
+            None => {
+                (level, stopped.map_or(otherwise, |stop| stop.verdict(progress(self.op_count))))
+            }
         };
         let undecided = |progress: &str| {
             Verdict::Unknown(Unknown { cause: Cause::NoMethod, progress: progress.to_owned() })
         };
         // Elements missing in the last read are lost only if there is no later read.
-        let lost = self.last.as_ref().filter(|_| stopped.is_none()).and_then(|(_, lost)| lost.clone());
+        let lost =
+            self.last.as_ref().filter(|_| stopped.is_none()).and_then(|(_, lost)| lost.clone());
         let whole = match self.last {
             Some(_) => Verdict::Holds(Witness::Argument(
                 "each read has what was acknowledged and only what was added",

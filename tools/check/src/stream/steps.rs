@@ -1,8 +1,8 @@
 //! Pairs each return event with its call.
 //!
-//! **Invariant:** it keeps only the open calls, one number for each session that has not ended, and one for each
-//! process that names its sessions and had an operation with unknown outcome. Sessions are numbered as in the whole
-//! history ([`crate::history::Builder`]).
+//! **Invariant:** it keeps only the open calls, one number for each session that has not ended, and
+//! one for each process that names its sessions and had an operation with unknown outcome. Sessions
+//! are numbered as in the whole history ([`crate::history::Builder`]).
 
 use super::Stop;
 use crate::format::{Event, EventKind, Reason};
@@ -39,8 +39,8 @@ pub struct Ended<'a> {
 /// A step of the history.
 #[derive(Clone, Debug)]
 pub enum Step<'a> {
-    /// A call. If the history orders only sessions, its end follows immediately and does not order operations of other
-    /// sessions.
+    /// A call. If the history orders only sessions, its end follows immediately and does not order
+    /// operations of other sessions.
     Call(&'a Called, Order),
     /// The end of a call.
     End(Ended<'a>),

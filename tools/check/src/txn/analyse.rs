@@ -1,10 +1,12 @@
 //! Finds all anomalies in a history of transactions.
 //!
-//! **Idea.** The analysis infers the source of each read and the order of versions. It checks each transaction and each
-//! key by itself, then searches the graph of all edges for cycles. One pass over the graph is enough if there are none.
+//! **Idea.** The analysis infers the source of each read and the order of versions. It checks each
+//! transaction and each key by itself, then searches the graph of all edges for cycles. One pass
+//! over the graph is enough if there are none.
 //!
-//! **Invariant:** each finding exists in every execution that results in this history, so the levels that it rules out
-//! are violated. The absence of findings proves nothing: [`super::isolation`] decides levels.
+//! **Invariant:** each finding exists in every execution that results in this history, so the
+//! levels that it rules out are violated. The absence of findings proves nothing:
+//! [`super::isolation`] decides levels.
 //!
 //! Source: Adya 1999; Elle (VLDB 2020).
 
@@ -22,7 +24,8 @@ use crate::verdict::Finding;
 /// The result of an analysis.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Analysis {
-    /// Anomalies: first those of single transactions and keys, then cycles, the most severe kind first.
+    /// Anomalies: first those of single transactions and keys, then cycles, the most severe kind
+    /// first.
     pub findings: Vec<Finding>,
     /// By key, for deciding levels.
     pub versions: Vec<Versions>,
@@ -81,13 +84,18 @@ pub fn analyse_with(
         let shown = count.min(MAX_FINDINGS_PER_NAME);
         statistic(
             name,
-            if shown < count { format!("{count}, {shown} of them shown") } else { count.to_string() },
+            if shown < count {
+                format!("{count}, {shown} of them shown")
+            } else {
+                count.to_string()
+            },
         );
     }
     Ok(Analysis { findings, versions: inference.versions, ambiguous, statistics })
 }
 
-/// Adds the version order that follows from the assumptions, except for keys where it contradicts known facts.
+/// Adds the version order that follows from the assumptions, except for keys where it contradicts
+/// known facts.
 fn order_versions(
     assumptions: Assumptions,
     txns: &Txns,
@@ -109,8 +117,8 @@ fn order_versions(
             if cycle.is_some() {
                 versions.known.truncate(count);
             }
-            // An assumption about sessions contradicts causality; one about real time contradicts only the strongest
-            // levels.
+            // An assumption about sessions contradicts causality; one about real time contradicts
+            // only the strongest levels.
             level = if assumptions.linearizable_keys {
                 Level::StrongSnapshotIsolation
             } else {
@@ -139,8 +147,12 @@ fn figures(txns: &Txns, inference: &Inference) -> Vec<(String, String)> {
     let seen = (0..txns.txns.len())
         .filter(|at| txns.txns[*at].outcome == Outcome::Info && inference.is_live[*at])
         .count();
-    let unread: usize =
-        inference.versions.iter().zip(0..).map(|(versions, key)| unread(inference, versions, key)).sum();
+    let unread: usize = inference
+        .versions
+        .iter()
+        .zip(0..)
+        .map(|(versions, key)| unread(inference, versions, key))
+        .sum();
     let figures = [
         ("committed", count(Outcome::Ok)),
         ("aborted", count(Outcome::Fail)),
@@ -163,7 +175,8 @@ fn unread(inference: &Inference, versions: &Versions, key: u32) -> usize {
 
 fn ambiguous(describer: &Describer<'_>) -> Option<String> {
     let by_key = describer.inference.orders.iter().zip(0..);
-    let mut all = by_key.flat_map(|(order, key)| order.ambiguous.iter().map(move |value| (key, *value)));
+    let mut all =
+        by_key.flat_map(|(order, key)| order.ambiguous.iter().map(move |value| (key, *value)));
     let (key, value) = all.next()?;
     let writes = describer.inference.by_key.writes_of(key, value);
     let mut writers: Vec<u32> = writes.iter().map(|write| write.txn).collect();

@@ -1,11 +1,12 @@
 //! Derives more of a register's version order from assumptions by the user.
 //!
-//! **Idea.** The values of a register say little about the order of its versions. But the user may know that each key
-//! by itself is linearizable or sequentially consistent. Then, if one transaction accesses a key after another, in real
-//! time or in the same session, it neither reads nor writes an older version.
+//! **Idea.** The values of a register say little about the order of its versions. But the user may
+//! know that each key by itself is linearizable or sequentially consistent. Then, if one
+//! transaction accesses a key after another, in real time or in the same session, it neither reads
+//! nor writes an older version.
 //!
-//! **Invariant:** if the versions of a key would then form a cycle, the key is reported and the assumptions are not
-//! applied to it.
+//! **Invariant:** if the versions of a key would then form a cycle, the key is reported and the
+//! assumptions are not applied to it.
 //!
 //! Source: Elle's `linearizable-keys?` and `sequential-keys?`.
 
@@ -24,7 +25,8 @@ pub struct Assumptions {
     pub sequential_keys: bool,
 }
 
-/// The access of a transaction to a key: the first version that it used and the last. `None` is the initial version.
+/// The access of a transaction to a key: the first version that it used and the last. `None` is the
+/// initial version.
 #[derive(Clone, Copy)]
 struct KeyAccess {
     txn: u32,
@@ -53,7 +55,9 @@ impl Assumptions {
         if self.sequential_keys {
             let mut sessions: FxHashMap<u32, KeyAccess> = FxHashMap::default();
             for touch in &touches {
-                if let Some(before) = sessions.insert(txns.txns[touch.txn as usize].session.0, *touch) {
+                if let Some(before) =
+                    sessions.insert(txns.txns[touch.txn as usize].session.0, *touch)
+                {
                     follow(&before, touch);
                 }
             }
@@ -67,9 +71,13 @@ impl Assumptions {
     }
 }
 
-/// Passes each access with its direct predecessors: those that returned before its call, with no other access in
-/// between.
-fn in_real_time(txns: &Txns, touches: &[KeyAccess], mut follow: impl FnMut(&KeyAccess, &KeyAccess)) {
+/// Passes each access with its direct predecessors: those that returned before its call, with no
+/// other access in between.
+fn in_real_time(
+    txns: &Txns,
+    touches: &[KeyAccess],
+    mut follow: impl FnMut(&KeyAccess, &KeyAccess),
+) {
     let from = |touch: &KeyAccess| txns.txns[touch.txn as usize].from;
     let until = |touch: &KeyAccess| txns.txns[touch.txn as usize].until;
     let mut returns: Vec<KeyAccess> = touches.to_vec();
@@ -93,16 +101,24 @@ fn touches(txns: &Txns, by_key: &ByKey, order: &KeyOrder, key: u32) -> Vec<KeyAc
     for (read, source) in by_key.reads(key).iter().zip(&order.sources) {
         let version = source.and_then(|source| source.txn());
         if by_key.is_external(read.mop) && (version.is_some() || source.is_none()) {
-            let touch =
-                touches.entry(read.txn).or_insert(KeyAccess { txn: read.txn, first: version, last: version });
+            let touch = touches.entry(read.txn).or_insert(KeyAccess {
+                txn: read.txn,
+                first: version,
+                last: version,
+            });
             touch.last = version;
         }
     }
-    for write in
-        by_key.writes(key).iter().filter(|write| txns.txns[write.txn as usize].outcome == Outcome::Ok)
+    for write in by_key
+        .writes(key)
+        .iter()
+        .filter(|write| txns.txns[write.txn as usize].outcome == Outcome::Ok)
     {
         let own = Some(write.txn);
-        touches.entry(write.txn).or_insert(KeyAccess { txn: write.txn, first: own, last: own }).last = own;
+        touches
+            .entry(write.txn)
+            .or_insert(KeyAccess { txn: write.txn, first: own, last: own })
+            .last = own;
     }
     let mut touches: Vec<KeyAccess> = touches.into_values().collect();
     touches.sort_unstable_by_key(|touch| touch.txn);
@@ -131,7 +147,9 @@ pub fn find_cycle(versions: &Versions) -> Option<Vec<TxnId>> {
     // All remaining writers follow a cycle, so going backwards from any of them leads to one.
     let mut before: FxHashMap<TxnId, TxnId> = FxHashMap::default();
     let left = |txn: &TxnId| after.contains_key(txn);
-    for (first, second) in versions.known.iter().filter(|(first, second)| left(first) && left(second)) {
+    for (first, second) in
+        versions.known.iter().filter(|(first, second)| left(first) && left(second))
+    {
         before.insert(*second, *first);
     }
     let mut at = *before.keys().min()?;

@@ -1,7 +1,8 @@
 //! Groups reads and writes by key.
 //!
-//! **Idea.** One counting sort stores all accesses to a key next to each other, so that each key can be processed
-//! separately. The writes of a key are sorted by value, so that a binary search finds the writers of a value.
+//! **Idea.** One counting sort stores all accesses to a key next to each other, so that each key
+//! can be processed separately. The writes of a key are sorted by value, so that a binary search
+//! finds the writers of a value.
 //!
 //! **Invariant:** reads of a key are in transaction order, then in the order of micro-operations.
 
@@ -63,7 +64,11 @@ impl ByKey {
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn new(txns: &Txns, held: &mut Held<'_, '_>, budget: &Budget<'_>) -> Result<Self, Exhausted> {
+    pub fn new(
+        txns: &Txns,
+        held: &mut Held<'_, '_>,
+        budget: &Budget<'_>,
+    ) -> Result<Self, Exhausted> {
         let count = txns.mops.len() as u64;
         held.grow(13 * count + 8 * txns.keys.len() as u64)?;
         budget.step(count)?;
@@ -121,7 +126,9 @@ impl ByKey {
     pub fn source(&self, txns: &Txns, key: u32, value: u32) -> Source {
         let writes = self.writes_of(key, value);
         let mut source = Source::Nobody;
-        for write in writes.iter().filter(|write| txns.txns[write.txn as usize].outcome != Outcome::Fail) {
+        for write in
+            writes.iter().filter(|write| txns.txns[write.txn as usize].outcome != Outcome::Fail)
+        {
             match source {
                 Source::Txn(other) if other != write.txn => return Source::Ambiguous,
                 _ => source = Source::Txn(write.txn),
@@ -158,7 +165,9 @@ fn flags(txns: &Txns) -> Vec<u8> {
     for (txn, mop, access) in accesses(txns) {
         match access {
             Mop::Write { key, .. } => written_by[*key as usize] = txn,
-            Mop::Read { key, .. } if written_by[*key as usize] != txn => flags[mop as usize] |= EXTERNAL,
+            Mop::Read { key, .. } if written_by[*key as usize] != txn => {
+                flags[mop as usize] |= EXTERNAL
+            }
             Mop::Read { .. } => {}
         }
     }

@@ -1,7 +1,8 @@
 //! Computes strongly connected components, which contain all cycles.
 //!
-//! **Idea.** Tarjan's algorithm with an explicit stack. A component of the graph with fewer edge labels is part of a
-//! component with more labels, so each search covers only the components of the previous one.
+//! **Idea.** Tarjan's algorithm with an explicit stack. A component of the graph with fewer edge
+//! labels is part of a component with more labels, so each search covers only the components of the
+//! previous one.
 //!
 //! Source: Tarjan 1972.
 
@@ -49,7 +50,12 @@ impl Components {
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn within(&self, graph: &Graph, labels: u8, budget: &Budget<'_>) -> Result<Self, Exhausted> {
+    pub fn within(
+        &self,
+        graph: &Graph,
+        labels: u8,
+        budget: &Budget<'_>,
+    ) -> Result<Self, Exhausted> {
         Search::new(graph, labels, self).run(&self.nodes, budget)
     }
 }
@@ -113,7 +119,9 @@ impl<'g> Search<'g> {
     fn follow(&mut self, node: u32, next: u32) {
         let graph = self.graph;
         for (at, arc) in (next..).zip(&graph.arcs(node)[next as usize..]) {
-            if self.labels & arc.label().mask() == 0 || self.bounds.of(arc.to) != self.bounds.of(node) {
+            if self.labels & arc.label().mask() == 0
+                || self.bounds.of(arc.to) != self.bounds.of(node)
+            {
                 continue;
             }
             if self.met[arc.to as usize] == 0 {
@@ -136,7 +144,8 @@ impl<'g> Search<'g> {
         if self.low[node as usize] != self.met[node as usize] {
             return;
         }
-        let start = self.open.iter().rposition(|open| *open == node).expect("an unfinished node is open");
+        let start =
+            self.open.iter().rposition(|open| *open == node).expect("an unfinished node is open");
         let component = &mut self.open[start..];
         component.iter().for_each(|node| self.is_open[*node as usize] = false);
         if component.len() > 1 {

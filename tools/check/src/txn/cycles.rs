@@ -1,12 +1,13 @@
 //! Finds short cycles of a given kind.
 //!
-//! **Idea.** A cycle of a kind is a path from an edge back to its start. Two bits of state decide which edges may
-//! follow: whether the last edge was an anti-dependency, and whether the required label has occurred. A breadth-first
-//! search over pairs of node and state finds a shortest cycle. Edges from auxiliary nodes have no cost.
+//! **Idea.** A cycle of a kind is a path from an edge back to its start. Two bits of state decide
+//! which edges may follow: whether the last edge was an anti-dependency, and whether the required
+//! label has occurred. A breadth-first search over pairs of node and state finds a shortest cycle.
+//! Edges from auxiliary nodes have no cost.
 //!
-//! **Invariant:** the number of steps per component is limited to a multiple of its size. For kinds without forbidden
-//! edges, the first pass always finds a cycle if there is one. For the others a search may be cut short, which is
-//! reported.
+//! **Invariant:** the number of steps per component is limited to a multiple of its size. For kinds
+//! without forbidden edges, the first pass always finds a cycle if there is one. For the others a
+//! search may be cut short, which is reported.
 //!
 //! Source: Elle (VLDB 2020) §6.1. The policies correspond to its searches.
 
@@ -84,7 +85,13 @@ const MEMORIES: usize = 4;
 impl<'g> Searcher<'g> {
     pub fn new(graph: &'g Graph) -> Self {
         let count = MEMORIES * graph.len();
-        Searcher { graph, met: vec![0; count], came: vec![(0, 0); count], queue: VecDeque::new(), tries: 0 }
+        Searcher {
+            graph,
+            met: vec![0; count],
+            came: vec![(0, 0); count],
+            queue: VecDeque::new(),
+            tries: 0,
+        }
     }
 
     /// Memory for a searcher.
@@ -109,8 +116,8 @@ impl<'g> Searcher<'g> {
         let mut left = 8 * arcs as u64 + FREE_STEPS;
         let mut best: Option<Vec<Step>> = None;
         let mut cut_short = false;
-        // Without forbidden edges, the first attempt succeeds. Otherwise, short attempts from every start are better
-        // than one long attempt.
+        // Without forbidden edges, the first attempt succeeds. Otherwise, short attempts from every
+        // start are better than one long attempt.
         let is_free = matches!(query.policy, Policy::Never | Policy::Any);
         for each_try in [if is_free { u64::MAX } else { FIRST_TRY_STEPS }, u64::MAX] {
             let mut more = STARTS_FOR_SHORTER;
@@ -245,7 +252,8 @@ impl Query {
         if self.policy == Policy::Apart && is_rw && memory & AFTER_RW != 0 {
             return None;
         }
-        let seen = memory & HAS_REQUIRED | if Some(label) == self.required { HAS_REQUIRED } else { 0 };
+        let seen =
+            memory & HAS_REQUIRED | if Some(label) == self.required { HAS_REQUIRED } else { 0 };
         // Only one policy depends on whether the last edge was an anti-dependency.
         Some(seen | u32::from(is_rw && self.policy == Policy::Apart))
     }

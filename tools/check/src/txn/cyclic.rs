@@ -1,11 +1,12 @@
 //! Finds anomalies that are cycles.
 //!
-//! **Idea.** Components are computed with fewer and fewer labels: a component of dependencies is part of one with all
-//! plain edges, which is part of one with session order and real time. Each component is then searched, starting with
-//! the most severe kind of cycle. A kind is skipped if a cycle found in the same component already rules out the same
-//! levels.
+//! **Idea.** Components are computed with fewer and fewer labels: a component of dependencies is
+//! part of one with all plain edges, which is part of one with session order and real time. Each
+//! component is then searched, starting with the most severe kind of cycle. A kind is skipped if a
+//! cycle found in the same component already rules out the same levels.
 //!
-//! **Invariant:** if no cycle is found in a component, either it has none, or a search was cut short and counted.
+//! **Invariant:** if no cycle is found in a component, either it has none, or a search was cut
+//! short and counted.
 //!
 //! Source: Elle (VLDB 2020) §6.1.
 
@@ -84,7 +85,8 @@ struct Cyclic<'a, 'g, 'b> {
 }
 
 impl Cyclic<'_, '_, '_> {
-    /// Searches the components with all labels of a layer: the plain ones, and those of sessions or real time.
+    /// Searches the components with all labels of a layer: the plain ones, and those of sessions or
+    /// real time.
     fn layer(
         &mut self,
         components: &Components,
@@ -109,7 +111,12 @@ impl Cyclic<'_, '_, '_> {
         self.each(components, &query(PLAIN, Policy::Any), level(names::Kind::G2))
     }
 
-    fn each(&mut self, components: &Components, query: &Query, level: Level) -> Result<(), Exhausted> {
+    fn each(
+        &mut self,
+        components: &Components,
+        query: &Query,
+        level: Level,
+    ) -> Result<(), Exhausted> {
         for component in 0..components.len() {
             let nodes = components.nodes(component);
             let txns = nodes.iter().filter(|node| self.graph.is_txn(**node));
@@ -157,7 +164,9 @@ impl Cyclic<'_, '_, '_> {
         let is_session = first.session == second.session;
         match variant {
             Variant::Process if precedes && is_session => Some(Label::So),
-            Variant::RealTime if precedes && !is_session && self.describer.has_real_time() => Some(Label::Rt),
+            Variant::RealTime if precedes && !is_session && self.describer.has_real_time() => {
+                Some(Label::Rt)
+            }
             _ => None,
         }
     }
@@ -168,7 +177,8 @@ impl Cyclic<'_, '_, '_> {
         for step in cycle {
             self.ruled_out[step.from as usize] |= 1 << level as u32;
         }
-        // Two transactions that read and overwrote the same version are already reported as a lost update.
+        // Two transactions that read and overwrote the same version are already reported as a lost
+        // update.
         let is_lost_update = matches!(cycle, [one, other]
             if one.label == Label::Rw && other.label == Label::Rw && one.key == other.key);
         let name = names::name(cycle);
@@ -190,7 +200,8 @@ fn implies(ruled_out: u32, level: Level) -> bool {
         .any(|known| ruled_out & 1 << *known as u32 != 0 && level.is_at_least(*known))
 }
 
-/// If a closed walk visits a transaction twice, reduces it to a part that rules out the same levels, if possible.
+/// If a closed walk visits a transaction twice, reduces it to a part that rules out the same
+/// levels, if possible.
 fn simplest(mut walk: Vec<Step>) -> Vec<Step> {
     let level = |walk: &[Step]| {
         let (kind, variant) = names::classify(walk);

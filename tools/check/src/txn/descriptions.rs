@@ -39,8 +39,8 @@ impl Describer<'_> {
         self.txns.txns[txn as usize].op
     }
 
-    /// `process 1 (lines 4, 9)`. It contains no operation number, because that would depend on the selected part of the
-    /// history.
+    /// `process 1 (lines 4, 9)`. It contains no operation number, because that would depend on the
+    /// selected part of the history.
     pub fn name(&self, txn: u32) -> String {
         let op = self.history.op(self.op(txn));
         format!("process {}{}", self.history.processes[op.process.0 as usize], op.lines)
@@ -58,7 +58,9 @@ impl Describer<'_> {
     pub fn seen(&self, mop: u32) -> String {
         match self.txns.mops[mop as usize] {
             Mop::Read { seen: Seen::Value(value), .. } => self.value(value),
-            Mop::Read { seen: Seen::List { .. }, .. } => list(&list_seen(self.txns, self.history, mop)),
+            Mop::Read { seen: Seen::List { .. }, .. } => {
+                list(&list_seen(self.txns, self.history, mop))
+            }
             _ => self.history.initial.to_string(),
         }
     }
@@ -123,9 +125,14 @@ impl Describer<'_> {
         let value = self.last_written(step.to, step.key);
         match self.read_from(step) {
             Some(mop) => {
-                format!("{to} read {key}={}, which {from} wrote, and set it to {value}", self.seen(mop))
+                format!(
+                    "{to} read {key}={}, which {from} wrote, and set it to {value}",
+                    self.seen(mop)
+                )
             }
-            None => format!("{to} set {key} to {value} after {from}, by the order assumed of {key}"),
+            None => {
+                format!("{to} set {key} to {value} after {from}, by the order assumed of {key}")
+            }
         }
     }
 
@@ -153,8 +160,9 @@ impl Describer<'_> {
         let reads = self.inference.by_key.reads(step.key);
         let mut reads = reads.iter().enumerate().filter(|(_, read)| read.txn == step.to);
         let source = Some(Some(step.from));
-        let found = reads
-            .find(|(at, read)| self.inference.foreign_source(self.txns, step.key, *at, **read) == source);
+        let found = reads.find(|(at, read)| {
+            self.inference.foreign_source(self.txns, step.key, *at, **read) == source
+        });
         found.map(|(_, read)| read.mop)
     }
 
@@ -163,7 +171,8 @@ impl Describer<'_> {
         let to = self.name(step.to);
         let key = self.key(step.key);
         let chain: Vec<(usize, u32)> = self.inference.chain(step.key).collect();
-        let reads = self.inference.by_key.reads(step.key).iter().filter(|read| read.txn == step.from);
+        let reads =
+            self.inference.by_key.reads(step.key).iter().filter(|read| read.txn == step.from);
         for read in reads {
             let len = self.inference.list_version(self.txns, step.key, *read).len as usize;
             let next = chain.get(chain.partition_point(|(at, _)| *at < len));
@@ -172,7 +181,10 @@ impl Describer<'_> {
                 None => self.last_written(step.to, step.key),
                 Some(_) => continue,
             };
-            return format!("{from} read {key}={}, which misses {missed} by {to}", self.seen(read.mop));
+            return format!(
+                "{from} read {key}={}, which misses {missed} by {to}",
+                self.seen(read.mop)
+            );
         }
         format!("{from} read {key} without what {to} appended")
     }
@@ -190,7 +202,9 @@ impl Describer<'_> {
                     let initial = &self.history.initial;
                     return format!("{from} read {key}={initial}, before {to} set it to {value}");
                 }
-                Some(Some(writer)) if pairs.iter().any(|(a, b)| (a.0, b.0) == (writer, step.to)) => {
+                Some(Some(writer))
+                    if pairs.iter().any(|(a, b)| (a.0, b.0) == (writer, step.to)) =>
+                {
                     return format!(
                         "{from} read {key}={}, which {to} replaced by {value}",
                         self.seen(read.mop)
@@ -210,6 +224,9 @@ impl Describer<'_> {
         if first.ret == 0 || second.call == 0 {
             return format!("{from} returned before {to} was called");
         }
-        format!("{from} returned on line {} before {to} was called on line {}", first.ret, second.call)
+        format!(
+            "{from} returned on line {} before {to} was called on line {}",
+            first.ret, second.call
+        )
     }
 }

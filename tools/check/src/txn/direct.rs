@@ -1,11 +1,11 @@
 //! Finds anomalies that are visible in a single transaction or key, without cycles.
 //!
-//! **Idea.** One pass compares the reads of each transaction with its own earlier reads and writes. Another pass checks
-//! the writers of all values that were read from each key.
+//! **Idea.** One pass compares the reads of each transaction with its own earlier reads and writes.
+//! Another pass checks the writers of all values that were read from each key.
 //!
-//! A read that contradicts the transaction's own writes rules out read committed: for Adya (1999, §4.2) and Biswas &
-//! Enea (2019, §2.1), such a history is not even well-formed. Read atomic forbids a second read of a key that returns
-//! another version.
+//! A read that contradicts the transaction's own writes rules out read committed: for Adya (1999,
+//! §4.2) and Biswas & Enea (2019, §2.1), such a history is not even well-formed. Read atomic
+//! forbids a second read of a key that returns another version.
 //!
 //! Source: Adya 1999 for G1a and G1b; Elle (VLDB 2020) §6.1 for the others.
 
@@ -22,11 +22,16 @@ use crate::limits::{Budget, Exhausted};
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub fn find(describer: &Describer<'_>, tally: &mut Tally, budget: &Budget<'_>) -> Result<(), Exhausted> {
-    let mut direct = Direct { describer, txns: describer.txns, inference: describer.inference, tally };
+pub fn find(
+    describer: &Describer<'_>,
+    tally: &mut Tally,
+    budget: &Budget<'_>,
+) -> Result<(), Exhausted> {
+    let mut direct =
+        Direct { describer, txns: describer.txns, inference: describer.inference, tally };
     for txn in 0..direct.txns.txns.len() as u32 {
-        // Each read is compared with all operations of its transaction. This is quadratic, but transactions are usually
-        // short.
+        // Each read is compared with all operations of its transaction. This is quadratic, but
+        // transactions are usually short.
         let mops = direct.txns.txns[txn as usize].mops.len() as u64;
         budget.step(1 + mops * mops / 64)?;
         direct.txn(txn);
@@ -100,7 +105,8 @@ impl Direct<'_> {
             if rest == seen && !expected.written.is_empty() {
                 return Some(Mismatch::Write);
             }
-            let is_same = expected.read.is_none_or(|read| self.elements(read) == self.elements(rest));
+            let is_same =
+                expected.read.is_none_or(|read| self.elements(read) == self.elements(rest));
             let mismatch = if expected.is_own { Mismatch::Version } else { Mismatch::Other };
             return (!is_same).then_some(mismatch);
         }
@@ -135,7 +141,8 @@ impl Direct<'_> {
         let name = self.describer.name(txn);
         let key = self.describer.key(expected.key);
         let seen = self.describer.seen(mop);
-        let level = if *mismatch == Mismatch::Other { Level::ReadAtomic } else { Level::ReadCommitted };
+        let level =
+            if *mismatch == Mismatch::Other { Level::ReadAtomic } else { Level::ReadCommitted };
         let reason = match (mismatch, expected.written.last()) {
             (Mismatch::Write, Some(value)) => {
                 let value = self.describer.value(*value);
@@ -166,8 +173,10 @@ impl Direct<'_> {
             let name = self.describer.name(txn);
             let key = self.describer.key(key);
             let seen = self.describer.seen(mop);
-            let reason =
-                format!("{name} read {key}={seen} before it wrote {} itself", self.describer.value(value));
+            let reason = format!(
+                "{name} read {key}={seen} before it wrote {} itself",
+                self.describer.value(value)
+            );
             self.tally.direct_violation(
                 "future read",
                 Level::ReadCommitted,
@@ -322,7 +331,11 @@ impl Direct<'_> {
         }
     }
 
-    fn with_longest_reader(&self, key: u32, mut ops: Vec<crate::history::OpId>) -> Vec<crate::history::OpId> {
+    fn with_longest_reader(
+        &self,
+        key: u32,
+        mut ops: Vec<crate::history::OpId>,
+    ) -> Vec<crate::history::OpId> {
         let len = self.inference.orders[key as usize].writers.len();
         let mut reads = self.inference.by_key.reads(key).iter();
         let longest = reads.find(|read| list_range(self.txns, read.mop).len() == len);
@@ -338,12 +351,14 @@ impl Direct<'_> {
         }
     }
 
-    /// Reports a read of a value that its writer later overwrote or appended to in the same transaction.
+    /// Reports a read of a value that its writer later overwrote or appended to in the same
+    /// transaction.
     fn intermediate(&mut self, key: u32, read: Read, value: u32, source: Source) {
         let Source::Txn(writer) = source else { return };
         let mut writes =
             self.inference.by_key.writes_of(key, value).iter().filter(|write| write.txn == writer);
-        if writer == read.txn || writes.any(|write| self.inference.by_key.is_last_write(write.mop)) {
+        if writer == read.txn || writes.any(|write| self.inference.by_key.is_last_write(write.mop))
+        {
             return;
         }
         if self.tally.count("G1b") {
@@ -384,8 +399,8 @@ impl Direct<'_> {
         }
     }
 
-    /// Elements must appear in a list in the order in which their transaction appended them, whatever the order of
-    /// transactions.
+    /// Elements must appear in a list in the order in which their transaction appended them,
+    /// whatever the order of transactions.
     fn own_order(&mut self, key: u32, read: Read, at: usize, writer: u32) {
         let list = &self.txns.elements[list_range(self.txns, read.mop)];
         let own = self.txns.txns[writer as usize].mops.clone();
@@ -453,7 +468,14 @@ impl Direct<'_> {
         }
     }
 
-    fn lost_reason(&self, key: u32, first: u32, second: u32, version: Option<TxnId>, more: usize) -> String {
+    fn lost_reason(
+        &self,
+        key: u32,
+        first: u32,
+        second: u32,
+        version: Option<TxnId>,
+        more: usize,
+    ) -> String {
         let more = if more == 0 { String::new() } else { format!(" (and {more} more did)") };
         let [one, other] = [first, second].map(|txn| self.describer.name(txn));
         let name = self.describer.key(key);
@@ -473,6 +495,8 @@ impl Direct<'_> {
             Some(writer) => format!("what {} wrote", self.describer.name(writer.0)),
             None => "the initial version".to_owned(),
         };
-        format!("{one} and {other} both read {version} at {name} and then wrote it{more}: one update is lost")
+        format!(
+            "{one} and {other} both read {version} at {name} and then wrote it{more}: one update is lost"
+        )
     }
 }

@@ -1,16 +1,19 @@
 //! Stores the order of transactions as a compact graph.
 //!
-//! **Problem.** Real time orders almost all pairs of a million transactions, and all readers of the newest version of a
-//! list precede all transactions whose appends were never read. These edges do not fit into memory individually.
+//! **Problem.** Real time orders almost all pairs of a million transactions, and all readers of the
+//! newest version of a list precede all transactions whose appends were never read. These edges do
+//! not fit into memory individually.
 //!
-//! **Idea.** Many such edges share auxiliary nodes: the edge to an auxiliary node carries the label, and the edges from
-//! it carry none. Real time is a chain of nodes, one for each point at which transactions returned. A transaction has
-//! an edge to the chain at its return, and an edge from the last node before its call.
+//! **Idea.** Many such edges share auxiliary nodes: the edge to an auxiliary node carries the
+//! label, and the edges from it carry none. Real time is a chain of nodes, one for each point at
+//! which transactions returned. A transaction has an edge to the chain at its return, and an edge
+//! from the last node before its call.
 //!
-//! **Invariant:** a path between two transactions through auxiliary nodes only represents one edge with the label of
-//! the path's first edge. No such path leads from a transaction to itself.
+//! **Invariant:** a path between two transactions through auxiliary nodes only represents one edge
+//! with the label of the path's first edge. No such path leads from a transaction to itself.
 //!
-//! Source: the edges are from Elle (VLDB 2020) §6; auxiliary nodes replace its transitive reduction of real time.
+//! Source: the edges are from Elle (VLDB 2020) §6; auxiliary nodes replace its transitive reduction
+//! of real time.
 
 use super::infer::Inference;
 use super::{Kind, Txns};
@@ -208,16 +211,20 @@ impl GraphBuilder {
                 inference.live_writers(key)
             } else {
                 let start = overwritten.partition_point(|pair| pair.0 < version);
-                overwritten[start..].iter().take_while(|pair| pair.0 == version).map(|pair| pair.1).collect()
+                overwritten[start..]
+                    .iter()
+                    .take_while(|pair| pair.0 == version)
+                    .map(|pair| pair.1)
+                    .collect()
             };
             let mut of_version: Vec<u32> = of_version.iter().map(|(_, reader)| *reader).collect();
             self.all_to_all(&mut of_version, &next, key);
         }
     }
 
-    /// Adds edges from each reader to each writer except itself. Two chains of auxiliary nodes lead to all writers up
-    /// to a given one, and to all from a given one. So the number of edges is linear in the number of readers and
-    /// writers. `writers` must be ascending.
+    /// Adds edges from each reader to each writer except itself. Two chains of auxiliary nodes lead
+    /// to all writers up to a given one, and to all from a given one. So the number of edges is
+    /// linear in the number of readers and writers. `writers` must be ascending.
     fn all_to_all(&mut self, readers: &mut Vec<u32>, writers: &[u32], key: u32) {
         readers.sort_unstable();
         readers.dedup();
@@ -272,7 +279,8 @@ impl GraphBuilder {
 
     fn real_time(&mut self, txns: &Txns, inference: &Inference) {
         let live = || (0..txns.txns.len() as u32).filter(|at| inference.is_live[*at as usize]);
-        let mut returns: Vec<(u32, u32)> = live().map(|at| (txns.txns[at as usize].until.0, at)).collect();
+        let mut returns: Vec<(u32, u32)> =
+            live().map(|at| (txns.txns[at as usize].until.0, at)).collect();
         returns.sort_unstable();
         let mut next = 0;
         let mut now = None;

@@ -1,14 +1,14 @@
 //! Infers the source of each read and the order of versions.
 //!
-//! **Idea.** A value with only one writer identifies it. A list contains all earlier versions, so the longest list that
-//! was read is the version order of its key. A register's version is known to follow another one only if its writer had
-//! read that one.
+//! **Idea.** A value with only one writer identifies it. A list contains all earlier versions, so
+//! the longest list that was read is the version order of its key. A register's version is known to
+//! follow another one only if its writer had read that one.
 //!
-//! **Invariant:** everything inferred is true in every execution that results in this history. A value with several
-//! writers proves nothing and is recorded as ambiguous.
+//! **Invariant:** everything inferred is true in every execution that results in this history. A
+//! value with several writers proves nothing and is recorded as ambiguous.
 //!
-//! Source: Elle (VLDB 2020) §4. In addition, appends that were never read follow the whole list, and reads of nil
-//! precede all writes.
+//! Source: Elle (VLDB 2020) §4. In addition, appends that were never read follow the whole list,
+//! and reads of nil precede all writes.
 
 use super::by_key::{ByKey, Read, Source};
 use super::{Kind, Mop, Seen, TxnId, Txns, Versions};
@@ -40,7 +40,8 @@ pub struct KeyOrder {
     pub sources: Vec<Option<Source>>,
     /// Values that were read and have several writers.
     pub ambiguous: Vec<u32>,
-    /// For lists: reads that are not a prefix of the longest list, as indices among the key's reads.
+    /// For lists: reads that are not a prefix of the longest list, as indices among the key's
+    /// reads.
     pub strays: Vec<u32>,
 }
 
@@ -88,7 +89,8 @@ fn each_key<T: Send + Sync>(
     job: impl Fn(u32) -> T + Sync,
 ) -> Result<Vec<T>, Exhausted> {
     let count = txns.keys.len();
-    let slots: Vec<OnceLock<Vec<T>>> = (0..count.div_ceil(KEYS_PER_JOB)).map(|_| OnceLock::new()).collect();
+    let slots: Vec<OnceLock<Vec<T>>> =
+        (0..count.div_ceil(KEYS_PER_JOB)).map(|_| OnceLock::new()).collect();
     runner.run(slots.len(), &|at| {
         if budget.step(KEYS_PER_JOB as u64).is_ok() {
             let end = count.min((at + 1) * KEYS_PER_JOB);
@@ -127,12 +129,13 @@ fn list_order(txns: &Txns, by_key: &ByKey, key: u32) -> KeyOrder {
     }
     for (at, read) in reads.iter().enumerate() {
         let range = list_range(txns, read.mop);
-        if range.start as u32 != order.start && !elements.starts_with(&txns.elements[range.clone()]) {
+        if range.start as u32 != order.start && !elements.starts_with(&txns.elements[range.clone()])
+        {
             order.strays.push(at as u32);
             let stray = txns.elements[range].iter().copied();
-            order
-                .ambiguous
-                .extend(stray.filter(|value| by_key.source(txns, key, *value) == Source::Ambiguous));
+            order.ambiguous.extend(
+                stray.filter(|value| by_key.source(txns, key, *value) == Source::Ambiguous),
+            );
         }
     }
     order.ambiguous.sort_unstable();
@@ -172,8 +175,8 @@ pub fn list_range(txns: &Txns, mop: u32) -> std::ops::Range<usize> {
 }
 
 impl Inference {
-    /// Whether the key's order explains all reads: all lists are prefixes of the longest one, and no value has several
-    /// writers.
+    /// Whether the key's order explains all reads: all lists are prefixes of the longest one, and
+    /// no value has several writers.
     pub fn is_clear(&self, key: u32) -> bool {
         let order = &self.orders[key as usize];
         order.strays.is_empty() && order.ambiguous.is_empty()
@@ -190,7 +193,8 @@ impl Inference {
         }
     }
 
-    /// The version of a list that a read returned, without the elements that its own transaction appended.
+    /// The version of a list that a read returned, without the elements that its own transaction
+    /// appended.
     pub fn list_version(&self, txns: &Txns, key: u32, read: Read) -> Version {
         let mut len = list_range(txns, read.mop).len();
         while len > 0 {
@@ -210,7 +214,8 @@ impl Inference {
                 let read = self.by_key.reads(key)[*at as usize];
                 for element in &txns.elements[list_range(txns, read.mop)] {
                     if let Some(txn) = self.by_key.source(txns, key, *element).txn() {
-                        self.is_live[txn as usize] |= txns.txns[txn as usize].outcome == Outcome::Info;
+                        self.is_live[txn as usize] |=
+                            txns.txns[txn as usize].outcome == Outcome::Info;
                     }
                 }
             }
@@ -229,7 +234,9 @@ impl Inference {
     /// The known writers of the list's elements that took effect, in list order.
     pub fn chain(&self, key: u32) -> impl DoubleEndedIterator<Item = (usize, u32)> + '_ {
         let writers = self.orders[key as usize].writers.iter().enumerate();
-        writers.filter_map(|(at, source)| Some((at, source.txn().filter(|txn| self.is_live[*txn as usize])?)))
+        writers.filter_map(|(at, source)| {
+            Some((at, source.txn().filter(|txn| self.is_live[*txn as usize])?))
+        })
     }
 
     fn versions_of(&self, txns: &Txns, key: u32) -> Versions {
@@ -263,11 +270,18 @@ impl Inference {
     }
 
     /// The other transaction that a read is from, if known; `Some(None)` for the initial version.
-    pub fn foreign_source(&self, txns: &Txns, key: u32, at: usize, read: Read) -> Option<Option<u32>> {
+    pub fn foreign_source(
+        &self,
+        txns: &Txns,
+        key: u32,
+        at: usize,
+        read: Read,
+    ) -> Option<Option<u32>> {
         let source = match txns.kind {
             Kind::ListAppend => {
                 let version = self.list_version(txns, key, read);
-                if version.len == 0 && !self.by_key.is_external(read.mop) && self.is_stray(key, at) {
+                if version.len == 0 && !self.by_key.is_external(read.mop) && self.is_stray(key, at)
+                {
                     return None;
                 }
                 version.source
@@ -290,6 +304,7 @@ impl Inference {
 
     pub fn writes_key(&self, txns: &Txns, txn: u32, key: u32) -> bool {
         let mops = txns.txns[txn as usize].mops.clone();
-        mops.into_iter().any(|mop| matches!(txns.mops[mop as usize], Mop::Write { key: of, .. } if of == key))
+        mops.into_iter()
+            .any(|mop| matches!(txns.mops[mop as usize], Mop::Write { key: of, .. } if of == key))
     }
 }

@@ -1,8 +1,9 @@
 //! Finds anomalies and decides isolation levels for transactions.
 //!
-//! **Idea.** If each value is written only once per key, a read identifies the transaction that it is from, and a list
-//! of appends contains the order of all earlier versions. These facts form a graph, whose cycles are the anomalies
-//! known from the literature. Where the facts are incomplete, a search decides.
+//! **Idea.** If each value is written only once per key, a read identifies the transaction that it
+//! is from, and a list of appends contains the order of all earlier versions. These facts form a
+//! graph, whose cycles are the anomalies known from the literature. Where the facts are incomplete,
+//! a search decides.
 //!
 //! Source: Adya 1999; Kingsbury & Alvaro, *Elle*, VLDB 2020; Biswas & Enea, OOPSLA 2019.
 
@@ -63,8 +64,9 @@ pub struct Txn {
 /// One read or write of a transaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mop {
-    /// Returned a version: the register's value, or the list's elements as a range of [`Txns::elements`]. The initial
-    /// version is `Nil` for a register and the empty range for a list. Reads with unknown results are not in `mops`.
+    /// Returned a version: the register's value, or the list's elements as a range of
+    /// [`Txns::elements`]. The initial version is `Nil` for a register and the empty range for a
+    /// list. Reads with unknown results are not in `mops`.
     Read { key: u32, seen: Seen },
     /// Wrote or appended a value.
     Write { key: u32, value: u32 },
@@ -94,8 +96,8 @@ pub struct Txns {
     pub txns: Vec<Txn>,
     /// All reads and writes, in the order of transactions.
     pub mops: Vec<Mop>,
-    /// The elements of all lists that were read. The longest list of each key is stored once, and its prefixes share
-    /// its elements.
+    /// The elements of all lists that were read. The longest list of each key is stored once, and
+    /// its prefixes share its elements.
     pub elements: Vec<u32>,
     pub keys: Interner,
     /// The values of all keys.
@@ -103,8 +105,9 @@ pub struct Txns {
     pub session_count: u32,
 }
 
-/// Known facts about the versions of one key, for deciding levels. Writers are only transactions that committed or
-/// whose writes were read. Only the last write of each transaction to the key counts.
+/// Known facts about the versions of one key, for deciding levels. Writers are only transactions
+/// that committed or whose writes were read. Only the last write of each transaction to the key
+/// counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Versions {
     /// Writers in their known order.
@@ -113,11 +116,11 @@ pub struct Versions {
     pub loose: Vec<TxnId>,
     /// Whether all loose writers follow the whole chain, as for lists.
     pub loose_after_chain: bool,
-    /// Further pairs of writers with known order: the second read the first's version and overwrote it, or the order
-    /// follows from the user's [`Assumptions`].
+    /// Further pairs of writers with known order: the second read the first's version and overwrote
+    /// it, or the order follows from the user's [`Assumptions`].
     pub known: Vec<(TxnId, TxnId)>,
-    /// Reads of versions from other transactions: the reader and the writer (`None` for the initial version), in the
-    /// order of transactions and their reads. If a list ends with the reader's own elements, its source is the writer
-    /// of the element before them.
+    /// Reads of versions from other transactions: the reader and the writer (`None` for the initial
+    /// version), in the order of transactions and their reads. If a list ends with the reader's own
+    /// elements, its source is the writer of the element before them.
     pub reads: Vec<(TxnId, Option<TxnId>)>,
 }

@@ -1,14 +1,15 @@
 //! Names cycles as in the literature, and determines the levels that they rule out.
 //!
-//! **Idea.** The name depends only on the labels. A cycle of dependencies contradicts every level from read committed
-//! on. With anti-dependencies that do not follow each other directly, it contradicts snapshots, because a transaction
-//! that overwrites a value commits after the snapshot of the value's reader. With any anti-dependencies, it contradicts
-//! serializability. If the cycle contains edges of session order or real time, it rules out only levels that respect
-//! these orders.
+//! **Idea.** The name depends only on the labels. A cycle of dependencies contradicts every level
+//! from read committed on. With anti-dependencies that do not follow each other directly, it
+//! contradicts snapshots, because a transaction that overwrites a value commits after the snapshot
+//! of the value's reader. With any anti-dependencies, it contradicts serializability. If the cycle
+//! contains edges of session order or real time, it rules out only levels that respect these
+//! orders.
 //!
-//! Source: Adya 1999 §4 and §5.4; Elle (VLDB 2020) §6.1 for the `-process` and `-realtime` variants; Cerone & Gotsman
-//! 2018 for G-nonadjacent. A cycle of dependencies and session order rules out transactional causal consistency, which
-//! respects both.
+//! Source: Adya 1999 §4 and §5.4; Elle (VLDB 2020) §6.1 for the `-process` and `-realtime`
+//! variants; Cerone & Gotsman 2018 for G-nonadjacent. A cycle of dependencies and session order
+//! rules out transactional causal consistency, which respects both.
 
 use super::cycles::Step;
 use super::graph::Label;
@@ -63,7 +64,9 @@ pub fn rules_out(kind: Kind, variant: Variant) -> Level {
         (Kind::G0 | Kind::G1c, Variant::Plain) => Level::ReadCommitted,
         (Kind::G0 | Kind::G1c, Variant::Process) => Level::TransactionalCausal,
         (Kind::Single | Kind::Nonadjacent, Variant::Plain) => Level::SnapshotIsolation,
-        (Kind::Single | Kind::Nonadjacent, Variant::Process) => Level::StrongSessionSnapshotIsolation,
+        (Kind::Single | Kind::Nonadjacent, Variant::Process) => {
+            Level::StrongSessionSnapshotIsolation
+        }
         (Kind::G0 | Kind::G1c | Kind::Single | Kind::Nonadjacent, Variant::RealTime) => {
             Level::StrongSnapshotIsolation
         }
@@ -73,8 +76,9 @@ pub fn rules_out(kind: Kind, variant: Variant) -> Level {
     }
 }
 
-/// The name of a cycle. Two shapes have special names: write skew, where two transactions each overwrote a value that
-/// the other had read, and long fork, where two readers saw two writes in opposite orders.
+/// The name of a cycle. Two shapes have special names: write skew, where two transactions each
+/// overwrote a value that the other had read, and long fork, where two readers saw two writes in
+/// opposite orders.
 pub fn name(cycle: &[Step]) -> &'static str {
     let (kind, variant) = classify(cycle);
     let labels: Vec<Label> = cycle.iter().map(|step| step.label).collect();

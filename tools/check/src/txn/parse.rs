@@ -1,12 +1,14 @@
 //! Parses a history of transactions.
 //!
-//! **Problem.** A million transactions may have read forty million list elements, most of them repeatedly.
+//! **Problem.** A million transactions may have read forty million list elements, most of them
+//! repeatedly.
 //!
-//! **Idea.** The longest list read from each key is stored once. Each read that is a prefix of it becomes a range of
-//! the same elements; in a correct history these are all reads. Only reads that contradict the longest list are stored
-//! separately.
+//! **Idea.** The longest list read from each key is stored once. Each read that is a prefix of it
+//! becomes a range of the same elements; in a correct history these are all reads. Only reads that
+//! contradict the longest list are stored separately.
 //!
-//! **Invariant:** if the ranges of two reads of a key have the same start, one is a prefix of the other.
+//! **Invariant:** if the ranges of two reads of a key have the same start, one is a prefix of the
+//! other.
 //!
 //! Source: the micro-operations of Jepsen's transactional workloads, as used by Elle.
 
@@ -42,8 +44,8 @@ pub enum Flaw {
     /// A read of a list returned something else.
     #[error("a read of a list gives a list, not {0}")]
     NotAList(String),
-    /// A write of a register's initial value. Its readers could not be distinguished from readers of the initial
-    /// version.
+    /// A write of a register's initial value. Its readers could not be distinguished from readers
+    /// of the initial version.
     #[error("{0} cannot be written: it is every register's initial value")]
     WritesInitial(String),
     /// A read of nil, although registers start with another value.
@@ -57,8 +59,8 @@ pub enum Flaw {
     TooMany,
 }
 
-/// Maximum number of micro-operations in a history, and of list elements that were read, not counting prefixes of each
-/// key's longest list. Both are numbered, and some numbers are reserved.
+/// Maximum number of micro-operations in a history, and of list elements that were read, not
+/// counting prefixes of each key's longest list. Both are numbered, and some numbers are reserved.
 pub const MAX_MOPS: usize = 1 << 29;
 
 impl Kind {
@@ -71,11 +73,12 @@ impl Kind {
     }
 }
 
-/// Parses all operations as transactions: lists of `[:r k v]`, `[:append k v]` and `[:w k v]`, or single reads, writes
-/// and appends of a key. The names `read` and `write`, and text instead of keywords, are accepted too.
+/// Parses all operations as transactions: lists of `[:r k v]`, `[:append k v]` and `[:w k v]`, or
+/// single reads, writes and appends of a key. The names `read` and `write`, and text instead of
+/// keywords, are accepted too.
 ///
-/// The output describes a committed transaction. For others it is the input, without reads. A list that was never
-/// written is read as nil or as empty.
+/// The output describes a committed transaction. For others it is the input, without reads. A list
+/// that was never written is read as nil or as empty.
 ///
 /// # Errors
 /// At the first invalid operation.
@@ -112,7 +115,10 @@ struct Written<'h> {
 }
 
 /// Passes on the micro-operations of an operation until one is not accepted.
-fn each_written<'h>(op: &'h Op, accept: &mut dyn FnMut(Written<'h>) -> Result<(), Flaw>) -> Result<(), Flaw> {
+fn each_written<'h>(
+    op: &'h Op,
+    accept: &mut dyn FnMut(Written<'h>) -> Result<(), Flaw>,
+) -> Result<(), Flaw> {
     let done = op.outcome == Outcome::Ok;
     if is_single(op) {
         let value = if is_read(&op.f) { &op.output } else { &op.input };
@@ -136,14 +142,15 @@ fn each_written<'h>(op: &'h Op, accept: &mut dyn FnMut(Written<'h>) -> Result<()
     Ok(())
 }
 
-/// The list that a read returned, as in the history. If `txns` contains only a part of the history, the list may have
-/// more elements than `txns`. Empty for anything but a read of a list.
+/// The list that a read returned, as in the history. If `txns` contains only a part of the history,
+/// the list may have more elements than `txns`. Empty for anything but a read of a list.
 pub fn list_seen(txns: &Txns, history: &History, mop: u32) -> Vec<Value> {
     let Mop::Read { key, seen: Seen::List { start, end } } = txns.mops[mop as usize] else {
         return Vec::new();
     };
     let txn = &txns.txns[txns.txns.partition_point(|txn| txn.mops.end <= mop)];
-    let is_read_of_key = |at: &u32| matches!(txns.mops[*at as usize], Mop::Read { key: of, .. } if of == key);
+    let is_read_of_key =
+        |at: &u32| matches!(txns.mops[*at as usize], Mop::Read { key: of, .. } if of == key);
     let mut earlier = (txn.mops.start..mop).filter(is_read_of_key).count();
     let name = txns.keys.value(key);
     let mut found = None;
@@ -156,8 +163,9 @@ pub fn list_seen(txns: &Txns, history: &History, mop: u32) -> Vec<Value> {
         }
         Ok(())
     });
-    let numbered =
-        || txns.elements[start as usize..end as usize].iter().map(|id| txns.values.value(*id).clone());
+    let numbered = || {
+        txns.elements[start as usize..end as usize].iter().map(|id| txns.values.value(*id).clone())
+    };
     found.filter(|_| looked.is_ok()).unwrap_or_else(|| numbered().collect())
 }
 
@@ -204,7 +212,9 @@ impl<'h> Reader<'h> {
                 }
                 Mop::Read { key, seen: self.seen(op, key, written.value)? }
             }
-            (Kind::RwRegister, "w" | "write") if written.value == self.initial || written.value.is_nil() => {
+            (Kind::RwRegister, "w" | "write")
+                if written.value == self.initial || written.value.is_nil() =>
+            {
                 return Err(Flaw::WritesInitial(written.value.to_string()));
             }
             (Kind::RwRegister, "w" | "write") | (Kind::ListAppend, "append") => {
@@ -272,8 +282,8 @@ fn is_read(word: &str) -> bool {
     matches!(word, "r" | "read")
 }
 
-/// Whether the operation is a single read or write of one key. A function with such a name may also contain a whole
-/// transaction.
+/// Whether the operation is a single read or write of one key. A function with such a name may also
+/// contain a whole transaction.
 fn is_single(op: &Op) -> bool {
     if !matches!(&*op.f, "r" | "read" | "w" | "write" | "append") {
         return false;
@@ -284,8 +294,9 @@ fn is_single(op: &Op) -> bool {
         }
         _ => false,
     };
-    let is_txn =
-        |value: &Value| value.as_list().is_some_and(|mops| !mops.is_empty() && mops.iter().all(is_mop));
+    let is_txn = |value: &Value| {
+        value.as_list().is_some_and(|mops| !mops.is_empty() && mops.iter().all(is_mop))
+    };
     !op.key.is_nil() || !(is_txn(&op.input) || is_txn(&op.output))
 }
 
@@ -333,7 +344,10 @@ mod tests {
             builder.call(call).unwrap();
             let output = output.clone();
             builder
-                .ret("0", Return { outcome: *outcome, output, at: Stamp::Next, line: 0, time: None })
+                .ret(
+                    "0",
+                    Return { outcome: *outcome, output, at: Stamp::Next, line: 0, time: None },
+                )
                 .unwrap();
         }
         builder.finish().unwrap()
@@ -367,7 +381,8 @@ mod tests {
     fn transactions_keep_what_their_outcome_makes_known() {
         let input = Value::list([mop("r", "x", Value::Nil), mop("append", "x", 1.into())]);
         let output = Value::list([mop("r", "x", Value::Nil), mop("append", "x", 1.into())]);
-        let txn = |output: &Value, outcome| ("txn", Value::Nil, input.clone(), output.clone(), outcome);
+        let txn =
+            |output: &Value, outcome| ("txn", Value::Nil, input.clone(), output.clone(), outcome);
         let history = history(&[
             txn(&output, Outcome::Ok),
             txn(&Value::Nil, Outcome::Fail),
@@ -387,7 +402,13 @@ mod tests {
             ("read", "x".into(), Value::Nil, Value::Nil, Outcome::Ok),
             ("read", "x".into(), Value::Nil, Value::Nil, Outcome::Info),
             ("read", Value::Nil, Value::Nil, Value::list([word("y"), 7.into()]), Outcome::Ok),
-            ("write", Value::Nil, Value::list([mop("w", "z", 8.into())]), Value::Nil, Outcome::Info),
+            (
+                "write",
+                Value::Nil,
+                Value::list([mop("w", "z", 8.into())]),
+                Value::Nil,
+                Outcome::Info,
+            ),
         ]);
         let txns = parse(&history, Kind::RwRegister).unwrap();
         assert_eq!(shown(&txns), ["r \"x\" 4", "w \"x\" 5", "r \"x\" nil", "", "r :y 7", "w :z 8"]);
@@ -399,9 +420,13 @@ mod tests {
             let mops = Value::list([mop("r", "x", list(values))]);
             ("txn", Value::Nil, Value::Nil, mops, Outcome::Ok)
         };
-        let history = history(&[read(&[1]), read(&[1, 2, 3]), read(&[]), read(&[1, 3]), read(&[1, 2])]);
+        let history =
+            history(&[read(&[1]), read(&[1, 2, 3]), read(&[]), read(&[1, 3]), read(&[1, 2])]);
         let txns = parse(&history, Kind::ListAppend).unwrap();
-        assert_eq!(shown(&txns), ["r :x [1]", "r :x [1 2 3]", "r :x []", "r :x [1 3]", "r :x [1 2]"]);
+        assert_eq!(
+            shown(&txns),
+            ["r :x [1]", "r :x [1 2 3]", "r :x []", "r :x [1 3]", "r :x [1 2]"]
+        );
         assert_eq!(txns.elements.len(), 5);
     }
 
@@ -427,7 +452,11 @@ mod tests {
             one(mop("w", "x", 1.into())),
             "list-append has no micro-operation \"w\"; it has r, append",
         );
-        check(Kind::ListAppend, one(mop("r", "x", 1.into())), "a read of a list gives a list, not 1");
+        check(
+            Kind::ListAppend,
+            one(mop("r", "x", 1.into())),
+            "a read of a list gives a list, not 1",
+        );
         check(
             Kind::RwRegister,
             one(mop("w", "x", Value::Nil)),

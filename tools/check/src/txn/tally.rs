@@ -1,7 +1,7 @@
 //! Counts and collects anomalies.
 //!
-//! **Idea.** A faulty database may show the same anomaly a thousand times. Only a few of each name are reported; the
-//! others are counted.
+//! **Idea.** A faulty database may show the same anomaly a thousand times. Only a few of each name
+//! are reported; the others are counted.
 
 use crate::history::OpId;
 use crate::level::Level;
@@ -30,7 +30,13 @@ impl Tally {
     }
 
     /// Reports an anomaly that the operations prove by themselves.
-    pub fn direct_violation(&mut self, anomaly: &'static str, level: Level, ops: Vec<OpId>, reason: String) {
+    pub fn direct_violation(
+        &mut self,
+        anomaly: &'static str,
+        level: Level,
+        ops: Vec<OpId>,
+        reason: String,
+    ) {
         self.report(anomaly, level, ops, reason, Refutation::Direct);
     }
 

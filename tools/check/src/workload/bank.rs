@@ -5,10 +5,10 @@
 //! | `read` | | a map of accounts to balances |
 //! | `transfer` | a map with `from`, `to` and `amount` | |
 //!
-//! Source: Jepsen's `bank`, whose test specifies the accounts and the total. Here both are optional. Without a total,
-//! the most frequent total of all reads is used. A violation then also names one of these reads, because the two reads
-//! cannot both be correct. Without a list of accounts, any account is allowed, because a bank may open and close
-//! accounts.
+//! Source: Jepsen's `bank`, whose test specifies the accounts and the total. Here both are
+//! optional. Without a total, the most frequent total of all reads is used. A violation then also
+//! names one of these reads, because the two reads cannot both be correct. Without a list of
+//! accounts, any account is allowed, because a bank may open and close accounts.
 
 use super::findings::{Findings, conclude, unknown_function, wrong_value};
 use super::{Stop, Workload};
@@ -107,7 +107,8 @@ impl Bank {
         let find = |is_wrong: &dyn Fn(&Value, &Value) -> bool| {
             read.balances.iter().find(|(account, balance)| is_wrong(account, balance))
         };
-        let is_known = |account: &Value| self.accounts.as_ref().is_none_or(|known| known.contains(account));
+        let is_known =
+            |account: &Value| self.accounts.as_ref().is_none_or(|known| known.contains(account));
         if let Some((account, _)) = find(&|account, _| !is_known(account)) {
             counts.unexpected += 1;
             let reason = || format!("there is no account {account}: {}", describe());
@@ -119,7 +120,8 @@ impl Bank {
         } else if read.total != expected.total {
             counts.wrong += 1;
             let evidence: Vec<OpId> = expected.by.into_iter().chain([read.id]).collect();
-            let other = expected.by.map_or(String::new(), |by| format!("; but {}", history.describe(by)));
+            let other =
+                expected.by.map_or(String::new(), |by| format!("; but {}", history.describe(by)));
             let total = read.total;
             let right = expected.total;
             let reason = || format!("the total is {total}, not {right}: {}{other}", describe());
@@ -161,7 +163,8 @@ fn parse<'a>(history: &'a History, budget: &Budget<'_>) -> Result<Vec<Read<'a>>,
 }
 
 fn read(id: OpId, op: &Op) -> Result<Read<'_>, BadOperation> {
-    let wrong = || wrong_value(KIND, id, op, "a map of accounts to balances as its result", &op.output);
+    let wrong =
+        || wrong_value(KIND, id, op, "a map of accounts to balances as its result", &op.output);
     let Value::Map(balances) = &op.output else { return Err(wrong()) };
     let numbers = balances.iter().map(|(_, balance)| match balance {
         Value::Nil => Ok(0),

@@ -6,9 +6,9 @@
 //! | `sub` (`dec`, `decrement`, `decr`) | the number to subtract; nil for 1 | |
 //! | `read` (`r`, `get`) | | the number; nil for 0 |
 //!
-//! Changes that returned before the read's call certainly count. Those that were called before the read's return and
-//! did not fail may count. The minimum consists of the certain additions and all possible subtractions, the maximum of
-//! the certain subtractions and all possible additions.
+//! Changes that returned before the read's call certainly count. Those that were called before the
+//! read's return and did not fail may count. The minimum consists of the certain additions and all
+//! possible subtractions, the maximum of the certain subtractions and all possible additions.
 //!
 //! Source: Jepsen's `counter`, which does not support subtractions with unknown outcome.
 
@@ -105,7 +105,9 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
             let bound = if is_low { "at least" } else { "at most" };
             let least_or_most = if is_low { low } else { high };
             let read = history.describe(read.id);
-            format!("the counter must have been {bound} {least_or_most}, in [{low}, {high}], but {read}")
+            format!(
+                "the counter must have been {bound} {least_or_most}, in [{low}, {high}], but {read}"
+            )
         });
     }
     findings.statistic("reads out of bounds", &wrong);
@@ -113,8 +115,9 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
     Ok(findings.report("each read lies within its bounds"))
 }
 
-/// The read, and the largest certain additions (if it is too low) or subtractions (if it is too high) that prove it out
-/// of bounds. Their sum must be more than `-missing` or less than `missing`, respectively.
+/// The read, and the largest certain additions (if it is too low) or subtractions (if it is too
+/// high) that prove it out of bounds. Their sum must be more than `-missing` or less than
+/// `missing`, respectively.
 fn evidence(by_size: &[&Add], read: &Read, is_low: bool, missing: i128) -> Vec<OpId> {
     let mut ops = vec![read.id];
     let mut sum = 0;

@@ -30,7 +30,12 @@ impl Findings {
     }
 
     /// Adds a violation by these operations, unless the limit is reached.
-    pub fn violation(&mut self, anomaly: &'static str, ops: &[OpId], reason: impl FnOnce() -> String) {
+    pub fn violation(
+        &mut self,
+        anomaly: &'static str,
+        ops: &[OpId],
+        reason: impl FnOnce() -> String,
+    ) {
         self.violation_of(anomaly, ops, &[Level::Invariant], reason);
     }
 
@@ -48,7 +53,8 @@ impl Findings {
         let mut ops = ops.to_vec();
         ops.sort_unstable();
         ops.dedup();
-        let violation = Violation { anomaly, ops, reason: reason(), refutation: Refutation::Direct };
+        let violation =
+            Violation { anomaly, ops, reason: reason(), refutation: Refutation::Direct };
         self.findings.push(Finding { violation, rules_out: rules_out.to_vec() });
     }
 
@@ -70,12 +76,20 @@ impl Findings {
             (None, None) => Verdict::Holds(Witness::Argument(argument)),
         };
         let levels = vec![(Level::Invariant, verdict)];
-        Report { model: self.kind.name(), levels, findings: self.findings, statistics: self.statistics }
+        Report {
+            model: self.kind.name(),
+            levels,
+            findings: self.findings,
+            statistics: self.statistics,
+        }
     }
 }
 
 /// The result of a check that ended this way.
-pub(super) fn conclude(kind: Workload, result: Result<Report, Stop>) -> Result<Report, BadOperation> {
+pub(super) fn conclude(
+    kind: Workload,
+    result: Result<Report, Stop>,
+) -> Result<Report, BadOperation> {
     match result {
         Ok(report) => Ok(report),
         Err(Stop::Bad(bad)) => Err(bad),
@@ -90,8 +104,14 @@ fn given_up(kind: Workload, exhausted: Exhausted) -> Report {
 }
 
 /// The error for an operation that the workload does not support.
-pub(super) fn unknown_function(kind: Workload, id: OpId, op: &Op, known: &'static str) -> BadOperation {
-    let unsupported = UnsupportedOp::UnknownFunction { model: kind.name(), f: op.f.to_string(), known };
+pub(super) fn unknown_function(
+    kind: Workload,
+    id: OpId,
+    op: &Op,
+    known: &'static str,
+) -> BadOperation {
+    let unsupported =
+        UnsupportedOp::UnknownFunction { model: kind.name(), f: op.f.to_string(), known };
     BadOperation { op: id, unsupported }
 }
 
@@ -105,5 +125,8 @@ pub(super) fn wrong_value(
 ) -> BadOperation {
     let f = op.f.to_string();
     let given = given.to_string();
-    BadOperation { op: id, unsupported: UnsupportedOp::WrongValue { model: kind.name(), f, wanted, given } }
+    BadOperation {
+        op: id,
+        unsupported: UnsupportedOp::WrongValue { model: kind.name(), f, wanted, given },
+    }
 }

@@ -5,12 +5,13 @@
 //! | `write` (`w`, `txn`) | `[[:w k v]]`: each key is written once | |
 //! | `read` (`r`, `txn`) | `[[:r k nil] …]` | the same with the values read |
 //!
-//! Of two reads of the same keys, one must see all writes that the other sees. Otherwise they saw two writes in
-//! different orders: a long fork, which snapshot isolation forbids. The check sorts reads by the number of visible
-//! writes. If there is no long fork, they form a chain, so it is enough to compare neighbours.
+//! Of two reads of the same keys, one must see all writes that the other sees. Otherwise they saw
+//! two writes in different orders: a long fork, which snapshot isolation forbids. The check sorts
+//! reads by the number of visible writes. If there is no long fork, they form a chain, so it is
+//! enough to compare neighbours.
 //!
-//! Source: Jepsen's `long-fork`, after Cerone, Bernardi & Gotsman, CONCUR 2015. Jepsen compares all pairs, and does not
-//! report reads of values that were never written.
+//! Source: Jepsen's `long-fork`, after Cerone, Bernardi & Gotsman, CONCUR 2015. Jepsen compares all
+//! pairs, and does not report reads of values that were never written.
 
 use super::findings::{Findings, conclude, unknown_function, wrong_value};
 use super::{Stop, Workload};
@@ -44,7 +45,8 @@ impl Read<'_> {
     /// A key whose write this read saw, but `other` did not.
     fn ahead_of(&self, other: &Self) -> Option<&Value> {
         let mut both = self.seen.iter().zip(&other.seen);
-        both.find(|((_, mine), (_, theirs))| !mine.is_nil() && theirs.is_nil()).map(|((key, _), _)| *key)
+        both.find(|((_, mine), (_, theirs))| !mine.is_nil() && theirs.is_nil())
+            .map(|((key, _), _)| *key)
     }
 }
 

@@ -1,11 +1,13 @@
 //! Checks of single invariants.
 //!
-//! **Problem.** Some tests check less than consistency: is the total of all accounts constant, is every added element
-//! present, are all ids different? **Idea.** Each invariant needs one pass over the history. The rules are Jepsen's if
-//! they are certain; where Jepsen guesses, the verdict is unknown.
+//! **Problem.** Some tests check less than consistency: is the total of all accounts constant, is
+//! every added element present, are all ids different? **Idea.** Each invariant needs one pass over
+//! the history. The rules are Jepsen's if they are certain; where Jepsen guesses, the verdict is
+//! unknown.
 //!
-//! **Invariant:** the operations of a violation also violate the invariant by themselves. If a history says nothing
-//! about the invariant, for example because no read succeeded, the verdict is unknown.
+//! **Invariant:** the operations of a violation also violate the invariant by themselves. If a
+//! history says nothing about the invariant, for example because no read succeeded, the verdict is
+//! unknown.
 //!
 //! Source: the checkers and workloads of Jepsen 0.3. Each file lists its deviations.
 
@@ -31,7 +33,11 @@ use crate::verdict::Report;
 ///
 /// # Errors
 /// If the history contains an unsupported operation.
-pub fn check(kind: Workload, history: &History, budget: &Budget<'_>) -> Result<Report, BadOperation> {
+pub fn check(
+    kind: Workload,
+    history: &History,
+    budget: &Budget<'_>,
+) -> Result<Report, BadOperation> {
     match kind {
         Workload::Bank => Bank::default().check(history, budget),
         Workload::CounterBounds => counter_bounds::check(history, budget),

@@ -5,17 +5,19 @@
 //! | `add` | an element | |
 //! | `read` | | all elements, as a set or a list; nil if there are none |
 //!
-//! An element is **known** as soon as its addition or a read that contains it has returned. It is **lost** if a read
-//! does not contain it that was called after the element was known and after all reads that contain it had returned. It
-//! is **stable** if some read contains it and it is not lost. It is **stale** if it is stable but missing in a read
-//! that was called after the element was known. Otherwise it was **never read**. Lists with duplicate elements, and
-//! elements that were never added, also violate the invariant.
+//! An element is **known** as soon as its addition or a read that contains it has returned. It is
+//! **lost** if a read does not contain it that was called after the element was known and after all
+//! reads that contain it had returned. It is **stable** if some read contains it and it is not
+//! lost. It is **stale** if it is stable but missing in a read that was called after the element
+//! was known. Otherwise it was **never read**. Lists with duplicate elements, and elements that
+//! were never added, also violate the invariant.
 //!
-//! Latencies are the times from when an element was known until it was last missing, or last present if it is lost.
-//! They are in nanoseconds if the history has clock times, otherwise in ranks.
+//! Latencies are the times from when an element was known until it was last missing, or last
+//! present if it is lost. They are in nanoseconds if the history has clock times, otherwise in
+//! ranks.
 //!
-//! Source: Jepsen's `set-full`. Jepsen compares reads only by their calls, so the later call decides if two reads are
-//! concurrent. It does not report elements that were never added.
+//! Source: Jepsen's `set-full`. Jepsen compares reads only by their calls, so the later call
+//! decides if two reads are concurrent. It does not report elements that were never added.
 
 use super::findings::{Findings, conclude, unknown_function, wrong_value};
 use super::{Stop, Workload};
@@ -48,7 +50,8 @@ struct Element {
 
 impl Element {
     fn is_lost(&self) -> bool {
-        self.last_missing.is_some_and(|(called, _)| self.last_there.is_none_or(|(there, _)| there < called))
+        self.last_missing
+            .is_some_and(|(called, _)| self.last_there.is_none_or(|(there, _)| there < called))
     }
 
     fn is_stable(&self) -> bool {
@@ -102,7 +105,8 @@ impl SetFull {
     }
 
     fn report_elements(&self, history: &History, parsed: &Parsed, findings: &mut Findings) {
-        let added = || parsed.elements.iter().enumerate().filter(|(_, element)| element.added.is_some());
+        let added =
+            || parsed.elements.iter().enumerate().filter(|(_, element)| element.added.is_some());
         let mut stable = 0u64;
         let mut lost = 0u64;
         let mut stale = 0u64;
@@ -132,7 +136,8 @@ impl SetFull {
                     stale += u64::from(missing.is_some());
                     stable_after.push(latency(missing));
                     if let Some((_, missing)) = missing.filter(|_| self.linearizable) {
-                        let ops: Vec<OpId> = [known, missing].into_iter().chain(element.added).collect();
+                        let ops: Vec<OpId> =
+                            [known, missing].into_iter().chain(element.added).collect();
                         findings.violation("stale read", &ops, || {
                             format!(
                                 "{value} was there ({}) and was not seen: {}",
@@ -164,10 +169,12 @@ impl SetFull {
 }
 
 /// In thousandths.
-const QUANTILES: [(usize, &str); 5] = [(0, "0"), (500, "0.5"), (950, "0.95"), (990, "0.99"), (1000, "1")];
+const QUANTILES: [(usize, &str); 5] =
+    [(0, "0"), (500, "0.5"), (950, "0.95"), (990, "0.99"), (1000, "1")];
 
 fn quantiles(ascending: &[i64]) -> String {
-    let at = |quantile: usize| ascending[(ascending.len() * quantile / 1000).min(ascending.len() - 1)];
+    let at =
+        |quantile: usize| ascending[(ascending.len() * quantile / 1000).min(ascending.len() - 1)];
     QUANTILES.map(|(quantile, name)| format!("{name}: {}", at(quantile))).join(", ")
 }
 
@@ -183,7 +190,8 @@ fn latency(history: &History, element: &Element, until: Option<(Point, OpId)>) -
     waited.max(0)
 }
 
-/// Reports problems that do not depend on time: duplicate elements, and elements that were never added.
+/// Reports problems that do not depend on time: duplicate elements, and elements that were never
+/// added.
 fn report_impossible(
     history: &History,
     parsed: &Parsed,
@@ -209,9 +217,13 @@ fn report_impossible(
             if element.added.is_none() && !std::mem::replace(&mut seen[at], true) {
                 unexpected += 1;
                 let ops: Vec<OpId> = element.failed.into_iter().chain([read.id]).collect();
-                let why =
-                    if element.failed.is_some() { "its addition had failed" } else { "it was never added" };
-                let reason = || format!("{value} is there, but {why}: {}", history.describe(read.id));
+                let why = if element.failed.is_some() {
+                    "its addition had failed"
+                } else {
+                    "it was never added"
+                };
+                let reason =
+                    || format!("{value} is there, but {why}: {}", history.describe(read.id));
                 findings.violation("unexpected element", &ops, reason);
             }
         }
@@ -243,9 +255,9 @@ fn parse(history: &History, budget: &Budget<'_>) -> Result<Parsed, Stop> {
             "read" | "read-all" | "members" if op.outcome == Outcome::Ok => {
                 let given: &[Value] = match &op.output {
                     Value::Nil => &[],
-                    output => output
-                        .elements()
-                        .ok_or_else(|| wrong_value(KIND, id, op, "a set or a list as its result", output))?,
+                    output => output.elements().ok_or_else(|| {
+                        wrong_value(KIND, id, op, "a set or a list as its result", output)
+                    })?,
                 };
                 budget.step(given.len() as u64)?;
                 let elements = given.iter().map(|value| {
@@ -274,9 +286,9 @@ fn element<'a>(parsed: &'a mut Parsed, value: &Value) -> (u32, &'a mut Element) 
     (number, &mut parsed.elements[number as usize])
 }
 
-/// Finds the last read that lacks each element, going backwards. An element stays open until such a read is found, so
-/// all later reads contain it. The work for each read is therefore limited by its size and the number of elements that
-/// it closes.
+/// Finds the last read that lacks each element, going backwards. An element stays open until such a
+/// read is found, so all later reads contain it. The work for each read is therefore limited by its
+/// size and the number of elements that it closes.
 fn find_missing(parsed: &mut Parsed, budget: &Budget<'_>) -> Result<(), Stop> {
     let Parsed { elements, reads, .. } = parsed;
     let mut open: Vec<u32> = (0..elements.len() as u32).collect();

@@ -6,13 +6,13 @@
 //! | `dequeue` (`deq`, `poll`, `pop`) | | the value; nil if the queue was empty |
 //! | `drain` | | a list of values: it dequeued until the queue was empty |
 //!
-//! The order of values does not matter. Duplicates are counted, but are not a violation. A value that was never
-//! enqueued is **unexpected**. A value is **lost** if its enqueue was acknowledged, it was never dequeued, and the
-//! queue was found empty later.
+//! The order of values does not matter. Duplicates are counted, but are not a violation. A value
+//! that was never enqueued is **unexpected**. A value is **lost** if its enqueue was acknowledged,
+//! it was never dequeued, and the queue was found empty later.
 //!
-//! Source: Jepsen's `total-queue`. Jepsen considers every value lost that was not dequeued. Here the verdict is unknown
-//! if the queue was never found empty afterwards, or if a dequeue with unknown outcome may have removed the value.
-//! Jepsen also accepts values whose enqueue failed.
+//! Source: Jepsen's `total-queue`. Jepsen considers every value lost that was not dequeued. Here
+//! the verdict is unknown if the queue was never found empty afterwards, or if a dequeue with
+//! unknown outcome may have removed the value. Jepsen also accepts values whose enqueue failed.
 
 use super::findings::{Findings, conclude, unknown_function, wrong_value};
 use super::{Stop, Workload};
@@ -42,7 +42,8 @@ struct Parsed<'a> {
     values: Vec<Traced<'a>>,
     /// The last operation that found the queue empty.
     last_empty: Option<OpId>,
-    /// Number of dequeues with unknown outcome; `None` if they may have removed any number of values.
+    /// Number of dequeues with unknown outcome; `None` if they may have removed any number of
+    /// values.
     in_doubt: Option<u64>,
     attempts: u64,
 }
@@ -77,7 +78,8 @@ fn judge(history: &History, budget: &Budget<'_>) -> Result<Report, Stop> {
         duplicated += out.saturating_sub(put + value.perhaps_put);
         recovered += out.min(put + value.perhaps_put).saturating_sub(put);
         // All dequeued values may have been enqueued before the queue was empty.
-        let before = |empty| value.put.iter().copied().filter(move |id| history.precedes(*id, empty));
+        let before =
+            |empty| value.put.iter().copied().filter(move |id| history.precedes(*id, empty));
         let before: Vec<OpId> = parsed.last_empty.into_iter().flat_map(before).collect();
         let surely = (before.len() as u64).saturating_sub(out);
         left += put.saturating_sub(out) - surely;
@@ -152,7 +154,13 @@ fn report_unexpected(history: &History, value: &Traced<'_>, findings: &mut Findi
     });
 }
 
-fn report_lost(history: &History, lost: &[OpId], empty: OpId, in_doubt: u64, findings: &mut Findings) {
+fn report_lost(
+    history: &History,
+    lost: &[OpId],
+    empty: OpId,
+    in_doubt: u64,
+    findings: &mut Findings,
+) {
     let ops: Vec<OpId> = lost.iter().copied().chain([empty]).collect();
     findings.violation("lost value", &ops, || {
         let shown: Vec<String> = lost.iter().map(|id| history.describe(*id)).collect();
@@ -169,7 +177,8 @@ fn report_lost(history: &History, lost: &[OpId], empty: OpId, in_doubt: u64, fin
 
 fn parse<'a>(history: &'a History, budget: &Budget<'_>) -> Result<Parsed<'a>, Stop> {
     let mut numbers: FxHashMap<&Value, usize> = FxHashMap::default();
-    let mut parsed = Parsed { values: Vec::new(), last_empty: None, in_doubt: Some(0), attempts: 0 };
+    let mut parsed =
+        Parsed { values: Vec::new(), last_empty: None, in_doubt: Some(0), attempts: 0 };
     for (id, op) in history.iter() {
         budget.step(1)?;
         let f = &*op.f;
@@ -190,7 +199,9 @@ fn parse<'a>(history: &'a History, budget: &Budget<'_>) -> Result<Parsed<'a>, St
         match op.outcome {
             Outcome::Fail => {}
             // A drain may have removed all values.
-            Outcome::Info => parsed.in_doubt = parsed.in_doubt.filter(|_| !is_drain).map(|count| count + 1),
+            Outcome::Info => {
+                parsed.in_doubt = parsed.in_doubt.filter(|_| !is_drain).map(|count| count + 1)
+            }
             Outcome::Ok => {
                 let taken = taken(id, op, is_drain)?;
                 budget.step(taken.len() as u64)?;
@@ -223,7 +234,9 @@ fn taken(id: OpId, op: &Op, is_drain: bool) -> Result<&[Value], BadOperation> {
     match &op.output {
         Value::Nil => Ok(&[]),
         Value::List(values) if is_drain => Ok(values),
-        given if is_drain => Err(wrong_value(KIND, id, op, "a list of values as its result", given)),
+        given if is_drain => {
+            Err(wrong_value(KIND, id, op, "a list of values as its result", given))
+        }
         value => Ok(std::slice::from_ref(value)),
     }
 }

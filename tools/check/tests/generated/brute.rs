@@ -80,8 +80,11 @@ fn quotes_are_true(history: &History, report: &Report, shown: &str) {
             if key.contains(' ') {
                 continue;
             }
-            let end =
-                if rest.starts_with('[') { rest.find(']').map(|at| at + 1) } else { rest.find([',', ' ']) };
+            let end = if rest.starts_with('[') {
+                rest.find(']').map(|at| at + 1)
+            } else {
+                rest.find([',', ' '])
+            };
             let read = format!("[:r :{key} {}]", &rest[..end.unwrap_or(rest.len())]);
             let is_true = history.ops.iter().any(|op| op.output.to_string().contains(&read));
             assert!(is_true, "{read} in {:?} of {shown}", violation.reason);
@@ -146,11 +149,15 @@ fn transactions(rng: &mut Rng, kind: txn::Kind) -> String {
             let list = lists.entry(*key).or_default();
             if let Some(value) = written {
                 list.push(*value);
-                write!(outputs[at], "[{} :{key} {value}] ", if is_list { ":append" } else { ":w" }).unwrap();
+                write!(outputs[at], "[{} :{key} {value}] ", if is_list { ":append" } else { ":w" })
+                    .unwrap();
                 continue;
             }
-            let mut seen =
-                if rng.chance(1, odds) { before.get(key).cloned().unwrap_or_default() } else { list.clone() };
+            let mut seen = if rng.chance(1, odds) {
+                before.get(key).cloned().unwrap_or_default()
+            } else {
+                list.clone()
+            };
             if rng.chance(1, odds) {
                 seen.pop();
             }
@@ -179,7 +186,9 @@ fn transactions(rng: &mut Rng, kind: txn::Kind) -> String {
         let input: String = mops
             .iter()
             .map(|(key, written)| match written {
-                Some(value) => format!("[{} :{key} {value}] ", if is_list { ":append" } else { ":w" }),
+                Some(value) => {
+                    format!("[{} :{key} {value}] ", if is_list { ":append" } else { ":w" })
+                }
                 None => format!("[:r :{key} nil] "),
             })
             .collect();
@@ -189,7 +198,12 @@ fn transactions(rng: &mut Rng, kind: txn::Kind) -> String {
             Outcome::Fail => ("fail", &input),
             Outcome::Info => ("info", &input),
         };
-        writeln!(text, "{{:type :{word} :process {process} :f :txn :value [{}]}}", value.trim_end()).unwrap();
+        writeln!(
+            text,
+            "{{:type :{word} :process {process} :f :txn :value [{}]}}",
+            value.trim_end()
+        )
+        .unwrap();
     }
     text
 }
@@ -202,7 +216,8 @@ fn transaction_verdicts_agree_with_the_search_through_all_orders() {
             let text = transactions(&mut Rng::new(seed), kind);
             let history = format::read("drawn", text.as_bytes()).unwrap().history;
             let txns = Txns::new(&history);
-            let search = |level: Level, claim: &Verdict| txns.verdict(level, claim, &Budget::unlimited());
+            let search =
+                |level: Level, claim: &Verdict| txns.verdict(level, claim, &Budget::unlimited());
             let shown = format!("{text}(seed {seed})");
             let report = compare(&history, Subject::Txns(kind), &search, &shown, &mut tally);
             quotes_are_true(&history, &report, &shown);
@@ -227,7 +242,10 @@ fn objects(rng: &mut Rng, kind: Kind, seed: u64) -> History {
         let [one, other] = [(); 2].map(|()| rng.below(history.ops.len() as u64) as usize);
         let a = &history.ops[one];
         let b = &history.ops[other];
-        if a.f == b.f && a.outcome == b.outcome && matches!((&a.input, &b.input), (Value::Nil, Value::Nil)) {
+        if a.f == b.f
+            && a.outcome == b.outcome
+            && matches!((&a.input, &b.input), (Value::Nil, Value::Nil))
+        {
             let output = a.output.clone();
             history.ops[one].output = std::mem::replace(&mut history.ops[other].output, output);
         }
@@ -244,7 +262,8 @@ fn object_verdicts_agree_with_the_search_through_all_orders() {
             let shown = |id: OpId| history.describe(id) + "\n";
             let shown: String = history.iter().map(|(id, _)| shown(id)).collect();
             let objects = Objects::new(kind.parse(&history).unwrap(), &history);
-            let search = |level: Level, claim: &Verdict| objects.verdict(level, claim, &Budget::unlimited());
+            let search =
+                |level: Level, claim: &Verdict| objects.verdict(level, claim, &Budget::unlimited());
             compare(
                 &history,
                 Subject::Objects(kind),

@@ -62,11 +62,19 @@ const KINDS: [Kind; 9] = [
 fn correct_histories_of_every_model_are_linearizable() {
     for kind in KINDS {
         for seed in seeds(30) {
-            let options =
-                Objects { ops: 40, info_permille: 50, fail_permille: 50, ..Objects::new(kind, seed) };
+            let options = Objects {
+                ops: 40,
+                info_permille: 50,
+                fail_permille: 50,
+                ..Objects::new(kind, seed)
+            };
             let history = generate::objects(&options);
             let report = judge(&history, Subject::Objects(kind));
-            assert_eq!(report.strongest(), [Level::Linearizable], "{kind}, seed {seed}: {history:#?}");
+            assert_eq!(
+                report.strongest(),
+                [Level::Linearizable],
+                "{kind}, seed {seed}: {history:#?}"
+            );
             confirm(&history, Subject::Objects(kind), &report, seed);
         }
     }
@@ -92,8 +100,11 @@ fn mutated_histories_get_verdicts_with_proofs() {
 fn serial_transactions_are_strictly_serializable() {
     for kind in [txn::Kind::ListAppend, txn::Kind::RwRegister] {
         for seed in seeds(40) {
-            let options =
-                Transactions { info_permille: 30, fail_permille: 30, ..Transactions::new(kind, seed) };
+            let options = Transactions {
+                info_permille: 30,
+                fail_permille: 30,
+                ..Transactions::new(kind, seed)
+            };
             let history = generate::transactions(&options);
             let report = judge(&history, Subject::Txns(kind));
             assert_eq!(report.strongest(), [Level::StrictSerializable], "seed {seed}: {report:#?}");
@@ -107,13 +118,22 @@ fn faults_violate_the_level_that_forbids_them() {
     let check = |fault: Fault, breaks: Level, keeps: Option<Level>| {
         for kind in [txn::Kind::ListAppend, txn::Kind::RwRegister] {
             for seed in seeds(10) {
-                let options = Transactions { fault: Some((fault, 1)), ..Transactions::new(kind, seed) };
+                let options =
+                    Transactions { fault: Some((fault, 1)), ..Transactions::new(kind, seed) };
                 let history = generate::transactions(&options);
                 let report = judge(&history, Subject::Txns(kind));
                 let verdict_kind = |level| report.verdict(level).unwrap().kind();
-                assert_eq!(verdict_kind(breaks), VerdictKind::Violated, "{fault:?} in {kind:?}, seed {seed}");
+                assert_eq!(
+                    verdict_kind(breaks),
+                    VerdictKind::Violated,
+                    "{fault:?} in {kind:?}, seed {seed}"
+                );
                 if let Some(keeps) = keeps {
-                    assert_eq!(verdict_kind(keeps), VerdictKind::Holds, "{fault:?} in {kind:?}, seed {seed}");
+                    assert_eq!(
+                        verdict_kind(keeps),
+                        VerdictKind::Holds,
+                        "{fault:?} in {kind:?}, seed {seed}"
+                    );
                 }
                 confirm(&history, Subject::Txns(kind), &report, seed);
             }
@@ -152,7 +172,8 @@ fn renamed(history: &History) -> History {
 #[test]
 fn names_do_not_matter() {
     for seed in seeds(60) {
-        let options = Objects { ops: 20, keys: 2, processes: 3, ..Objects::new(Kind::Register, seed) };
+        let options =
+            Objects { ops: 20, keys: 2, processes: 3, ..Objects::new(Kind::Register, seed) };
         let mut history = generate::objects(&options);
         generate::mutate(&mut history, &mut Rng::new(seed));
         let subject = Subject::Objects(Kind::Register);
@@ -167,19 +188,27 @@ fn names_do_not_matter() {
 #[test]
 fn a_history_is_linearizable_if_and_only_if_each_key_is() {
     for seed in seeds(60) {
-        let options =
-            Objects { ops: 30, keys: 3, processes: 4, domain: 3, ..Objects::new(Kind::Register, seed) };
+        let options = Objects {
+            ops: 30,
+            keys: 3,
+            processes: 4,
+            domain: 3,
+            ..Objects::new(Kind::Register, seed)
+        };
         let mut history = generate::objects(&options);
         generate::mutate(&mut history, &mut Rng::new(seed));
         let subject = Subject::Objects(Kind::Register);
-        let settings = Settings { level: Some(Level::Linearizable), allowance: &Unlimited, runner: &InTurn };
-        let linearizable =
-            |history: &History| judge::judge(history, subject, settings).unwrap().levels[0].1.kind();
+        let settings =
+            Settings { level: Some(Level::Linearizable), allowance: &Unlimited, runner: &InTurn };
+        let linearizable = |history: &History| {
+            judge::judge(history, subject, settings).unwrap().levels[0].1.kind()
+        };
         let mut keys: Vec<&Value> = history.ops.iter().map(|op| &op.key).collect();
         keys.sort_unstable();
         keys.dedup();
         let of_key = |key: &&Value| {
-            let ids: Vec<OpId> = history.iter().filter(|(_, op)| op.key == **key).map(|(id, _)| id).collect();
+            let ids: Vec<OpId> =
+                history.iter().filter(|(_, op)| op.key == **key).map(|(id, _)| id).collect();
             history.restrict(&ids)
         };
         let apart = keys.iter().map(|key| linearizable(&of_key(key))).max().unwrap();
@@ -204,11 +233,13 @@ fn limits_cause_unknown_verdicts_but_no_wrong_ones() {
         let mut history = generate::objects(&options);
         generate::mutate(&mut history, &mut Rng::new(seed));
         let subject = Subject::Objects(Kind::Queue);
-        let settings = |few| Settings { level: Some(Level::Linearizable), allowance: few, runner: &InTurn };
+        let settings =
+            |few| Settings { level: Some(Level::Linearizable), allowance: few, runner: &InTurn };
         let free = judge::judge(&history, subject, settings(&Unlimited)).unwrap();
         for steps in [1, 30, 1_000] {
             let few = Few(steps);
-            let settings = Settings { level: Some(Level::Linearizable), allowance: &few, runner: &InTurn };
+            let settings =
+                Settings { level: Some(Level::Linearizable), allowance: &few, runner: &InTurn };
             let report = judge::judge(&history, subject, settings).unwrap();
             match &report.levels[0].1 {
                 Verdict::Unknown(why) => {
@@ -264,7 +295,10 @@ fn a_violation_ends_with_the_first_impossible_result() {
     text += &op(2, "read", "nil", "3");
     let reason = reason(&text, Level::Linearizable);
     assert!(reason.contains("process 2 read 2 (lines 17, 18) although"), "{reason}");
-    assert!(reason.contains("linearizable until process 2's read of 2 (lines 17, 18) returns"), "{reason}");
+    assert!(
+        reason.contains("linearizable until process 2's read of 2 (lines 17, 18) returns"),
+        "{reason}"
+    );
     assert!(!reason.contains("(lines 19, 20)"), "{reason}");
 }
 
@@ -275,7 +309,8 @@ fn the_model_of_a_history_is_detected() {
         assert_eq!(inferred.subject, Subject::Objects(kind), "{inferred}");
     }
     for kind in [txn::Kind::ListAppend, txn::Kind::RwRegister] {
-        let inferred = Subject::infer(&generate::transactions(&Transactions::new(kind, 1))).unwrap();
+        let inferred =
+            Subject::infer(&generate::transactions(&Transactions::new(kind, 1))).unwrap();
         assert_eq!(inferred.subject, Subject::Txns(kind));
     }
 }

@@ -50,7 +50,8 @@ fn search(
     }
     let first_return = open().map(|at| items[at].until).min();
     open().filter(|at| Some(items[*at].from) < first_return).any(|at| {
-        let after = states.step(state, items[at].call, items[at].certain).expect("there is no limit");
+        let after =
+            states.step(state, items[at].call, items[at].certain).expect("there is no limit");
         after.is_some_and(|after| search(states, items, done | 1 << at, after, seen))
     })
 }
@@ -73,7 +74,10 @@ fn histories_of_one_client_are_legal_unless_results_are_changed() {
             }
         }
         // Some changed results are valid too: among equal priorities, any element may be removed.
-        assert_coverage!(spoiled >= 60 && found * 100 >= spoiled * 90, "{kind}: {found} of {spoiled}");
+        assert_coverage!(
+            spoiled >= 60 && found * 100 >= spoiled * 90,
+            "{kind}: {found} of {spoiled}"
+        );
     }
 }
 

@@ -64,9 +64,21 @@ fn registers() {
     let write = |value| (0, "write", value, NIL);
     let read = |value| (0, "read", NIL, value);
     let cas = |old, new, done| (0, "cas", l([old, new]), done);
-    check(Kind::Register, &[read(NIL), write(n(1)), read(n(1)), write(NIL), read(NIL), read(n(1))], 6);
-    check(Kind::Register, &[cas(NIL, n(1), YES), cas(NIL, n(2), NO), read(n(1)), cas(n(1), n(2), NO)], 4);
-    check(Kind::Register, &[write(n(1)), cas(n(1), n(2), NIL), read(n(2)), cas(n(1), n(3), NIL)], 4);
+    check(
+        Kind::Register,
+        &[read(NIL), write(n(1)), read(n(1)), write(NIL), read(NIL), read(n(1))],
+        6,
+    );
+    check(
+        Kind::Register,
+        &[cas(NIL, n(1), YES), cas(NIL, n(2), NO), read(n(1)), cas(n(1), n(2), NO)],
+        4,
+    );
+    check(
+        Kind::Register,
+        &[write(n(1)), cas(n(1), n(2), NIL), read(n(2)), cas(n(1), n(3), NIL)],
+        4,
+    );
 }
 
 #[test]
@@ -81,7 +93,10 @@ fn accesses_of_calls() {
     let write = Access::Write { object, value: 0 };
     assert_eq!(register((0, "write", one.clone(), NIL), false), Some(vec![write.clone()]));
     assert_eq!(register((0, "read", NIL, one.clone()), false), Some(vec![]));
-    assert_eq!(register((0, "read", NIL, NIL), true), Some(vec![Access::Read { object, value: None }]));
+    assert_eq!(
+        register((0, "read", NIL, NIL), true),
+        Some(vec![Access::Read { object, value: None }])
+    );
     let read = Access::Read { object, value: None };
     assert_eq!(register((0, "cas", l([NIL, one.clone()]), YES), true), Some(vec![read, write]));
     // With an unknown outcome it may not write. If it failed, it only says which value the register did not have. Nil
@@ -97,8 +112,16 @@ fn equal_texts_are_equal_states_however_they_were_written() {
     let put = |value| (0, "put", value, NIL);
     let append = |value| (0, "append", value, NIL);
     let get = |value| (0, "get", NIL, value);
-    check(Kind::Kv, &[get(NIL), get(t("")), put(t("ab")), append(t("c")), get(t("abc")), get(t("acb"))], 6);
-    check(Kind::Kv, &[append(n(1)), append(t("2")), get(n(12)), (0, "delete", NIL, NIL), get(t("1"))], 5);
+    check(
+        Kind::Kv,
+        &[get(NIL), get(t("")), put(t("ab")), append(t("c")), get(t("abc")), get(t("acb"))],
+        6,
+    );
+    check(
+        Kind::Kv,
+        &[append(n(1)), append(t("2")), get(n(12)), (0, "delete", NIL, NIL), get(t("1"))],
+        5,
+    );
     let steps = [put(t("ab")), append(t("c")), put(t("a")), append(t("bc")), append(t("cb"))];
     let kv = parse(Kind::Kv, &steps).model;
     let budget = Budget::unlimited();
@@ -113,20 +136,29 @@ fn equal_texts_are_equal_states_however_they_were_written() {
 #[test]
 fn registers_without_common_transactions_are_separate_objects() {
     let write = |a, b| l([l([t("w"), n(a), n(1)]), l([t("w"), n(b), n(1)])]);
-    let steps = [(0, "txn", write(1, 2), NIL), (0, "txn", write(3, 4), NIL), (0, "txn", write(2, 5), NIL)];
+    let steps =
+        [(0, "txn", write(1, 2), NIL), (0, "txn", write(3, 4), NIL), (0, "txn", write(2, 5), NIL)];
     let Calls { model, items } = parse(Kind::MultiRegister, &steps);
     let objects: Vec<_> = items.iter().map(|item| model.object(item.call)).collect();
     assert_eq!(objects[0], objects[2]);
     assert_ne!(objects[0], objects[1]);
     let read = |a, b| (0, "txn", NIL, l([l([t("r"), n(1), a]), l([t("r"), n(2), b])]));
-    check(Kind::MultiRegister, &[(0, "txn", write(1, 2), NIL), read(n(1), n(1)), read(n(1), NIL)], 3);
+    check(
+        Kind::MultiRegister,
+        &[(0, "txn", write(1, 2), NIL), read(n(1), n(1)), read(n(1), NIL)],
+        3,
+    );
 }
 
 #[test]
 fn counters_and_sets() {
     let add = (0, "add", n(5), n(5));
     let inc = (0, "inc", NIL, n(6));
-    check(Kind::Counter, &[add.clone(), inc, (0, "read", NIL, n(6)), (0, "fetch-and-add", n(2), n(6))], 0);
+    check(
+        Kind::Counter,
+        &[add.clone(), inc, (0, "read", NIL, n(6)), (0, "fetch-and-add", n(2), n(6))],
+        0,
+    );
     check(Kind::Counter, &[add, (0, "add-and-get", n(2), n(8))], 2);
     let read = |values: &[i64]| (0, "read", NIL, Value::list(values.iter().copied().map(n)));
     check(
@@ -135,7 +167,11 @@ fn counters_and_sets() {
         0,
     );
     check(Kind::Set, &[(0, "add", n(1), NIL), read(&[1]), read(&[1, 1])], 3);
-    check(Kind::Set, &[(0, "remove", n(1), NO), (0, "contains", n(1), NO), (0, "remove", n(1), YES)], 3);
+    check(
+        Kind::Set,
+        &[(0, "remove", n(1), NO), (0, "contains", n(1), NO), (0, "remove", n(1), YES)],
+        3,
+    );
 }
 
 #[test]
@@ -153,16 +189,25 @@ fn queues_and_stacks() {
     check(Kind::Stack, &[push(1), push(2), pop(n(2)), pop(n(1)), pop(NIL), pop(n(1))], 6);
     let insert = |priority, value| step("insert", l([n(priority), t(value)]), NIL);
     let least = |value| step("delete-min", NIL, value);
-    let ties = [insert(2, "a"), insert(1, "b"), insert(1, "c"), least(t("c")), least(l([n(1), t("b")]))];
+    let ties =
+        [insert(2, "a"), insert(1, "b"), insert(1, "c"), least(t("c")), least(l([n(1), t("b")]))];
     check(Kind::PriorityQueue, &ties, 0);
     check(Kind::PriorityQueue, &[insert(2, "a"), insert(1, "b"), least(t("a"))], 3);
-    check(Kind::PriorityQueue, &[step("insert", n(4), NIL), step("insert", n(3), NIL), least(n(3))], 0);
+    check(
+        Kind::PriorityQueue,
+        &[step("insert", n(4), NIL), step("insert", n(3), NIL), least(n(3))],
+        0,
+    );
 }
 
 #[test]
 fn locks() {
     let step = |process, f, output| (process, f, NIL, output);
-    check(Kind::Mutex, &[step(0, "acquire", NIL), step(1, "acquire", NO), step(1, "release", NO)], 0);
+    check(
+        Kind::Mutex,
+        &[step(0, "acquire", NIL), step(1, "acquire", NO), step(1, "release", NO)],
+        0,
+    );
     check(Kind::Mutex, &[step(0, "acquire", NIL), step(0, "acquire", NIL)], 2);
     check(Kind::Mutex, &[step(0, "acquire", NIL), step(1, "release", NIL)], 2);
     let fence = |token| Value::map([(Value::Keyword("fence".into()), n(token))]);
@@ -174,7 +219,11 @@ fn locks() {
         3,
     );
     let guarded = |token, output| (0, "guarded", n(token), output);
-    check(Kind::FencedLock, &[guarded(3, YES), guarded(3, YES), guarded(2, NO), guarded(2, YES)], 4);
+    check(
+        Kind::FencedLock,
+        &[guarded(3, YES), guarded(3, YES), guarded(2, NO), guarded(2, YES)],
+        4,
+    );
 }
 
 #[test]
@@ -230,7 +279,8 @@ fn errors_name_unsupported_operations() {
 #[test]
 fn generated_transactions_follow_their_options() {
     for kind in [txn::Kind::ListAppend, txn::Kind::RwRegister] {
-        let options = Transactions { info_permille: 50, fail_permille: 50, ..Transactions::new(kind, 3) };
+        let options =
+            Transactions { info_permille: 50, fail_permille: 50, ..Transactions::new(kind, 3) };
         let made = transactions(&options);
         assert_eq!(made, transactions(&options));
         assert_eq!(made.ops.len(), 100);

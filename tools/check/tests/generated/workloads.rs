@@ -1,7 +1,9 @@
 //! Tests the workloads with examples and simple reference implementations.
 
 use super::generate::{Fault, Rng, Transactions, transactions};
-use quorate_check::history::{Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value};
+use quorate_check::history::{
+    Builder, History, Invoke, OpId, Order, Outcome, Return, Stamp, Value,
+};
 use quorate_check::level::Level;
 use quorate_check::limits::Budget;
 use quorate_check::txn;
@@ -42,11 +44,12 @@ fn history(ops: &[Operation<'_>]) -> History {
 /// Consecutive operations, each by another client.
 fn in_turn(ops: &[(&str, Value, Value, Outcome)]) -> History {
     let processes: Vec<String> = (0..ops.len()).map(|at| at.to_string()).collect();
-    let operations =
-        ops.iter().zip(&processes).enumerate().map(|(at, ((f, input, output, outcome), process))| {
+    let operations = ops.iter().zip(&processes).enumerate().map(
+        |(at, ((f, input, output, outcome), process))| {
             let at = at as i64 * 10;
             Operation(process, f, input.clone(), output.clone(), *outcome, at, at + 5)
-        });
+        },
+    );
     history(&operations.collect::<Vec<_>>())
 }
 
@@ -93,7 +96,9 @@ const NIL: Value = Value::Nil;
 #[test]
 fn ids_are_unique() {
     let given = |id| ("generate", NIL, id, Done);
-    let check = |ops: &[_], expect, names: &[&str]| check(Workload::UniqueIds, &in_turn(ops), expect, names);
+    let check = |ops: &[_], expect, names: &[&str]| {
+        check(Workload::UniqueIds, &in_turn(ops), expect, names)
+    };
     check(&[given(int(1)), given(int(2))], VerdictKind::Holds, &[]);
     check(&[given(int(1)), given(int(2)), given(int(1))], VerdictKind::Violated, &["duplicate id"]);
     check(&[given(int(1)), ("generate", NIL, NIL, Info)], VerdictKind::Holds, &[]);
@@ -104,8 +109,9 @@ fn ids_are_unique() {
 fn a_counter_stays_within_its_bounds() {
     let add = |delta, outcome| ("add", int(delta), NIL, outcome);
     let read = |value| ("read", NIL, int(value), Done);
-    let check =
-        |ops: &[_], expect, names: &[&str]| check(Workload::CounterBounds, &in_turn(ops), expect, names);
+    let check = |ops: &[_], expect, names: &[&str]| {
+        check(Workload::CounterBounds, &in_turn(ops), expect, names)
+    };
     check(&[add(2, Done), add(3, Info), read(2), read(5)], VerdictKind::Holds, &[]);
     check(&[add(2, Done), add(3, Done), read(4)], VerdictKind::Violated, &["read too low"]);
     check(&[add(2, Done), add(3, Fail), read(5)], VerdictKind::Violated, &["read too high"]);
@@ -114,24 +120,38 @@ fn a_counter_stays_within_its_bounds() {
         VerdictKind::Violated,
         &["read too high"],
     );
-    check(&[add(-2, Done), add(5, Info), add(-1, Info), read(3), read(-3)], VerdictKind::Holds, &[]);
+    check(
+        &[add(-2, Done), add(5, Info), add(-1, Info), read(3), read(-3)],
+        VerdictKind::Holds,
+        &[],
+    );
     check(&[read(1), add(1, Done)], VerdictKind::Violated, &["read too high"]);
     check(&[add(1, Done)], VerdictKind::Unknown, &[]);
 }
 
 #[test]
 fn a_bank_keeps_its_total() {
-    let balances = |pairs: &[(i64, Value)]| Value::map(pairs.iter().map(|(k, v)| (int(*k), v.clone())));
+    let balances =
+        |pairs: &[(i64, Value)]| Value::map(pairs.iter().map(|(k, v)| (int(*k), v.clone())));
     let read = |pairs: &[(i64, Value)]| ("read", NIL, balances(pairs), Done);
     let good = || read(&[(0, int(4)), (1, int(6))]);
-    let check = |ops: &[_], expect, names: &[&str]| check(Workload::Bank, &in_turn(ops), expect, names);
+    let check =
+        |ops: &[_], expect, names: &[&str]| check(Workload::Bank, &in_turn(ops), expect, names);
     check(
         &[good(), ("transfer", NIL, NIL, Info), read(&[(0, int(1)), (1, int(9))])],
         VerdictKind::Holds,
         &[],
     );
-    check(&[read(&[(0, int(1)), (1, int(10))]), good(), good()], VerdictKind::Violated, &["wrong total"]);
-    check(&[good(), read(&[(0, int(-1)), (1, int(11))])], VerdictKind::Violated, &["negative balance"]);
+    check(
+        &[read(&[(0, int(1)), (1, int(10))]), good(), good()],
+        VerdictKind::Violated,
+        &["wrong total"],
+    );
+    check(
+        &[good(), read(&[(0, int(-1)), (1, int(11))])],
+        VerdictKind::Violated,
+        &["negative balance"],
+    );
     check(&[good(), read(&[(0, int(10)), (1, NIL)])], VerdictKind::Violated, &["nil balance"]);
     check(&[("transfer", NIL, NIL, Done)], VerdictKind::Unknown, &[]);
 
@@ -143,7 +163,10 @@ fn a_bank_keeps_its_total() {
     let accounts = Some(vec![int(0), int(1)]);
     assert_eq!(judge(&Bank { accounts, ..Bank::default() }), ["unexpected account"]);
     assert_eq!(judge(&Bank { negative_balances: true, ..Bank::default() }), [""; 0]);
-    assert_eq!(judge(&Bank { total: Some(9), negative_balances: true, accounts: None }), ["wrong total"; 2]);
+    assert_eq!(
+        judge(&Bank { total: Some(9), negative_balances: true, accounts: None }),
+        ["wrong total"; 2]
+    );
 }
 
 #[test]
@@ -151,7 +174,9 @@ fn enqueued_values_are_dequeued() {
     let put = |value, outcome| ("enqueue", int(value), NIL, outcome);
     let take = |value| ("dequeue", NIL, value, Done);
     let drain = |values: &[i64]| ("drain", NIL, ints(values), Done);
-    let check = |ops: &[_], expect, names: &[&str]| check(Workload::TotalQueue, &in_turn(ops), expect, names);
+    let check = |ops: &[_], expect, names: &[&str]| {
+        check(Workload::TotalQueue, &in_turn(ops), expect, names)
+    };
     check(&[put(1, Done), put(2, Info), take(int(2)), drain(&[1])], VerdictKind::Holds, &[]);
     check(&[put(1, Done), put(2, Done), drain(&[1])], VerdictKind::Violated, &["lost value"]);
     check(&[put(1, Done), take(NIL)], VerdictKind::Violated, &["lost value"]);
@@ -163,7 +188,11 @@ fn enqueued_values_are_dequeued() {
     // A dequeue with unknown outcome may have removed one value, but not two.
     let doubt = || ("dequeue", NIL, NIL, Info);
     check(&[put(1, Done), doubt(), drain(&[])], VerdictKind::Unknown, &[]);
-    check(&[put(1, Done), put(2, Done), doubt(), drain(&[])], VerdictKind::Violated, &["lost value"]);
+    check(
+        &[put(1, Done), put(2, Done), doubt(), drain(&[])],
+        VerdictKind::Violated,
+        &["lost value"],
+    );
     let twice = judge(Workload::TotalQueue, &in_turn(&[put(1, Done), take(int(1)), take(int(1))]));
     assert_eq!(verdict_kind(&twice), VerdictKind::Holds);
     assert!(twice.statistics.contains(&("duplicated".to_owned(), "1".to_owned())));
@@ -173,20 +202,30 @@ fn enqueued_values_are_dequeued() {
 fn an_element_that_was_added_stays() {
     let add = |value, outcome| ("add", int(value), NIL, outcome);
     let read = |values: &[i64]| ("read", NIL, ints(values), Done);
-    let check = |ops: &[_], expect, names: &[&str]| check(Workload::SetFull, &in_turn(ops), expect, names);
-    check(&[read(&[]), add(1, Done), read(&[1]), add(2, Done), read(&[2, 1])], VerdictKind::Holds, &[]);
+    let check =
+        |ops: &[_], expect, names: &[&str]| check(Workload::SetFull, &in_turn(ops), expect, names);
+    check(
+        &[read(&[]), add(1, Done), read(&[1]), add(2, Done), read(&[2, 1])],
+        VerdictKind::Holds,
+        &[],
+    );
     check(&[add(1, Done), read(&[])], VerdictKind::Violated, &["lost element"]);
     check(&[add(1, Info), read(&[1]), read(&[])], VerdictKind::Violated, &["lost element"]);
     check(&[add(1, Info), read(&[])], VerdictKind::Unknown, &[]);
     check(&[add(1, Done), read(&[1, 1])], VerdictKind::Violated, &["duplicate element"]);
-    check(&[add(1, Done), add(2, Fail), read(&[1, 2])], VerdictKind::Violated, &["unexpected element"]);
+    check(
+        &[add(1, Done), add(2, Fail), read(&[1, 2])],
+        VerdictKind::Violated,
+        &["unexpected element"],
+    );
     check(&[read(&[7])], VerdictKind::Violated, &["unexpected element"]);
     // Temporarily missing elements are stale, which only linearizable sets forbid.
     let stale = in_turn(&[add(1, Done), read(&[]), read(&[1])]);
     let report = judge(Workload::SetFull, &stale);
     assert_eq!(verdict_kind(&report), VerdictKind::Holds);
     assert!(report.statistics.contains(&("stale".to_owned(), "1".to_owned())), "{report:?}");
-    let strict = SetFull { linearizable: true }.check(&stale, &Budget::unlimited()).expect("adds and reads");
+    let strict =
+        SetFull { linearizable: true }.check(&stale, &Budget::unlimited()).expect("adds and reads");
     assert_eq!(anomalies(&strict), ["stale read"]);
     // Either of two concurrent reads may have been first.
     let operations = [
@@ -205,7 +244,11 @@ fn write(key: i64) -> (&'static str, Value, Value, Outcome) {
 fn read(seen: &[(i64, Value)]) -> (&'static str, Value, Value, Outcome) {
     let mops = |is_seen: bool| {
         Value::list(seen.iter().map(|(key, value)| {
-            Value::list([Value::Keyword("r".into()), int(*key), if is_seen { value.clone() } else { NIL }])
+            Value::list([
+                Value::Keyword("r".into()),
+                int(*key),
+                if is_seen { value.clone() } else { NIL },
+            ])
         }))
     };
     ("read", mops(false), mops(true), Done)
@@ -213,7 +256,8 @@ fn read(seen: &[(i64, Value)]) -> (&'static str, Value, Value, Outcome) {
 
 #[test]
 fn long_forks_are_found() {
-    let check = |ops: &[_], expect, names: &[&str]| check(Workload::LongFork, &in_turn(ops), expect, names);
+    let check =
+        |ops: &[_], expect, names: &[&str]| check(Workload::LongFork, &in_turn(ops), expect, names);
     let only_x = read(&[(0, int(1)), (1, NIL)]);
     let only_y = read(&[(0, NIL), (1, int(1))]);
     let both = read(&[(1, int(1)), (0, int(1))]);
@@ -227,14 +271,20 @@ fn long_forks_are_found() {
         txns: 0,
         ..Transactions::new(txn::Kind::RwRegister, 1)
     };
-    let report =
-        judge(Workload::LongFork, &transactions(&Transactions { txns: 1, max_mops_per_txn: 1, ..options }));
+    let report = judge(
+        Workload::LongFork,
+        &transactions(&Transactions { txns: 1, max_mops_per_txn: 1, ..options }),
+    );
     assert_eq!(anomalies(&report), ["long fork"]);
     assert_eq!(report.findings[0].violation.ops.len(), 4);
 }
 
 /// Random operations of a few clients.
-fn random(rng: &mut Rng, ops: usize, draw: impl Fn(&mut Rng) -> (&'static str, Value, Value)) -> History {
+fn random(
+    rng: &mut Rng,
+    ops: usize,
+    draw: impl Fn(&mut Rng) -> (&'static str, Value, Value),
+) -> History {
     let mut ends = [0i64; 4];
     let names = ["a", "b", "c", "d"];
     let operations = (0..ops).map(|_| {
@@ -287,10 +337,15 @@ fn set_full_counts_what_the_definition_says() {
         let mut rng = Rng::new(seed);
         let history = random(&mut rng, 14, |rng| match rng.below(2) {
             0 => ("add", int(rng.below(5) as i64), NIL),
-            _ => ("read", NIL, Value::set((0..5).filter(|_| rng.percent(70)).map(int).collect::<Vec<_>>())),
+            _ => (
+                "read",
+                NIL,
+                Value::set((0..5).filter(|_| rng.percent(70)).map(int).collect::<Vec<_>>()),
+            ),
         });
-        let certain =
-            |f: &'static str| history.ops.iter().filter(move |op| &*op.f == f && op.outcome == Done);
+        let certain = |f: &'static str| {
+            history.ops.iter().filter(move |op| &*op.f == f && op.outcome == Done)
+        };
         let has = |op: &quorate_check::history::Op, value: &Value| {
             op.output.elements().is_some_and(|elements| elements.contains(value))
         };
@@ -299,7 +354,8 @@ fn set_full_counts_what_the_definition_says() {
         let mut stale = 0;
         let mut never = 0;
         for value in (0..5).map(int) {
-            let mut attempts = history.ops.iter().filter(|op| &*op.f == "add" && op.outcome != Fail);
+            let mut attempts =
+                history.ops.iter().filter(|op| &*op.f == "add" && op.outcome != Fail);
             if !attempts.any(|op| op.input == value) {
                 continue;
             }
@@ -316,7 +372,9 @@ fn set_full_counts_what_the_definition_says() {
             never += u64::from(!is_lost && seen.is_empty());
         }
         let report = judge(Workload::SetFull, &history);
-        for (name, expect) in [("lost", lost), ("stable", stable), ("stale", stale), ("never read", never)] {
+        for (name, expect) in
+            [("lost", lost), ("stable", stable), ("stale", stale), ("never read", never)]
+        {
             let figure = report
                 .statistics
                 .iter()
@@ -362,7 +420,10 @@ fn queue_figures_are_those_of_multisets() {
             _ => ("drain", NIL, ints(&[rng.below(6) as i64])),
         });
         let puts = |value: &Value, outcomes: &[Outcome]| {
-            let of = history.ops.iter().filter(|op| &*op.f == "enqueue" && outcomes.contains(&op.outcome));
+            let of = history
+                .ops
+                .iter()
+                .filter(|op| &*op.f == "enqueue" && outcomes.contains(&op.outcome));
             of.filter(|op| op.input == *value).count()
         };
         let taken = |value: &Value| {
@@ -386,7 +447,9 @@ fn queue_figures_are_those_of_multisets() {
         let figure = |name: &str| {
             let direct_violation =
                 report.statistics.iter().find(|(direct_violation, _)| direct_violation == name);
-            direct_violation.and_then(|(_, figure)| figure.parse::<usize>().ok()).unwrap_or(usize::MAX)
+            direct_violation
+                .and_then(|(_, figure)| figure.parse::<usize>().ok())
+                .unwrap_or(usize::MAX)
         };
         let figures = [figure("unexpected"), figure("duplicated"), figure("recovered")];
         assert_eq!(figures, [unexpected, duplicated, recovered], "seed {seed}");
@@ -398,7 +461,8 @@ fn queue_figures_are_those_of_multisets() {
 #[test]
 fn a_limit_makes_the_verdict_unknown() {
     let history = in_turn(&[("generate", NIL, int(1), Done), ("generate", NIL, int(1), Done)]);
-    let report = workload::check(Workload::UniqueIds, &history, &Budget::of_steps(1)).expect("ids only");
+    let report =
+        workload::check(Workload::UniqueIds, &history, &Budget::of_steps(1)).expect("ids only");
     assert_eq!(verdict_kind(&report), VerdictKind::Unknown);
     assert!(workload::check(Workload::Bank, &history, &Budget::unlimited()).is_err());
 }

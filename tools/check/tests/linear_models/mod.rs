@@ -32,8 +32,8 @@ struct Running<M: Model> {
     call: Option<M::Call>,
 }
 
-/// Generates a history in which each operation takes effect at a point between its call and its return, except for
-/// operations with arbitrary results.
+/// Generates a history in which each operation takes effect at a point between its call and its
+/// return, except for operations with arbitrary results.
 pub fn random_run<M: Generate>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<Item<M::Call>> {
     let mut states: Vec<M::State> = (0..plan.keys).map(|_| model.initial()).collect();
     let mut open: Vec<Option<Running<M>>> = (0..plan.processes).map(|_| None).collect();
@@ -90,8 +90,8 @@ pub fn random_run<M: Generate>(model: &mut M, rng: &mut Rng, plan: Plan) -> Vec<
     items
 }
 
-/// Generates a history of one object with limited numbers of operations and processes. Half of the histories contain
-/// arbitrary results.
+/// Generates a history of one object with limited numbers of operations and processes. Half of the
+/// histories contain arbitrary results.
 pub fn random_items<M: Generate>(
     rng: &mut Rng,
     mut model: M,
@@ -134,7 +134,13 @@ impl Few {
         self.names[rng.below(self.domain) as usize]
     }
 
-    pub fn call(&mut self, f: &str, key: u32, input: Value, output: Value) -> <Register as Model>::Call {
+    pub fn call(
+        &mut self,
+        f: &str,
+        key: u32,
+        input: Value,
+        output: Value,
+    ) -> <Register as Model>::Call {
         let op = Op {
             process: ProcessId(0),
             session: SessionId(0),
@@ -315,7 +321,9 @@ impl Model for Counter {
     fn step(&self, state: &i64, call: &CounterCall, seen: bool) -> Option<i64> {
         match call {
             CounterCall::Add(more) => Some(state + more),
-            CounterCall::AddAndGet(more, total) => (!seen || state + more == *total).then_some(state + more),
+            CounterCall::AddAndGet(more, total) => {
+                (!seen || state + more == *total).then_some(state + more)
+            }
             CounterCall::Read(total) => (!seen || state == total).then_some(*state),
         }
     }
@@ -341,8 +349,8 @@ impl Generate for Counter {
     }
 }
 
-/// A few switches; the state is the set of those that are on. No call is a read by definition, but many calls change
-/// nothing in some states.
+/// A few switches; the state is the set of those that are on. No call is a read by definition, but
+/// many calls change nothing in some states.
 #[derive(Clone)]
 pub struct Switches;
 

@@ -1,4 +1,5 @@
-//! Compares the histories of `corpus/order` with the definitions: the reference must confirm their expected verdicts.
+//! Compares the histories of `corpus/order` with the definitions: the reference must confirm their
+//! expected verdicts.
 
 use super::reference::{self, Tiny};
 use super::{Elements, Line, history};
@@ -55,8 +56,8 @@ fn check<M: Model>(model: M, name: &str, text: &str) {
     for at in 1..lines.len() {
         so[at] = if lines[at].0 == lines[at - 1].0 { so[at - 1] | 1 << (at - 1) } else { 0 };
     }
-    // With too many pairs of operations, trying all relations takes too long. Then only the levels that need no
-    // relations are compared.
+    // With too many pairs of operations, trying all relations takes too long. Then only the levels
+    // that need no relations are compared.
     let crossing: u32 = (0..so.len() as u32).map(|at| at - so[at as usize].count_ones()).sum();
     let relations = if crossing <= 8 { reference::partial_orders(&so) } else { Vec::new() };
     let tiny = Tiny::new(&calls, so, &relations);
@@ -72,9 +73,14 @@ fn check<M: Model>(model: M, name: &str, text: &str) {
         if let Verdict::Violated(violation) = &verdict
             && !anomaly.is_empty()
         {
-            assert_eq!(violation.anomaly, anomaly.trim_end_matches(')'), "{name}, {level}: {verdict:?}");
+            assert_eq!(
+                violation.anomaly,
+                anomaly.trim_end_matches(')'),
+                "{name}, {level}: {verdict:?}"
+            );
         }
-        let is_causal = matches!(level, Level::Causal | Level::CausalMemory | Level::CausalConvergence);
+        let is_causal =
+            matches!(level, Level::Causal | Level::CausalMemory | Level::CausalConvergence);
         if crossing <= 8 || (!is_causal && lines.len() < 7 && level != Level::WritesFollowReads) {
             assert_eq!(
                 tiny.holds(level),

@@ -44,7 +44,8 @@ fn history(lines: &[Line]) -> History {
 }
 
 /// Session lengths. Operations are generated session by session, so lines are in session order.
-const SHAPES: [&[usize]; 7] = [&[2, 2], &[3, 1], &[3, 2], &[2, 2, 1], &[4, 1], &[1, 1, 2], &[3, 1, 1]];
+const SHAPES: [&[usize]; 7] =
+    [&[2, 2], &[3, 1], &[3, 2], &[2, 2, 1], &[4, 1], &[1, 1, 2], &[3, 1, 1]];
 
 fn session_order(shape: &[usize]) -> Vec<u32> {
     let mut so = Vec::new();
@@ -65,7 +66,8 @@ fn registers(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
         for at in 0..*length {
             let is_write = rng.chance(1, 2);
             let key = rng.below(keys) as i64;
-            let outcome = if at + 1 == *length && rng.chance(1, 8) { Outcome::Info } else { Outcome::Ok };
+            let outcome =
+                if at + 1 == *length && rng.chance(1, 8) { Outcome::Info } else { Outcome::Ok };
             if is_write {
                 let value = Value::Int(written.len() as i64 + 1);
                 written.push((key, value.clone()));
@@ -91,7 +93,8 @@ fn totals(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
     for (session, length) in shape.iter().enumerate() {
         for _ in 0..*length {
             let input = Value::Int(rng.below(3) as i64);
-            let output = if rng.chance(1, 2) { Value::Int(rng.below(4) as i64) } else { Value::Nil };
+            let output =
+                if rng.chance(1, 2) { Value::Int(rng.below(4) as i64) } else { Value::Nil };
             lines.push((session, "add", 0, input, output, Outcome::Ok));
         }
     }
@@ -119,7 +122,8 @@ fn compare<M: Model>(
         *tally.entry((level, expect)).or_default() += 1;
         verdict_kinds.insert(level, expect);
     }
-    for (stronger, _) in verdict_kinds.iter().filter(|(_, verdict_kind)| **verdict_kind == VerdictKind::Holds)
+    for (stronger, _) in
+        verdict_kinds.iter().filter(|(_, verdict_kind)| **verdict_kind == VerdictKind::Holds)
     {
         for weaker in stronger.implies() {
             assert_eq!(
@@ -156,7 +160,9 @@ fn witness(calls: &Calls, level: Level, verdict: &Verdict, history: &History) {
         Verdict::Holds(Witness::Orders(orders)) if level == Level::Sequential => {
             orders.iter().for_each(|order| replay(&order.ops, None));
         }
-        Verdict::Holds(Witness::Views(views)) if matches!(level, Level::Pram | Level::CausalMemory) => {
+        Verdict::Holds(Witness::Views(views))
+            if matches!(level, Level::Pram | Level::CausalMemory) =>
+        {
             views.iter().for_each(|view| replay(&view.order, Some(view.session)));
         }
         _ => {}
@@ -207,7 +213,8 @@ fn unique_registers_agree_with_the_definitions() {
     let tally = many(&Register::default(), 2000, &SHAPES, registers);
     for level in ORDER_LEVELS {
         assert_coverage!(tally[&(level, VerdictKind::Holds)] > 50, "{tally:?}");
-        // Single reads reveal little about the order of writes; the tests with sets cover this level.
+        // Single reads reveal little about the order of writes; the tests with sets cover this
+        // level.
         if level != Level::MonotonicWrites {
             assert_coverage!(tally[&(level, VerdictKind::Violated)] > 20, "{tally:?}");
         }
@@ -272,8 +279,9 @@ fn names_and_the_order_of_sessions_do_not_matter() {
             line.0 = 7 - line.0;
             line.2 += 100;
             for value in [&mut line.3, &mut line.4] {
-                *value =
-                    value.as_int().map_or(Value::Nil, |number| Value::text(&format!("v{}", 50 - number)));
+                *value = value
+                    .as_int()
+                    .map_or(Value::Nil, |number| Value::text(&format!("v{}", 50 - number)));
             }
         }
         assert_eq!(verdict_kinds(&renamed), expect, "seed {seed}");
@@ -359,7 +367,12 @@ fn graphs_agree_with_searches_on_longer_histories() {
             core(&calls, &history, level, &verdict);
             if matches!(level, Level::Sequential | Level::Pram) {
                 let searched = decide(level, &silent, &history, &Budget::unlimited());
-                assert_eq!(searched.kind(), verdict.kind(), "seed {seed}, {level}\n{}", shown(&history));
+                assert_eq!(
+                    searched.kind(),
+                    verdict.kind(),
+                    "seed {seed}, {level}\n{}",
+                    shown(&history)
+                );
                 witness(&silent, level, &searched, &history);
             }
             held.extend((verdict.kind() == VerdictKind::Holds).then_some(level));
@@ -370,16 +383,23 @@ fn graphs_agree_with_searches_on_longer_histories() {
     }
     for level in [Level::Sequential, Level::CausalMemory, Level::CausalConvergence, Level::Pram] {
         for verdict_kind in [VerdictKind::Holds, VerdictKind::Violated] {
-            assert_coverage!(tally.get(&(level, verdict_kind)).is_some_and(|count| *count > 20), "{tally:?}");
+            assert_coverage!(
+                tally.get(&(level, verdict_kind)).is_some_and(|count| *count > 20),
+                "{tally:?}"
+            );
         }
     }
 }
 
-/// Like [`registers`], but some writes are compare-and-set operations, whose effect is uncertain for other sessions.
+/// Like [`registers`], but some writes are compare-and-set operations, whose effect is uncertain
+/// for other sessions.
 fn compare_and_set(rng: &mut Rng, shape: &[usize]) -> Vec<Line> {
     let mut lines = registers(rng, shape);
-    let values: Vec<(i64, Value)> =
-        lines.iter().filter(|line| line.1 == "write").map(|line| (line.2, line.3.clone())).collect();
+    let values: Vec<(i64, Value)> = lines
+        .iter()
+        .filter(|line| line.1 == "write")
+        .map(|line| (line.2, line.3.clone()))
+        .collect();
     for line in lines.iter_mut().filter(|line| line.1 == "write") {
         if rng.chance(1, 2) {
             line.1 = "cas";
@@ -409,7 +429,8 @@ fn removals(rng: &mut Rng, shape: &[usize], [insert, remove]: [&'static str; 2])
         for _ in 0..*length {
             let is_insert = rng.chance(1, 2);
             inserted += i64::from(is_insert);
-            let (f, input) = if is_insert { (insert, Value::Int(inserted)) } else { (remove, Value::Nil) };
+            let (f, input) =
+                if is_insert { (insert, Value::Int(inserted)) } else { (remove, Value::Nil) };
             lines.push((session, f, 0, input, Value::Nil, Outcome::Ok));
         }
     }
@@ -426,7 +447,8 @@ fn queues_and_stacks_agree_with_the_definitions() {
     let draw = |names| move |rng: &mut Rng, shape: &[usize]| removals(rng, shape, names);
     let queues = many(&Queue::default(), 300, &SHAPES[..2], draw(["enqueue", "dequeue"]));
     let stacks = many(&Stack::default(), 300, &SHAPES[..2], draw(["push", "pop"]));
-    for (level, tally) in ORDER_LEVELS.iter().flat_map(|level| [(level, &queues), (level, &stacks)]) {
+    for (level, tally) in ORDER_LEVELS.iter().flat_map(|level| [(level, &queues), (level, &stacks)])
+    {
         assert_coverage!(tally[&(*level, VerdictKind::Holds)] > 20, "{tally:?}");
         assert_coverage!(tally[&(*level, VerdictKind::Violated)] > 20, "{tally:?}");
     }

@@ -16,7 +16,8 @@ pub struct Tiny<'a> {
     relations: &'a [Vec<Set>],
 }
 
-/// All transitive, irreflexive relations that contain the session order. Operations are numbered session by session.
+/// All transitive, irreflexive relations that contain the session order. Operations are numbered
+/// session by session.
 pub fn partial_orders(so: &[Set]) -> Vec<Vec<Set>> {
     let count = so.len();
     let pairs: Vec<(usize, usize)> = (0..count)
@@ -29,8 +30,9 @@ pub fn partial_orders(so: &[Set]) -> Vec<Vec<Set>> {
         for (at, (a, b)) in pairs.iter().enumerate() {
             relation[*b] |= (choice >> at & 1) << a;
         }
-        let is_order = (0..count)
-            .all(|b| relation[b] >> b & 1 == 0 && has(relation[b]).all(|a| relation[a] & !relation[b] == 0));
+        let is_order = (0..count).all(|b| {
+            relation[b] >> b & 1 == 0 && has(relation[b]).all(|a| relation[a] & !relation[b] == 0)
+        });
         if is_order {
             found.push(relation);
         }
@@ -108,7 +110,9 @@ impl<'a> Tiny<'a> {
         let ops = 0..self.items.len();
         let all = self.all();
         match level {
-            Level::Sequential => some_order(all, &self.so, &mut vec![], &mut |order| self.legal(order, all)),
+            Level::Sequential => {
+                some_order(all, &self.so, &mut vec![], &mut |order| self.legal(order, all))
+            }
             Level::Pram => ops.into_iter().all(|op| {
                 let own = self.session(op);
                 some_order(all, &self.so, &mut vec![], &mut |order| self.legal(order, own))
@@ -133,7 +137,8 @@ impl<'a> Tiny<'a> {
 
     /// Whether `op` returns its result after the effects of `visible` in this order.
     fn explained(&self, order: &[usize], visible: Set, op: usize) -> bool {
-        let mut shown: Vec<usize> = order.iter().copied().filter(|at| visible >> at & 1 == 1).collect();
+        let mut shown: Vec<usize> =
+            order.iter().copied().filter(|at| visible >> at & 1 == 1).collect();
         shown.push(op);
         self.legal(&shown, 1 << op)
     }
@@ -164,7 +169,9 @@ impl<'a> Tiny<'a> {
     fn guaranteed(&self, level: Level, read_from: &[Set]) -> bool {
         let count = self.items.len();
         let causes: Vec<Set> = (0..count)
-            .map(|write| has(self.so[write] | 1 << write).fold(0, |set, read| set | read_from[read]))
+            .map(|write| {
+                has(self.so[write] | 1 << write).fold(0, |set, read| set | read_from[read])
+            })
             .collect();
         (0..count).all(|first| {
             let own = self.session(first);
@@ -192,7 +199,8 @@ impl<'a> Tiny<'a> {
                                 _ => closed && read_from[op] & !set == 0,
                             }
                     });
-                    let sets: Vec<Set> = may.filter(|set| self.explained(order, *set, op)).collect();
+                    let sets: Vec<Set> =
+                        may.filter(|set| self.explained(order, *set, op)).collect();
                     lower = sets;
                     !lower.is_empty()
                 })

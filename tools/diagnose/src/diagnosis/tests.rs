@@ -67,7 +67,8 @@ impl Shop {
             _ => (false, false),
         };
         let attempts = if is_first || is_all { 3 } else { 1 };
-        let fails = faulty_for.is_some() && matches!(fault, Fault::Errors { service: bad } if bad == service);
+        let fails = faulty_for.is_some()
+            && matches!(fault, Fault::Errors { service: bad } if bad == service);
         let is_slow = faulty_for.is_some() && matches!(fault, Fault::SlowGateway);
         let noise_ms = self.noise.as_mut().map_or(0, |noise| {
             let outlier_ms = if noise.chance(1, 100) { noise.below(200) } else { 0 };
@@ -77,7 +78,15 @@ impl Shop {
         let query_ms = if attempts > 1 { 300 } else { 10 + trace % 3 } + noise_ms;
         let total = query_ms * attempts + 4;
         let is_error = attempts > 1 || fails;
-        let root = self.add(trace, 0, "gateway", name, at, total + if is_slow { 500 } else { 2 }, is_error);
+        let root = self.add(
+            trace,
+            0,
+            "gateway",
+            name,
+            at,
+            total + if is_slow { 500 } else { 2 },
+            is_error,
+        );
         let call = self.add(trace, root, name, "GET", at + 1, total, is_error);
         for attempt in 0..attempts {
             let began = at + 2 + attempt * query_ms;
@@ -85,12 +94,18 @@ impl Shop {
         }
     }
 
-    /// Half a minute with 100 requests a second. The fault begins after `from` and lasts until `to`, in milliseconds.
+    /// Half a minute with 100 requests a second. The fault begins after `from` and lasts until
+    /// `to`, in milliseconds.
     fn diagnose(fault: Fault, from: u64, to: u64) -> Result<Diagnosis, Unknown> {
         Shop::diagnose_with(None, fault, from, to)
     }
 
-    fn diagnose_with(noise: Option<Rng>, fault: Fault, from: u64, to: u64) -> Result<Diagnosis, Unknown> {
+    fn diagnose_with(
+        noise: Option<Rng>,
+        fault: Fault,
+        from: u64,
+        to: u64,
+    ) -> Result<Diagnosis, Unknown> {
         let mut shop = Shop { spans: Spans::default(), next_id: 0, noise };
         for number in 1..3_000 {
             let at = number * 10;
@@ -104,10 +119,13 @@ impl Shop {
 #[test]
 fn the_first_slow_query_is_the_origin() {
     for service in 0..4 {
-        let found = Shop::diagnose(Fault::SlowQuery { service }, 10_000, 30_000).expect("an incident");
+        let found =
+            Shop::diagnose(Fault::SlowQuery { service }, 10_000, 30_000).expect("an incident");
         let name = SERVICES[service as usize];
         assert_eq!(found.origins[0].place, format!("{name}: SELECT"), "{found:#?}");
-        assert!((9.9..10.2).contains(&found.origins[0].since_s) && found.origins[0].usual_ms < 13.0);
+        assert!(
+            (9.9..10.2).contains(&found.origins[0].since_s) && found.origins[0].usual_ms < 13.0
+        );
         let retries = &found.amplifications[0];
         assert!(
             retries.callee.ends_with("SELECT") && retries.usual == 1.0 && retries.now > 2.5,
@@ -139,7 +157,11 @@ fn a_wrong_clock_does_not_change_the_cause() {
 #[test]
 fn a_service_that_fails_by_itself_is_the_origin() {
     let found = Shop::diagnose(Fault::Errors { service: 1 }, 10_000, 20_000).expect("an incident");
-    assert_eq!((found.origins.len(), found.origins[0].place.as_str()), (1, "catalog: GET"), "{found:#?}");
+    assert_eq!(
+        (found.origins.len(), found.origins[0].place.as_str()),
+        (1, "catalog: GET"),
+        "{found:#?}"
+    );
     assert_eq!((found.affected.len(), found.amplifications.len()), (1, 0));
     let found = Shop::diagnose(Fault::SlowGateway, 10_000, 20_000).expect("an incident");
     assert!(found.origins.iter().all(|origin| origin.place.starts_with("gateway")), "{found:#?}");
@@ -177,7 +199,8 @@ fn noise_hides_no_cause_and_is_none() {
     assert!(right * 100 >= count * 95, "{right} of {count} causes came first");
 }
 
-/// A sample each second for half a minute. Its value, or the rate of a counter, is `high` in `during`.
+/// A sample each second for half a minute. Its value, or the rate of a counter, is `high` in
+/// `during`.
 fn series(name: &str, low: f64, high: f64, during: std::ops::Range<u64>) -> String {
     let is_counter = ["_total{", "_sum{", "_count{"].iter().any(|suffix| name.contains(suffix));
     let mut sum = 0.0;
@@ -203,16 +226,30 @@ fn diagnose_with_metrics(fault: impl Fn(u64) -> Fault, text: &str) -> Result<Dia
 #[test]
 fn the_resource_that_was_saturated_first_is_the_bottleneck() {
     let check = |text: &str, expect: &[Onset], bottleneck: Option<&str>| {
-        let found = diagnose_with_metrics(|_| Fault::SlowQuery { service: 2 }, text).expect("an incident");
-        assert_eq!(found.saturated.iter().map(|found| found.onset).collect::<Vec<_>>(), expect, "{found:#?}");
-        assert_eq!(found.bottleneck.as_ref().map(|found| &*found.resource), bottleneck, "{found:#?}");
+        let found =
+            diagnose_with_metrics(|_| Fault::SlowQuery { service: 2 }, text).expect("an incident");
+        assert_eq!(
+            found.saturated.iter().map(|found| found.onset).collect::<Vec<_>>(),
+            expect,
+            "{found:#?}"
+        );
+        assert_eq!(
+            found.bottleneck.as_ref().map(|found| &*found.resource),
+            bottleneck,
+            "{found:#?}"
+        );
     };
     let pool = |service: &str, max: f64, during| {
         series(&format!("hikaricp_connections_active{{job=\"{service}\"}}"), 2.0, 10.0, during)
             + &series(&format!("hikaricp_connections_max{{job=\"{service}\"}}"), max, max, 0..0)
     };
     let cpu = |number: u32, during| {
-        series(&format!("node_cpu_seconds_total{{cpu=\"{number}\",mode=\"idle\"}}"), 0.8, 0.01, during)
+        series(
+            &format!("node_cpu_seconds_total{{cpu=\"{number}\",mode=\"idle\"}}"),
+            0.8,
+            0.01,
+            during,
+        )
     };
     let own = Some("hikaricp_connections_active{job=\"orders\"}");
     let machine = Some("node_cpu_seconds_total{}");
@@ -221,7 +258,9 @@ fn the_resource_that_was_saturated_first_is_the_bottleneck() {
     check(&pool("orders", 10.0, 12..30), &[Onset::After], None);
     check(&pool("cart", 10.0, 10..30), &[Onset::Before], None);
     // Always full, full only before, full for a moment, large enough, without a limit.
-    for (max, during) in [(10.0, 0..30), (10.0, 5..8), (10.0, 15..16), (20.0, 10..30), (0.0, 10..30)] {
+    for (max, during) in
+        [(10.0, 0..30), (10.0, 5..8), (10.0, 15..16), (20.0, 10..30), (0.0, 10..30)]
+    {
         check(&pool("orders", max, during), &[], None);
     }
     check(&(cpu(0, 9..30) + &cpu(1, 0..0)), &[], None);
@@ -230,8 +269,16 @@ fn the_resource_that_was_saturated_first_is_the_bottleneck() {
     check(&(busy + &pool("orders", 10.0, 11..30)), &[Onset::Before, Onset::Together], own);
     check(&cpu(0, 12..30), &[Onset::Together], machine);
     let queue = "quorate_redis_queued_requests";
-    check(&series(queue, 1.0, 50.0, 10..30), &[Onset::Before], Some("quorate_redis_queued_requests{}"));
-    check(&(series(queue, 40.0, 50.0, 10..30) + &series("node_disk_io_now", 0.0, 2.0, 10..30)), &[], None);
+    check(
+        &series(queue, 1.0, 50.0, 10..30),
+        &[Onset::Before],
+        Some("quorate_redis_queued_requests{}"),
+    );
+    check(
+        &(series(queue, 40.0, 50.0, 10..30) + &series("node_disk_io_now", 0.0, 2.0, 10..30)),
+        &[],
+        None,
+    );
     let database = |name: &str| {
         series(&format!("pg_stat_database_numbackends{{datname=\"{name}\"}}"), 5.0, 48.0, 10..30)
     };
@@ -243,12 +290,17 @@ fn the_resource_that_was_saturated_first_is_the_bottleneck() {
 #[test]
 fn memory_and_garbage_collection_can_be_the_bottleneck() {
     let check = |text: String, expect: &[&str]| {
-        let found = diagnose_with_metrics(|_| Fault::SlowQuery { service: 2 }, &text).expect("an incident");
+        let found =
+            diagnose_with_metrics(|_| Fault::SlowQuery { service: 2 }, &text).expect("an incident");
         let name = |found: &Saturation| found.resource.split('{').next().unwrap().to_owned();
         // The bottleneck comes first.
-        let others = found.saturated.iter().filter(|other| Some(*other) != found.bottleneck.as_ref());
+        let others =
+            found.saturated.iter().filter(|other| Some(*other) != found.bottleneck.as_ref());
         let names: Vec<String> = found.bottleneck.iter().chain(others).map(name).collect();
-        assert_eq!((found.bottleneck.is_some(), names.join(" ")), (!expect.is_empty(), expect.join(" ")));
+        assert_eq!(
+            (found.bottleneck.is_some(), names.join(" ")),
+            (!expect.is_empty(), expect.join(" "))
+        );
     };
     let rise = |name: &str, labels: &str, low: f64, high: f64| {
         series(&format!("{name}{{job=\"orders\",{labels}}}"), low, high, 10..30)
@@ -259,7 +311,10 @@ fn memory_and_garbage_collection_can_be_the_bottleneck() {
 
     let heap = "jvm_memory_used_bytes";
     check(with_limit(heap, "jvm_memory_max_bytes", "id=\"G1 Old Gen\"", 1e9), &[heap]);
-    check(with_limit(heap, "jvm_memory_limit_bytes", "jvm_memory_pool_name=\"G1 Old Gen\"", 1e9), &[heap]);
+    check(
+        with_limit(heap, "jvm_memory_limit_bytes", "jvm_memory_pool_name=\"G1 Old Gen\"", 1e9),
+        &[heap],
+    );
     check(with_limit(heap, "jvm_memory_max_bytes", "id=\"PS Eden Space\"", 1e9), &[]);
 
     // Growth counts only without a known limit.
@@ -272,7 +327,10 @@ fn memory_and_garbage_collection_can_be_the_bottleneck() {
     check(rise("go_memstats_heap_alloc_bytes", "", 4e6, 4e7), &[]);
 
     let available = "node_memory_MemAvailable_bytes";
-    check(rise(available, "", 5e8, 5e7) + &rise("node_memory_MemTotal_bytes", "", 1e9, 1e9), &[available]);
+    check(
+        rise(available, "", 5e8, 5e7) + &rise("node_memory_MemTotal_bytes", "", 1e9, 1e9),
+        &[available],
+    );
 
     // The pauses of all causes add up.
     let pauses = "jvm_gc_pause_seconds_sum";
@@ -285,7 +343,10 @@ fn memory_and_garbage_collection_can_be_the_bottleneck() {
     // Mere growth does not displace a full queue, even if it came first.
     let resident = "process_resident_memory_bytes";
     let early = series(&format!("{resident}{{job=\"orders\"}}"), 1e8, 9e8, 8..30);
-    check(early + &rise("executor_queued_tasks", "", 0.0, 50.0), &["executor_queued_tasks", resident]);
+    check(
+        early + &rise("executor_queued_tasks", "", 0.0, 50.0),
+        &["executor_queued_tasks", resident],
+    );
 }
 
 #[test]
@@ -310,14 +371,15 @@ fn throttled_gateway() -> String {
 
 #[test]
 fn a_service_that_is_slow_now_and_then_is_the_origin() {
-    let fault = |number: u64| if number.is_multiple_of(3) { Fault::SlowGateway } else { Fault::None };
+    let fault =
+        |number: u64| if number.is_multiple_of(3) { Fault::SlowGateway } else { Fault::None };
     assert_eq!(diagnose_with_metrics(fault, "").expect("a cause").origins[0].service, "gateway");
     let found = diagnose_with_metrics(fault, &throttled_gateway()).expect("a cause");
     assert_eq!(found.bottleneck.and_then(|found| found.service).as_deref(), Some("gateway"));
 }
 
-/// Four minutes with `rate` requests a second. `request` gets a trace and its start in milliseconds, and adds its
-/// spans. Returns the service and the place of the first origin.
+/// Four minutes with `rate` requests a second. `request` gets a trace and its start in
+/// milliseconds, and adds its spans. Returns the service and the place of the first origin.
 fn first_origin(rate: u64, request: impl Fn(&mut Shop, u64, u64)) -> Result<String, Unknown> {
     let mut shop = Shop { spans: Spans::default(), next_id: 0, noise: None };
     for trace in 0..240 * rate {
@@ -379,7 +441,15 @@ fn the_largest_rise_is_the_cause_unless_it_clearly_followed_another() {
     let check = |small_ms: u64, later_ms: u64, expect: &str| {
         let found = first_origin(2, |shop, trace, at| {
             shop.add(trace, 0, "small", "get", at, slowed(at, 1, small_ms), false);
-            shop.add(trace, 0, "large", "get", at, slowed(at.saturating_sub(later_ms), 1, 3_000), false);
+            shop.add(
+                trace,
+                0,
+                "large",
+                "get",
+                at,
+                slowed(at.saturating_sub(later_ms), 1, 3_000),
+                false,
+            );
         });
         assert_eq!(found, Ok(format!("{expect} ({expect}: get)")), "{small_ms} {later_ms}");
     };
@@ -401,8 +471,8 @@ fn a_pause_and_usual_failures_are_no_incident() {
     assert_eq!(with_query(|at| slowed(at, 10, 100)).as_deref(), Ok("db (db: get)"));
 }
 
-/// Four minutes with 5 requests a second. A page runs a query, and fails if it does. `query` gets the time and returns
-/// the query's duration and whether it fails. `other` adds unrelated spans.
+/// Four minutes with 5 requests a second. A page runs a query, and fails if it does. `query` gets
+/// the time and returns the query's duration and whether it fails. `other` adds unrelated spans.
 fn diagnose_page(
     window: Option<&std::ops::Range<f64>>,
     mut query: impl FnMut(u64) -> (u64, bool),
@@ -429,7 +499,15 @@ fn usual_errors_hide_no_cause_and_are_none() {
             let old_page = |shop: &mut Shop, trace: u64, at: u64| {
                 let is_error = rng.chance(failures_percent, 100);
                 if trace % every == every - 1 {
-                    shop.add(trace, 0, "web", "old", at, if is_error { failure_ms } else { 3 }, is_error);
+                    shop.add(
+                        trace,
+                        0,
+                        "web",
+                        "old",
+                        at,
+                        if is_error { failure_ms } else { 3 },
+                        is_error,
+                    );
                 }
             };
             diagnose_page(window, |at| (slowed(at, 10, slow_ms), false), old_page)
@@ -440,7 +518,8 @@ fn usual_errors_hide_no_cause_and_are_none() {
         for window in [None, Some(&(120.0..240.0))] {
             let found = with_query(window, 40).expect(&case);
             let origins: Vec<&str> = found.origins.iter().map(|origin| &*origin.place).collect();
-            let affected: Vec<&str> = found.affected.iter().map(|affected| &*affected.place).collect();
+            let affected: Vec<&str> =
+                found.affected.iter().map(|affected| &*affected.place).collect();
             assert_eq!((origins, affected), (vec!["db: query"], vec!["web: page"]), "{case}");
             assert!((119.0..121.0).contains(&found.from_s), "{case}: {found:#?}");
         }

@@ -45,11 +45,15 @@ fn seeds(summary: &Summary) -> Vec<u64> {
 #[test]
 fn the_summary_does_not_depend_on_threads() {
     for max_failures in [1, 3, 1_000] {
-        let with = |threads| run(&plan(201, threads, max_failures), &every_tenth, &|| false, &|_: &_| {});
+        let with =
+            |threads| run(&plan(201, threads, max_failures), &every_tenth, &|| false, &|_: &_| {});
         let alone = with(1);
         let expect: Vec<u64> = (1..=20).map(|number| number * 10).take(max_failures).collect();
         assert_eq!(seeds(&alone), expect);
-        assert_eq!(alone.seeds_run, if max_failures == 1_000 { 200 } else { 10 * max_failures as u64 });
+        assert_eq!(
+            alone.seeds_run,
+            if max_failures == 1_000 { 200 } else { 10 * max_failures as u64 }
+        );
         for threads in [2, 5] {
             assert_eq!(with(threads), alone, "{threads} threads, {max_failures} failures");
         }
@@ -73,7 +77,10 @@ fn runs_that_are_not_deterministic_are_reported() {
         if is_second { outcome(seed) } else { broken(seed) }
     };
     let summary = run(&plan(2, 1, 1), &job, &|| false, &|_: &_| {});
-    assert!(matches!(summary.failures[0].how, FailureKind::NotDeterministic { found: [Some(_), None], .. }));
+    assert!(matches!(
+        summary.failures[0].how,
+        FailureKind::NotDeterministic { found: [Some(_), None], .. }
+    ));
     let runs = AtomicU64::new(0);
     let job = |seed: u64| {
         let again = runs.fetch_add(1, Ordering::Relaxed);
@@ -81,7 +88,10 @@ fn runs_that_are_not_deterministic_are_reported() {
     };
     let summary = run(&plan(2, 1, 1), &job, &|| false, &|_: &_| {});
     let how = &summary.failures[0].how;
-    assert!(matches!(how, FailureKind::NotDeterministic { found: [Some(_), Some(_)], .. }), "{how}");
+    assert!(
+        matches!(how, FailureKind::NotDeterministic { found: [Some(_), Some(_)], .. }),
+        "{how}"
+    );
 }
 
 #[test]
@@ -92,14 +102,19 @@ fn a_panic_fails_only_its_seed() {
     };
     let summary = run(&plan(6, 2, 9), &job, &|| false, &|_: &_| {});
     assert_eq!((summary.seeds_run, seeds(&summary)), (5, vec![3]));
-    assert_eq!(summary.failures[0].how, FailureKind::Panicked { description: "seed 3 is bad".to_owned() });
+    assert_eq!(
+        summary.failures[0].how,
+        FailureKind::Panicked { description: "seed 3 is bad".to_owned() }
+    );
 }
 
 #[test]
 fn coverage_points_that_no_seed_reached_are_listed() {
     let summary = run(&plan(5, 1, 1), &outcome, &|| false, &|_: &_| {});
-    let never = summary
-        .never_reached(&[&[CoveragePoint("common"), CoveragePoint("rare")], &[CoveragePoint("unheard")]]);
+    let never = summary.never_reached(&[
+        &[CoveragePoint("common"), CoveragePoint("rare")],
+        &[CoveragePoint("unheard")],
+    ]);
     assert_eq!(never, ["rare", "unheard"]);
     let summary = run(&plan(9, 1, 1), &outcome, &|| false, &|_: &_| {});
     assert!(summary.never_reached(&[&[CoveragePoint("rare")]]).is_empty());
@@ -107,7 +122,10 @@ fn coverage_points_that_no_seed_reached_are_listed() {
 
 #[test]
 fn progress_and_inconclusive_seeds_are_reported() {
-    let job = |seed: u64| Outcome { inconclusive: (seed == 2).then(|| "budget".to_owned()), ..outcome(seed) };
+    let job = |seed: u64| Outcome {
+        inconclusive: (seed == 2).then(|| "budget".to_owned()),
+        ..outcome(seed)
+    };
     let last = AtomicU64::new(0);
     let summary = run(&plan(4, 1, 1), &job, &|| false, &|progress| {
         assert_eq!(progress.counts.fault_count(), progress.seeds_run);

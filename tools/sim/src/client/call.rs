@@ -1,8 +1,8 @@
 //! The state of one call: which request comes next, and how the call ends.
 //!
-//! **Problem:** a call can need several requests, and each can succeed, fail, or have an unknown result. **Idea:** a
-//! small state machine per call handles one result after another. **Invariant:** a call that may have had an effect
-//! never appears as failed in the history.
+//! **Problem:** a call can need several requests, and each can succeed, fail, or have an unknown
+//! result. **Idea:** a small state machine per call handles one result after another.
+//! **Invariant:** a call that may have had an effect never appears as failed in the history.
 
 use super::command;
 use super::command::{SeenList, Unreadable};
@@ -55,7 +55,10 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             return (Step::Read, Next::Send(Request::Read(max_staleness)));
         }
         ApiCall::Grant { lease, ttl_s } | ApiCall::Lock { lease, ttl_s, .. } => {
-            return (Step::Grant, Next::Send(Request::Write(command::grant(*lease, *ttl_s).into())));
+            return (
+                Step::Grant,
+                Next::Send(Request::Write(command::grant(*lease, *ttl_s).into())),
+            );
         }
         ApiCall::Watch { .. } | ApiCall::WatchProgress => unreachable!("watch calls use a stream"),
         ApiCall::PutFor { .. }
@@ -77,7 +80,9 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             Ok(command::compare_and_set(*key, *from, *to, knows.value_bytes))
         }
         ApiCall::Delete { key, end } => Ok(command::delete_registers(*key, *end)),
-        ApiCall::Renew { lease } => Ok(Command::LeaseRenew { ids: vec![command::lease_id(*lease)] }),
+        ApiCall::Renew { lease } => {
+            Ok(Command::LeaseRenew { ids: vec![command::lease_id(*lease)] })
+        }
         ApiCall::Revoke { lease } => Ok(Command::LeaseRevoke { id: command::lease_id(*lease) }),
         ApiCall::Unlock { lock } => match knows.tokens.get(lock) {
             Some(token) => Ok(command::give_lock_back(*lock, *token)),
@@ -88,7 +93,9 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         ApiCall::Promote { member } => Ok(command::promote(*member)),
         ApiCall::RemoveMember { member } => Ok(command::remove_member(*member)),
         ApiCall::Compact { keep } => match knows.revision.saturating_sub_unsigned(*keep) {
-            1.. => Ok(Command::Compact { revision: Revision(knows.revision.saturating_sub_unsigned(*keep)) }),
+            1.. => Ok(Command::Compact {
+                revision: Revision(knows.revision.saturating_sub_unsigned(*keep)),
+            }),
             _ => Err("there is nothing to compact"),
         },
     };
@@ -111,21 +118,29 @@ impl Step {
                 knows.learn(reply.revision);
                 match reply.outcome {
                     Ok(outcome) => self.on_done(call, &outcome, reply.revision, knows),
-                    Err(refusal) => Next::End(self.on_not_done(call, false, Why::Refused(refusal), knows)),
+                    Err(refusal) => {
+                        Next::End(self.on_not_done(call, false, Why::Refused(refusal), knows))
+                    }
                 }
             }
             Response::Readable(view) => {
                 knows.learn(view.revision());
-                let failed = |_: Unreadable| Next::End(End::failed(Why::Message("the view cannot be read")));
+                let failed =
+                    |_: Unreadable| Next::End(End::failed(Why::Message("the view cannot be read")));
                 self.on_view(call, &view).unwrap_or_else(failed)
             }
             Response::Redis(response) => {
-                let Step::Redis(step) = self else { unreachable!("only Redis requests have this response") };
+                let Step::Redis(step) = self else {
+                    unreachable!("only Redis requests have this response")
+                };
                 step.on_response(call, response, knows)
             }
-            Response::Failed(failure) => {
-                Next::End(self.on_not_done(call, failure.may_be_done(), Why::Failed(failure), knows))
-            }
+            Response::Failed(failure) => Next::End(self.on_not_done(
+                call,
+                failure.may_be_done(),
+                Why::Failed(failure),
+                knows,
+            )),
             Response::Gone { sent } => {
                 let description =
                     if sent { "the node stopped during the request" } else { "the node is down" };
@@ -152,7 +167,8 @@ impl Step {
                 End { outcome: CallOutcome::Unknown, ..End::failed(why) }
             }
             (Step::Take, ApiCall::Lock { lock, .. }) if may_be_done => {
-                // If the client has the lock now, it does not know the token. The previous token is no longer valid.
+                // If the client has the lock now, it does not know the token. The previous token is
+                // no longer valid.
                 knows.tokens.remove(lock);
                 End::unknown(why)
             }
@@ -165,7 +181,8 @@ impl Step {
         let end = match call {
             ApiCall::Get { key } | ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. } => {
                 let found = command::register_in(view, *key)?;
-                let value = found.map_or(Value::Nil, |value| value_of(&String::from_utf8_lossy(&value)));
+                let value =
+                    found.map_or(Value::Nil, |value| value_of(&String::from_utf8_lossy(&value)));
                 End { seen_at: view.revision(), ..End::done(value) }
             }
             ApiCall::Transact { reads, appends } => {
@@ -226,8 +243,12 @@ impl Step {
                 knows.tokens.remove(lock);
                 if held { End::done(Value::Nil) } else { End::mismatch("the lock was lost") }
             }
-            (_, ApiCall::CompareAndSet { .. }) if !held => End::mismatch("the register has another value"),
-            (_, ApiCall::Renew { .. }) if *outcome == (Outcome::LeaseRenewed { ttls_s: vec![None] }) => {
+            (_, ApiCall::CompareAndSet { .. }) if !held => {
+                End::mismatch("the register has another value")
+            }
+            (_, ApiCall::Renew { .. })
+                if *outcome == (Outcome::LeaseRenewed { ttls_s: vec![None] }) =>
+            {
                 End::failed(Why::Message("there is no such lease"))
             }
             _ => End::done(Value::Nil),

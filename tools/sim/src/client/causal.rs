@@ -1,8 +1,9 @@
 //! The history of the registers of a causal keyspace.
 //!
-//! Without session tokens, a session consists of the calls of one client to one node, because only this node knows what
-//! the client has seen. Registers that are deleted or expire are omitted, because a reader cannot distinguish two
-//! deletions. A client that gets `SESSIONLOST` begins a new session. This may happen only if members change.
+//! Without session tokens, a session consists of the calls of one client to one node, because only
+//! this node knows what the client has seen. Registers that are deleted or expire are omitted,
+//! because a reader cannot distinguish two deletions. A client that gets `SESSIONLOST` begins a new
+//! session. This may happen only if members change.
 
 use super::command;
 use super::state::{End, Why, number};
@@ -23,10 +24,11 @@ pub(super) struct MergedRegisters {
 }
 
 impl MergedRegisters {
-    /// `None` if the guarantees of the keyspace are too weak for such a history, for example because a crash can lose
-    /// what clients have seen.
+    /// `None` if the guarantees of the keyspace are too weak for such a history, for example
+    /// because a crash can lose what clients have seen.
     pub(super) fn new(scenario: &Scenario, keyspace: Keyspace) -> Option<Self> {
-        let settings = scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace)?;
+        let settings =
+            scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace)?;
         let loses_disks = scenario.faults.iter().any(|fault| fault.kind.loses_data());
         if scenario.may_have_level(keyspace, Level::Eventual)
             || scenario.may_be_in_memory(keyspace)
@@ -34,8 +36,10 @@ impl MergedRegisters {
         {
             return None;
         }
-        let of_clients =
-            scenario.operations.iter().filter(|operation| settings.clients.contains(&operation.client));
+        let of_clients = scenario
+            .operations
+            .iter()
+            .filter(|operation| settings.clients.contains(&operation.client));
         let calls: Vec<&ApiCall> = of_clients.map(|operation| &operation.call).collect();
         let ends = |key: u64| {
             calls.iter().any(|call| match call {
@@ -52,7 +56,14 @@ impl MergedRegisters {
         let has_tokens = settings.session_tokens;
         let members_change = scenario.members_change();
         let losses = BTreeMap::new();
-        Some(MergedRegisters { builder, has_tokens, members_change, losses, left_out, open: BTreeMap::new() })
+        Some(MergedRegisters {
+            builder,
+            has_tokens,
+            members_change,
+            losses,
+            left_out,
+            open: BTreeMap::new(),
+        })
     }
 
     pub(super) fn invoke(&mut self, client: u64, node: u64, call: &ApiCall) {
@@ -83,7 +94,10 @@ impl MergedRegisters {
 
     pub(super) fn ended(&mut self, client: u64, end: &End) {
         if end.why == Why::SessionLost {
-            assert!(self.members_change, "client {client} has lost writes, although no member was removed");
+            assert!(
+                self.members_change,
+                "client {client} has lost writes, although no member was removed"
+            );
             *self.losses.entry(client).or_default() += 1;
         }
         let Some(process) = self.open.remove(&client) else { return };

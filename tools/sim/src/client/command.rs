@@ -1,11 +1,11 @@
 //! Converts calls to keys and commands, and evaluates views.
 //!
-//! **Invariant:** every command passes `quorate_kv::validate`, unless the scenario itself contains an invalid value
-//! such as lease 0.
+//! **Invariant:** every command passes `quorate_kv::validate`, unless the scenario itself contains
+//! an invalid value such as lease 0.
 
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation, PutRequest,
-    RangeRequest, TxnRequest, View,
+    Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, KeyValue, Operation,
+    PutRequest, RangeRequest, TxnRequest, View,
 };
 use quorate_membership::{ClusterVersion, Member, MemberCommand};
 use quorate_types::{Bytes, LeaseId, NodeId, Revision};
@@ -47,8 +47,8 @@ fn equal(key: Bytes, target: CompareTarget) -> Compare {
     Compare { range: KeyRange::one(key), result: CompareResult::Equal, target }
 }
 
-/// A value as text. Every fourth value is padded to a length that depends only on the value, because a conditional
-/// write must compare the same text.
+/// A value as text. Every fourth value is padded to a length that depends only on the value,
+/// because a conditional write must compare the same text.
 pub(super) fn filled(value: u64, value_bytes: u64) -> String {
     let width = if value.is_multiple_of(4) { value_bytes * (value / 4 % 8) / 8 } else { 0 };
     format!("{value:<width$}", width = usize::try_from(width).unwrap_or_default())
@@ -118,7 +118,10 @@ pub(super) fn take_lock(of: u64, lease: u64) -> Command {
 pub(super) fn give_lock_back(of: u64, token: Revision) -> Command {
     Command::Txn(TxnRequest {
         compare: vec![equal(lock(of), CompareTarget::Create(token.0))],
-        success: vec![Operation::Delete(DeleteRequest { range: KeyRange::one(lock(of)), prev_kv: false })],
+        success: vec![Operation::Delete(DeleteRequest {
+            range: KeyRange::one(lock(of)),
+            prev_kv: false,
+        })],
         failure: Vec::new(),
     })
 }
@@ -175,7 +178,8 @@ pub(super) fn lists_in(
     for of in which {
         let list = pair(view, list(of))?.map_or_else(SeenList::default, |pair| {
             let text = String::from_utf8_lossy(&pair.value);
-            let elements = text.split(',').filter(|element| !element.is_empty()).map(str::to_owned).collect();
+            let elements =
+                text.split(',').filter(|element| !element.is_empty()).map(str::to_owned).collect();
             SeenList { mod_revision: pair.mod_revision, elements }
         });
         seen.insert(of, list);
@@ -185,14 +189,20 @@ pub(super) fn lists_in(
 
 /// Appends to lists on condition that none of them has changed.
 pub(super) fn append(seen: &BTreeMap<u64, SeenList>, appends: &[(u64, u64)]) -> Command {
-    let compare =
-        seen.iter().map(|(key, list_seen)| equal(list(*key), CompareTarget::Mod(list_seen.mod_revision.0)));
+    let compare = seen
+        .iter()
+        .map(|(key, list_seen)| equal(list(*key), CompareTarget::Mod(list_seen.mod_revision.0)));
     let mut longer: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for (of, element) in appends {
         let elements = longer.entry(*of).or_insert_with(|| seen[of].elements.clone());
         elements.push(element.to_string());
     }
-    let puts =
-        longer.into_iter().map(|(key, elements)| Operation::Put(put(list(key), elements.join(","), None)));
-    Command::Txn(TxnRequest { compare: compare.collect(), success: puts.collect(), failure: Vec::new() })
+    let puts = longer
+        .into_iter()
+        .map(|(key, elements)| Operation::Put(put(list(key), elements.join(","), None)));
+    Command::Txn(TxnRequest {
+        compare: compare.collect(),
+        success: puts.collect(),
+        failure: Vec::new(),
+    })
 }

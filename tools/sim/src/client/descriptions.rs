@@ -14,7 +14,9 @@ pub fn describe_call(call: &ApiCall) -> String {
             format!("read register {key}, at most {max_staleness_ms} ms stale")
         }
         ApiCall::Put { key, value } => format!("write {value} to register {key}"),
-        ApiCall::CompareAndSet { key, from: 0, to } => format!("write {to} to register {key} if it is empty"),
+        ApiCall::CompareAndSet { key, from: 0, to } => {
+            format!("write {to} to register {key} if it is empty")
+        }
         ApiCall::CompareAndSet { key, from, to } => {
             format!("write {to} to register {key} if it holds {from}")
         }
@@ -25,7 +27,9 @@ pub fn describe_call(call: &ApiCall) -> String {
         }
         ApiCall::Increment { counter } => format!("increment counter {counter}"),
         ApiCall::Delete { key, end } => format!("delete registers {key} to {end} (exclusive)"),
-        ApiCall::Grant { lease, ttl_s } => format!("grant lease {lease} for {ttl_s} s and attach a key"),
+        ApiCall::Grant { lease, ttl_s } => {
+            format!("grant lease {lease} for {ttl_s} s and attach a key")
+        }
         ApiCall::Renew { lease } => format!("renew lease {lease}"),
         ApiCall::Revoke { lease } => format!("revoke lease {lease}"),
         ApiCall::Lock { lock, lease, ttl_s } => {
@@ -55,10 +59,18 @@ pub fn describe_call(call: &ApiCall) -> String {
         ApiCall::IncrementScore { ranking, player, by } => {
             format!("add {by} to the score of player {player} in ranking {ranking}")
         }
-        ApiCall::RemovePlayer { ranking, player } => format!("remove player {player} from ranking {ranking}"),
-        ApiCall::Rank { ranking, player } => format!("read the rank of player {player} in ranking {ranking}"),
-        ApiCall::Top { ranking, count } => format!("list the best {count} players of ranking {ranking}"),
-        ApiCall::Transfer { from, to, amount } => format!("move {amount} from account {from} to {to}"),
+        ApiCall::RemovePlayer { ranking, player } => {
+            format!("remove player {player} from ranking {ranking}")
+        }
+        ApiCall::Rank { ranking, player } => {
+            format!("read the rank of player {player} in ranking {ranking}")
+        }
+        ApiCall::Top { ranking, count } => {
+            format!("list the best {count} players of ranking {ranking}")
+        }
+        ApiCall::Transfer { from, to, amount } => {
+            format!("move {amount} from account {from} to {to}")
+        }
         ApiCall::ClearAccounts => "set all accounts to 0".to_owned(),
         ApiCall::Balances => "read the balances of all accounts".to_owned(),
         ApiCall::AddMember { member } => format!("add node {member} as a member"),

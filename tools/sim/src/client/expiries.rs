@@ -1,7 +1,7 @@
 //! Values with a time to live, and when they can expire.
 //!
-//! The log contains the time that Redis data depends on. So a value never expires too early, however much wall clocks
-//! differ. Only clock drift makes the time uncertain.
+//! The log contains the time that Redis data depends on. So a value never expires too early,
+//! however much wall clocks differ. Only clock drift makes the time uncertain.
 
 use crate::scenario::Scenario;
 use quorate_types::Time;
@@ -24,7 +24,8 @@ impl Expiries {
 
     /// Adds a value with a time to live.
     pub(super) fn add(&mut self, now: Time, key: u64, value: u64, ttl_ms: u64) {
-        let least = if self.are_clocks_true { Duration::from_millis(ttl_ms) } else { Duration::ZERO };
+        let least =
+            if self.are_clocks_true { Duration::from_millis(ttl_ms) } else { Duration::ZERO };
         self.waiting.insert((now + least, (key, value)));
     }
 

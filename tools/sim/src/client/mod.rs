@@ -1,10 +1,11 @@
 //! Simulated clients.
 //!
-//! **Problem:** a call often consists of several requests, for example a read and a conditional write. It can succeed,
-//! fail, or have an unknown result. Afterwards, the results of all clients must be checked together. **Idea:**
-//! [`Clients`] is a state machine: its inputs are the time and the responses, its outputs are requests. It records the
-//! history that `quorate-check` checks. **Invariant:** the behavior of a client depends only on the scenario and on the
-//! responses that it received, never on other clients.
+//! **Problem:** a call often consists of several requests, for example a read and a conditional
+//! write. It can succeed, fail, or have an unknown result. Afterwards, the results of all clients
+//! must be checked together. **Idea:** [`Clients`] is a state machine: its inputs are the time and
+//! the responses, its outputs are requests. It records the history that `quorate-check` checks.
+//! **Invariant:** the behavior of a client depends only on the scenario and on the responses that
+//! it received, never on other clients.
 
 mod call;
 mod causal;
@@ -30,7 +31,9 @@ pub use coverage_points::COVERAGE_POINTS;
 pub(crate) use descriptions::describe_call;
 pub use process::Tally;
 pub use recording::{Guarantee, Histories};
-pub use request::{ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent};
+pub use request::{
+    ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent,
+};
 
 use crate::scenario::{Keyspace, Operation, Scenario};
 use crate::trace::Trace;
@@ -63,8 +66,10 @@ impl Clients {
             let client = operation.client;
             processes.entry(client).or_insert_with(|| Process::new(client, scenario)).add(at);
         }
-        let used: BTreeSet<Keyspace> = processes.keys().map(|client| scenario.keyspace_of(*client)).collect();
-        let recorders = used.into_iter().map(|keyspace| (keyspace, Recorder::new(scenario, keyspace)));
+        let used: BTreeSet<Keyspace> =
+            processes.keys().map(|client| scenario.keyspace_of(*client)).collect();
+        let recorders =
+            used.into_iter().map(|keyspace| (keyspace, Recorder::new(scenario, keyspace)));
         Clients {
             noise: scenario.noise,
             nodes: scenario.nodes,
@@ -75,8 +80,8 @@ impl Clients {
         }
     }
 
-    /// The time of the next action that does not need a response. It can be in the past. `None` if all clients wait for
-    /// responses or have finished.
+    /// The time of the next action that does not need a response. It can be in the past. `None` if
+    /// all clients wait for responses or have finished.
     #[must_use]
     pub fn next_due(&self) -> Option<Time> {
         self.processes.values().filter_map(|process| process.next_due(&self.operations)).min()
@@ -157,6 +162,9 @@ impl Clients {
         out: &'a mut Vec<ClientRequest>,
     ) -> (Turn<'a>, &'a mut BTreeMap<u64, Process>) {
         let Clients { noise, nodes, operations, processes, recorders, tally } = self;
-        (Turn { now, trace, out, noise: *noise, nodes: *nodes, operations, recorders, tally }, processes)
+        (
+            Turn { now, trace, out, noise: *noise, nodes: *nodes, operations, recorders, tally },
+            processes,
+        )
     }
 }

@@ -1,11 +1,12 @@
 //! Numbered writes, which a client repeats until it gets a response.
 //!
-//! **Problem:** when a node crashes or does not respond, its client does not know whether a write was applied. If it
-//! repeats the write, the write could be applied twice. **Idea:** like `quorate-client`, the client numbers its writes
-//! within a session, and repeats a write with the same number. It gets the response of the write, whichever attempt was
-//! applied. **Invariant:** a number belongs to one write, and is acknowledged only after the client has finished this
-//! write. Only a response to the number itself settles an unknown result: an error from a later attempt says nothing
-//! about earlier attempts.
+//! **Problem:** when a node crashes or does not respond, its client does not know whether a write
+//! was applied. If it repeats the write, the write could be applied twice. **Idea:** like
+//! `quorate-client`, the client numbers its writes within a session, and repeats a write with the
+//! same number. It gets the response of the write, whichever attempt was applied. **Invariant:** a
+//! number belongs to one write, and is acknowledged only after the client has finished this write.
+//! Only a response to the number itself settles an unknown result: an error from a later attempt
+//! says nothing about earlier attempts.
 
 use super::coverage_points;
 use super::request::Response;
@@ -95,7 +96,8 @@ impl Attempted {
         self.is_in_doubt = true;
     }
 
-    /// Handles the result of an attempt. `elsewhere` means that it went to a different node than the first attempt.
+    /// Handles the result of an attempt. `elsewhere` means that it went to a different node than
+    /// the first attempt.
     pub(super) fn on_response(
         &mut self,
         response: Response,
@@ -124,7 +126,12 @@ impl Attempted {
         }
     }
 
-    fn on_sent(&mut self, response: Response, elsewhere: bool, numbers: &mut Numbers) -> NextAction {
+    fn on_sent(
+        &mut self,
+        response: Response,
+        elsewhere: bool,
+        numbers: &mut Numbers,
+    ) -> NextAction {
         let why = match &response {
             Response::Written(reply) => match reply.outcome {
                 Ok(Outcome::DoneBefore) => {
@@ -144,7 +151,9 @@ impl Attempted {
                 self.is_in_doubt |= sent;
                 Why::Message("the node is down")
             }
-            Response::Readable(_) | Response::Redis(_) => unreachable!("writes never have this response"),
+            Response::Readable(_) | Response::Redis(_) => {
+                unreachable!("writes never have this response")
+            }
         };
         match self.is_in_doubt {
             false => NextAction::Ended(response),
@@ -153,7 +162,12 @@ impl Attempted {
         }
     }
 
-    fn on_refused(&mut self, response: Response, refusal: Refusal, numbers: &mut Numbers) -> NextAction {
+    fn on_refused(
+        &mut self,
+        response: Response,
+        refusal: Refusal,
+        numbers: &mut Numbers,
+    ) -> NextAction {
         let is_gone = refusal == Refusal::SessionNotFound;
         if is_gone {
             numbers.session = None;
@@ -191,7 +205,12 @@ mod tests {
     use quorate_types::{LogIndex, RequestFailure, Revision, SessionId, Term};
 
     fn response(outcome: Result<Outcome, Refusal>) -> Response {
-        Response::Written(WriteResult { outcome, revision: Revision(1), term: Term(1), index: LogIndex(1) })
+        Response::Written(WriteResult {
+            outcome,
+            revision: Revision(1),
+            term: Term(1),
+            index: LogIndex(1),
+        })
     }
 
     fn opened(id: u64) -> Response {
@@ -277,7 +296,10 @@ mod tests {
             response(Err(Refusal::LeaseNotFound)),
         ] {
             let (mut numbers, mut write) = sent();
-            assert!(matches!(write.on_response(response, false, &mut numbers), NextAction::Ended(_)));
+            assert!(matches!(
+                write.on_response(response, false, &mut numbers),
+                NextAction::Ended(_)
+            ));
         }
     }
 

@@ -4,7 +4,9 @@ use super::call::{self, Step};
 use super::descriptions::describe_call;
 use super::numbered::{self, Attempted, NextAction, Numbers};
 use super::recording::Recorder;
-use super::request::{ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent};
+use super::request::{
+    ClientRequest, RedisCall, RedisWork, RequestId, RequestKind, Response, StreamEvent,
+};
 use super::state::{ClientMemory, End, Next, Request, Why};
 use super::watching::{WatchUpdate, Watching};
 use crate::scenario::{ApiCall, Keyspace, Operation, Scenario};
@@ -21,7 +23,8 @@ const TIMEOUT_MIN_MS: u64 = 300;
 const TIMEOUT_MAX_MS: u64 = 2800;
 /// The ids of a call's requests come in blocks of this size.
 const BLOCK: u64 = 8;
-/// The distance between the ids of two blocks, as a power of 2. It is larger than the number of operations.
+/// The distance between the ids of two blocks, as a power of 2. It is larger than the number of
+/// operations.
 const BLOCK_BITS: u32 = 36;
 /// More than the number of requests in any call, so that the ids of different calls never collide.
 const REQUESTS_MAX: u64 = 14 * BLOCK;
@@ -31,12 +34,12 @@ const AGAIN_MIN_MS: u64 = 1;
 const AGAIN_MAX_MS: u64 = 150;
 /// 1 of this many responses to numbered writes is lost on its way to the client.
 const RESPONSE_LOST_ONE_OF: u64 = 40;
-/// The client abandons 1 of this many attempts after at most `ABANDON_AFTER_MAX_MS`, although the node continues to
-/// process it.
+/// The client abandons 1 of this many attempts after at most `ABANDON_AFTER_MAX_MS`, although the
+/// node continues to process it.
 const IMPATIENT_ONE_OF: u64 = 12;
 const ABANDON_AFTER_MAX_MS: u64 = 120;
-/// With fewer sessions, many results stay unknown, and the checker must consider them in every order. Therefore clients
-/// abandon only 1 of `IMPATIENT_OF_FEW_ONE_OF` attempts.
+/// With fewer sessions, many results stay unknown, and the checker must consider them in every
+/// order. Therefore clients abandon only 1 of `IMPATIENT_OF_FEW_ONE_OF` attempts.
 const FEW_SESSIONS: u64 = 10;
 const IMPATIENT_OF_FEW_ONE_OF: u64 = 30;
 
@@ -61,8 +64,8 @@ pub(super) struct Turn<'a> {
 }
 
 impl Turn<'_> {
-    /// A random number for an operation. It depends on the operation itself and not on its position, so that it stays
-    /// the same when other operations are removed.
+    /// A random number for an operation. It depends on the operation itself and not on its
+    /// position, so that it stays the same when other operations are removed.
     fn lot(&self, operation: usize) -> u64 {
         let operation = &self.operations[operation];
         let at = Rng::new(self.noise ^ operation.at_us).next_u64();
@@ -123,7 +126,9 @@ impl Running {
 
     /// The id of the last request.
     fn request(&self) -> RequestId {
-        ((self.requests / BLOCK) << BLOCK_BITS) + (self.operation as u64 + 1) * BLOCK + self.requests % BLOCK
+        ((self.requests / BLOCK) << BLOCK_BITS)
+            + (self.operation as u64 + 1) * BLOCK
+            + self.requests % BLOCK
     }
 }
 
@@ -206,10 +211,20 @@ impl Process {
             let is_watch = matches!(turn.operations[operation].call, ApiCall::Watch { .. });
             self.end(&if is_watch { End::unknown(why) } else { End::failed(why) }, turn);
         }
-        if self.running.as_ref().and_then(|running| running.again_at).is_some_and(|at| at <= turn.now) {
+        if self
+            .running
+            .as_ref()
+            .and_then(|running| running.again_at)
+            .is_some_and(|at| at <= turn.now)
+        {
             self.request_again(turn);
         }
-        if self.running.as_ref().and_then(|running| running.leave_at).is_some_and(|at| at <= turn.now) {
+        if self
+            .running
+            .as_ref()
+            .and_then(|running| running.leave_at)
+            .is_some_and(|at| at <= turn.now)
+        {
             self.leave(turn);
         }
         if let Some(watching) = &mut self.watching
@@ -234,11 +249,20 @@ impl Process {
 
     fn begin(&mut self, operation: usize, turn: &mut Turn<'_>) {
         let Operation { node, call, .. } = &turn.operations[operation];
-        let description =
-            if turn.trace.keeps() { format!("node {node}: {}", describe_call(call)) } else { String::new() };
+        let description = if turn.trace.keeps() {
+            format!("node {node}: {}", describe_call(call))
+        } else {
+            String::new()
+        };
         turn.note(self.client, EventKind::Invoked { operation, description });
         let now = turn.now;
-        turn.recorder(self.knows.keyspace).invoke(now, self.knows.position, self.client, *node, call);
+        turn.recorder(self.knows.keyspace).invoke(
+            now,
+            self.knows.position,
+            self.client,
+            *node,
+            call,
+        );
         if matches!(call, ApiCall::Watch { .. } | ApiCall::WatchProgress) {
             self.begin_watch(operation, turn);
             return;
@@ -266,8 +290,10 @@ impl Process {
                 self.watching = Some(Watching::open(self.client, *node, start, lot, turn.out));
             }
             _ => {
-                let could =
-                    self.watching.as_ref().is_some_and(|watching| watching.request_progress(turn.out));
+                let could = self
+                    .watching
+                    .as_ref()
+                    .is_some_and(|watching| watching.request_progress(turn.out));
                 if !could {
                     self.end(&End::failed(Why::Message("there is no watch stream")), turn);
                 }
@@ -283,8 +309,10 @@ impl Process {
         let running = self.running.as_mut().expect("a call is pending");
         let request = match (request, &mut self.numbers) {
             (Request::Write(write), Some(numbers)) if numbered::may_carry(&write.command) => {
-                let acknowledges = turn.attempt_lot(running.operation, running.requests).chance(1, 2);
-                let attempted = running.attempted.insert(Attempted::new(write.command, acknowledges));
+                let acknowledges =
+                    turn.attempt_lot(running.operation, running.requests).chance(1, 2);
+                let attempted =
+                    running.attempted.insert(Attempted::new(write.command, acknowledges));
                 Request::Write(attempted.again(numbers))
             }
             (request, _) => request,
@@ -307,11 +335,15 @@ impl Process {
         }
         let what = match request {
             Request::Write(envelope) => RequestKind::Write { request: name, envelope, timeout },
-            Request::Read(max_staleness) => RequestKind::Read { request: name, timeout, max_staleness },
+            Request::Read(max_staleness) => {
+                RequestKind::Read { request: name, timeout, max_staleness }
+            }
             Request::LocalRead => RequestKind::LocalRead { request: name },
             Request::Redis(work) => {
-                let commands = if let RedisWork::Execute(body) = &work { body.commands() } else { &[] };
-                self.knows.sent_scripts = commands.iter().filter_map(Command::script_text).cloned().collect();
+                let commands =
+                    if let RedisWork::Execute(body) = &work { body.commands() } else { &[] };
+                self.knows.sent_scripts =
+                    commands.iter().filter_map(Command::script_text).cloned().collect();
                 let call = &turn.operations[running.operation].call;
                 let leave = call.leave_after();
                 let max_staleness = call.max_staleness();
@@ -332,8 +364,11 @@ impl Process {
     fn request_again(&mut self, turn: &mut Turn<'_>) {
         let running = self.running.as_mut().expect("a call is pending");
         let name = running.request();
-        let (attempted, numbers) =
-            running.attempted.as_mut().zip(self.numbers.as_mut()).expect("only numbered writes are repeated");
+        let (attempted, numbers) = running
+            .attempted
+            .as_mut()
+            .zip(self.numbers.as_mut())
+            .expect("only numbered writes are repeated");
         running.again_at = None;
         if running.is_pending {
             attempted.doubt();
@@ -346,8 +381,11 @@ impl Process {
         }
         let node = running.node;
         let envelope = attempted.again(numbers);
-        let description =
-            if turn.trace.keeps() { format!("repeats the write, at node {node}") } else { String::new() };
+        let description = if turn.trace.keeps() {
+            format!("repeats the write, at node {node}")
+        } else {
+            String::new()
+        };
         turn.note(self.client, EventKind::Note { description });
         self.send(Request::Write(envelope), turn);
     }
@@ -356,8 +394,8 @@ impl Process {
         self.running.as_ref().is_some_and(|running| running.leave_at.is_some())
     }
 
-    /// Disconnects from the node and ends the call. Its result is unknown, because the node may already have removed an
-    /// element for the client.
+    /// Disconnects from the node and ends the call. Its result is unknown, because the node may
+    /// already have removed an element for the client.
     pub(super) fn leave(&mut self, turn: &mut Turn<'_>) {
         let running = self.running.as_ref().expect("a call is pending");
         let node = NodeId(running.node);
@@ -382,10 +420,18 @@ impl Process {
             output if end.why == Why::Done && *output != Value::Nil => output.to_string(),
             _ => end.why.to_string(),
         };
-        turn.note(self.client, EventKind::Returned { operation, outcome: end.outcome, description });
+        turn.note(
+            self.client,
+            EventKind::Returned { operation, outcome: end.outcome, description },
+        );
     }
 
-    pub(super) fn on_response(&mut self, request: RequestId, response: Response, turn: &mut Turn<'_>) {
+    pub(super) fn on_response(
+        &mut self,
+        request: RequestId,
+        response: Response,
+        turn: &mut Turn<'_>,
+    ) {
         if self.abandoned.remove(&request) {
             return;
         }
@@ -407,8 +453,11 @@ impl Process {
     /// Handles the final response to a request.
     fn on_ended(&mut self, response: Response, turn: &mut Turn<'_>) {
         let running = self.running.as_mut().expect("the call of a request is pending");
-        let Waits::Response(step) = &mut running.waits else { unreachable!("watch calls use a stream") };
-        let next = step.on_response(&turn.operations[running.operation].call, response, &mut self.knows);
+        let Waits::Response(step) = &mut running.waits else {
+            unreachable!("watch calls use a stream")
+        };
+        let next =
+            step.on_response(&turn.operations[running.operation].call, response, &mut self.knows);
         self.go_on(next, turn);
     }
 
@@ -424,21 +473,24 @@ impl Process {
         let mut lot = turn.attempt_lot(running.operation, running.requests).fork();
         let is_lost = attempted.is_sent() && lot.chance(1, RESPONSE_LOST_ONE_OF);
         let response = if is_lost { Response::Gone { sent: true } } else { response };
-        let (may_be_done, why) = match attempted.on_response(response, running.node != *first, numbers) {
-            NextAction::Send(envelope) => return self.send(Request::Write(envelope), turn),
-            NextAction::Wait => {
-                let wait = Duration::from_millis(lot.between(AGAIN_MIN_MS, AGAIN_MAX_MS));
-                running.again_at = Some(turn.now + wait);
-                return;
-            }
-            NextAction::Ended(response) => {
-                running.attempted = None;
-                return self.on_ended(response, turn);
-            }
-            NextAction::Unsent(why) => (false, why),
-            NextAction::InDoubt(why) => (true, why),
+        let (may_be_done, why) =
+            match attempted.on_response(response, running.node != *first, numbers) {
+                NextAction::Send(envelope) => return self.send(Request::Write(envelope), turn),
+                NextAction::Wait => {
+                    let wait = Duration::from_millis(lot.between(AGAIN_MIN_MS, AGAIN_MAX_MS));
+                    running.again_at = Some(turn.now + wait);
+                    return;
+                }
+                NextAction::Ended(response) => {
+                    running.attempted = None;
+                    return self.on_ended(response, turn);
+                }
+                NextAction::Unsent(why) => (false, why),
+                NextAction::InDoubt(why) => (true, why),
+            };
+        let Waits::Response(step) = &running.waits else {
+            unreachable!("watch calls use a stream")
         };
-        let Waits::Response(step) = &running.waits else { unreachable!("watch calls use a stream") };
         let end = step.on_not_done(call, may_be_done, why, &mut self.knows);
         self.end(&end, turn);
     }
@@ -455,7 +507,9 @@ impl Process {
         {
             refused.close(turn.out);
         }
-        let Some(Running { waits: Waits::Stream(_), operation, .. }) = &self.running else { return };
+        let Some(Running { waits: Waits::Stream(_), operation, .. }) = &self.running else {
+            return;
+        };
         let is_watch = matches!(turn.operations[*operation].call, ApiCall::Watch { .. });
         match news {
             WatchUpdate::Created if is_watch => self.end(&End::done(Value::Nil), turn),
@@ -463,8 +517,12 @@ impl Process {
                 let revision = revision.map_or(0, |revision| revision.0);
                 self.end(&End::done(Value::Int(revision)), turn);
             }
-            WatchUpdate::Refused => self.end(&End::failed(Why::Message("the watch was refused")), turn),
-            WatchUpdate::Gone => self.end(&End::failed(Why::Message("the watch stream was closed")), turn),
+            WatchUpdate::Refused => {
+                self.end(&End::failed(Why::Message("the watch was refused")), turn)
+            }
+            WatchUpdate::Gone => {
+                self.end(&End::failed(Why::Message("the watch stream was closed")), turn)
+            }
             WatchUpdate::Created | WatchUpdate::Progress | WatchUpdate::Other => {}
         }
     }

@@ -1,9 +1,11 @@
 //! The histories of the clients, separated by guarantee.
 //!
-//! **Idea:** each kind of call has its own history, with the operation names of the models of `quorate-check`. Events
-//! are numbered in the order in which clients act, so that events at the same simulated time are distinguishable.
-//! **Invariant:** the histories of a correct cluster satisfy their guarantees whatever fails. If a model cannot express
-//! a behavior of the store exactly, the history says less. For example, a lease can end a lock at any time.
+//! **Idea:** each kind of call has its own history, with the operation names of the models of
+//! `quorate-check`. Events are numbered in the order in which clients act, so that events at the
+//! same simulated time are distinguishable.
+//! **Invariant:** the histories of a correct cluster satisfy their guarantees whatever fails. If a
+//! model cannot express a behavior of the store exactly, the history says less. For example, a
+//! lease can end a lock at any time.
 
 use super::causal::MergedRegisters;
 use super::command;
@@ -28,26 +30,31 @@ quorate_types::named! {
     pub enum Guarantee (name) {
         /// Each register is linearizable, with reads, writes, conditional writes and deletions.
         Registers = "the registers",
-        /// Local reads are consistent with a single order of all writes, if they are sorted by their revisions. Deleted
-        /// registers are omitted, because a reader cannot distinguish two deletions.
+        /// Local reads are consistent with a single order of all writes, if they are sorted by
+        /// their revisions. Deleted registers are omitted, because a reader cannot distinguish two
+        /// deletions.
         LocalReads = "the local reads of registers",
         /// Transactions on lists are strictly serializable.
         Lists = "the transactions on lists",
         /// Counters are linearizable. Each increment returns the new value.
         Counters = "the counters",
-        /// A lock has at most one holder, and its tokens increase. A lease can release the lock at any time after the
-        /// call that acquired it.
+        /// A lock has at most one holder, and its tokens increase. A lease can release the lock at
+        /// any time after the call that acquired it.
         Locks = "the locks",
-        /// Queues are linearizable. Elements leave in the order in which they were added, each of them once.
+        /// Queues are linearizable. Elements leave in the order in which they were added, each of
+        /// them once.
         Queues = "the queues",
-        /// The registers of a sequential keyspace are linearizable with the log indexes of the sessions as time.
+        /// The registers of a sequential keyspace are linearizable with the log indexes of the
+        /// sessions as time.
         SessionRegisters = "the registers of a sequential keyspace",
         SessionCounters = "the counters of a sequential keyspace",
         /// Rankings are linearizable.
         Rankings = "the rankings",
-        /// The rankings of a sequential keyspace are linearizable with the log indexes of the sessions as time.
+        /// The rankings of a sequential keyspace are linearizable with the log indexes of the
+        /// sessions as time.
         SessionRankings = "the rankings of a sequential keyspace",
-        /// The registers of a causal keyspace are causally convergent. See `MergedRegisters` for the sessions.
+        /// The registers of a causal keyspace are causally convergent. See `MergedRegisters` for
+        /// the sessions.
         CausalRegisters = "the registers of a causal keyspace",
     }
 }
@@ -101,8 +108,9 @@ struct LockHold {
     returned: i64,
 }
 
-/// With more operations of unknown result, checking a queue takes too long: each of them may have removed any element
-/// at any time. The oracle, which sees the log, has already checked every response.
+/// With more operations of unknown result, checking a queue takes too long: each of them may have
+/// removed any element at any time. The oracle, which sees the log, has already checked every
+/// response.
 const QUEUE_DOUBTS_MAX: usize = 4;
 
 /// The history of a call.
@@ -123,12 +131,12 @@ pub(super) struct Recorder {
     counters: Objects,
     locks: Builder,
     queues: Builder,
-    /// Whether a client disconnected while it waited for an element of a queue. Its element returns to the front, so
-    /// other clients may already have received later elements.
+    /// Whether a client disconnected while it waited for an element of a queue. Its element returns
+    /// to the front, so other clients may already have received later elements.
     has_left_queue: bool,
     rankings: Objects,
-    /// Whether keys can be evicted at any time. Then only registers are checked: their values are unique, so a value
-    /// that reappears is detected.
+    /// Whether keys can be evicted at any time. Then only registers are checked: their values are
+    /// unique, so a value that reappears is detected.
     is_cache: bool,
     /// Whether responses have one log index. With shards, they do not.
     has_positions: bool,
@@ -147,8 +155,10 @@ impl Recorder {
     /// Records the calls of the clients of one keyspace.
     pub(super) fn new(scenario: &Scenario, keyspace: Keyspace) -> Self {
         let builder = || Builder::new(Order::RealTime);
-        let own =
-            scenario.operations.iter().filter(|operation| scenario.keyspace_of(operation.client) == keyspace);
+        let own = scenario
+            .operations
+            .iter()
+            .filter(|operation| scenario.keyspace_of(operation.client) == keyspace);
         let known = own.filter_map(|operation| match operation.call {
             ApiCall::Get { key }
             | ApiCall::Put { key, .. }
@@ -158,8 +168,10 @@ impl Recorder {
         });
         let redis = scenario.redis.as_ref().filter(|_| keyspace == Keyspace::Redis);
         let reads_may_lag = scenario.may_have_level(keyspace, Declared::Sequential);
-        // No conversion waits for a removed node, and a position in the new logs means nothing to it.
-        let may_keep_old_data = scenario.members_change() && scenario.conversions(keyspace).next().is_some();
+        // No conversion waits for a removed node, and a position in the new logs means nothing to
+        // it.
+        let may_keep_old_data =
+            scenario.members_change() && scenario.conversions(keyspace).next().is_some();
         Recorder {
             keyspace,
             merged: MergedRegisters::new(scenario, keyspace),
@@ -183,8 +195,8 @@ impl Recorder {
         }
     }
 
-    /// The deletion of a range as one operation per register, each by its own process. The history does not require
-    /// that these happen at the same time. The oracle checks that.
+    /// The deletion of a range as one operation per register, each by its own process. The history
+    /// does not require that these happen at the same time. The oracle checks that.
     fn deleted(&self, client: u64, key: u64, end: u64) -> Vec<(String, u64)> {
         let range = command::registers(key, end);
         let inside = self.known.iter().filter(|key| range.contains(&command::register(**key)));
@@ -219,7 +231,14 @@ impl Recorder {
     }
 
     /// Records a call.
-    pub(super) fn invoke(&mut self, now: Time, position: LogIndex, client: u64, node: u64, call: &ApiCall) {
+    pub(super) fn invoke(
+        &mut self,
+        now: Time,
+        position: LogIndex,
+        client: u64,
+        node: u64,
+        call: &ApiCall,
+    ) {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.invoke(client, node, call));
         }
@@ -250,12 +269,16 @@ impl Recorder {
                 recorded(self.lists.call(Invoke { node, input, ..called(&process, "txn", at) }));
                 return;
             }
-            ApiCall::Increment { counter } => (HistoryKind::Counters, "add-and-get", *counter, Value::Nil),
+            ApiCall::Increment { counter } => {
+                (HistoryKind::Counters, "add-and-get", *counter, Value::Nil)
+            }
             ApiCall::PipelineIncrements { counter, times } => {
                 (HistoryKind::Counters, "add-and-get", *counter, number(*times))
             }
             ApiCall::Count { counter } => (HistoryKind::Counters, "read", *counter, Value::Nil),
-            ApiCall::Push { queue, element } => (HistoryKind::Queues, "enqueue", *queue, number(*element)),
+            ApiCall::Push { queue, element } => {
+                (HistoryKind::Queues, "enqueue", *queue, number(*element))
+            }
             ApiCall::Pop { queue } | ApiCall::AwaitPop { queue, .. } => {
                 (HistoryKind::Queues, "dequeue", *queue, Value::Nil)
             }
@@ -265,7 +288,9 @@ impl Recorder {
             ApiCall::IncrementScore { ranking, player, by } => {
                 (Rankings, "incr", *ranking, Value::list([number(*player), number(*by)]))
             }
-            ApiCall::RemovePlayer { ranking, player } => (Rankings, "remove", *ranking, number(*player)),
+            ApiCall::RemovePlayer { ranking, player } => {
+                (Rankings, "remove", *ranking, number(*player))
+            }
             ApiCall::Rank { ranking, player } => (Rankings, "rank", *ranking, number(*player)),
             ApiCall::Top { ranking, count } => (Rankings, "top", *ranking, number(*count)),
             ApiCall::Lock { lock, .. } => {
@@ -285,17 +310,30 @@ impl Recorder {
         }
     }
 
-    pub(super) fn ended(&mut self, now: Time, position: LogIndex, client: u64, call: &ApiCall, end: &End) {
+    pub(super) fn ended(
+        &mut self,
+        now: Time,
+        position: LogIndex,
+        client: u64,
+        call: &ApiCall,
+        end: &End,
+    ) {
         if !self.keyspace.has_leader() {
             return self.merged.iter_mut().for_each(|merged| merged.ended(client, end));
         }
         self.expire(now);
         self.next += 1;
         let (outcome, output) = end.recorded.clone();
-        if let (ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. }, Outcome::Ok) = (call, outcome) {
+        if let (ApiCall::GetLocal { key } | ApiCall::GetRecent { key, .. }, Outcome::Ok) =
+            (call, outcome)
+        {
             // Redis data has no revisions. The oracle checks these reads.
             if self.keyspace == Keyspace::Default {
-                self.local_reads.push(LocalRead { revision: end.seen_at.0, key: *key, value: output });
+                self.local_reads.push(LocalRead {
+                    revision: end.seen_at.0,
+                    key: *key,
+                    value: output,
+                });
             }
             return;
         }
@@ -319,10 +357,14 @@ impl Recorder {
                 return;
             }
             ApiCall::Transact { .. } => &mut self.lists,
-            ApiCall::Increment { .. } | ApiCall::PipelineIncrements { .. } | ApiCall::Count { .. } => {
+            ApiCall::Increment { .. }
+            | ApiCall::PipelineIncrements { .. }
+            | ApiCall::Count { .. } => {
                 return self.counters.ret(&process, ret, position);
             }
-            ApiCall::Push { .. } | ApiCall::Pop { .. } | ApiCall::AwaitPop { .. } => &mut self.queues,
+            ApiCall::Push { .. } | ApiCall::Pop { .. } | ApiCall::AwaitPop { .. } => {
+                &mut self.queues
+            }
             ApiCall::Score { .. }
             | ApiCall::IncrementScore { .. }
             | ApiCall::RemovePlayer { .. }
@@ -335,7 +377,8 @@ impl Recorder {
     }
 
     fn held(&mut self, client: u64, outcome: Outcome, output: &Value) {
-        let (lock, called_at) = self.waiting.remove(&client).expect("every result belongs to a call");
+        let (lock, called_at) =
+            self.waiting.remove(&client).expect("every result belongs to a call");
         let returned = self.next;
         match outcome {
             Outcome::Info => self.holds.push(LockHold { lock, token: None, called_at, returned }),
@@ -346,18 +389,22 @@ impl Recorder {
         }
     }
 
-    /// Adds the expiry of leases. A hold with a known token ends before the next hold with a known token begins. Other
-    /// holds can end at any time or never.
+    /// Adds the expiry of leases. A hold with a known token ends before the next hold with a known
+    /// token begins. Other holds can end at any time or never.
     fn expire_locks(&mut self) {
         for (at, hold) in self.holds.iter().enumerate() {
             let process = format!("lease of hold {at}");
             let called = called(&process, "expire", Stamp::At(hold.called_at));
             recorded(self.locks.call(Invoke { key: number(hold.lock), ..called }));
-            let later = self.holds.iter().filter(|later| later.lock == hold.lock && later.token > hold.token);
+            let later = self
+                .holds
+                .iter()
+                .filter(|later| later.lock == hold.lock && later.token > hold.token);
             let next = later.min_by_key(|later| later.token).filter(|_| hold.token.is_some());
             if let Some(next) = next {
                 let at = Stamp::At(next.returned.max(hold.returned));
-                let ret = Return { outcome: Outcome::Ok, output: Value::Nil, at, line: 0, time: None };
+                let ret =
+                    Return { outcome: Outcome::Ok, output: Value::Nil, at, line: 0, time: None };
                 recorded(self.locks.ret(&process, ret));
             }
         }
@@ -368,13 +415,18 @@ impl Recorder {
         let deleted: BTreeSet<&Value> =
             registers.ops.iter().filter(|op| &*op.f == "delete").map(|op| &op.key).collect();
         let mut builder = Builder::new(Order::Sessions);
-        let mut add = |process: &str, f: &str, key: &Value, (input, output): (Value, Value), outcome| {
-            let key = key.clone();
-            recorded(builder.call(Invoke { key, input, ..called(process, f, Stamp::Next) }));
-            recorded(builder.ret(process, Return { outcome, output, at: Stamp::Next, line: 0, time: None }));
-        };
+        let mut add =
+            |process: &str, f: &str, key: &Value, (input, output): (Value, Value), outcome| {
+                let key = key.clone();
+                recorded(builder.call(Invoke { key, input, ..called(process, f, Stamp::Next) }));
+                recorded(builder.ret(
+                    process,
+                    Return { outcome, output, at: Stamp::Next, line: 0, time: None },
+                ));
+            };
         self.local_reads.sort_by_key(|read| read.revision);
-        let local_reads = self.local_reads.iter().filter(|read| !deleted.contains(&number(read.key)));
+        let local_reads =
+            self.local_reads.iter().filter(|read| !deleted.contains(&number(read.key)));
         let shown: BTreeSet<Value> = local_reads.clone().map(|read| number(read.key)).collect();
         for op in registers.ops.iter().filter(|op| shown.contains(&op.key)) {
             if let Some((f, input)) = effect(op) {
@@ -421,11 +473,14 @@ impl Recorder {
             (Guarantee::SessionRankings, session_rankings.filter(|_| self.has_positions)),
             (Guarantee::CausalRegisters, self.merged.map(MergedRegisters::finish)),
         ];
-        let mut histories: Histories =
-            histories.into_iter().filter_map(|(guarantee, history)| Some((guarantee, history?))).collect();
+        let mut histories: Histories = histories
+            .into_iter()
+            .filter_map(|(guarantee, history)| Some((guarantee, history?)))
+            .collect();
         histories.retain(|(guarantee, history)| {
             let has_order = !self.has_left_queue && in_doubt(history) <= QUEUE_DOUBTS_MAX;
-            let is_judged = !self.is_cache || guarantee.subject() == Subject::Objects(Kind::Register);
+            let is_judged =
+                !self.is_cache || guarantee.subject() == Subject::Objects(Kind::Register);
             !history.ops.is_empty() && is_judged && (*guarantee != Guarantee::Queues || has_order)
         });
         histories
@@ -436,7 +491,8 @@ fn in_doubt(history: &History) -> usize {
     history.ops.iter().filter(|op| op.outcome == Outcome::Info).count()
 }
 
-/// What an operation wrote to a register, as seen by local reads. `None` if it certainly wrote nothing.
+/// What an operation wrote to a register, as seen by local reads. `None` if it certainly wrote
+/// nothing.
 fn effect(op: &Op) -> Option<(&'static str, Value)> {
     match (&*op.f, op.outcome) {
         (_, Outcome::Fail) => None,

@@ -1,8 +1,8 @@
 //! Converts calls to Redis commands, and their replies to results.
 //!
-//! **Idea:** registers, lists and counters have the same histories as in the default keyspace, with queues and rankings
-//! in addition. A conditional write works as in Redis clients: `WATCH`, read, and a transaction that fails if the
-//! register has changed.
+//! **Idea:** registers, lists and counters have the same histories as in the default keyspace, with
+//! queues and rankings in addition. A conditional write works as in Redis clients: `WATCH`, read,
+//! and a transaction that fails if the register has changed.
 
 mod lists;
 mod pipelines;
@@ -38,7 +38,8 @@ pub(super) enum Step {
     Merges,
 }
 
-/// In a sharded keyspace, calls that only read several keys take turns: this many ways include a backup and a script.
+/// In a sharded keyspace, calls that only read several keys take turns: this many ways include a
+/// backup and a script.
 const WAYS_TO_READ: u64 = 4;
 
 /// A script with the reply of `MGET`.
@@ -48,7 +49,8 @@ const READ_ALL: &str = "return redis.call('MGET', unpack(KEYS))";
 const INCREMENT: &str = "local value = redis.call('GET', KEYS[1]) or 0 redis.call('SET', KEYS[1], value + 1) \
                          return value + 1";
 
-/// A script with the effect of a transfer. It returns the new balances, or nothing if there is too little money.
+/// A script with the effect of a transfer. It returns the new balances, or nothing if there is too
+/// little money.
 const TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[2] < tonumber(ARGV[1]) then return false end \
                         return {redis.call('DECRBY', KEYS[1], ARGV[1]), redis.call('INCRBY', KEYS[2], ARGV[1])}";
 
@@ -57,7 +59,8 @@ const UNDECLARED_TRANSFER: &str = "if (redis.call('GET', KEYS[1]) or 0) + ARGV[3
                                    return false end \
                                    return {redis.call('DECRBY', KEYS[1], ARGV[2]), redis.call('INCRBY', ARGV[1], ARGV[2])}";
 
-/// With a leader, the second counter is a rate limiter. It admits this many requests, and none expires during a run.
+/// With a leader, the second counter is a rate limiter. It admits this many requests, and none
+/// expires during a run.
 const LIMITED: u64 = 2;
 const LIMIT: i64 = 10_000;
 
@@ -130,7 +133,8 @@ fn account(account: u64) -> String {
 fn balances(knows: &ClientMemory) -> Command {
     let accounts: Vec<String> = (1..=ACCOUNTS).map(account).collect();
     let count = ACCOUNTS.to_string();
-    let after = |first| Vec::from_iter(std::iter::once(first).chain(accounts.iter().map(String::as_str)));
+    let after =
+        |first| Vec::from_iter(std::iter::once(first).chain(accounts.iter().map(String::as_str)));
     if knows.is_sharded && knows.calls % WAYS_TO_READ == 2 {
         scripts::call(BANK, READ_ALL, &after(&count), knows)
     } else {
@@ -147,7 +151,8 @@ fn ranking(ranking: u64) -> String {
     format!("{{ranking/{ranking}}}")
 }
 
-/// The commands for a call about a ranking: for a plain sorted set or for a leaderboard. `rest` follows the key.
+/// The commands for a call about a ranking: for a plain sorted set or for a leaderboard. `rest`
+/// follows the key.
 fn ranked(of: u64, plain: &str, declared: &str, rest: &[&str], writes: bool) -> Vec<Command> {
     let key = ranking(of);
     let name = if of == DECLARED { declared } else { plain };
@@ -193,7 +198,8 @@ fn exec(watched: Vec<Watched>, commands: Vec<Command>) -> Next {
     send(RedisRequest::Transaction { watched, commands, is_strict: false })
 }
 
-/// Increments a counter `times` times. In causal keyspaces, every second counter is incremented in transactions.
+/// Increments a counter `times` times. In causal keyspaces, every second counter is incremented in
+/// transactions.
 fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     let increment = parse(&["INCR", &format!("counter/{counter}")]);
     let commands = vec![increment; times as usize];
@@ -204,8 +210,8 @@ fn increments(counter: u64, times: u64, keyspace: Keyspace) -> RedisRequest {
     }
 }
 
-/// A write beside a register, which renews a time to live. The replicas must converge on its key. Every second key
-/// outlives the run, so it must also keep all acknowledged writes.
+/// A write beside a register, which renews a time to live. The replicas must converge on its key.
+/// Every second key outlives the run, so it must also keep all acknowledged writes.
 fn merges(key: u64, value: u64) -> Vec<Command> {
     let kind = value % 5;
     let is_lasting = key % 2 == 1;
@@ -214,7 +220,9 @@ fn merges(key: u64, value: u64) -> Vec<Command> {
     let write = match kind {
         0 => parse(&["SADD", &key, &number]),
         1 => parse(&["HINCRBY", &key, "items", &number]),
-        2 => parse(&["SETBIT", &key, &number, if is_lasting || value % 2 == 1 { "1" } else { "0" }]),
+        2 => {
+            parse(&["SETBIT", &key, &number, if is_lasting || value % 2 == 1 { "1" } else { "0" }])
+        }
         3 => parse(&["ZADD", &key, "GT", &number, "best"]),
         _ => parse(&["PFADD", &key, &number]),
     };
@@ -225,8 +233,12 @@ fn merges(key: u64, value: u64) -> Vec<Command> {
 /// A command for each key, if the call only reads several keys.
 fn reads(call: &ApiCall) -> Option<Vec<Command>> {
     match call {
-        ApiCall::Balances => Some((1..=ACCOUNTS).map(|number| in_bank(&["GET", &account(number)])).collect()),
-        ApiCall::Transact { reads, appends } if appends.is_empty() => Some(lists::commands(reads, &[])),
+        ApiCall::Balances => {
+            Some((1..=ACCOUNTS).map(|number| in_bank(&["GET", &account(number)])).collect())
+        }
+        ApiCall::Transact { reads, appends } if appends.is_empty() => {
+            Some(lists::commands(reads, &[]))
+        }
         _ => None,
     }
 }
@@ -238,11 +250,14 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
     if let Some(commands) = limited(call).filter(|_| knows.keyspace.has_leader()) {
         return together(commands);
     }
-    if let Some(reads) = reads(call).filter(|_| knows.is_sharded && knows.calls % WAYS_TO_READ == 1) {
+    if let Some(reads) = reads(call).filter(|_| knows.is_sharded && knows.calls % WAYS_TO_READ == 1)
+    {
         return (Step::Only, Next::Send(Request::Redis(RedisWork::ReadBackup(reads))));
     }
     match call {
-        ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => one(parse(&["GET", &register(*key)])),
+        ApiCall::Get { key } | ApiCall::GetRecent { key, .. } => {
+            one(parse(&["GET", &register(*key)]))
+        }
         ApiCall::Put { key, value }
             if knows.is_sharded && !knows.is_cache && knows.calls.is_multiple_of(2) =>
         {
@@ -250,7 +265,9 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
             commands.push(parse(&["SET", &register(*key), &filled(*value)]));
             (Step::Pipeline(replies), send(RedisRequest::Commands(commands)))
         }
-        ApiCall::Put { key, value } if !knows.keyspace.has_leader() && knows.calls.is_multiple_of(4) => {
+        ApiCall::Put { key, value }
+            if !knows.keyspace.has_leader() && knows.calls.is_multiple_of(4) =>
+        {
             let put = parse(&["SET", &register(*key), &filled(*value)]);
             (Step::Merges, exec(Vec::new(), [merges(*key, *value), vec![put]].concat()))
         }
@@ -270,7 +287,8 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         ApiCall::ClearAccounts => one(in_bank(&["FLUSHDB"])),
         ApiCall::Delete { key, end } => {
             let keys: Vec<String> = (*key..*end).map(register).collect();
-            let all: Vec<&str> = ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
+            let all: Vec<&str> =
+                ["DEL"].into_iter().chain(keys.iter().map(String::as_str)).collect();
             one(parse(&all))
         }
         ApiCall::Transact { reads, appends } => lists::begin(reads, appends),
@@ -286,12 +304,14 @@ pub(super) fn begin(call: &ApiCall, knows: &ClientMemory) -> (Step, Next) {
         ApiCall::Push { queue: STREAMED, .. }
         | ApiCall::Pop { queue: STREAMED }
         | ApiCall::AwaitPop { queue: STREAMED, .. } => together(streamed(call)),
-        ApiCall::Push { queue: to, element } => one(parse(&["RPUSH", &queue(*to), &element.to_string()])),
+        ApiCall::Push { queue: to, element } => {
+            one(parse(&["RPUSH", &queue(*to), &element.to_string()]))
+        }
         ApiCall::Pop { queue: from } => one(parse(&["LPOP", &queue(*from)])),
         ApiCall::AwaitPop { queue: from, wait_ms, .. } => {
             let wait = format!("{}.{:03}", wait_ms / 1000, wait_ms % 1000);
-            // An empty list before it is in the first shard. So the shard of the queue coordinates, and its oracle sees
-            // the reply.
+            // An empty list before it is in the first shard. So the shard of the queue coordinates,
+            // and its oracle sees the reply.
             let has_priority = knows.is_sharded && knows.calls.is_multiple_of(2);
             let first = if has_priority { &["BLPOP", "urgent/170"][..] } else { &["BLPOP"] };
             one(parse(&[first, &[&queue(*from), &wait]].concat()))
@@ -332,8 +352,8 @@ fn watch(database: u16, key: String) -> (Step, Next) {
     (Step::Watch, send(RedisRequest::Watch(vec![(database, key.into())])))
 }
 
-/// A script that moves money between two accounts. If the amount is at least [`CREDIT`], it does not declare the second
-/// account.
+/// A script that moves money between two accounts. If the amount is at least [`CREDIT`], it does
+/// not declare the second account.
 fn transfer(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Command {
     let (text, count) =
         if amount.cast_signed() < CREDIT { (TRANSFER, "2") } else { (UNDECLARED_TRANSFER, "1") };
@@ -345,13 +365,19 @@ fn transfer(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Command {
     )
 }
 
-/// The commands that move money after the client has checked the balance. Sometimes one of them is a script.
+/// The commands that move money after the client has checked the balance. Sometimes one of them is
+/// a script.
 fn moves(from: u64, to: u64, amount: u64, knows: &ClientMemory) -> Vec<Command> {
     let from = account(from);
     let to = account(to);
     let amount = amount.to_string();
     let credit = if knows.is_sharded && knows.calls.is_multiple_of(2) {
-        scripts::call(BANK, "return redis.call('INCRBY', KEYS[1], ARGV[1])", &["1", &to, &amount], knows)
+        scripts::call(
+            BANK,
+            "return redis.call('INCRBY', KEYS[1], ARGV[1])",
+            &["1", &to, &amount],
+            knows,
+        )
     } else {
         in_bank(&["INCRBY", &to, &amount])
     };
@@ -375,8 +401,7 @@ impl Step {
     ) -> Next {
         knows.position = knows.position.max(response.seen);
         // A failed transaction has executed no script.
-        let has_executed =
-            matches!(&response.body, Response::Replies(replies) if replies[..] != [Reply::NullArray]);
+        let has_executed = matches!(&response.body, Response::Replies(replies) if replies[..] != [Reply::NullArray]);
         let scripts = std::mem::take(&mut knows.sent_scripts);
         knows.stored_scripts.extend(scripts.into_iter().filter(|_| has_executed));
         self.continue_call(call, response.body, knows)
@@ -384,14 +409,18 @@ impl Step {
 
     fn continue_call(&mut self, call: &ApiCall, body: Response, knows: &ClientMemory) -> Next {
         match (&mut *self, call, body) {
-            (_, _, Response::Replies(replies)) if is_crossing(&replies) && !knows.keyspace.has_leader() => {
+            (_, _, Response::Replies(replies))
+                if is_crossing(&replies) && !knows.keyspace.has_leader() =>
+            {
                 Next::End(End::failed(Why::Message("the keys are in several shards")))
             }
             (_, _, Response::Replies(replies)) if replies.contains(&SESSION_LOST) => {
                 Next::End(End::unknown(Why::SessionLost))
             }
             (Step::Lists(watching), _, body) => watching.on_response(call, body),
-            (Step::Strict, _, Response::Replies(replies)) => Next::End(lists::end_strict(call, &replies)),
+            (Step::Strict, _, Response::Replies(replies)) => {
+                Next::End(lists::end_strict(call, &replies))
+            }
             (Step::Watch, ApiCall::CompareAndSet { key, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 let get = parse(&["GET", &register(*key)]);
@@ -407,16 +436,23 @@ impl Step {
                 }
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
-                let set = parse(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
+                let set =
+                    parse(&["SET", &register(*key), &command::filled(*to, knows.value_bytes)]);
                 exec(watched, vec![set])
             }
             (Step::Watch, ApiCall::Transfer { from, .. }, Response::Watching(watched)) => {
                 *self = Step::Compare(watched);
                 send(RedisRequest::Commands(vec![in_bank(&["GET", &account(*from)])]))
             }
-            (Step::Compare(watched), ApiCall::Transfer { from, to, amount }, Response::Replies(replies)) => {
+            (
+                Step::Compare(watched),
+                ApiCall::Transfer { from, to, amount },
+                Response::Replies(replies),
+            ) => {
                 if balance(&replies[0]) + CREDIT < amount.cast_signed() {
-                    return Next::End(End::failed(Why::Message("the account has too little money")));
+                    return Next::End(End::failed(Why::Message(
+                        "the account has too little money",
+                    )));
                 }
                 let watched = std::mem::take(watched);
                 *self = Step::Write;
@@ -431,14 +467,19 @@ impl Step {
             (_, ApiCall::Transfer { .. }, Response::Replies(replies)) => {
                 Next::End(transferred(&replies, knows))
             }
-            (_, ApiCall::Balances, Response::Replies(replies)) => Next::End(end_balances(&replies, knows)),
+            (_, ApiCall::Balances, Response::Replies(replies)) => {
+                Next::End(end_balances(&replies, knows))
+            }
             (Step::Write, _, Response::Replies(replies)) => Next::End(match &replies[..] {
                 // The register has changed, or a new leader does not know what was watched.
-                [Reply::NullArray] => End::failed(Why::Message("the data has changed since it was read")),
+                [Reply::NullArray] => {
+                    End::failed(Why::Message("the data has changed since it was read"))
+                }
                 [Reply::Array(all)] if all[..] == [Reply::OK] => End::done(Value::Nil),
                 other => panic!("{call:?} got the response {other:?}"),
             }),
-            // A cache can evict a leaderboard between the command that declares it and the next one.
+            // A cache can evict a leaderboard between the command that declares it and the next
+            // one.
             (Step::Only, ApiCall::Score { .. }, Response::Replies(replies))
                 if knows.is_cache && matches!(replies[..], [_, Reply::Error(_)]) =>
             {
@@ -487,7 +528,10 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
             End::done(Some(count(reply)).filter(|count| *count > 0).map_or(Value::Nil, Value::Int))
         }
         (
-            ApiCall::Get { .. } | ApiCall::GetRecent { .. } | ApiCall::Count { .. } | ApiCall::Pop { .. },
+            ApiCall::Get { .. }
+            | ApiCall::GetRecent { .. }
+            | ApiCall::Count { .. }
+            | ApiCall::Pop { .. },
             [reply],
         ) => End::done(value(reply)),
         (
@@ -497,14 +541,21 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
             | ApiCall::ClearAccounts,
             [reply],
         ) if *reply == Reply::OK => End::done(Value::Nil),
-        (ApiCall::CompareAndSet { .. }, [Reply::Null]) => End::mismatch("the register has another value"),
-        (ApiCall::Delete { .. } | ApiCall::Push { .. }, [Reply::Integer(_)]) => End::done(Value::Nil),
+        (ApiCall::CompareAndSet { .. }, [Reply::Null]) => {
+            End::mismatch("the register has another value")
+        }
+        (ApiCall::Delete { .. } | ApiCall::Push { .. }, [Reply::Integer(_)]) => {
+            End::done(Value::Nil)
+        }
         // The consumer group may already exist.
         (ApiCall::Push { queue: STREAMED, .. }, [_, Reply::Bulk(_)]) => End::done(Value::Nil),
         (ApiCall::Increment { .. }, [reply]) => End::done(Value::Int(count(reply))),
         (ApiCall::PipelineIncrements { .. }, [Reply::Array(all)]) => end(call, all),
         (ApiCall::PipelineIncrements { times, .. }, all) => {
-            let follow = all.iter().zip(&all[1..]).all(|(previous, next)| count(previous) + 1 == count(next));
+            let follow = all
+                .iter()
+                .zip(&all[1..])
+                .all(|(previous, next)| count(previous) + 1 == count(next));
             assert!(follow && all.len() as u64 == *times, "a pipeline got the replies {all:?}");
             End::done(Value::Int(all.last().map_or(0, count)))
         }
@@ -521,7 +572,12 @@ fn end(call: &ApiCall, replies: &[Reply]) -> End {
         (ApiCall::Transact { reads, appends }, [Reply::Array(all)]) => {
             let lists = reads.iter().zip(all).map(|(list, reply)| {
                 let Reply::Array(elements) = reply else { panic!("{reply:?} is not a list") };
-                (*list, SeenList::of(elements.iter().map(|element| value(element).to_string()).collect()))
+                (
+                    *list,
+                    SeenList::of(
+                        elements.iter().map(|element| value(element).to_string()).collect(),
+                    ),
+                )
             });
             End::done(mops(reads, appends, Some(&lists.collect())))
         }

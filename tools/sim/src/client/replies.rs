@@ -38,9 +38,10 @@ pub(super) fn standing(call: &ApiCall, reply: &Reply) -> Value {
     };
     match (call, reply) {
         // The leaderboard has not been declared yet.
-        (ApiCall::Rank { .. } | ApiCall::Top { .. }, Reply::Error(_) | Reply::Null | Reply::NullArray) => {
-            Value::Nil
-        }
+        (
+            ApiCall::Rank { .. } | ApiCall::Top { .. },
+            Reply::Error(_) | Reply::Null | Reply::NullArray,
+        ) => Value::Nil,
         // The reply contains the score, but not whether the player is new.
         (ApiCall::Score { .. }, Reply::Array(_)) => Value::Nil,
         (ApiCall::Score { .. } | ApiCall::RemovePlayer { .. }, Reply::Integer(count)) => {
@@ -52,9 +53,9 @@ pub(super) fn standing(call: &ApiCall, reply: &Reply) -> Value {
             Reply::Integer(rank) => Value::Int(rank - 1),
             ref other => panic!("{other:?} is not a rank"),
         },
-        (ApiCall::Top { .. }, Reply::Pairs(rows)) => {
-            Value::list(rows.iter().map(|(player, score)| Value::list([value(player), whole(score)])))
-        }
+        (ApiCall::Top { .. }, Reply::Pairs(rows)) => Value::list(
+            rows.iter().map(|(player, score)| Value::list([value(player), whole(score)])),
+        ),
         (ApiCall::Top { .. }, Reply::Array(rows)) => {
             let row = |row: &Reply| match row {
                 Reply::Array(row) => Value::list([value(&row[1]), whole(&row[2])]),

@@ -30,14 +30,16 @@ pub enum RequestKind {
         /// The maximum staleness of the result, as in [`quorate_node::ReadRequest`].
         max_staleness: Duration,
     },
-    /// Reads the applied state of a node. The response is immediate: [`Response::Readable`] or [`Response::Gone`].
+    /// Reads the applied state of a node. The response is immediate: [`Response::Readable`] or
+    /// [`Response::Gone`].
     LocalRead { request: RequestId },
-    /// A Redis request. The response is [`Response::Redis`], [`Response::Failed`] or [`Response::Gone`], unless the
-    /// client disconnects.
+    /// A Redis request. The response is [`Response::Redis`], [`Response::Failed`] or
+    /// [`Response::Gone`], unless the client disconnects.
     Redis { request: RequestId, call: RedisCall },
     /// The client of a Redis request has disconnected.
     Leave { request: RequestId },
-    /// Opens a watch stream for this client. If the node crashes, the stream ends with [`StreamEvent::Gone`].
+    /// Opens a watch stream for this client. If the node crashes, the stream ends with
+    /// [`StreamEvent::Gone`].
     OpenStream { client: u64 },
     /// Sends a request on the client's watch stream.
     Watch { client: u64, request: WatchRequest },
@@ -61,8 +63,8 @@ pub struct RedisCall {
 #[derive(Clone, PartialEq, Debug)]
 pub enum RedisWork {
     Execute(quorate_redis_data::Request),
-    /// Makes a backup of a sharded keyspace, and executes these commands on it. Each of them reads one key. The reply
-    /// is that of a transaction.
+    /// Makes a backup of a sharded keyspace, and executes these commands on it. Each of them reads
+    /// one key. The reply is that of a transaction.
     ReadBackup(Vec<quorate_redis_data::Command>),
 }
 
@@ -76,8 +78,8 @@ pub enum Response {
     Redis(RoutedResponse),
     /// The request failed. The value says whether it may have had an effect.
     Failed(RequestFailure),
-    /// The node is down or stopped during the request. With `sent`, the request may have had an effect. Otherwise it
-    /// was never sent.
+    /// The node is down or stopped during the request. With `sent`, the request may have had an
+    /// effect. Otherwise it was never sent.
     Gone {
         sent: bool,
     },

@@ -1,9 +1,10 @@
 //! Histories of objects in a sequential keyspace, whose reads can return an earlier state.
 //!
-//! **Idea:** every response contains a log index, and a session never reads a state before the last index that it
-//! knows. So an operation took effect between the index that its client knew before and the one in its response. With
-//! these indexes as time, the objects must be linearizable. This implies sequential consistency, which is hard to
-//! decide from the operations alone. Writes must also be linearizable in real time.
+//! **Idea:** every response contains a log index, and a session never reads a state before the last
+//! index that it knows. So an operation took effect between the index that its client knew before
+//! and the one in its response. With these indexes as time, the objects must be linearizable. This
+//! implies sequential consistency, which is hard to decide from the operations alone. Writes must
+//! also be linearizable in real time.
 
 use quorate_check::history::{Builder, History, Invoke, Op, OpId, Order, Return, Stamp, Value};
 use quorate_types::LogIndex;
@@ -62,8 +63,8 @@ impl Objects {
         recorded(self.in_real_time.ret(process, ret));
     }
 
-    /// Returns the history that must be linearizable in real time and, if reads can be stale, the one that must be
-    /// linearizable with log indexes as time.
+    /// Returns the history that must be linearizable in real time and, if reads can be stale, the
+    /// one that must be linearizable with log indexes as time.
     pub(super) fn finish(self) -> (History, Option<History>) {
         let sound = "clients make one call at a time, so operations of a session do not overlap";
         let all = self.in_real_time.finish().expect(sound);
@@ -78,8 +79,8 @@ const READS: [&str; 3] = ["read", "rank", "top"];
 
 /// The operations that changed or may have changed something.
 fn changes(history: &History) -> History {
-    // The output `false` means that nothing changed. The exception is `add`, where it means that the player already
-    // existed.
+    // The output `false` means that nothing changed. The exception is `add`, where it means that
+    // the player already existed.
     let was_done = |op: &Op| op.output != Value::Bool(false) || &*op.f == "add";
     let changes = |op: &Op| !READS.contains(&&*op.f) && was_done(op);
     let ids = (0..).map(OpId).zip(&history.ops).filter(|(_, op)| changes(op));

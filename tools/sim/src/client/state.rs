@@ -20,7 +20,8 @@ pub(super) struct ClientMemory {
     pub(super) tokens: BTreeMap<u64, Revision>,
     /// The newest log index in a Redis response.
     pub(super) position: LogIndex,
-    /// The maximum length of values: [`Settings::value_bytes`](crate::scenario::Settings::value_bytes).
+    /// The maximum length of values:
+    /// [`Settings::value_bytes`](crate::scenario::Settings::value_bytes).
     pub(super) value_bytes: u64,
     pub(super) keyspace: Keyspace,
     /// Whether keys can be evicted at any time.
@@ -64,8 +65,8 @@ pub(super) enum Request {
 pub(super) struct End {
     /// The result in the trace.
     pub(super) outcome: CallOutcome,
-    /// The result in the history. An operation that returned a value is `Ok` there, even if the client wanted a
-    /// different one.
+    /// The result in the history. An operation that returned a value is `Ok` there, even if the
+    /// client wanted a different one.
     pub(super) recorded: (Recorded, Value),
     /// For reads, the revision that was read.
     pub(super) seen_at: Revision,
@@ -107,11 +108,18 @@ impl End {
 
     /// The response was a different value than expected.
     pub(super) fn mismatch(description: &'static str) -> End {
-        End { recorded: (Recorded::Ok, Value::Bool(false)), ..End::failed(Why::Message(description)) }
+        End {
+            recorded: (Recorded::Ok, Value::Bool(false)),
+            ..End::failed(Why::Message(description))
+        }
     }
 
     pub(super) fn unknown(why: Why) -> End {
-        End { outcome: CallOutcome::Unknown, recorded: (Recorded::Info, Value::Nil), ..End::failed(why) }
+        End {
+            outcome: CallOutcome::Unknown,
+            recorded: (Recorded::Info, Value::Nil),
+            ..End::failed(why)
+        }
     }
 }
 
@@ -132,14 +140,19 @@ pub(super) fn number(number: u64) -> Value {
 }
 
 /// A transaction in the format of histories: first the reads with their results, then the appends.
-pub(super) fn mops(reads: &[u64], appends: &[(u64, u64)], seen: Option<&BTreeMap<u64, SeenList>>) -> Value {
+pub(super) fn mops(
+    reads: &[u64],
+    appends: &[(u64, u64)],
+    seen: Option<&BTreeMap<u64, SeenList>>,
+) -> Value {
     let word = |word: &str| Value::Keyword(word.into());
     let elements = |list: u64| match seen.and_then(|seen| seen.get(&list)) {
         Some(seen) => Value::list(seen.elements.iter().map(|element| value_of(element))),
         None => Value::Nil,
     };
     let reads = reads.iter().map(|list| Value::list([word("r"), number(*list), elements(*list)]));
-    let appends =
-        appends.iter().map(|(list, element)| Value::list([word("append"), number(*list), number(*element)]));
+    let appends = appends
+        .iter()
+        .map(|(list, element)| Value::list([word("append"), number(*list), number(*element)]));
     Value::list(reads.chain(appends))
 }

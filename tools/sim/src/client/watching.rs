@@ -1,7 +1,9 @@
 //! A client's watch on all registers.
 //!
-//! **Problem:** a watch stream ends when its node stops, but the client must neither miss an event nor get one twice.
-//! **Idea:** like real clients, the client remembers its last revision and continues from there at another node.
+//! **Problem:** a watch stream ends when its node stops, but the client must neither miss an event
+//! nor get one twice.
+//! **Idea:** like real clients, the client remembers its last revision and continues from there at
+//! another node.
 //! **Invariant:** `next` never decreases. It skips revisions only if they have been compacted.
 
 use super::command::REGISTERS;
@@ -42,7 +44,13 @@ pub(super) enum WatchUpdate {
 }
 
 impl Watching {
-    pub(super) fn open(client: u64, node: u64, next: i64, lot: u64, out: &mut Vec<ClientRequest>) -> Self {
+    pub(super) fn open(
+        client: u64,
+        node: u64,
+        next: i64,
+        lot: u64,
+        out: &mut Vec<ClientRequest>,
+    ) -> Self {
         let mut watching = Watching { client, node, next, reopen_at: None, lot, tries: 0 };
         watching.request_stream(out);
         watching
@@ -124,7 +132,8 @@ impl Watching {
             }
             WatchMessage::Refused { revision, .. } => (WatchUpdate::Refused, Some(revision)),
             WatchMessage::Events { revision, fragment, events, .. } => {
-                // If more fragments of a message follow, the events of its last revision may be incomplete.
+                // If more fragments of a message follow, the events of its last revision may be
+                // incomplete.
                 let last = events.iter().last().map_or(revision, |event| event.kv.mod_revision);
                 self.have(if fragment { Revision(last.0 - 1) } else { revision });
                 (WatchUpdate::Other, Some(revision))

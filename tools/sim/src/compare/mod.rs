@@ -1,8 +1,9 @@
 //! Compares the protocols: each gets the same commands and faults.
 //!
-//! **Problem:** comparisons of consensus protocols usually list adjectives. **Idea:** measure them in the simulator. A
-//! run with 24 commands minus one with 8 is the cost of 16 commands, without elections and heartbeats. **Invariant:**
-//! everything follows from fixed scenarios, so each run of a build gives the same numbers.
+//! **Problem:** comparisons of consensus protocols usually list adjectives. **Idea:** measure them
+//! in the simulator. A run with 24 commands minus one with 8 is the cost of 16 commands, without
+//! elections and heartbeats. **Invariant:** everything follows from fixed scenarios, so each run of
+//! a build gives the same numbers.
 
 mod page;
 
@@ -11,7 +12,8 @@ pub use page::{chart, markdown, table};
 use crate::protocols::Protocol;
 use crate::run::run;
 use crate::scenario::{
-    ApiCall, DiskSettings, FORMAT, Fault, FaultKind, NetworkSettings, Operation, Scenario, Settings, Target,
+    ApiCall, DiskSettings, FORMAT, Fault, FaultKind, NetworkSettings, Operation, Scenario,
+    Settings, Target,
 };
 use crate::trace::{Actor, Event, EventKind};
 use quorate_types::Time;
@@ -29,7 +31,8 @@ pub struct Row {
     pub with_failures: Cost,
     /// The median time from the crash of a leader until there is a new one.
     pub new_leader_ms: f64,
-    /// The median time from the start of the group until the first response, if a message takes 100 ms.
+    /// The median time from the start of the group until the first response, if a message takes 100
+    /// ms.
     pub slow_start_ms: f64,
 }
 
@@ -54,11 +57,17 @@ struct Timing {
 }
 
 /// Timing for cost measurements: only commands cause messages.
-const QUIET: Timing =
-    Timing { one_way_ms: 1, heartbeat_ms: 100_000, election_ms: (300_000, 400_000), start_ms: 3_050_000 };
-const USUAL: Timing = Timing { one_way_ms: 1, heartbeat_ms: 50, election_ms: (150, 300), start_ms: 5_000 };
+const QUIET: Timing = Timing {
+    one_way_ms: 1,
+    heartbeat_ms: 100_000,
+    election_ms: (300_000, 400_000),
+    start_ms: 3_050_000,
+};
+const USUAL: Timing =
+    Timing { one_way_ms: 1, heartbeat_ms: 50, election_ms: (150, 300), start_ms: 5_000 };
 const SLOW: Timing = Timing { one_way_ms: 100, start_ms: 0, ..USUAL };
-/// Both are multiples of PBFT's checkpoint interval, so that each command has an equal share of the checkpoints.
+/// Both are multiples of PBFT's checkpoint interval, so that each command has an equal share of the
+/// checkpoints.
 const FEW: usize = 8;
 const MANY: usize = 24;
 /// The number of runs for a median.
@@ -68,14 +77,17 @@ const SAMPLES: u64 = 21;
 #[must_use]
 pub fn compare() -> Vec<Row> {
     let sizes = |protocol| if protocol == Protocol::Pbft { [4, 7, 10] } else { [3, 5, 7] };
-    let all = Protocol::ALL.into_iter().flat_map(|protocol| sizes(protocol).map(|nodes| (protocol, nodes)));
+    let all = Protocol::ALL
+        .into_iter()
+        .flat_map(|protocol| sizes(protocol).map(|nodes| (protocol, nodes)));
     all.map(|(protocol, nodes)| row(protocol, nodes)).collect()
 }
 
 fn row(protocol: Protocol, nodes: u64) -> Row {
     let faulty_max = if protocol == Protocol::Pbft { (nodes - 1) / 3 } else { (nodes - 1) / 2 };
     let leader = leader_at_start(&scenario(protocol, nodes, QUIET, 1));
-    let lost: Vec<u64> = (1..=nodes).filter(|node| *node != leader).take(faulty_max as usize).collect();
+    let lost: Vec<u64> =
+        (1..=nodes).filter(|node| *node != leader).take(faulty_max as usize).collect();
     Row {
         protocol,
         nodes,
@@ -95,7 +107,8 @@ fn median(measure: impl Fn(u64) -> f64) -> f64 {
 
 /// A group with one client, which makes one call.
 fn scenario(protocol: Protocol, nodes: u64, timing: Timing, noise: u64) -> Scenario {
-    let network = NetworkSettings { base_us: 1_000 * timing.one_way_ms, ..NetworkSettings::default() };
+    let network =
+        NetworkSettings { base_us: 1_000 * timing.one_way_ms, ..NetworkSettings::default() };
     let settings = Settings {
         heartbeat_ms: timing.heartbeat_ms,
         election_min_ms: timing.election_ms.0,
@@ -146,10 +159,11 @@ fn events(scenario: &Scenario) -> Vec<Event> {
 fn leader_at_start(scenario: &Scenario) -> u64 {
     let start = Time(1_000 * scenario.operations[0].at_us);
     let events = events(scenario);
-    let mut leaders = events.iter().filter(|event| event.at <= start).filter_map(|event| match event.what {
-        EventKind::Became { leader: Some(leader), .. } => Some(leader.0),
-        _ => None,
-    });
+    let mut leaders =
+        events.iter().filter(|event| event.at <= start).filter_map(|event| match event.what {
+            EventKind::Became { leader: Some(leader), .. } => Some(leader.0),
+            _ => None,
+        });
     leaders.next_back().expect("every group has a leader by then")
 }
 
@@ -159,11 +173,15 @@ fn cost(protocol: Protocol, nodes: u64, leader: u64, lost: &[u64]) -> Cost {
         let mut scenario = scenario(protocol, nodes, QUIET, 1);
         let first = scenario.operations[0].clone();
         let call = |value| ApiCall::Put { key: 1, value };
-        let operations =
-            (1..=count as u64).map(|value| Operation { node: leader, call: call(value), ..first.clone() });
+        let operations = (1..=count as u64).map(|value| Operation {
+            node: leader,
+            call: call(value),
+            ..first.clone()
+        });
         scenario.operations = operations.collect();
         scenario.core.retain(|node| !lost.contains(node));
-        scenario.faults = lost.iter().map(|node| crash(Target::Node(*node), QUIET.start_ms - 1)).collect();
+        scenario.faults =
+            lost.iter().map(|node| crash(Target::Node(*node), QUIET.start_ms - 1)).collect();
         scenario
     };
     let [few, many] = [FEW, MANY].map(|count| run(&with_commands(count), false).counts);

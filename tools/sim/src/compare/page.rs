@@ -44,7 +44,8 @@ fn number(number: f64) -> String {
 pub fn table(rows: &[Row]) -> String {
     let lines: Vec<[String; 9]> =
         std::iter::once(HEAD.map(str::to_owned)).chain(rows.iter().map(cells)).collect();
-    let width = |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or_default();
+    let width =
+        |column: usize| lines.iter().map(|line| line[column].len()).max().unwrap_or_default();
     let widths: [usize; 9] = std::array::from_fn(width);
     let mut text = String::new();
     for line in &lines {
@@ -75,7 +76,8 @@ pub fn chart(rows: &[Row]) -> String {
 #[must_use]
 pub fn markdown(rows: &[Row]) -> String {
     let line = |cells: &[String]| format!("| {} |\n", cells.join(" | "));
-    let mut table = line(&HEAD.map(str::to_owned)) + "|---|" + &"---:|".repeat(HEAD.len() - 1) + "\n";
+    let mut table =
+        line(&HEAD.map(str::to_owned)) + "|---|" + &"---:|".repeat(HEAD.len() - 1) + "\n";
     table.extend(rows.iter().map(|row| line(&cells(row))));
     PAGE.replace("{table}", table.trim_end()).replace("{chart}", chart(rows).trim_end())
 }

@@ -1,7 +1,7 @@
 //! Bursts of requests on fast machines, with pauses in between.
 //!
-//! Requests share rounds only if commits take a few milliseconds, and groups become quiescent only without requests.
-//! Other scenarios rarely have either during their faults.
+//! Requests share rounds only if commits take a few milliseconds, and groups become quiescent only
+//! without requests. Other scenarios rarely have either during their faults.
 
 use crate::scenario::Scenario;
 use quorate_types::Rng;
@@ -21,7 +21,8 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     settings.disk.sync_max_us = settings.disk.sync_max_us.min(1_000);
     settings.apply_max_us = settings.apply_max_us.min(200);
     let speedup = rng.between(4, 60);
-    let compress = |at_us: &mut u64| *at_us = *at_us - *at_us % PERIOD_US + *at_us % PERIOD_US / speedup;
+    let compress =
+        |at_us: &mut u64| *at_us = *at_us - *at_us % PERIOD_US + *at_us % PERIOD_US / speedup;
     scenario
         .operations
         .iter_mut()

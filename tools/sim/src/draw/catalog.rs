@@ -1,11 +1,14 @@
 //! Draws the changes that an operator makes to the keyspaces with Redis data.
 //!
-//! **Invariant:** this module has its own random stream. It changes nothing else of a scenario, unless the Redis
-//! keyspace gets its durability in memory. Then the faults are limited as if it had started like that.
+//! **Invariant:** this module has its own random stream. It changes nothing else of a scenario,
+//! unless the Redis keyspace gets its durability in memory. Then the faults are limited as if it
+//! had started like that.
 
 use super::choice::{Range, banded, one, weighted, within};
 use super::{DrawOptions, FaultClass};
-use crate::scenario::{Alteration, ChangeKind, Keyspace, KeyspaceChange, LeaderlessSettings, Scenario};
+use crate::scenario::{
+    Alteration, ChangeKind, Keyspace, KeyspaceChange, LeaderlessSettings, Scenario,
+};
 use quorate_node::declaration::{Durability, Level};
 use quorate_types::Rng;
 
@@ -46,14 +49,17 @@ pub fn add(seed: u64, options: &DrawOptions, scenario: &mut Scenario) {
     }
 }
 
-/// Shards with a leader that acknowledge from memory promise nothing if a node loses its unsynced log while another one
-/// is away.
+/// Shards with a leader that acknowledge from memory promise nothing if a node loses its unsynced
+/// log while another one is away.
 pub(super) fn limit_faults(scenario: &mut Scenario) {
-    let gets_leader = |keyspace: &Keyspace| scenario.conversions(*keyspace).any(|to| to.level.has_leader());
-    let converted = scenario.leaderless.iter().map(LeaderlessSettings::keyspace).filter(gets_leader);
+    let gets_leader =
+        |keyspace: &Keyspace| scenario.conversions(*keyspace).any(|to| to.level.has_leader());
+    let converted =
+        scenario.leaderless.iter().map(LeaderlessSettings::keyspace).filter(gets_leader);
     // The conversion itself declares them as durable.
-    let mut altered = converted
-        .filter(|keyspace| scenario.is_altered(*keyspace, |to| to.durability == Some(Durability::Memory)));
+    let mut altered = converted.filter(|keyspace| {
+        scenario.is_altered(*keyspace, |to| to.durability == Some(Durability::Memory))
+    });
     if altered.next().is_some() || scenario.may_be_in_memory(Keyspace::Redis) {
         scenario.faults.retain(|fault| !FaultClass::of(&fault.kind).loses_unsynced());
         scenario.core = (1..=scenario.hosts()).collect();
@@ -84,8 +90,10 @@ fn changes(rng: &mut Rng, keyspace: Keyspace, scenario: &Scenario) -> Vec<Keyspa
 fn times(rng: &mut Rng, faulty_us: u64) -> Vec<u64> {
     let mut times: Vec<u64> = Vec::new();
     for _ in 0..within(rng, CHANGES) {
-        let soon =
-            times.last().filter(|_| rng.chance(1, SOON_ONE_OF)).map(|at_us| at_us + banded(rng, &SOON_US));
+        let soon = times
+            .last()
+            .filter(|_| rng.chance(1, SOON_ONE_OF))
+            .map(|at_us| at_us + banded(rng, &SOON_US));
         times.push(soon.unwrap_or_else(|| rng.below(faulty_us)).min(faulty_us - 1));
     }
     times.sort_unstable();
@@ -103,16 +111,35 @@ fn alteration(
         return Alteration { durability, ..Alteration::default() };
     }
     // Only one level of each kind can have shards.
-    let Some(settings) = scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace) else {
+    let Some(settings) =
+        scenario.leaderless.iter().find(|settings| settings.keyspace() == keyspace)
+    else {
         let is_sharded = scenario.redis.as_ref().is_some_and(|redis| redis.shards.is_some());
-        let level = if is_sharded || rng.chance(1, 2) { Level::Linearizable } else { Level::Sequential };
+        let level =
+            if is_sharded || rng.chance(1, 2) { Level::Linearizable } else { Level::Sequential };
         let is_bounded = level == Level::Sequential && rng.chance(1, 2);
         let max_staleness_ms = is_bounded.then(|| within(rng, STALENESS_MS) as u32);
-        return Alteration { level: Some(level), max_staleness_ms, durability, ..Alteration::default() };
+        return Alteration {
+            level: Some(level),
+            max_staleness_ms,
+            durability,
+            ..Alteration::default()
+        };
     };
-    let level = if settings.replicas.is_some() || rng.chance(1, 2) { Level::Eventual } else { Level::Causal };
+    let level = if settings.replicas.is_some() || rng.chance(1, 2) {
+        Level::Eventual
+    } else {
+        Level::Causal
+    };
     let nodes = settings.replicas.map_or(scenario.hosts(), u64::from);
     let writes = rng.chance(1, 2).then(|| rng.between(1, nodes) as u8);
     let reads = (level == Level::Eventual && rng.chance(1, 2)).then(|| rng.between(1, nodes) as u8);
-    Alteration { level: Some(level), max_staleness_ms: None, durability, writes, reads, replicas: None }
+    Alteration {
+        level: Some(level),
+        max_staleness_ms: None,
+        durability,
+        writes,
+        reads,
+        replicas: None,
+    }
 }

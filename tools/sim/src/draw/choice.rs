@@ -50,8 +50,8 @@ pub fn some<T: Copy>(rng: &mut Rng, of: &[T], count: usize) -> Vec<T> {
     chosen
 }
 
-/// A random subset, which is empty only if `of` is. 1 of `alone` subsets has a single element. For the others, a
-/// density is drawn first, so that both sparse and dense subsets occur.
+/// A random subset, which is empty only if `of` is. 1 of `alone` subsets has a single element. For
+/// the others, a density is drawn first, so that both sparse and dense subsets occur.
 pub fn subset<T: Copy>(rng: &mut Rng, of: &[T], alone: u64) -> Vec<T> {
     if of.is_empty() {
         return Vec::new();

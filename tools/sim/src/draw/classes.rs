@@ -10,7 +10,8 @@ quorate_types::named! {
         Partition = "partition",
         /// Links are blocked in one direction.
         OneWay = "one-way",
-        /// Messages are delayed and then arrive together, from random links or from one node after another (swizzle).
+        /// Messages are delayed and then arrive together, from random links or from one node after
+        /// another (swizzle).
         Clog = "clog",
         /// The network loses, duplicates and delays messages.
         Degrade = "degrade",
@@ -40,7 +41,9 @@ impl FaultClass {
     pub fn of(kind: &FaultKind) -> FaultClass {
         match kind {
             FaultKind::Partition { shape: Shape::OneWay, .. }
-            | FaultKind::Isolate { direction: Direction::In | Direction::Out, .. } => FaultClass::OneWay,
+            | FaultKind::Isolate { direction: Direction::In | Direction::Out, .. } => {
+                FaultClass::OneWay
+            }
             FaultKind::Partition { .. } | FaultKind::Isolate { direction: Direction::Both, .. } => {
                 FaultClass::Partition
             }
@@ -56,26 +59,29 @@ impl FaultClass {
             | FaultKind::LatentSectorError { .. } => FaultClass::Damage,
             FaultKind::Wipe { .. } | FaultKind::CopyDisk { .. } => FaultClass::Wipe,
             FaultKind::FailTables { .. } => FaultClass::Tables,
-            FaultKind::ClockJump { .. } | FaultKind::ClockDrift { .. } | FaultKind::ClockStrobe { .. } => {
-                FaultClass::Clock
-            }
+            FaultKind::ClockJump { .. }
+            | FaultKind::ClockDrift { .. }
+            | FaultKind::ClockStrobe { .. } => FaultClass::Clock,
             FaultKind::Transfer { .. } => FaultClass::Transfer,
         }
     }
 
-    /// Whether these faults can destroy a node permanently. Then only a fixed minority of nodes may have them.
+    /// Whether these faults can destroy a node permanently. Then only a fixed minority of nodes may
+    /// have them.
     #[must_use]
     pub fn harms_disks(self) -> bool {
         matches!(self, FaultClass::Damage | FaultClass::Wipe)
     }
 
-    /// Whether a node may lose unsynced data that no other node has. Other faults can be suppressed at that moment.
+    /// Whether a node may lose unsynced data that no other node has. Other faults can be suppressed
+    /// at that moment.
     #[must_use]
     pub fn loses_unsynced(self) -> bool {
         self.harms_disks() || matches!(self, FaultClass::FailSync | FaultClass::FullDisk)
     }
 
-    /// Whether these faults need the disks or operators of the product. A run of a single protocol has neither.
+    /// Whether these faults need the disks or operators of the product. A run of a single protocol
+    /// has neither.
     #[must_use]
     pub fn needs_product(self) -> bool {
         matches!(
@@ -84,8 +90,8 @@ impl FaultClass {
         )
     }
 
-    /// The minimum number of nodes for which this class makes sense. Faults that damage disks need a cluster with a
-    /// minority.
+    /// The minimum number of nodes for which this class makes sense. Faults that damage disks need
+    /// a cluster with a minority.
     #[must_use]
     pub fn least_nodes(self) -> u64 {
         match self {
@@ -101,7 +107,8 @@ impl FaultClass {
 }
 
 quorate_types::named! {
-    /// A workload. It includes all calls that it needs to be useful. For example, watches include writes.
+    /// A workload. It includes all calls that it needs to be useful. For example, watches include
+    /// writes.
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
     pub enum Workload (name, named) {
         /// Reads and writes of registers.

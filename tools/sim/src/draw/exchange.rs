@@ -1,10 +1,11 @@
 //! Replaces most of the members at once, with faults at the same time.
 //!
-//! **Problem:** a membership change takes milliseconds. If members change one by one, a wrong step rarely does harm,
-//! and independently drawn faults rarely hit the critical moment. **Idea:** in some seeds with new members, these
-//! replace at least half of the initial members almost at once, after the log contains the initial members. Many faults
-//! occur right after this moment, or when the leader starts its next change. Partitions often separate old members from
-//! new ones. **Invariant:** this module has its own random stream.
+//! **Problem:** a membership change takes milliseconds. If members change one by one, a wrong step
+//! rarely does harm, and independently drawn faults rarely hit the critical moment. **Idea:** in
+//! some seeds with new members, these replace at least half of the initial members almost at once,
+//! after the log contains the initial members. Many faults occur right after this moment, or when
+//! the leader starts its next change. Partitions often separate old members from new ones.
+//! **Invariant:** this module has its own random stream.
 
 use super::choice::{Range, banded, some, within};
 use super::membership::{OPERATOR, add_calls, spread};
@@ -58,13 +59,22 @@ impl Exchange {
     pub fn draw(&mut self, mut operations: Vec<Operation>) -> Vec<Operation> {
         let mut at_us = self.at_us;
         for (operator, call) in (OPERATOR..).zip(self.changes()) {
-            add_calls(&mut self.rng, self.nodes, self.faulty_us, at_us, operator, &call, &mut operations);
+            add_calls(
+                &mut self.rng,
+                self.nodes,
+                self.faulty_us,
+                at_us,
+                operator,
+                &call,
+                &mut operations,
+            );
             at_us += within(&mut self.rng, PAUSE_US);
         }
         spread(&mut self.rng, self.nodes, self.new_members, self.at_us, operations)
     }
 
-    /// Adds all new members and removes at least half of the initial ones, either random ones or the first ones.
+    /// Adds all new members and removes at least half of the initial ones, either random ones or
+    /// the first ones.
     fn changes(&mut self) -> Vec<ApiCall> {
         let rng = &mut self.rng;
         let initial_members: Vec<u64> = (1..=self.nodes).collect();
@@ -74,8 +84,8 @@ impl Exchange {
         } else {
             initial_members[..count].to_vec()
         };
-        let arriving =
-            (self.nodes + 1..=self.nodes + self.new_members).map(|member| ApiCall::AddMember { member });
+        let arriving = (self.nodes + 1..=self.nodes + self.new_members)
+            .map(|member| ApiCall::AddMember { member });
         arriving.chain(leaving.into_iter().map(|member| ApiCall::RemoveMember { member })).collect()
     }
 

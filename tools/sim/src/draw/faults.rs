@@ -1,7 +1,7 @@
 //! Draws the faults. Each class of faults has its own list.
 //!
-//! **Invariant:** faults that can destroy a node affect only the expendable nodes, and never "the leader", which could
-//! be any node.
+//! **Invariant:** faults that can destroy a node affect only the expendable nodes, and never "the
+//! leader", which could be any node.
 
 use super::choice::{Range, banded, either_way, one, shuffled, weighted, within};
 use super::classes::FaultClass;
@@ -12,8 +12,8 @@ use quorate_types::Rng;
 
 /// Of 10 faults that affect one node, this many affect the leader.
 const LEADER_OF_TEN: u64 = 4;
-/// Of 10 partitions, this many isolate one node, often the leader. The others have a shape. The same holds for
-/// partitions in one direction.
+/// Of 10 partitions, this many isolate one node, often the leader. The others have a shape. The
+/// same holds for partitions in one direction.
 const ISOLATED_OF_TEN: u64 = 4;
 
 #[derive(Clone, Copy)]
@@ -22,7 +22,8 @@ enum Clogged {
     OneNode,
     Swizzle,
 }
-const CLOGGED: [(u64, Clogged); 3] = [(1, Clogged::AnyLinks), (1, Clogged::OneNode), (1, Clogged::Swizzle)];
+const CLOGGED: [(u64, Clogged); 3] =
+    [(1, Clogged::AnyLinks), (1, Clogged::OneNode), (1, Clogged::Swizzle)];
 const SWIZZLE_STEP_US: Range = (5_000, 150_000);
 
 /// A degraded network has at least one of these.
@@ -36,7 +37,8 @@ enum Crashed {
     All,
     OneAfterAnother,
 }
-const CRASHED: [(u64, Crashed); 3] = [(8, Crashed::One), (1, Crashed::All), (1, Crashed::OneAfterAnother)];
+const CRASHED: [(u64, Crashed); 3] =
+    [(8, Crashed::One), (1, Crashed::All), (1, Crashed::OneAfterAnother)];
 /// The number of further effects after which a node stops. So it can stop between any two effects.
 const AFTER_EFFECTS: [(u64, Range); 2] = [(1, (0, 0)), (2, (1, 40))];
 /// Of 10 crashes, this many are power failures.
@@ -68,7 +70,8 @@ enum Clock {
 const CLOCKS: [(u64, Clock); 4] =
     [(2, Clock::Forward), (2, Clock::Backward), (2, Clock::Drift), (1, Clock::Strobe)];
 const FORWARD_MS: [(u64, Range); 2] = [(3, (5, 500)), (1, (500, 5_000))];
-/// The sum of all jumps of a clock stays below its initial value, see [`super::settings::JUMPING_OFFSET_MS`].
+/// The sum of all jumps of a clock stays below its initial value, see
+/// [`super::settings::JUMPING_OFFSET_MS`].
 pub const BACKWARD_MS: Range = (5, 1_500);
 const STROBE_MS: Range = (5, 400);
 const STROBE_EVERY_MS: Range = (5, 150);
@@ -106,7 +109,12 @@ fn timing_of(class: FaultClass) -> Timing {
     }
 }
 
-fn faults_at(rng: &mut Rng, class: FaultClass, occurrence: Occurrence, cluster: &Cluster<'_>) -> Vec<Fault> {
+fn faults_at(
+    rng: &mut Rng,
+    class: FaultClass,
+    occurrence: Occurrence,
+    cluster: &Cluster<'_>,
+) -> Vec<Fault> {
     let kind = match class {
         FaultClass::Clog => return clogs(rng, occurrence, cluster.ids),
         FaultClass::Crash => return crashes(rng, occurrence, cluster.ids),
@@ -115,9 +123,10 @@ fn faults_at(rng: &mut Rng, class: FaultClass, occurrence: Occurrence, cluster: 
         FaultClass::OneWay => one_way(rng, cluster.ids),
         FaultClass::Degrade => degrade(rng),
         FaultClass::Pause => FaultKind::Pause { target: target(rng, cluster.ids) },
-        FaultClass::SlowDisk => {
-            FaultKind::SlowDisk { target: target(rng, cluster.ids), extra_us: banded(rng, &SLOW_SYNC_US) }
-        }
+        FaultClass::SlowDisk => FaultKind::SlowDisk {
+            target: target(rng, cluster.ids),
+            extra_us: banded(rng, &SLOW_SYNC_US),
+        },
         FaultClass::FailSync => FaultKind::FailSync { target: target(rng, cluster.ids) },
         FaultClass::FullDisk => FaultKind::FullDisk { target: target(rng, cluster.ids) },
         FaultClass::Tables => FaultKind::FailTables { target: target(rng, cluster.ids) },
@@ -158,7 +167,11 @@ fn clogs(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Vec<Fault> {
         Clogged::OneNode => partitions::around(one(rng, ids), ids),
         Clogged::Swizzle => return swizzle(rng, occurrence, ids),
     };
-    vec![Fault { at_us: occurrence.at_us, for_us: occurrence.for_us, kind: FaultKind::Clog { links } }]
+    vec![Fault {
+        at_us: occurrence.at_us,
+        for_us: occurrence.for_us,
+        kind: FaultKind::Clog { links },
+    }]
 }
 
 /// Clogs nodes one after another, and frees them one after another in a different order.
@@ -168,7 +181,9 @@ fn swizzle(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Vec<Fault> {
     let all_clogged_us = occurrence.at_us + step_us * (clogged.len() as u64 - 1);
     let fault = |(position, node): (usize, &u64)| {
         let at_us = occurrence.at_us + step_us * position as u64;
-        let turn = freed.iter().position(|other| other == node).expect("every clogged node is freed") as u64;
+        let turn =
+            freed.iter().position(|other| other == node).expect("every clogged node is freed")
+                as u64;
         let end_us = all_clogged_us + occurrence.for_us + step_us * turn;
         let kind = FaultKind::Clog { links: partitions::around(*node, ids) };
         Fault { at_us, for_us: end_us - at_us, kind }
@@ -211,7 +226,9 @@ fn crashes(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Vec<Fault> {
             let power = rng.chance(POWER_OF_TEN, 10);
             (0..)
                 .zip(shuffled(rng, ids))
-                .map(|(turn, id)| crash(rng, Target::Node(id), occurrence.at_us + turn * gap_us, power))
+                .map(|(turn, id)| {
+                    crash(rng, Target::Node(id), occurrence.at_us + turn * gap_us, power)
+                })
                 .collect()
         }
     }
@@ -229,8 +246,11 @@ fn damage(rng: &mut Rng, expendable: &[u64]) -> FaultKind {
 
 fn clock(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Fault {
     let target = target(rng, ids);
-    let jump =
-        |by_ms| Fault { at_us: occurrence.at_us, for_us: 0, kind: FaultKind::ClockJump { target, by_ms } };
+    let jump = |by_ms| Fault {
+        at_us: occurrence.at_us,
+        for_us: 0,
+        kind: FaultKind::ClockJump { target, by_ms },
+    };
     let lasting = |kind| Fault { at_us: occurrence.at_us, for_us: occurrence.for_us, kind };
     match weighted(rng, &CLOCKS) {
         Clock::Forward => jump(banded(rng, &FORWARD_MS) as i64),
@@ -247,8 +267,8 @@ fn clock(rng: &mut Rng, occurrence: Occurrence, ids: &[u64]) -> Fault {
     }
 }
 
-/// Changes the speed of each clock at most once. Together with the initial drift ([`super::settings`]), the drift stays
-/// within half of what lease reads assume.
+/// Changes the speed of each clock at most once. Together with the initial drift
+/// ([`super::settings`]), the drift stays within half of what lease reads assume.
 fn trusted_drifts(rng: &mut Rng, trusted_ppm: u32, cluster: &Cluster<'_>) -> Vec<Fault> {
     let ids = shuffled(rng, cluster.ids);
     let occurrences = occurrences(rng, TEMPORARY, cluster.faulty_us);

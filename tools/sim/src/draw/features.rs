@@ -1,7 +1,7 @@
 //! The features of a run: parts of the product that need their own settings, faults or operator.
 //!
-//! Faults hide in combinations, so any subset of the features can run together. Each feature first restricts the
-//! options for the plain scenario, and then adds its own events to that.
+//! Faults hide in combinations, so any subset of the features can run together. Each feature first
+//! restricts the options for the plain scenario, and then adds its own events to that.
 
 use super::choice::{one, subset};
 use super::{DrawOptions, FaultClass, Workload, healing, jobs, repair};
@@ -9,7 +9,8 @@ use crate::scenario::Scenario;
 use quorate_types::Rng;
 use std::collections::BTreeSet;
 
-/// 1 of this many seeds has features other than lanes. The rest is cheaper, and has damage that never heals.
+/// 1 of this many seeds has features other than lanes. The rest is cheaper, and has damage that
+/// never heals.
 const COMBINED_ONE_OF: u64 = 4;
 /// 1 of this many of these seeds has a single one.
 const ALONE_ONE_OF: u64 = 4;
@@ -62,7 +63,8 @@ impl Feature {
         }
     }
 
-    /// What the feature needs and the options deny, such as `at least 3 nodes`. `None` if it can run.
+    /// What the feature needs and the options deny, such as `at least 3 nodes`. `None` if it can
+    /// run.
     #[must_use]
     pub fn unmet_need(self, options: &DrawOptions) -> Option<&'static str> {
         let has_fewer_nodes = |least| options.nodes.is_some_and(|nodes| nodes < least);
@@ -71,7 +73,9 @@ impl Feature {
         match self {
             Feature::Healing | Feature::Repair if has_fewer_nodes(3) => Some("at least 3 nodes"),
             Feature::Recover if has_fewer_nodes(5) => Some("at least 5 nodes"),
-            Feature::Recover if options.new_members > Some(0) => Some("a cluster without new members"),
+            Feature::Recover if options.new_members > Some(0) => {
+                Some("a cluster without new members")
+            }
             // They would lose the writes that only the lost nodes have.
             Feature::Recover if options.leaderless == Some(true) => Some("keyspaces with a leader"),
             Feature::Recover | Feature::Splits if lacks_shards => Some("Redis data with shards"),
@@ -89,8 +93,8 @@ pub(super) fn of(seed: u64, options: &DrawOptions) -> BTreeSet<Feature> {
     let rng = &mut Rng::new(Rng::new(seed ^ FEATURES).next_u64());
     let has_lanes = rng.chance(1, LANES_ONE_OF);
     // The other features bring faults and calls that the options may exclude.
-    let is_restricted =
-        options.faults.len() < FaultClass::ALL.len() || options.workloads.len() < Workload::ALL.len();
+    let is_restricted = options.faults.len() < FaultClass::ALL.len()
+        || options.workloads.len() < Workload::ALL.len();
 
     let mut features = BTreeSet::new();
     if rng.chance(1, COMBINED_ONE_OF) && !is_restricted {
@@ -137,7 +141,8 @@ pub(super) fn draw(seed: u64, mut options: DrawOptions) -> Scenario {
         add(seed, &mut scenario);
     }
 
-    let names: Vec<&str> = options.features.iter().flatten().map(|feature| feature.name()).collect();
+    let names: Vec<&str> =
+        options.features.iter().flatten().map(|feature| feature.name()).collect();
     if !names.is_empty() {
         scenario.note += &format!("; features: {}", names.join(", "));
     }

@@ -1,4 +1,5 @@
-//! Runs in which the disks of any nodes are damaged, emptied, rolled back and cloned. All nodes must work in the end.
+//! Runs in which the disks of any nodes are damaged, emptied, rolled back and cloned. All nodes
+//! must work in the end.
 
 use super::DrawOptions;
 use crate::scenario::{Fault, FaultKind, Scenario, Target, Wiped};
@@ -19,7 +20,11 @@ pub(super) fn options(seed: u64, given: &DrawOptions) -> DrawOptions {
     };
     DrawOptions {
         nodes: given.nodes.or(Some(nodes)),
-        new_members: given.new_members.or(Some(if seed.is_multiple_of(3) { SUCCESSORS } else { 0 })),
+        new_members: given.new_members.or(Some(if seed.is_multiple_of(3) {
+            SUCCESSORS
+        } else {
+            0
+        })),
         catalog: Some(false),
         broken_link: Some(false),
         faulty_ms: given.faulty_ms.or(Some(FAULTY_MS)),
@@ -48,7 +53,8 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
         let first = rng.below(scenario.nodes);
         let count = if rng.chance(1, 2) { 1 } else { rng.between(2, scenario.nodes) };
         for node in (first..first + count).map(|at| 1 + at % scenario.nodes) {
-            let target = if count == 1 && rng.chance(1, 2) { Target::Leader } else { Target::Node(node) };
+            let target =
+                if count == 1 && rng.chance(1, 2) { Target::Leader } else { Target::Node(node) };
             let kind = if count == 1 {
                 any_fault(rng, target, scenario.new_members > 0)
             } else {

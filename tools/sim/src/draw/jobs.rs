@@ -1,7 +1,8 @@
 //! Draws jobs: conversions, copies, undos, replacements of members, and their cancellation.
 //!
-//! A job takes some tens of milliseconds, so calls and faults that are spread over seconds would rarely meet one. Jobs
-//! are therefore requested just before faults, and the calls after a request follow each other faster.
+//! A job takes some tens of milliseconds, so calls and faults that are spread over seconds would
+//! rarely meet one. Jobs are therefore requested just before faults, and the calls after a request
+//! follow each other faster.
 
 use super::choice::{Range, banded, one, weighted, within};
 use super::{DrawOptions, Feature};
@@ -19,9 +20,9 @@ const DENSE_US: [(u64, Range); 2] = [(2, (50_000, 300_000)), (1, (300_000, 1_500
 const COPY_ONE_OF: u64 = 4;
 const CANCELED_ONE_OF: u64 = 5;
 const CANCEL_US: [(u64, Range); 2] = [(3, (0, 100_000)), (1, (100_000, 500_000))];
-/// In 1 of this many runs each: a silent member is marked as dead, an operator splits shards, controllers do that, an
-/// operator changes other settings, there are keyspaces without a leader, and, without the first two, clients use etcd
-/// keys.
+/// In 1 of this many runs each: a silent member is marked as dead, an operator splits shards,
+/// controllers do that, an operator changes other settings, there are keyspaces without a leader,
+/// and, without the first two, clients use etcd keys.
 const ALSO_ONE_OF: u64 = 4;
 /// With these factors, shards with a few hundred or a few thousand bytes split.
 const SIZE_FACTORS: [u64; 2] = [1 << 18, 1 << 21];
@@ -85,14 +86,16 @@ pub(super) fn add(seed: u64, scenario: &mut Scenario) {
     }
     // While disks heal, the further hosts stand for machines that rejoin.
     if scenario.new_members > 0 && !scenario.settings.healing && rng.chance(1, 2) {
-        let change = ChangeKind::Replace { old: rng.between(1, scenario.nodes), new: scenario.hosts() };
+        let change =
+            ChangeKind::Replace { old: rng.between(1, scenario.nodes), new: scenario.hosts() };
         let at_us = times(rng, scenario)[0];
         request(rng, at_us, Keyspace::Default, change, scenario);
     }
     if rng.chance(1, ALSO_ONE_OF) {
         scenario.settings.size_factor = one(rng, &SIZE_FACTORS);
     }
-    // Controllers decide by what the monitor knows, so half of these runs have all of its protocols.
+    // Controllers decide by what the monitor knows, so half of these runs have all of its
+    // protocols.
     if rng.chance(1, 2) {
         scenario.settings.failure_detector = true;
         scenario.settings.detours = true;
@@ -150,7 +153,13 @@ fn layout(rng: &mut Rng, needs_leader: bool) -> Layout {
 }
 
 /// Adds the request of a job, and sometimes its cancellation.
-fn request(rng: &mut Rng, at_us: u64, keyspace: Keyspace, change: ChangeKind, scenario: &mut Scenario) {
+fn request(
+    rng: &mut Rng,
+    at_us: u64,
+    keyspace: Keyspace,
+    change: ChangeKind,
+    scenario: &mut Scenario,
+) {
     let cancel_us = (at_us + banded(rng, &CANCEL_US)).min(1_000 * scenario.faulty_ms - 1);
     let cancel = rng.chance(1, CANCELED_ONE_OF).then_some((cancel_us, ChangeKind::Cancel));
     for (at_us, change) in [(at_us, change)].into_iter().chain(cancel) {

@@ -1,6 +1,7 @@
 //! Draws leaderless keyspaces and the calls of their clients.
 //!
-//! **Invariant:** this module has its own random streams, so it does not change the rest of a scenario.
+//! **Invariant:** this module has its own random streams, so it does not change the rest of a
+//! scenario.
 
 use super::choice::{Range, subset, weighted, within};
 use super::classes::FaultClass;
@@ -24,8 +25,8 @@ const CLIENTS: Range = (2, 5);
 /// In 1 of this many clusters, disks are replaced by copies of this age.
 const OLD_COPIES_ONE_OF: u64 = 3;
 const OLD_COPY_US: Range = (50_000, 2_000_000);
-/// The clients of the first keyspace have numbers above this one, and those of the second one start `APART` later. All
-/// other clients have lower numbers.
+/// The clients of the first keyspace have numbers above this one, and those of the second one start
+/// `APART` later. All other clients have lower numbers.
 const LAST_OTHER: u64 = 300;
 const APART: u64 = 100;
 /// 1 of this many eventual keyspaces is sharded over the nodes.
@@ -38,7 +39,8 @@ const OLD_COPIES: u64 = 0x6f6c_6463_6f70_6965;
 const PRESENCE: u64 = 0x7072_6573_656e_6365;
 const FAN_OUT: u64 = 0x6469_7669_7369_6f6e;
 
-/// Adds faults that start a node from an old copy of its replicas, in some clusters where the data never moves.
+/// Adds faults that start a node from an old copy of its replicas, in some clusters where the data
+/// never moves.
 pub fn add_old_copies(
     seed: u64,
     nodes: u64,
@@ -49,10 +51,13 @@ pub fn add_old_copies(
     mut faults: Vec<Fault>,
 ) -> Vec<Fault> {
     let mut rng = Rng::new(Rng::new(seed ^ OLD_COPIES).next_u64());
-    let data_moves = new_members > 0 || keyspaces.iter().any(|keyspace| keyspace.replicas.is_some());
-    let is_possible = !keyspaces.is_empty() && !data_moves && options.faults.contains(&FaultClass::Crash);
+    let data_moves =
+        new_members > 0 || keyspaces.iter().any(|keyspace| keyspace.replicas.is_some());
+    let is_possible =
+        !keyspaces.is_empty() && !data_moves && options.faults.contains(&FaultClass::Crash);
     if is_possible && rng.chance(1, OLD_COPIES_ONE_OF) {
-        // Two outdated replicas would query each other for seconds, longer than a healed cluster may take.
+        // Two outdated replicas would query each other for seconds, longer than a healed cluster
+        // may take.
         let target = Target::Node(rng.between(1, nodes));
         for _ in 0..rng.between(1, 3) {
             let at_us = rng.below(faulty_us / 2);
@@ -65,8 +70,8 @@ pub fn add_old_copies(
     faults
 }
 
-/// The leaderless keyspaces of a cluster. The options override what the seed decides. Adds the calls of
-/// their clients to `calls`.
+/// The leaderless keyspaces of a cluster. The options override what the seed decides. Adds the
+/// calls of their clients to `calls`.
 pub fn draw(
     seed: u64,
     options: &DrawOptions,
@@ -108,7 +113,8 @@ pub fn draw(
 }
 
 fn settings(rng: &mut Rng, level: Level, nodes: u64, clients: Vec<u64>) -> LeaderlessSettings {
-    let durability = if rng.chance(1, FROM_MEMORY_ONE_OF) { Durability::Memory } else { Durability::Disk };
+    let durability =
+        if rng.chance(1, FROM_MEMORY_ONE_OF) { Durability::Memory } else { Durability::Disk };
     let writes = rng.between(1, nodes);
     // Reads and writes overlap: their sum is the number of nodes plus 1.
     let reads = if rng.chance(1, STALE_ONE_OF) { 1 } else { nodes + 1 - writes };

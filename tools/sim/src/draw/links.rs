@@ -1,18 +1,23 @@
 //! Draws whether nodes route around broken links, and the runs in which one link stays broken.
 //!
-//! **Invariant:** this module has its own random streams, so it does not change the other scenarios.
+//! **Invariant:** this module has its own random streams, so it does not change the other
+//! scenarios.
 
 use super::choice::{Range, one, within};
 use super::{DrawOptions, Workload, draw_product, partitions};
-use crate::scenario::{ApiCall, Fault, FaultKind, NetworkSettings, Scenario, Settings, Shape, Target};
+use crate::scenario::{
+    ApiCall, Fault, FaultKind, NetworkSettings, Scenario, Settings, Shape, Target,
+};
 use quorate_types::Rng;
 use std::collections::BTreeSet;
 
-/// In 1 of this many other runs, the nodes route around broken links. The others test the protocols without this help.
+/// In 1 of this many other runs, the nodes route around broken links. The others test the protocols
+/// without this help.
 const DETOURS_ONE_OF: u64 = 4;
 /// 1 of this many unrestricted seeds has a broken link and no other fault.
 const BROKEN_ONE_OF: u64 = 128;
-/// In 1 of this many of these runs, the link is broken from the start. In as many, one of its ends restarts.
+/// In 1 of this many of these runs, the link is broken from the start. In as many, one of its ends
+/// restarts.
 const START_ONE_OF: u64 = 6;
 const NODES: Range = (3, 6);
 const BREAKS_AT_US: Range = (1_000_000, 1_500_000);
@@ -45,17 +50,23 @@ pub fn broken_link(seed: u64, options: &DrawOptions) -> Option<Scenario> {
     let faults = faults(&mut rng, nodes);
     let faulty_ms = Some((faults[0].at_us + faults[0].for_us).div_ceil(1_000));
     let [redis, leaderless, sharded] = [(); 3].map(|()| Some(rng.chance(1, 2)));
-    let mut calm =
-        DrawOptions { nodes: Some(nodes), new_members: Some(0), faults: BTreeSet::new(), ..options.clone() };
+    let mut calm = DrawOptions {
+        nodes: Some(nodes),
+        new_members: Some(0),
+        faults: BTreeSet::new(),
+        ..options.clone()
+    };
     // Backups and flushes make other requests wait for up to a second, whatever the links do.
     calm.workloads.remove(&Workload::Transfers);
-    let mut drawn = draw_product(seed, &DrawOptions { faulty_ms, redis, leaderless, sharded, ..calm });
+    let mut drawn =
+        draw_product(seed, &DrawOptions { faulty_ms, redis, leaderless, sharded, ..calm });
     let may_be_backup =
         |call: &ApiCall| matches!(call, ApiCall::Transact { appends, .. } if appends.is_empty());
     drawn.operations.retain(|operation| !may_be_backup(&operation.call));
     let NetworkSettings { regions, region_us, .. } = drawn.settings.network.clone();
     let region_us = region_us.min(REGION_MAX_US);
-    let network = NetworkSettings { regions, region_us, jitter_us: JITTER_US, ..NetworkSettings::default() };
+    let network =
+        NetworkSettings { regions, region_us, jitter_us: JITTER_US, ..NetworkSettings::default() };
     let settings = Settings {
         network,
         detours: true,
@@ -75,9 +86,14 @@ fn faults(rng: &mut Rng, nodes: u64) -> Vec<Fault> {
     let restart = rng.chance(1, START_ONE_OF).then(|| Fault {
         at_us: at_us + within(rng, RESTARTS_AFTER_US),
         for_us: within(rng, DOWN_US),
-        kind: FaultKind::Crash { target: Target::Node(one(rng, &ends)), after_effects: 0, power: false },
+        kind: FaultKind::Crash {
+            target: Target::Node(one(rng, &ends)),
+            after_effects: 0,
+            power: false,
+        },
     });
-    let for_us = restart.as_ref().map_or(0, |restart| restart.at_us + restart.for_us - at_us) + BROKEN_US;
+    let for_us =
+        restart.as_ref().map_or(0, |restart| restart.at_us + restart.for_us - at_us) + BROKEN_US;
     let kind = FaultKind::Partition { shape: Shape::OneLink, links };
     [Fault { at_us, for_us, kind }].into_iter().chain(restart).collect()
 }

@@ -1,6 +1,7 @@
 //! Lets one host lose its disk while members change.
 //!
-//! **Invariant:** this module has its own random stream. It adds one fault, and takes its host out of the core.
+//! **Invariant:** this module has its own random stream. It adds one fault, and takes its host out
+//! of the core.
 
 use super::choice::{Range, banded, one, weighted};
 use super::faults::WIPED;
@@ -19,14 +20,17 @@ const OWN: u64 = 0x6c6f_7374_6400_0000;
 
 pub fn add(seed: u64, scenario: &mut Scenario) {
     let rng = &mut Rng::new(Rng::new(seed ^ OWN).next_u64());
-    let changes = scenario.operations.iter().filter(|operation| operation.call.changed_member().is_some());
+    let changes =
+        scenario.operations.iter().filter(|operation| operation.call.changed_member().is_some());
     let changes_us: Vec<u64> = changes.map(|operation| operation.at_us).collect();
     // Such a keyspace may lose writes if another node crashes at the same time.
-    let from_memory = scenario.redis.as_ref().is_some_and(|redis| redis.durability == Durability::Memory);
+    let from_memory =
+        scenario.redis.as_ref().is_some_and(|redis| redis.durability == Durability::Memory);
     if !rng.chance(1, ONE_OF) || changes_us.is_empty() || scenario.nodes < 3 || from_memory {
         return;
     }
-    let at_us = (one(rng, &changes_us) + banded(rng, &AFTER_US)).min(1_000 * scenario.faulty_ms - 1);
+    let at_us =
+        (one(rng, &changes_us) + banded(rng, &AFTER_US)).min(1_000 * scenario.faulty_ms - 1);
     let host = one(rng, &scenario.core);
     let kind = FaultKind::Wipe { target: Target::Node(host), what: weighted(rng, &WIPED) };
     scenario.core.retain(|id| *id != host);

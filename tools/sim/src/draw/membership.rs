@@ -1,8 +1,9 @@
 //! Draws membership changes.
 //!
-//! **Idea:** some seeds have additional hosts. Clients add and remove members at random times, mostly like an operator
-//! who replaces one node by another. **Invariant:** this module has its own random stream, so it does not change the
-//! rest of a scenario. A host is removed at most once and never added again. At least one member is never removed.
+//! **Idea:** some seeds have additional hosts. Clients add and remove members at random times,
+//! mostly like an operator who replaces one node by another. **Invariant:** this module has its own
+//! random stream, so it does not change the rest of a scenario. A host is removed at most once and
+//! never added again. At least one member is never removed.
 
 use super::choice::{Range, banded, one, shuffled, weighted, within};
 use crate::scenario::{ApiCall, Operation};
@@ -11,19 +12,22 @@ use quorate_types::Rng;
 /// 1 of this many runs has membership changes.
 const CHANGES_ONE_OF: u64 = 8;
 const NEW_MEMBERS: [(u64, u64); 3] = [(3, 1), (3, 2), (2, 3)];
-/// The client that changes members. It makes no other calls. Further operators have the following numbers.
+/// The client that changes members. It makes no other calls. Further operators have the following
+/// numbers.
 pub const OPERATOR: u64 = 101;
 /// 1 of this many changes comes from a second operator, who is independent of the first.
 const SECOND_ONE_OF: u64 = 4;
 /// Time between two changes. Often the previous change has not finished.
-const PAUSE_US: [(u64, Range); 3] = [(2, (1_000, 50_000)), (3, (50_000, 400_000)), (2, (400_000, 1_500_000))];
+const PAUSE_US: [(u64, Range); 3] =
+    [(2, (1_000, 50_000)), (3, (50_000, 400_000)), (2, (400_000, 1_500_000))];
 /// How often an operator sends each change, because a call can fail.
 const TRIES: Range = (1, 3);
 const RETRY_US: Range = (100_000, 600_000);
 /// Of 10 calls of other clients after the first change, this many go to a new member.
 const AT_NEW_MEMBERS_OF_TEN: u64 = 2;
 
-/// 1 of this many runs with new members adds some hosts as learners: of 10 hosts, `LEARNERS_OF_TEN`.
+/// 1 of this many runs with new members adds some hosts as learners: of 10 hosts,
+/// `LEARNERS_OF_TEN`.
 const LEARNERS_ONE_OF: u64 = 2;
 const LEARNERS_OF_TEN: u64 = 6;
 /// Of 10 learners, this many are promoted, `PROMOTED_AFTER_US` after they were first added.
@@ -82,7 +86,12 @@ pub fn add_calls(
 ) {
     for _ in 0..within(rng, TRIES) {
         if at_us < faulty_us {
-            operations.push(Operation { at_us, client, node: rng.between(1, nodes), call: call.clone() });
+            operations.push(Operation {
+                at_us,
+                client,
+                node: rng.between(1, nodes),
+                call: call.clone(),
+            });
         }
         at_us += within(rng, RETRY_US);
     }

@@ -1,15 +1,18 @@
 //! Derives a scenario from a seed.
 //!
-//! **Problem:** if every run had all kinds of faults, faults would hide one another. For example, the disk of an
-//! isolated node rarely fails at an interesting moment. **Idea:** swarm testing (Groce et al., ISSTA 2012): each seed
-//! draws its own subset of fault classes and workloads, often a single one, and its own rates, limits and speeds.
-//! **Invariant:** the same seed and options give the same scenario. Settings, classes of faults and operations have
-//! separate random streams. So a restriction changes the rest of the scenario as little as possible.
+//! **Problem:** if every run had all kinds of faults, faults would hide one another. For example,
+//! the disk of an isolated node rarely fails at an interesting moment. **Idea:** swarm testing
+//! (Groce et al., ISSTA 2012): each seed draws its own subset of fault classes and workloads, often
+//! a single one, and its own rates, limits and speeds.
+//! **Invariant:** the same seed and options give the same scenario. Settings, classes of faults and
+//! operations have separate random streams. So a restriction changes the rest of the scenario as
+//! little as possible.
 //!
-//! **Fault budget.** Damage to a disk can destroy a node permanently. It affects only a fixed minority of the nodes.
-//! The *core* is the set of nodes that are healed for the second phase, and it excludes this minority. So the core is a
-//! quorum that has lost nothing. In a run with membership changes, at most one disk is lost and all other nodes are
-//! healed, because the run itself determines the final quorum.
+//! **Fault budget.** Damage to a disk can destroy a node permanently. It affects only a fixed
+//! minority of the nodes. The *core* is the set of nodes that are healed for the second phase, and
+//! it excludes this minority. So the core is a quorum that has lost nothing. In a run with
+//! membership changes, at most one disk is lost and all other nodes are healed, because the run
+//! itself determines the final quorum.
 //!
 //! | module | contents |
 //! |---|---|
@@ -71,7 +74,8 @@ use std::collections::BTreeSet;
 /// Number of initial members: usually 3, rarely 1 or 7.
 const NODES: [(u64, u64); 4] = [(1, 1), (12, 3), (5, 5), (2, 7)];
 const FAULTY_MS: [(u64, Range); 2] = [(11, (1_500, 5_000)), (1, (5_000, 15_000))];
-/// Enough for the longest request (3 s), the longest lease (3 s) and a few elections. Longer if elections take longer.
+/// Enough for the longest request (3 s), the longest lease (3 s) and a few elections. Longer if
+/// elections take longer.
 const HEALING_MS: u64 = 6_000;
 const HEALING_ELECTIONS: u64 = 5;
 const USUAL_ELECTION_MS: u64 = 300;
@@ -82,7 +86,8 @@ const ALONE_ONE_OF: u64 = 4;
 /// In 1 of this many runs, the healed core is a minimal quorum although more nodes are undamaged.
 const BARE_CORE_ONE_OF: u64 = 5;
 
-/// Restricts what a seed draws. By default, nothing is restricted, and the seed decides everything that is absent.
+/// Restricts what a seed draws. By default, nothing is restricted, and the seed decides everything
+/// that is absent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct DrawOptions {
     /// Number of initial members.
@@ -107,15 +112,18 @@ pub struct DrawOptions {
     pub catalog: Option<bool>,
     /// Whether the nodes route around broken links.
     pub detours: Option<bool>,
-    /// Whether the only fault is one broken link, whose clients must be served again soon. Needs three nodes.
+    /// Whether the only fault is one broken link, whose clients must be served again soon. Needs
+    /// three nodes.
     pub broken_link: Option<bool>,
     /// Exactly these features. None may have an [unmet need](Feature::unmet_need).
     pub features: Option<BTreeSet<Feature>>,
-    /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that many by itself.
+    /// Whether many reads of shards are stale, also on nodes without a replica. No seed has that
+    /// many by itself.
     pub stale_reads: bool,
     /// Only these faults. Faults that need more nodes than the cluster has do not occur.
     pub faults: BTreeSet<FaultClass>,
-    /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no requests.
+    /// Only these workloads, if the cluster's keyspaces support them. If empty, clients send no
+    /// requests.
     pub workloads: BTreeSet<Workload>,
     /// How long faults begin and clients send requests.
     pub faulty_ms: Option<u64>,
@@ -271,16 +279,19 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
 
     let mut classes = classes_of(&mut rng.fork(), nodes, options);
     let from_memory = redis.as_ref().is_some_and(|redis| redis.durability == Durability::Memory);
-    classes
-        .retain(|class| !(new_members > 0 && class.harms_disks() || from_memory && class.loses_unsynced()));
+    classes.retain(|class| {
+        !(new_members > 0 && class.harms_disks() || from_memory && class.loses_unsynced())
+    });
     let keyspace = if redis.is_some() { Keyspace::Redis } else { Keyspace::Default };
     let workloads = subset(&mut rng.fork(), &possible(&options.workloads, keyspace), ALONE_ONE_OF);
     let has = |class| classes.contains(&class);
-    let allowed = Allowed { bad_network: has(FaultClass::Degrade), bad_clocks: has(FaultClass::Clock) };
+    let allowed =
+        Allowed { bad_network: has(FaultClass::Degrade), bad_clocks: has(FaultClass::Clock) };
     let mut settings = settings::draw(&mut rng.fork(), hosts, allowed);
     if let Some(redis) = &mut redis {
         let regions = &settings.network.regions;
-        redis.leader_region = redis::leader_region(seed, regions.get(..nodes as usize).unwrap_or_default());
+        redis.leader_region =
+            redis::leader_region(seed, regions.get(..nodes as usize).unwrap_or_default());
     }
     let (expendable, core) = budget(&mut rng.fork(), &ids, &classes);
     // Any member can have lost data, so all of them must be healed.
@@ -291,7 +302,8 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let mut faults = faults_of(&mut rng.fork(), &classes, &cluster);
     let mut operations = operations::draw(&mut rng.fork(), nodes, faulty_us, &workloads);
     redis::crowd(seed, redis.as_ref(), &mut operations);
-    let etcd_clients = set_up_reads(seed, options, nodes, faulty_us, redis.is_some(), &mut operations);
+    let etcd_clients =
+        set_up_reads(seed, options, nodes, faulty_us, redis.is_some(), &mut operations);
     if new_members > 0 {
         (faults, operations) =
             change_members(seed, options, nodes, new_members, faulty_us, faults, operations);
@@ -299,8 +311,17 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let may_number = if redis.is_some() { Some(false) } else { options.numbered };
     let (numbered, sessions_max) = numbered::draw(seed, may_number, &operations);
     settings.sessions_max = sessions_max.unwrap_or(settings.sessions_max);
-    let leaderless = leaderless::draw(seed, options, nodes, new_members, faulty_us, &mut operations);
-    faults = leaderless::add_old_copies(seed, nodes, new_members, faulty_us, options, &leaderless, faults);
+    let leaderless =
+        leaderless::draw(seed, options, nodes, new_members, faulty_us, &mut operations);
+    faults = leaderless::add_old_copies(
+        seed,
+        nodes,
+        new_members,
+        faulty_us,
+        options,
+        &leaderless,
+        faults,
+    );
     detection::draw(seed, &faults, &leaderless, &mut settings);
     let longer_ms = settings.election_max_ms.saturating_sub(USUAL_ELECTION_MS);
     Scenario {
@@ -340,7 +361,8 @@ fn new_member_count(seed: u64, options: &DrawOptions, nodes: u64) -> u64 {
     options.new_members.unwrap_or(drawn).min(MAX_NODES.saturating_sub(nodes))
 }
 
-/// Limits the staleness of some reads. Returns the clients that use the default keyspace beside a Redis keyspace.
+/// Limits the staleness of some reads. Returns the clients that use the default keyspace beside a
+/// Redis keyspace.
 fn set_up_reads(
     seed: u64,
     options: &DrawOptions,
@@ -354,7 +376,14 @@ fn set_up_reads(
         return Vec::new();
     }
     redis::read_only_redis(operations);
-    redis::add_etcd_clients(seed, options.etcd_clients, nodes, faulty_us, &options.workloads, operations)
+    redis::add_etcd_clients(
+        seed,
+        options.etcd_clients,
+        nodes,
+        faulty_us,
+        &options.workloads,
+        operations,
+    )
 }
 
 /// Adds membership changes.
@@ -367,18 +396,29 @@ fn change_members(
     faults: Vec<Fault>,
     operations: Vec<Operation>,
 ) -> (Vec<Fault>, Vec<Operation>) {
-    let (faults, operations) = match Exchange::of(seed, options.exchange, nodes, new_members, faulty_us) {
-        Some(mut exchange) => {
-            let operations = exchange.draw(operations);
-            (exchange.gather(faults), operations)
-        }
-        None => (faults, membership::draw(seed, nodes, new_members, faulty_us, operations)),
-    };
-    (faults, membership::without_votes(seed, options.learners, nodes, new_members, faulty_us, operations))
+    let (faults, operations) =
+        match Exchange::of(seed, options.exchange, nodes, new_members, faulty_us) {
+            Some(mut exchange) => {
+                let operations = exchange.draw(operations);
+                (exchange.gather(faults), operations)
+            }
+            None => (faults, membership::draw(seed, nodes, new_members, faulty_us, operations)),
+        };
+    (
+        faults,
+        membership::without_votes(
+            seed,
+            options.learners,
+            nodes,
+            new_members,
+            faulty_us,
+            operations,
+        ),
+    )
 }
 
-/// The links that a partition of this shape blocks between `ids`, sorted and never empty. The link (a, b) means that
-/// messages from `a` to `b` are lost.
+/// The links that a partition of this shape blocks between `ids`, sorted and never empty. The link
+/// (a, b) means that messages from `a` to `b` are lost.
 ///
 /// # Panics
 /// If there are too few ids for the shape: fewer than 2, or fewer than 3 for a ring or a bridge.
@@ -419,7 +459,8 @@ fn budget(rng: &mut Rng, ids: &[u64], classes: &[FaultClass]) -> (Vec<u64>, Vec<
     (expendable, core)
 }
 
-/// All faults in order of time. Each class has its own random stream, so it does not depend on the other classes.
+/// All faults in order of time. Each class has its own random stream, so it does not depend on the
+/// other classes.
 fn faults_of(rng: &mut Rng, classes: &[FaultClass], cluster: &Cluster<'_>) -> Vec<Fault> {
     let mut all = Vec::new();
     for class in FaultClass::ALL {
@@ -433,7 +474,8 @@ fn faults_of(rng: &mut Rng, classes: &[FaultClass], cluster: &Cluster<'_>) -> Ve
 }
 
 fn note(seed: u64, classes: &[FaultClass], workloads: &[Workload]) -> String {
-    let listed = |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let listed =
+        |names: Vec<&str>| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     let faults = listed(classes.iter().map(|class| class.name()).collect());
     let work = listed(workloads.iter().map(|workload| workload.name()).collect());
     format!("seed {seed}; faults: {faults}; workloads: {work}")

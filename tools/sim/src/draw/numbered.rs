@@ -1,8 +1,8 @@
 //! Draws the clients that number their writes, and the number of sessions.
 //!
-//! **Idea:** in some seeds, some of the clients number their writes. In some of these, the cluster keeps so few
-//! sessions that clients evict one another's. **Invariant:** this module has its own random stream, so it does not
-//! change the rest of a scenario.
+//! **Idea:** in some seeds, some of the clients number their writes. In some of these, the cluster
+//! keeps so few sessions that clients evict one another's. **Invariant:** this module has its own
+//! random stream, so it does not change the rest of a scenario.
 
 use super::choice::{Range, banded, weighted};
 use crate::scenario::Operation;
@@ -19,8 +19,8 @@ const FEW_SESSIONS: [(u64, Range); 2] = [(1, (2, 3)), (2, (4, 6))];
 /// The seed of this module's random stream.
 const OWN: u64 = 0x6e75_6d62_6572_6564;
 
-/// The clients in `operations` that number their writes, sorted, and the maximum number of sessions unless it is the
-/// default.
+/// The clients in `operations` that number their writes, sorted, and the maximum number of sessions
+/// unless it is the default.
 pub fn draw(seed: u64, request: Option<bool>, operations: &[Operation]) -> (Vec<u64>, Option<u64>) {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let drawn = rng.chance(1, NUMBERED_ONE_OF);

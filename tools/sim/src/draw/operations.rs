@@ -1,8 +1,8 @@
 //! Draws the calls of clients: in bursts, on few keys, with unique values.
 //!
-//! **Idea:** each workload is a table of steps. A step is a single call or a session, such as a lease with its renewals
-//! or a lock with its release. The later calls of a session are inserted at their times. **Invariant:** values,
-//! elements and leases are never used twice.
+//! **Idea:** each workload is a table of steps. A step is a single call or a session, such as a
+//! lease with its renewals or a lock with its release. The later calls of a session are inserted at
+//! their times. **Invariant:** values, elements and leases are never used twice.
 
 use super::choice::{Range, banded, some, weighted, within};
 use super::classes::Workload;
@@ -61,7 +61,8 @@ const LOCKS: u64 = 2;
 /// Key n is used with a frequency proportional to 1/n (Zipf distribution).
 const ZIPF: [(u64, u64); 5] = [(60, 1), (30, 2), (20, 3), (15, 4), (12, 5)];
 
-/// A conditional write expects one of the last `REMEMBERED` values, or no value at all 1 time in `FROM_NOTHING_ONE_OF`.
+/// A conditional write expects one of the last `REMEMBERED` values, or no value at all 1 time in
+/// `FROM_NOTHING_ONE_OF`.
 const REMEMBERED: usize = 3;
 const FROM_NOTHING_ONE_OF: u64 = 8;
 
@@ -87,9 +88,10 @@ const AMOUNTS: u64 = 10;
 const SCORES: u64 = 9;
 /// The timeout of a blocking command; 0: none.
 const WAIT_MS: [(u64, Range); 3] = [(2, (0, 0)), (2, (1, 100)), (2, (100, 1_500))];
-/// The time after which the client of a blocking command disconnects. It is usually long. Sometimes the request has
-/// hardly left its node by then, or a follower has renewed it.
-const LEAVE_MS: [(u64, Range); 4] = [(1, (1, 10)), (1, (10, 300)), (4, (1_000, 2_800)), (2, (3_100, 6_000))];
+/// The time after which the client of a blocking command disconnects. It is usually long. Sometimes
+/// the request has hardly left its node by then, or a follower has renewed it.
+const LEAVE_MS: [(u64, Range); 4] =
+    [(1, (1, 10)), (1, (10, 300)), (4, (1_000, 2_800)), (2, (3_100, 6_000))];
 const MAX_STALENESS_MS: [(u64, Range); 2] = [(1, (1, 20)), (1, (20, 500))];
 /// The seed of the random stream for staleness.
 const OWN: u64 = 0x0073_7461_6c65_6e65;
@@ -101,13 +103,17 @@ fn steps(workload: Workload) -> &'static [(u64, Step)] {
         Workload::CompareAndSet => &[(5, Step::CompareAndSet), (3, Step::Get), (1, Step::Put)],
         Workload::Transactions => &[(1, Step::Transact)],
         Workload::Counters => &[(1, Step::Increment)],
-        Workload::Leases => &[(6, Step::LeaseSession), (2, Step::StrayRenew), (1, Step::StrayRevoke)],
+        Workload::Leases => {
+            &[(6, Step::LeaseSession), (2, Step::StrayRenew), (1, Step::StrayRevoke)]
+        }
         Workload::Locks => &[(1, Step::LockSession)],
         Workload::Watches => &[(2, Step::Watch), (2, Step::WatchProgress), (5, Step::Put)],
         Workload::Compaction => &[(1, Step::Compact), (5, Step::Put), (1, Step::GetLocal)],
         Workload::Deletes => &[(2, Step::Delete), (4, Step::Put), (3, Step::Get)],
         Workload::Expiry => &[(3, Step::PutFor), (1, Step::Put), (5, Step::Get)],
-        Workload::Pipelines => &[(2, Step::PipelineIncrements), (1, Step::Increment), (2, Step::Count)],
+        Workload::Pipelines => {
+            &[(2, Step::PipelineIncrements), (1, Step::Increment), (2, Step::Count)]
+        }
         Workload::Queues => &[(5, Step::Push), (2, Step::Pop), (3, Step::AwaitPop)],
         Workload::Rankings => &[
             (4, Step::Score),
@@ -116,7 +122,9 @@ fn steps(workload: Workload) -> &'static [(u64, Step)] {
             (3, Step::Rank),
             (2, Step::Top),
         ],
-        Workload::Transfers => &[(18, Step::Transfer), (12, Step::Balances), (1, Step::ClearAccounts)],
+        Workload::Transfers => {
+            &[(18, Step::Transfer), (12, Step::Balances), (1, Step::ClearAccounts)]
+        }
     }
 }
 
@@ -151,7 +159,8 @@ pub fn draw(rng: &mut Rng, nodes: u64, faulty_us: u64, workloads: &[Workload]) -
     on_nodes(rng, script.calls, nodes)
 }
 
-/// Turns some of the local reads into reads with bounded staleness. They have their own random stream.
+/// Turns some of the local reads into reads with bounded staleness. They have their own random
+/// stream.
 pub fn bound_staleness(seed: u64, operations: &mut [Operation]) {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     for operation in operations {
@@ -264,9 +273,11 @@ impl Script {
                 ApiCall::Watch { back: banded(rng, &WATCH_BACK) }
             }
             Step::Compact => ApiCall::Compact { keep: banded(rng, &COMPACT_KEEP) },
-            Step::PutFor => {
-                ApiCall::PutFor { key, value: self.value_for(key), ttl_ms: banded(rng, &EXPIRES_AFTER_MS) }
-            }
+            Step::PutFor => ApiCall::PutFor {
+                key,
+                value: self.value_for(key),
+                ttl_ms: banded(rng, &EXPIRES_AFTER_MS),
+            },
             Step::Count => ApiCall::Count { counter: rng.between(1, COUNTERS) },
             Step::PipelineIncrements => pipeline_increments(rng),
             Step::Push => {
@@ -295,7 +306,9 @@ impl Script {
                 let (ranking, player) = one_of_rankings(rng);
                 ApiCall::Rank { ranking, player }
             }
-            Step::Top => ApiCall::Top { ranking: rng.between(1, RANKINGS), count: rng.between(1, PLAYERS) },
+            Step::Top => {
+                ApiCall::Top { ranking: rng.between(1, RANKINGS), count: rng.between(1, PLAYERS) }
+            }
             Step::Transfer => {
                 let from = rng.between(1, ACCOUNTS);
                 let to = 1 + (from - 1 + rng.between(1, ACCOUNTS - 1)) % ACCOUNTS;
@@ -354,7 +367,8 @@ impl Script {
     }
 
     fn some_lease(&self, rng: &mut Rng) -> u64 {
-        // Usually one of the newer half. Most of the older leases have ended, which must also occur.
+        // Usually one of the newer half. Most of the older leases have ended, which must also
+        // occur.
         let low = if rng.chance(3, 4) { self.granted.len() / 2 } else { 0 };
         self.granted[rng.between(low as u64, self.granted.len() as u64 - 1) as usize]
     }

@@ -1,7 +1,8 @@
-//! The links that a partition cuts. The shapes are those of Jepsen's nemesis, for any number of nodes.
+//! The links that a partition cuts. The shapes are those of Jepsen's nemesis, for any number of
+//! nodes.
 //!
-//! If a link (a, b) is blocked, messages from `a` to `b` are lost. A node *sees* itself and all nodes whose messages it
-//! receives.
+//! If a link (a, b) is blocked, messages from `a` to `b` are lost. A node *sees* itself and all
+//! nodes whose messages it receives.
 
 use super::choice::{one, shuffled, some};
 use crate::scenario::{Link, Shape};
@@ -57,7 +58,11 @@ pub fn links(rng: &mut Rng, shape: Shape, ids: &[u64]) -> Vec<Link> {
         }
         Shape::OneLink => {
             let ends = some(rng, ids, 2);
-            if rng.chance(1, 2) { between(&ends[..1], &ends[1..]) } else { one_way(&ends[..1], &ends[1..]) }
+            if rng.chance(1, 2) {
+                between(&ends[..1], &ends[1..])
+            } else {
+                one_way(&ends[..1], &ends[1..])
+            }
         }
         Shape::Random => any(rng, ids),
     };
@@ -87,8 +92,8 @@ fn between(a: &[u64], b: &[u64]) -> Vec<Link> {
     links
 }
 
-/// Each node sees the minimal majority around it in the ring. If this majority is even, it contains one more node
-/// before than after the center, and some links are blocked in one direction only.
+/// Each node sees the minimal majority around it in the ring. If this majority is even, it contains
+/// one more node before than after the center, and some links are blocked in one direction only.
 fn ring(ids: &[u64]) -> Vec<Link> {
     let majority = ids.len() / 2 + 1;
     let mut links = Vec::new();
@@ -100,7 +105,8 @@ fn ring(ids: &[u64]) -> Vec<Link> {
     links
 }
 
-/// Some of the nodes in the order in which they are clogged, and in the order in which they are freed.
+/// Some of the nodes in the order in which they are clogged, and in the order in which they are
+/// freed.
 pub fn swizzle(rng: &mut Rng, ids: &[u64]) -> (Vec<u64>, Vec<u64>) {
     let count = 1 + rng.below(ids.len() as u64) as usize;
     let clogged = some(rng, ids, count);

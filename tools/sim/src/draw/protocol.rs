@@ -4,7 +4,9 @@ use super::choice::{Range, banded, shuffled, subset, weighted, within};
 use super::classes::{FaultClass, Workload};
 use super::{DrawOptions, draw_product};
 use crate::protocols::Protocol;
-use crate::scenario::{ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target};
+use crate::scenario::{
+    ApiCall, Direction, Fault, FaultKind, Operation, Scenario, Settings, Shape, Target,
+};
 use quorate_types::Rng;
 
 const FAULTY_MS: [(u64, Range); 2] = [(3, (300, 1_500)), (1, (1_500, 4_000))];
@@ -12,8 +14,8 @@ const FAULTY_MS: [(u64, Range); 2] = [(3, (300, 1_500)), (1, (1_500, 4_000))];
 const NODES: [(u64, u64); 4] = [(12, 3), (2, 4), (5, 5), (1, 7)];
 const PBFT_NODES: [(u64, u64); 2] = [(3, 4), (1, 7)];
 const CALLS: [(u64, Range); 2] = [(3, (4, 24)), (1, (24, 100))];
-/// 1 of this many runs has a storm: many elections, and many short power failures. Most protocol bugs need several
-/// leaders in a row, and a crash between two writes of one of them.
+/// 1 of this many runs has a storm: many elections, and many short power failures. Most protocol
+/// bugs need several leaders in a row, and a crash between two writes of one of them.
 const STORM_ONE_OF: u64 = 2;
 const STORM_FAULTS: Range = (5, 40);
 const STORM_ALONE_ONE_OF: u64 = 4;
@@ -47,7 +49,8 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
     };
     let mut scenario = draw_product(seed, &product);
     let step = scenario.operations.len().div_ceil(calls as usize).max(1);
-    scenario.operations = scenario.operations.into_iter().step_by(step).map(without_local_reads).collect();
+    scenario.operations =
+        scenario.operations.into_iter().step_by(step).map(without_local_reads).collect();
     // Everything else configures the product.
     let settings = scenario.settings;
     scenario.settings = Settings {
@@ -70,8 +73,9 @@ pub fn draw(seed: u64, protocol: Protocol, options: &DrawOptions) -> Scenario {
     scenario
 }
 
-/// Many faults of up to three kinds: clocks that jump forward, so that their nodes suspect the leader; short power
-/// failures; and leaders or links that are cut off for about as long as an election takes.
+/// Many faults of up to three kinds: clocks that jump forward, so that their nodes suspect the
+/// leader; short power failures; and leaders or links that are cut off for about as long as an
+/// election takes.
 fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
     let classes = [FaultClass::Clock, FaultClass::Crash, FaultClass::Partition].into_iter();
     let classes: Vec<FaultClass> = classes.filter(|class| options.faults.contains(class)).collect();
@@ -87,20 +91,27 @@ fn add_storm(rng: &mut Rng, options: &DrawOptions, scenario: &mut Scenario) {
         for _ in 0..within(rng, STORM_FAULTS) {
             let target = Target::Node(rng.between(1, scenario.nodes));
             let (for_us, kind) = match class {
-                FaultClass::Clock => (0, FaultKind::ClockJump { target, by_ms: election_ms.cast_signed() }),
+                FaultClass::Clock => {
+                    (0, FaultKind::ClockJump { target, by_ms: election_ms.cast_signed() })
+                }
                 FaultClass::Crash => (
                     within(rng, DOWN_US),
                     FaultKind::Crash { target, after_effects: rng.below(6), power: true },
                 ),
                 _ => (within(rng, (0, 2_000 * election_ms)), partition(rng, scenario.nodes)),
             };
-            scenario.faults.push(Fault { at_us: rng.below(1_000 * scenario.faulty_ms), for_us, kind });
+            scenario.faults.push(Fault {
+                at_us: rng.below(1_000 * scenario.faulty_ms),
+                for_us,
+                kind,
+            });
         }
     }
     scenario.faults.sort_by_key(|fault| fault.at_us);
 }
 
-/// Isolates the leader or another node, or blocks the link between two nodes that both still reach the others.
+/// Isolates the leader or another node, or blocks the link between two nodes that both still reach
+/// the others.
 fn partition(rng: &mut Rng, nodes: u64) -> FaultKind {
     let one = rng.between(1, nodes);
     match rng.below(3) {
@@ -112,8 +123,8 @@ fn partition(rng: &mut Rng, nodes: u64) -> FaultKind {
     FaultKind::Partition { shape: Shape::Bridge, links: vec![(one, other), (other, one)] }
 }
 
-/// Makes fewer than a third of the members Byzantine, unless `requested` overrides this. The others are healed in the
-/// end, or at least a quorum of them.
+/// Makes fewer than a third of the members Byzantine, unless `requested` overrides this. The others
+/// are healed in the end, or at least a quorum of them.
 fn add_liars(rng: &mut Rng, requested: Option<u64>, scenario: &mut Scenario) {
     let faulty_max = (scenario.nodes - 1) / 3;
     let drawn = rng.below(faulty_max + 1);

@@ -1,7 +1,7 @@
 //! Draws the Redis keyspace and the skew of wall clocks.
 //!
-//! **Invariant:** this module has its own random streams. It changes nothing else of a scenario, except that calls
-//! become Redis commands, and can begin earlier in a keyspace with shards.
+//! **Invariant:** this module has its own random streams. It changes nothing else of a scenario,
+//! except that calls become Redis commands, and can begin earlier in a keyspace with shards.
 
 use super::choice::{Range, banded, either_way, subset, weighted, within};
 use super::classes::Workload;
@@ -38,7 +38,8 @@ const SHARDED_ONE_OF: u64 = 3;
 /// In larger clusters, 1 of this many sharded keyspaces stores each shard on only three nodes.
 const PLACED_ONE_OF: u64 = 2;
 const SHARDS: [(u64, u16); 3] = [(2, 2), (2, 3), (1, 8)];
-/// In 1 of this many sharded keyspaces, clients send in bursts: all calls within `CROWD_US` begin at once.
+/// In 1 of this many sharded keyspaces, clients send in bursts: all calls within `CROWD_US` begin
+/// at once.
 const CROWDED_ONE_OF: u64 = 2;
 const CROWD_US: Range = (100_000, 1_000_000);
 /// 1 of this many Redis keyspaces has clients that cache values.
@@ -61,7 +62,8 @@ pub fn implied(workloads: &BTreeSet<Workload>) -> Option<bool> {
     }
 }
 
-/// Adds clients that use the default keyspace beside a Redis keyspace, if the seed has some. Returns their numbers.
+/// Adds clients that use the default keyspace beside a Redis keyspace, if the seed has some.
+/// Returns their numbers.
 pub fn add_etcd_clients(
     seed: u64,
     request: Option<bool>,
@@ -79,14 +81,15 @@ pub fn add_etcd_clients(
     let workloads = subset(&mut rng, &possible, ALONE_ONE_OF);
     let mut own = operations::draw(&mut rng, nodes, faulty_us, &workloads);
     operations::bound_staleness(seed, &mut own);
-    own.iter_mut().for_each(|operation| operation.client = LAST_OTHER + 1 + operation.client % ETCD_CLIENTS);
+    own.iter_mut()
+        .for_each(|operation| operation.client = LAST_OTHER + 1 + operation.client % ETCD_CLIENTS);
     operations.append(&mut own);
     operations.sort_by_key(|operation| operation.at_us);
     (LAST_OTHER + 1..=LAST_OTHER + ETCD_CLIENTS).collect()
 }
 
-/// Starts many calls at once, in some seeds. Cross-shard transactions conflict only for a few milliseconds, so calls
-/// that are spread over seconds rarely overlap.
+/// Starts many calls at once, in some seeds. Cross-shard transactions conflict only for a few
+/// milliseconds, so calls that are spread over seconds rarely overlap.
 pub fn crowd(seed: u64, redis: Option<&RedisSettings>, operations: &mut [Operation]) {
     let mut rng = Rng::new(Rng::new(seed ^ CROWD).next_u64());
     if redis.is_some_and(|redis| redis.shards.is_some()) && rng.chance(1, CROWDED_ONE_OF) {
@@ -95,11 +98,13 @@ pub fn crowd(seed: u64, redis: Option<&RedisSettings>, operations: &mut [Operati
     }
 }
 
-/// After each call for a register, its client reads it on the same connection, and then on any host.
+/// After each call for a register, its client reads it on the same connection, and then on any
+/// host.
 pub fn add_stale_reads(rng: &mut Rng, scenario: &mut Scenario) {
     for operation in std::mem::take(&mut scenario.operations) {
         scenario.operations.push(operation.clone());
-        if let ApiCall::Get { key } | ApiCall::Put { key, .. } | ApiCall::Delete { key, .. } = operation.call
+        if let ApiCall::Get { key } | ApiCall::Put { key, .. } | ApiCall::Delete { key, .. } =
+            operation.call
             && scenario.keyspace_of(operation.client) == Keyspace::Redis
         {
             for node in [operation.node, 1 + rng.below(scenario.hosts())] {
@@ -114,8 +119,8 @@ pub fn add_stale_reads(rng: &mut Rng, scenario: &mut Scenario) {
     }
 }
 
-/// Replaces local reads: with Redis data, the level of the keyspace determines which node serves a read, not the
-/// client.
+/// Replaces local reads: with Redis data, the level of the keyspace determines which node serves a
+/// read, not the client.
 pub fn read_only_redis(operations: &mut [Operation]) {
     for operation in operations {
         if let ApiCall::GetLocal { key } = operation.call {
@@ -124,9 +129,14 @@ pub fn read_only_redis(operations: &mut [Operation]) {
     }
 }
 
-/// The Redis keyspace of a cluster with `nodes` nodes, if the seed has one. `request` and `sharded` override what the
-/// seed decides.
-pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64) -> Option<RedisSettings> {
+/// The Redis keyspace of a cluster with `nodes` nodes, if the seed has one. `request` and `sharded`
+/// override what the seed decides.
+pub fn draw(
+    seed: u64,
+    request: Option<bool>,
+    sharded: Option<bool>,
+    nodes: u64,
+) -> Option<RedisSettings> {
     let mut rng = Rng::new(Rng::new(seed ^ OWN).next_u64());
     let level = weighted(&mut rng, &LEVELS);
     let band = weighted(&mut rng, &SKEW_MS);
@@ -137,7 +147,8 @@ pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64)
     let skews_ms: Vec<i64> = (0..nodes).map(|_| skew(&mut rng)).collect();
     let skews_ms = if skews_ms.iter().all(|skew_ms| *skew_ms == 0) { Vec::new() } else { skews_ms };
     let is_served = rng.chance(1, SERVED_ONE_IN);
-    let durability = if rng.chance(1, FROM_MEMORY_ONE_IN) { Durability::Memory } else { Durability::Disk };
+    let durability =
+        if rng.chance(1, FROM_MEMORY_ONE_IN) { Durability::Memory } else { Durability::Disk };
     let staleness_ms = u32::try_from(banded(&mut rng, &STALENESS_MS)).ok();
     let is_bounded = rng.chance(1, BOUNDED_ONE_IN) && level == Level::Sequential;
     let max_staleness_ms = staleness_ms.filter(|_| is_bounded);
@@ -145,7 +156,8 @@ pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64)
     let is_cache = cache.chance(1, CACHE_ONE_OF);
     let maxmemory = u32::try_from(within(&mut cache, MAX_MEMORY)).ok().filter(|_| is_cache);
     let mut fan_out = Rng::new(Rng::new(seed ^ FAN_OUT).next_u64());
-    let is_sharded = sharded.unwrap_or(fan_out.chance(1, SHARDED_ONE_OF)) && level == Level::Linearizable;
+    let is_sharded =
+        sharded.unwrap_or(fan_out.chance(1, SHARDED_ONE_OF)) && level == Level::Linearizable;
     let shards = is_sharded.then(|| weighted(&mut fan_out, &SHARDS));
     let is_placed = is_sharded && nodes > 3 && fan_out.chance(1, PLACED_ONE_OF);
     let replicas = is_placed.then_some(3);
@@ -167,7 +179,8 @@ pub fn draw(seed: u64, request: Option<bool>, sharded: Option<bool>, nodes: u64)
     request.unwrap_or(is_served).then_some(settings)
 }
 
-/// The preferred region of the leader, if the seed has one. `regions` are those of the initial members.
+/// The preferred region of the leader, if the seed has one. `regions` are those of the initial
+/// members.
 pub fn leader_region(seed: u64, regions: &[u64]) -> Option<u64> {
     let mut rng = Rng::new(Rng::new(seed ^ REGION).next_u64());
     let is_declared = rng.chance(1, LEADER_REGION_ONE_OF);

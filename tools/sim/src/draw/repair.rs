@@ -1,4 +1,5 @@
-//! Runs in which a member is silent for so long that its shards move, or in which two members are lost.
+//! Runs in which a member is silent for so long that its shards move, or in which two members are
+//! lost.
 
 use super::DrawOptions;
 use crate::scenario::{Direction, Fault, FaultKind, Scenario, Target};

@@ -1,9 +1,10 @@
 //! Draws the behavior of a cluster without faults.
 //!
-//! **Problem:** small limits exercise more code. But a slow cluster that can send only one small entry at a time never
-//! catches up, and then a run says nothing about liveness. **Idea:** draw everything from tables, then raise the limits
-//! that are too small to reach [`ENTRIES_PER_S`] at this cluster's speed. **Invariant:** without faults, a quorum
-//! receives messages from its leader within a quarter of the shortest election timeout.
+//! **Problem:** small limits exercise more code. But a slow cluster that can send only one small
+//! entry at a time never catches up, and then a run says nothing about liveness. **Idea:** draw
+//! everything from tables, then raise the limits that are too small to reach [`ENTRIES_PER_S`] at
+//! this cluster's speed. **Invariant:** without faults, a quorum receives messages from its leader
+//! within a quarter of the shortest election timeout.
 
 use super::choice::{Range, banded, either_way, weighted, within};
 use crate::scenario::{Bounds, ClockSettings, DiskSettings, NetworkSettings, Settings};
@@ -37,7 +38,8 @@ const REGIONS_ONE_OF: u64 = 4;
 const REGIONS: u64 = 3;
 const REGION_US: Range = (500, 30_000);
 
-const SYNC_MAX_US: [(u64, Range); 3] = [(2, (100, 1_000)), (3, (1_000, 10_000)), (2, (10_000, 100_000))];
+const SYNC_MAX_US: [(u64, Range); 3] =
+    [(2, (100, 1_000)), (3, (1_000, 10_000)), (2, (10_000, 100_000))];
 const SEGMENT_KIB: [(u64, Range); 2] = [(1, (8, 16)), (3, (16, 96))];
 /// A quarter of the values have up to this size, so some span several sectors of the log.
 const VALUE_BYTES: [(u64, Range); 2] = [(1, (0, 0)), (1, (400, 3_000))];
@@ -46,7 +48,8 @@ const MAX_BATCH: [(u64, Range); 2] = [(1, (1, 3)), (1, (4, 16))];
 /// Disks with slower syncs sync several appends at once.
 const SLOW_SYNC_US: u64 = 20_000;
 const SLOW_SYNC_BATCH: u64 = 4;
-const APPLY_MAX_US: [(u64, Range); 3] = [(2, (50, 1_000)), (2, (1_000, 10_000)), (1, (10_000, 40_000))];
+const APPLY_MAX_US: [(u64, Range); 3] =
+    [(2, (50, 1_000)), (2, (1_000, 10_000)), (1, (10_000, 40_000))];
 /// State machines that are slower apply several entries at once.
 const SLOW_APPLY_US: u64 = 10_000;
 const SLOW_APPLY_ENTRIES: u64 = 4;
@@ -73,7 +76,8 @@ const LOG_RETENTION_KIB: [(u64, Range); 3] = [(1, (0, 0)), (1, (1, 200)), (1, (1
 const LOG_TAIL_ENTRIES: [(u64, Range); 2] = [(5, (0, 20)), (1, (200, 1_000))];
 const SNAPSHOT_RETRY_MS: Range = (100, 300);
 const CHUNK_BYTES: [(u64, Range); 2] = [(1, (100, 600)), (1, (600, 4_100))];
-const WATCH_WINDOW_BYTES: [(u64, Range); 3] = [(1, (512, 1_024)), (1, (1_024, 8_192)), (1, (8_192, 65_536))];
+const WATCH_WINDOW_BYTES: [(u64, Range); 3] =
+    [(1, (512, 1_024)), (1, (1_024, 8_192)), (1, (8_192, 65_536))];
 /// Half of the runs start this many entries before a checkpoint.
 const BEFORE_CHECKPOINT: [(u64, Range); 1] = [(1, (1, 60))];
 
@@ -94,11 +98,12 @@ pub struct Allowed {
 
 /// The settings of a cluster with `nodes` nodes.
 pub fn draw(rng: &mut Rng, nodes: u64, allowed: Allowed) -> Settings {
-    let [heartbeat_ms, election_min_ms, election_max_ms, disk_stall_ms] = weighted(rng, &TIMEOUTS_MS);
+    let [heartbeat_ms, election_min_ms, election_max_ms, disk_stall_ms] =
+        weighted(rng, &TIMEOUTS_MS);
     let lease_reads_ppm = weighted(rng, &LEASE_READS_PPM);
     let network = network(&mut rng.fork(), nodes, 1_000 * election_min_ms, allowed.bad_network);
-    // Syncs must be fast enough: a vote needs one within the election timeout, and a leader needs several within its
-    // disk stall timeout.
+    // Syncs must be fast enough: a vote needs one within the election timeout, and a leader needs
+    // several within its disk stall timeout.
     let disk = disk(&mut rng.fork(), (600 * election_min_ms).min(250 * disk_stall_ms));
     let apply_max_us = banded(rng, &APPLY_MAX_US);
     let mut bounds = bounds(&mut rng.fork());
@@ -208,7 +213,12 @@ fn keep_pace(bounds: &mut Bounds, round_us: u64, apply_max_us: u64) {
     }
 }
 
-fn clocks(rng: &mut Rng, nodes: u64, lease_reads_ppm: Option<u32>, bad: bool) -> Vec<ClockSettings> {
+fn clocks(
+    rng: &mut Rng,
+    nodes: u64,
+    lease_reads_ppm: Option<u32>,
+    bad: bool,
+) -> Vec<ClockSettings> {
     let (mut low, high) = OFFSET_MS;
     if bad && lease_reads_ppm.is_none() {
         low = JUMPING_OFFSET_MS;

@@ -1,7 +1,8 @@
 //! Draws splits of the shards of the Redis keyspace.
 //!
-//! A split takes a few milliseconds, so calls and faults that are spread over seconds would rarely meet one. Splits
-//! are therefore requested just before faults, and the calls after a split follow each other faster.
+//! A split takes a few milliseconds, so calls and faults that are spread over seconds would rarely
+//! meet one. Splits are therefore requested just before faults, and the calls after a split follow
+//! each other faster.
 
 use super::choice::{Range, banded, within};
 use crate::scenario::{Alteration, ChangeKind, Keyspace, KeyspaceChange, Scenario};
@@ -21,7 +22,8 @@ const ON_ALL_NODES_ONE_OF: u64 = 4;
 /// The seed of this module's random stream.
 const OWN: u64 = 0x7370_6c69_7473_2121;
 
-/// Makes the Redis keyspace one that can split. Call this before other changes of the catalog are drawn.
+/// Makes the Redis keyspace one that can split. Call this before other changes of the catalog are
+/// drawn.
 pub fn prepare(seed: u64, scenario: &mut Scenario) {
     let Some(redis) = &mut scenario.redis else { return };
     let shards = Rng::new(seed ^ OWN).fork().between(0, 3).max(1) as u16;
@@ -32,7 +34,9 @@ pub fn prepare(seed: u64, scenario: &mut Scenario) {
 }
 
 pub fn add(seed: u64, scenario: &mut Scenario) {
-    let Scenario { redis: Some(redis), faults, operations, catalog, faulty_ms, nodes, .. } = scenario else {
+    let Scenario { redis: Some(redis), faults, operations, catalog, faulty_ms, nodes, .. } =
+        scenario
+    else {
         return;
     };
     let rng = &mut Rng::new(seed ^ OWN);
@@ -55,11 +59,15 @@ pub fn add(seed: u64, scenario: &mut Scenario) {
     for (position, &at_us) in times.iter().enumerate() {
         let gathered_us = (times.get(position + 1).unwrap_or(&faulty_us) - at_us).min(GATHERED_US);
         let dense_us = banded(rng, &DENSE_US).min(gathered_us);
-        for call in operations.iter_mut().filter(|call| (at_us..at_us + gathered_us).contains(&call.at_us)) {
+        for call in
+            operations.iter_mut().filter(|call| (at_us..at_us + gathered_us).contains(&call.at_us))
+        {
             call.at_us = at_us + (call.at_us - at_us) * dense_us / gathered_us;
         }
         let change = match position {
-            0 if is_altered => ChangeKind::Alter(Alteration { replicas: Some(3), ..Alteration::default() }),
+            0 if is_altered => {
+                ChangeKind::Alter(Alteration { replicas: Some(3), ..Alteration::default() })
+            }
             _ => ChangeKind::Split { at: rng.between(1, u8::MAX.into()) as u8 },
         };
         catalog.push(KeyspaceChange {

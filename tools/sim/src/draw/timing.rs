@@ -20,8 +20,12 @@ pub struct Timing {
 }
 
 /// From a few milliseconds to far beyond the end of the run.
-const TEMPORARY_US: [(u64, Range); 4] =
-    [(3, (5_000, 80_000)), (4, (80_000, 600_000)), (2, (600_000, 2_500_000)), (1, (2_500_000, 20_000_000))];
+const TEMPORARY_US: [(u64, Range); 4] = [
+    (3, (5_000, 80_000)),
+    (4, (80_000, 600_000)),
+    (2, (600_000, 2_500_000)),
+    (1, (2_500_000, 20_000_000)),
+];
 /// How long a process is down.
 const DOWN_US: [(u64, Range); 4] =
     [(1, (0, 0)), (3, (1_000, 100_000)), (3, (100_000, 800_000)), (1, (800_000, 2_000_000))];
@@ -30,7 +34,8 @@ const OPERATOR_US: [(u64, Range); 1] = [(1, (100_000, 1_500_000))];
 const INSTANT_US: [(u64, Range); 1] = [(1, (0, 0))];
 
 /// Faults that end by themselves.
-pub const TEMPORARY: Timing = Timing { duration_us: &TEMPORARY_US, series_us: Some((2_000, 60_000)) };
+pub const TEMPORARY: Timing =
+    Timing { duration_us: &TEMPORARY_US, series_us: Some((2_000, 60_000)) };
 /// Faults that stop a process.
 pub const DOWN: Timing = Timing { duration_us: &DOWN_US, series_us: Some((0, 50_000)) };
 /// Faults that last until an operator acts.
@@ -54,8 +59,10 @@ pub fn occurrences(rng: &mut Rng, timing: Timing, faulty_us: u64) -> Vec<Occurre
         return series(rng, duration_us, faulty_us);
     }
     let count = banded(rng, &OCCURRENCES);
-    let occurrence =
-        |rng: &mut Rng| Occurrence { at_us: rng.below(faulty_us), for_us: banded(rng, timing.duration_us) };
+    let occurrence = |rng: &mut Rng| Occurrence {
+        at_us: rng.below(faulty_us),
+        for_us: banded(rng, timing.duration_us),
+    };
     (0..count).map(|_| occurrence(rng)).collect()
 }
 

@@ -41,16 +41,28 @@ pub fn describe_fault(kind: &FaultKind) -> String {
         }
         FaultKind::ClockDrift { target, ppm } => {
             let way = if *ppm < 0 { "slower" } else { "faster" };
-            format!("the clock of {} runs {way} by {} millionths", whom(*target), ppm.unsigned_abs())
+            format!(
+                "the clock of {} runs {way} by {} millionths",
+                whom(*target),
+                ppm.unsigned_abs()
+            )
         }
         FaultKind::ClockStrobe { target, by_ms, every_ms } => {
-            format!("the clock of {} jumps by {by_ms} ms and back every {every_ms} ms", whom(*target))
+            format!(
+                "the clock of {} jumps by {by_ms} ms and back every {every_ms} ms",
+                whom(*target)
+            )
         }
         FaultKind::Transfer { to } => format!("an operator transfers the leadership to node {to}"),
-        FaultKind::FailSync { target } => format!("the next sync of the log of {} fails", whom(*target)),
+        FaultKind::FailSync { target } => {
+            format!("the next sync of the log of {} fails", whom(*target))
+        }
         FaultKind::FullDisk { target } => format!("the disk of {} is full", whom(*target)),
         FaultKind::MisdirectedWrite { target, .. } => {
-            format!("a write of the log of {} goes to a wrong position, then its power fails", whom(*target))
+            format!(
+                "a write of the log of {} goes to a wrong position, then its power fails",
+                whom(*target)
+            )
         }
         FaultKind::FlipBit { target, .. } => {
             format!("a bit in the log of {} flips while it is down", whom(*target))
@@ -61,8 +73,12 @@ pub fn describe_fault(kind: &FaultKind) -> String {
         FaultKind::Wipe { target, what } => {
             format!("{} loses {} while it is down", whom(*target), describe_wiped(*what))
         }
-        FaultKind::CopyDisk { target, beside: true } => format!("the disk of {} is cloned", whom(*target)),
-        FaultKind::CopyDisk { target, .. } => format!("the disk of {} is rolled back to now", whom(*target)),
+        FaultKind::CopyDisk { target, beside: true } => {
+            format!("the disk of {} is cloned", whom(*target))
+        }
+        FaultKind::CopyDisk { target, .. } => {
+            format!("the disk of {} is rolled back to now", whom(*target))
+        }
         FaultKind::OldCopy { target } => {
             format!(
                 "the leaderless replicas of {} are copied, and start from this copy afterwards",
@@ -149,7 +165,8 @@ fn named(links: &[Link]) -> String {
         write!(description, "{comma}{from}→{to}").expect("a string takes everything");
     }
     if links.len() > MAX_LINKS {
-        write!(description, " and {} more", links.len() - MAX_LINKS).expect("a string takes everything");
+        write!(description, " and {} more", links.len() - MAX_LINKS)
+            .expect("a string takes everything");
     }
     description
 }
@@ -199,14 +216,20 @@ mod tests {
                 "link 1→2 loses everything (one way)",
             ),
             (
-                FaultKind::Partition { shape: Shape::Random, links: (1..=14).map(|to| (9, to)).collect() },
+                FaultKind::Partition {
+                    shape: Shape::Random,
+                    links: (1..=14).map(|to| (9, to)).collect(),
+                },
                 "links 9→1, 9→2, 9→3, 9→4, 9→5, 9→6, 9→7, 9→8, 9→9, 9→10, 9→11, 9→12 and 2 more lose everything (random links)",
             ),
             (
                 FaultKind::Isolate { target: leader, direction: Direction::Both },
                 "everything to and from the leader is lost",
             ),
-            (FaultKind::Isolate { target: node, direction: Direction::In }, "everything to node 2 is lost"),
+            (
+                FaultKind::Isolate { target: node, direction: Direction::In },
+                "everything to node 2 is lost",
+            ),
             (
                 FaultKind::Isolate { target: node, direction: Direction::Out },
                 "everything from node 2 is lost",
@@ -236,7 +259,10 @@ mod tests {
                 FaultKind::Pause { target: Target::ChangingLeader },
                 "the process of the leader that next changes the members is paused",
             ),
-            (FaultKind::SlowDisk { target: node, extra_us: 250 }, "every sync of node 2 takes 250 µs longer"),
+            (
+                FaultKind::SlowDisk { target: node, extra_us: 250 },
+                "every sync of node 2 takes 250 µs longer",
+            ),
             (FaultKind::FailSync { target: node }, "the next sync of the log of node 2 fails"),
             (FaultKind::FullDisk { target: leader }, "the disk of the leader is full"),
             (
@@ -255,14 +281,26 @@ mod tests {
                 FaultKind::Wipe { target: node, what: Wiped::All },
                 "node 2 loses everything on its disk while it is down",
             ),
-            (FaultKind::Wipe { target: node, what: Wiped::Log }, "node 2 loses its log while it is down"),
+            (
+                FaultKind::Wipe { target: node, what: Wiped::Log },
+                "node 2 loses its log while it is down",
+            ),
             (
                 FaultKind::Wipe { target: node, what: Wiped::Tables },
                 "node 2 loses its tables while it is down",
             ),
-            (FaultKind::FailTables { target: node }, "the next commit of the tables of node 2 fails"),
-            (FaultKind::ClockJump { target: node, by_ms: -40 }, "the clock of node 2 jumps back by 40 ms"),
-            (FaultKind::ClockJump { target: node, by_ms: 40 }, "the clock of node 2 jumps forward by 40 ms"),
+            (
+                FaultKind::FailTables { target: node },
+                "the next commit of the tables of node 2 fails",
+            ),
+            (
+                FaultKind::ClockJump { target: node, by_ms: -40 },
+                "the clock of node 2 jumps back by 40 ms",
+            ),
+            (
+                FaultKind::ClockJump { target: node, by_ms: 40 },
+                "the clock of node 2 jumps forward by 40 ms",
+            ),
             (
                 FaultKind::ClockDrift { target: node, ppm: -9 },
                 "the clock of node 2 runs slower by 9 millionths",

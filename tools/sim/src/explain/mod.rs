@@ -2,9 +2,9 @@
 //!
 //! **Problem:** a run that violates an invariant has thousands of events, too many to read.
 //!
-//! **Idea:** [`text`] selects the relevant events and says how many it omits in between. [`html`] draws all of them as
-//! a timeline that can be zoomed. **Invariant:** an explanation depends only on the
-//! [`Explanation`](crate::trace::Explanation), so the same run gives the same bytes.
+//! **Idea:** [`text`] selects the relevant events and says how many it omits in between. [`html`]
+//! draws all of them as a timeline that can be zoomed. **Invariant:** an explanation depends only
+//! on the [`Explanation`](crate::trace::Explanation), so the same run gives the same bytes.
 
 mod descriptions;
 mod page;

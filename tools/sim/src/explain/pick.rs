@@ -1,8 +1,9 @@
 //! Selects the events of a run that help to explain a violation.
 //!
-//! **Problem:** the last events before a violation are mostly heartbeats, and its cause is much earlier. **Idea:**
-//! select three kinds of events, each with its own limit: changes of the cluster (roles, crashes, faults, snapshots),
-//! results of calls, and the last messages, log writes and applied entries.
+//! **Problem:** the last events before a violation are mostly heartbeats, and its cause is much
+//! earlier. **Idea:** select three kinds of events, each with its own limit: changes of the cluster
+//! (roles, crashes, faults, snapshots), results of calls, and the last messages, log writes and
+//! applied entries.
 
 use crate::protocols::Protocol;
 use crate::protocols::pbft::Lie;
@@ -12,13 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of messages, log writes and applied entries.
 const MAX_RECENT: usize = 25;
-/// The number of such events that are searched for relevant ones. If there are too few, heartbeats count as well.
+/// The number of such events that are searched for relevant ones. If there are too few, heartbeats
+/// count as well.
 const RECENT_WINDOW: usize = 600;
 /// Maximum number of results of calls.
 const MAX_CALLS: usize = 5;
 /// Maximum number of changes of the cluster.
 const MAX_CHANGES: usize = 14;
-/// A single protocol shows at least this many changes of roles, because most of its bugs need several leaders.
+/// A single protocol shows at least this many changes of roles, because most of its bugs need
+/// several leaders.
 const MIN_ROLES: usize = 8;
 /// Maximum number of lies.
 const MAX_LIES: usize = 12;
@@ -73,9 +76,14 @@ pub fn sent_at(events: &[Event]) -> BTreeMap<u64, usize> {
 }
 
 /// The positions of the relevant events, in order. `events` end with the violation.
-pub fn picked(protocol: Option<Protocol>, events: &[Event], sent: &BTreeMap<u64, usize>) -> BTreeSet<usize> {
+pub fn picked(
+    protocol: Option<Protocol>,
+    events: &[Event],
+    sent: &BTreeMap<u64, usize>,
+) -> BTreeSet<usize> {
     let last = |most: usize, wanted: Importance| {
-        let all = events.iter().enumerate().rev().filter(move |(_, event)| weight(&event.what) == wanted);
+        let all =
+            events.iter().enumerate().rev().filter(move |(_, event)| weight(&event.what) == wanted);
         all.map(|(at, _)| at).take(most).collect::<Vec<usize>>()
     };
     let mut picked: BTreeSet<usize> = last(MAX_CHANGES, Importance::Change).into_iter().collect();
@@ -87,8 +95,8 @@ pub fn picked(protocol: Option<Protocol>, events: &[Event], sent: &BTreeMap<u64,
     picked
 }
 
-/// The last lie of each kind from each node, so that frequent kinds do not hide rare ones. Each different proposal
-/// counts as a kind, because any of them can be the cause of a violation.
+/// The last lie of each kind from each node, so that frequent kinds do not hide rare ones. Each
+/// different proposal counts as a kind, because any of them can be the cause of a violation.
 fn lies(events: &[Event]) -> Vec<usize> {
     let mut seen = BTreeSet::new();
     let lies = events.iter().enumerate().rev().filter(|(_, event)| match &event.what {
@@ -101,7 +109,8 @@ fn lies(events: &[Event]) -> Vec<usize> {
     lies.map(|(at, _)| at).take(MAX_LIES).collect()
 }
 
-/// The last frequent events. Omits heartbeats and messages to blocked links if there are enough others.
+/// The last frequent events. Omits heartbeats and messages to blocked links if there are enough
+/// others.
 fn recent(protocol: Option<Protocol>, events: &[Event], sent: &BTreeMap<u64, usize>) -> Vec<usize> {
     let blocked: BTreeSet<u64> = events
         .iter()
@@ -111,20 +120,22 @@ fn recent(protocol: Option<Protocol>, events: &[Event], sent: &BTreeMap<u64, usi
         })
         .collect();
     let is_blocked = |event: &Event| match event.what {
-        EventKind::Sent { message, .. } | EventKind::Lost { message, .. } => blocked.contains(&message),
+        EventKind::Sent { message, .. } | EventKind::Lost { message, .. } => {
+            blocked.contains(&message)
+        }
         _ => false,
     };
     let heartbeats = protocol.unwrap_or(Protocol::Raft).words().heartbeats;
-    let sends_heartbeat =
-        |event: &Event| matches!(event.what, EventKind::Sent { kind, .. } if heartbeats.contains(&kind));
+    let sends_heartbeat = |event: &Event| matches!(event.what, EventKind::Sent { kind, .. } if heartbeats.contains(&kind));
     let is_heartbeat = |event: &Event| match &event.what {
         EventKind::Delivered { message, .. } | EventKind::Lost { message, .. } => {
             sent.get(message).is_some_and(|at| sends_heartbeat(&events[*at]))
         }
         _ => sends_heartbeat(event),
     };
-    let bulk =
-        || events.iter().enumerate().rev().filter(|(_, event)| weight(&event.what) == Importance::Bulk);
+    let bulk = || {
+        events.iter().enumerate().rev().filter(|(_, event)| weight(&event.what) == Importance::Bulk)
+    };
     let relevant: Vec<usize> = bulk()
         .take(RECENT_WINDOW)
         .filter(|(_, event)| !is_heartbeat(event) && !is_blocked(event))

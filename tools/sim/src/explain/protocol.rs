@@ -1,4 +1,5 @@
-//! What reports say about a run of a single protocol: its events in its own words, and the nodes that lie.
+//! What reports say about a run of a single protocol: its events in its own words, and the nodes
+//! that lie.
 
 use crate::protocols::Protocol;
 use crate::scenario::Scenario;
@@ -13,10 +14,15 @@ pub(super) fn event(protocol: Protocol, what: &EventKind) -> Option<String> {
         EventKind::Sent { message, to, kind, description, .. } => {
             Some(format!("sends #{message} to node {to}: {kind} {description}"))
         }
-        EventKind::Became { role, term, .. } => {
-            Some(format!("is {} ({} {})", words.role(*role), words.leadership, protocol.leadership(term.0)))
+        EventKind::Became { role, term, .. } => Some(format!(
+            "is {} ({} {})",
+            words.role(*role),
+            words.leadership,
+            protocol.leadership(term.0)
+        )),
+        EventKind::Applied { index, .. } => {
+            Some(format!("{} {} {index}", words.applies, words.position))
         }
-        EventKind::Applied { index, .. } => Some(format!("{} {} {index}", words.applies, words.position)),
         _ => None,
     }
 }
@@ -24,15 +30,20 @@ pub(super) fn event(protocol: Protocol, what: &EventKind) -> Option<String> {
 /// All events, one per line.
 #[must_use]
 pub fn trace(scenario: &Scenario, events: &[Event]) -> String {
-    let line = |recorded: &Event| match scenario.protocol.and_then(|protocol| event(protocol, &recorded.what))
+    let line = |recorded: &Event| match scenario
+        .protocol
+        .and_then(|protocol| event(protocol, &recorded.what))
     {
-        Some(description) => format!("{}\n", Event { what: EventKind::Note { description }, ..*recorded }),
+        Some(description) => {
+            format!("{}\n", Event { what: EventKind::Note { description }, ..*recorded })
+        }
         None => format!("{recorded}\n"),
     };
     events.iter().map(line).collect()
 }
 
-/// How many nodes lie, followed by one line for each of them with its lies. Empty unless the protocol is PBFT.
+/// How many nodes lie, followed by one line for each of them with its lies. Empty unless the
+/// protocol is PBFT.
 #[must_use]
 pub fn liars(scenario: &Scenario, events: &[Event]) -> Vec<String> {
     if scenario.protocol != Some(Protocol::Pbft) {
@@ -48,7 +59,8 @@ pub fn liars(scenario: &Scenario, events: &[Event]) -> Vec<String> {
                 *counts.entry(kind).or_default() += 1;
             }
         }
-        let lies: Vec<String> = counts.iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
+        let lies: Vec<String> =
+            counts.iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
         format!(
             "node {id}: {}",
             if lies.is_empty() { "no lie in this run".to_owned() } else { lies.join(", ") }

@@ -79,7 +79,8 @@ fn timeline(scenario: &Scenario, events: &[Event]) -> Vec<String> {
     }
 
     let healed_at = Time(scenario.faulty_ms * 1_000_000);
-    moments.insert(moments.partition_point(|(at, _)| *at < healed_at), (healed_at, healing(scenario)));
+    moments
+        .insert(moments.partition_point(|(at, _)| *at < healed_at), (healed_at, healing(scenario)));
 
     let mut lines = Vec::new();
     for (at, text) in moments {
@@ -111,7 +112,9 @@ fn describe(scenario: &Scenario, event: &Event) -> Option<String> {
     match &event.what {
         EventKind::FaultBegan { fault, description } => match scenario.faults[*fault].kind {
             // These take effect later or never. If they do, the node crashes.
-            FaultKind::Crash { .. } | FaultKind::FailSync { .. } | FaultKind::FailTables { .. } => None,
+            FaultKind::Crash { .. } | FaultKind::FailSync { .. } | FaultKind::FailTables { .. } => {
+                None
+            }
             _ => Some(description.clone()),
         },
         EventKind::Crashed { how } => Some(format!("{actor} crashes: {how}")),

@@ -1,4 +1,5 @@
-//! Explains a run in a terminal: the violation, the command that repeats the run, and the relevant events.
+//! Explains a run in a terminal: the violation, the command that repeats the run, and the relevant
+//! events.
 
 use crate::explain::descriptions::describe_timed_fault;
 use crate::explain::{pick, protocol};
@@ -14,9 +15,9 @@ const MAX_FAULTS: usize = 12;
 /// Maximum length of a line's text, in characters.
 const MAX_CHARS: usize = 150;
 
-/// The run in at most about 70 lines: the violated invariant, the command that repeats the run, its size, its faults,
-/// and the relevant events with the number of omitted ones before each. The result contains no control characters
-/// except newlines.
+/// The run in at most about 70 lines: the violated invariant, the command that repeats the run, its
+/// size, its faults, and the relevant events with the number of omitted ones before each. The
+/// result contains no control characters except newlines.
 #[must_use]
 pub fn text(story: &Explanation<'_>) -> String {
     let mut out = String::new();
@@ -80,8 +81,11 @@ pub(super) fn counted(count: u64, noun: &str) -> String {
 
 fn faults(out: &mut String, scenario: &Scenario) {
     let all = &scenario.faults;
-    let lines: Vec<(String, String)> =
-        all.iter().take(MAX_FAULTS).map(|fault| describe_timed_fault(scenario.protocol, fault)).collect();
+    let lines: Vec<(String, String)> = all
+        .iter()
+        .take(MAX_FAULTS)
+        .map(|fault| describe_timed_fault(scenario.protocol, fault))
+        .collect();
     let width = lines.iter().map(|(when, _)| when.chars().count()).max().unwrap_or(0);
     for (at, (when, what)) in lines.iter().enumerate() {
         let name = if at == 0 { "faults" } else { "" };
@@ -118,7 +122,8 @@ fn events(out: &mut String, story: &Explanation<'_>) {
         let event = &before[at];
         let skipped = if at > next { format!("+{}", at - next) } else { String::new() };
         next = at + 1;
-        let description = one_line(&describe_event(story.scenario.protocol, event, before, &sent), MAX_CHARS);
+        let description =
+            one_line(&describe_event(story.scenario.protocol, event, before, &sent), MAX_CHARS);
         let time = event.at.to_string();
         let actor = event.actor.to_string();
         line(out, &format!("{skipped:>8} {time:>13}  {actor:<width$}  {description}"));
@@ -126,7 +131,10 @@ fn events(out: &mut String, story: &Explanation<'_>) {
     if let Some(violation) = story.violation {
         let skipped = if end > next { format!("+{}", end - next) } else { String::new() };
         let time = violation.at.to_string();
-        line(out, &format!("{skipped:>8} {time:>13}  {:<width$}  the violation is detected", "here"));
+        line(
+            out,
+            &format!("{skipped:>8} {time:>13}  {:<width$}  the violation is detected", "here"),
+        );
     }
 }
 
@@ -141,7 +149,9 @@ fn describe_event(
         return text;
     }
     let contents = |message: &u64| match sent.get(message).map(|at| &events[*at]) {
-        Some(Event { actor, what: EventKind::Sent { to, kind, term, description, .. }, .. }) => {
+        Some(Event {
+            actor, what: EventKind::Sent { to, kind, term, description, .. }, ..
+        }) => {
             // The description of a single protocol's message has all its fields.
             let term = if protocol.is_some() { String::new() } else { format!(" in term {term}") };
             (format!(": {kind}{term} {description}"), format!(" from {actor} to node {to}"))
@@ -160,8 +170,8 @@ fn describe_event(
             format!("#{message}{way} is lost ({why}){contents}")
         }
         EventKind::Became { role, term, leader } => {
-            let leader =
-                leader.map_or_else(|| "no known leader".to_owned(), |id| format!("leader node {id}"));
+            let leader = leader
+                .map_or_else(|| "no known leader".to_owned(), |id| format!("leader node {id}"));
             format!("is {role:?} in term {term}, {leader}")
         }
         EventKind::Returned { operation, outcome, description } => {
@@ -186,8 +196,10 @@ fn line(out: &mut String, text: &str) {
 
 /// Replaces newlines and other characters that control a terminal, and limits the length.
 pub(super) fn one_line(text: &str, most: usize) -> String {
-    let steers = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    let mut line: String = text.chars().take(most).map(|c| if steers(c) { ' ' } else { c }).collect();
+    let steers =
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let mut line: String =
+        text.chars().take(most).map(|c| if steers(c) { ' ' } else { c }).collect();
     if text.chars().nth(most).is_some() {
         line.push('…');
     }

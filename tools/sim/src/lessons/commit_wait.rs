@@ -1,12 +1,13 @@
 //! Commit wait, on three nodes that never exchange a message.
 //!
-//! **Problem:** clocks differ, so a later transaction can get a lower timestamp. A read at a timestamp then sees it
-//! without the earlier one. **Idea:** a clock returns an interval that contains the true time. A transaction takes its
-//! upper end as the timestamp, and ends only once the lower end has passed it. **Assumption:** the error of each clock
-//! is within the bound. No node can check this alone.
+//! **Problem:** clocks differ, so a later transaction can get a lower timestamp. A read at a
+//! timestamp then sees it without the earlier one. **Idea:** a clock returns an interval that
+//! contains the true time. A transaction takes its upper end as the timestamp, and ends only once
+//! the lower end has passed it. **Assumption:** the error of each clock is within the bound. No
+//! node can check this alone.
 //!
-//! Source: Corbett et al., "Spanner: Google's Globally-Distributed Database" (2012), §3 and §4.1.2. Deviations: the
-//! bound is constant, and a delay stands for the replication of a transaction.
+//! Source: Corbett et al., "Spanner: Google's Globally-Distributed Database" (2012), §3 and §4.1.2.
+//! Deviations: the bound is constant, and a delay stands for the replication of a transaction.
 
 use super::timeline::{Run, Timeline};
 use quorate_types::Rng;
@@ -66,7 +67,10 @@ impl World {
 
     fn run(mut self) -> Run {
         let [a, b, c] = self.errors_ms;
-        self.timeline.note("clocks", &format!("errors: A {a:+}, B {b:+}, C {c:+} ms; bound: ±{BOUND_MS} ms"));
+        self.timeline.note(
+            "clocks",
+            &format!("errors: A {a:+}, B {b:+}, C {c:+} ms; bound: ±{BOUND_MS} ms"),
+        );
         (0..CLIENTS).for_each(|_| self.timeline.schedule(self.rng.below(BOUND_MS), Event::Begin));
         while let Some(event) = self.timeline.advance() {
             match event {
@@ -81,7 +85,8 @@ impl World {
 
     /// TrueTime's `now()`: the earliest and the latest time that this node considers possible.
     fn interval(&self, node: usize) -> (u64, u64) {
-        let clock_ms = (START_MS + self.timeline.now_ms()).saturating_add_signed(self.errors_ms[node]);
+        let clock_ms =
+            (START_MS + self.timeline.now_ms()).saturating_add_signed(self.errors_ms[node]);
         (clock_ms - BOUND_MS, clock_ms + BOUND_MS)
     }
 
@@ -95,7 +100,9 @@ impl World {
             began_ms: self.timeline.now_ms(),
             ended_ms: None,
         });
-        let what = format!("T{index} begins at {earliest}..{timestamp}, and gets the timestamp {timestamp}");
+        let what = format!(
+            "T{index} begins at {earliest}..{timestamp}, and gets the timestamp {timestamp}"
+        );
         self.timeline.note(NAMES[node], &what);
         self.timeline.schedule(self.rng.between(1, 4), Event::TryToEnd(index));
     }
@@ -117,7 +124,8 @@ impl World {
         let sign = if self.rng.chance(1, 2) { 1 } else { -1 };
         let error_ms = sign * self.rng.between(BOUND_MS + 1, 5 * BOUND_MS) as i64;
         self.errors_ms[node] = error_ms;
-        self.timeline.note("clocks", &format!("the error of {} jumps to {error_ms:+} ms", NAMES[node]));
+        self.timeline
+            .note("clocks", &format!("the error of {} jumps to {error_ms:+} ms", NAMES[node]));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Short lessons about protocols that the product does not use.
 //!
-//! Each part of a lesson simulates a protocol under one assumption, for many seeds. A checker judges every run.
-//! `docs/internals/protocols.md` explains the protocols.
+//! Each part of a lesson simulates a protocol under one assumption, for many seeds. A checker
+//! judges every run. `docs/internals/protocols.md` explains the protocols.
 
 mod commit_wait;
 mod three_phase_commit;
@@ -48,7 +48,10 @@ impl Lesson {
             name: "commit-wait",
             guarantee: "a transaction that begins after another one has ended gets a higher timestamp",
             parts: &[
-                ("No commit wait, and all clocks are within their bound", commit_wait::without_wait),
+                (
+                    "No commit wait, and all clocks are within their bound",
+                    commit_wait::without_wait,
+                ),
                 ("Commit wait, and all clocks are within their bound", commit_wait::within_bound),
                 ("Commit wait, and one clock leaves its bound", commit_wait::beyond_bound),
             ],

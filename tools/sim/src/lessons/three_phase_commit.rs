@@ -1,12 +1,14 @@
 //! Three-phase commit, with one coordinator and three participants.
 //!
-//! **Problem:** two-phase commit blocks while its coordinator is down. **Idea:** nobody commits before all running
-//! nodes are *precommitted*, which means that they know that all have voted yes. So the participants can decide alone.
+//! **Problem:** two-phase commit blocks while its coordinator is down. **Idea:** nobody commits
+//! before all running nodes are *precommitted*, which means that they know that all have voted yes.
+//! So the participants can decide alone.
 //! **Assumption:** a node that does not respond in time has crashed. A partition breaks it.
 //!
-//! Sources: Skeen, "Nonblocking Commit Protocols" (1981); Bernstein, Hadzilacos, Goodman, "Concurrency Control and
-//! Recovery in Database Systems" (1987), §7.5. Deviations: each round lasts for its whole timeout, staggered timeouts
-//! replace the election of a new coordinator, and a crashed node does not return.
+//! Sources: Skeen, "Nonblocking Commit Protocols" (1981); Bernstein, Hadzilacos, Goodman,
+//! "Concurrency Control and Recovery in Database Systems" (1987), §7.5. Deviations: each round
+//! lasts for its whole timeout, staggered timeouts replace the election of a new coordinator, and a
+//! crashed node does not return.
 
 use super::timeline::{Run, Timeline};
 use quorate_types::Rng;
@@ -17,7 +19,8 @@ const PARTICIPANTS: [usize; 3] = [1, 2, 3];
 const DELAY_MAX_MS: u64 = 10;
 /// Longer than any round trip.
 const ROUND_MS: u64 = 25;
-/// Participant n takes over after n times this silence. So the others hear from it before they take over themselves.
+/// Participant n takes over after n times this silence. So the others hear from it before they take
+/// over themselves.
 const TAKEOVER_MS: u64 = 100;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
@@ -121,7 +124,9 @@ impl World {
             Request::Precommit => ("sends precommit", None),
             Request::Commit => ("decides to commit", Some(Phase::Committed)),
             Request::Abort => ("decides to abort", Some(Phase::Aborted)),
-            Request::Report => ("times out, takes over, and requests the state of each participant", None),
+            Request::Report => {
+                ("times out, takes over, and requests the state of each participant", None)
+            }
         };
         self.timeline.note(NAMES[from], what);
         self.nodes[from].phase = decision.unwrap_or(self.nodes[from].phase);
@@ -130,9 +135,10 @@ impl World {
             if from == COORDINATOR {
                 if self.requests_until_crash == 0 {
                     self.nodes[from].has_crashed = true;
-                    return self
-                        .timeline
-                        .note(NAMES[from], &format!("crashes before it sends this to {}", NAMES[to]));
+                    return self.timeline.note(
+                        NAMES[from],
+                        &format!("crashes before it sends this to {}", NAMES[to]),
+                    );
                 }
                 self.requests_until_crash -= 1;
             }
@@ -144,13 +150,16 @@ impl World {
     fn on_round_end(&mut self, node: usize, request: Request) {
         let responses = &self.nodes[node].responses;
         let next = match request {
-            Request::Vote if *responses == [Phase::VotedYes; PARTICIPANTS.len()] => Request::Precommit,
+            Request::Vote if *responses == [Phase::VotedYes; PARTICIPANTS.len()] => {
+                Request::Precommit
+            }
             // The assumption: a participant that has not confirmed has crashed, so it cannot abort.
             Request::Precommit => Request::Commit,
             Request::Report if responses.contains(&Phase::Committed) => Request::Commit,
             Request::Report if responses.contains(&Phase::Aborted) => Request::Abort,
             Request::Report if responses.contains(&Phase::Precommitted) => Request::Precommit,
-            // The assumption again: if no node that responds is precommitted, then no node has committed.
+            // The assumption again: if no node that responds is precommitted, then no node has
+            // committed.
             Request::Vote | Request::Report => Request::Abort,
             Request::Commit | Request::Abort => return,
         };
@@ -185,7 +194,9 @@ impl World {
     }
 
     fn on_timeout(&mut self, node: usize) {
-        if self.nodes[node].takeover_at_ms == self.timeline.now_ms() && !self.nodes[node].has_decided() {
+        if self.nodes[node].takeover_at_ms == self.timeline.now_ms()
+            && !self.nodes[node].has_decided()
+        {
             self.begin_round(node, Request::Report);
         }
     }
@@ -231,7 +242,8 @@ mod tests {
 
     #[test]
     fn the_sides_of_a_partition_can_disagree_but_never_block() {
-        let violations: Vec<_> = (0..2_000).filter_map(|seed| with_partition(seed).violation).collect();
+        let violations: Vec<_> =
+            (0..2_000).filter_map(|seed| with_partition(seed).violation).collect();
         assert!((100..1_000).contains(&violations.len()), "{}", violations.len());
         assert!(violations.iter().all(|what| what.ends_with("has aborted")));
     }

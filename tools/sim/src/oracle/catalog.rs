@@ -1,12 +1,16 @@
-//! **Catalog:** no member serves a keyspace whose deletion is complete. A node never follows a catalog before the one
-//! that it has confirmed, or from before it joined. A purged keyspace leaves no tables, and its id is never used again.
+//! **Catalog:** no member serves a keyspace whose deletion is complete. A node never follows a
+//! catalog before the one that it has confirmed, or from before it joined. A purged keyspace leaves
+//! no tables, and its id is never used again.
 //!
-//! This oracle sees the list of members after each log entry, when the first node applies it. A change is complete
-//! when [`awaited_members`] is empty, because the operator's command then reports success.
+//! This oracle sees the list of members after each log entry, when the first node applies it. A
+//! change is complete when [`awaited_members`] is empty, because the operator's command then
+//! reports success.
 
 use super::declared::Declared;
 use quorate_membership::ClusterMetadata;
-use quorate_node::declaration::{Declarations, Durability, Keyspace, KeyspaceState, awaited_members};
+use quorate_node::declaration::{
+    Declarations, Durability, Keyspace, KeyspaceState, awaited_members,
+};
 use quorate_table::LaggingEngine;
 use quorate_types::{GroupId, NodeId};
 use std::collections::BTreeMap;
@@ -27,9 +31,11 @@ struct Known {
 pub struct CatalogOracle {
     keyspaces: BTreeMap<GroupId, Known>,
     list: ClusterMetadata,
-    /// The version of the first list with members. They count as having confirmed it, although they have not.
+    /// The version of the first list with members. They count as having confirmed it, although they
+    /// have not.
     first_version: Option<u64>,
-    /// The version of the first list with each member. The changes up to it have not waited for that member.
+    /// The version of the first list with each member. The changes up to it have not waited for
+    /// that member.
     joined_in: BTreeMap<NodeId, u64>,
     /// The copies that have begun to serve, until the world has checked them.
     published: Vec<Published>,
@@ -79,7 +85,8 @@ impl CatalogOracle {
     /// # Errors
     /// If an id is used again, or a keyspace is gone although it was not purged.
     pub fn on_list(&mut self, list: &ClusterMetadata) -> Result<Vec<Keyspace>, String> {
-        let declarations = Declarations::of_catalog(&list.catalog).map_err(|error| error.to_string())?;
+        let declarations =
+            Declarations::of_catalog(&list.catalog).map_err(|error| error.to_string())?;
         let version = list.catalog.version;
         let mut created = Vec::new();
         for keyspace in declarations.hosted() {
@@ -88,7 +95,9 @@ impl CatalogOracle {
                 created.push(keyspace.clone());
                 Known::new(keyspace)
             });
-            created.extend((known.declared.newest().splits != keyspace.splits).then(|| keyspace.clone()));
+            created.extend(
+                (known.declared.newest().splits != keyspace.splits).then(|| keyspace.clone()),
+            );
             if let Some(purged_in) = known.purged_in {
                 return Err(format!(
                     "Keyspace {name} has the id {id}, which was purged in version {purged_in}."
@@ -110,7 +119,8 @@ impl CatalogOracle {
             known.is_serving = state == Some(KeyspaceState::Serving);
             known.is_replaced &= !known.is_serving;
             // The copy has each write that a replaced keyspace still acknowledges.
-            known.is_closed = !known.is_serving && !known.is_replaced && (known.is_closed || is_complete);
+            known.is_closed =
+                !known.is_serving && !known.is_replaced && (known.is_closed || is_complete);
             known.purged_in = known.purged_in.or(hosted.is_none().then_some(version));
         }
         self.first_version.get_or_insert(version);
@@ -137,17 +147,21 @@ impl CatalogOracle {
         self.published.pop()
     }
 
-    /// Whether `node` must not begin to serve a request in keyspace `id`, because another one has its data.
+    /// Whether `node` must not begin to serve a request in keyspace `id`, because another one has
+    /// its data.
     #[must_use]
     pub fn is_replaced(&self, id: GroupId, node: NodeId) -> bool {
-        self.keyspaces.get(&id).is_some_and(|known| known.is_replaced && !known.declared.is_removed(node))
+        self.keyspaces
+            .get(&id)
+            .is_some_and(|known| known.is_replaced && !known.declared.is_removed(node))
     }
 
     /// Each shard that has ever existed, with the declarations of its keyspace.
     pub fn shards(&self) -> impl Iterator<Item = (GroupId, &Declared<Keyspace>)> {
         let declared = self.keyspaces.values().map(|known| &known.declared);
-        declared
-            .flat_map(|declared| declared.newest().shards().into_iter().map(move |shard| (shard, declared)))
+        declared.flat_map(|declared| {
+            declared.newest().shards().into_iter().map(move |shard| (shard, declared))
+        })
     }
 
     /// The newest declaration of the keyspace that serves clients under this name.
@@ -160,19 +174,26 @@ impl CatalogOracle {
     /// Whether `node` must not serve keyspace `id`, because its deletion is complete.
     #[must_use]
     pub fn is_closed(&self, id: GroupId, node: NodeId) -> bool {
-        self.keyspaces.get(&id).is_some_and(|known| known.is_closed && !known.declared.is_removed(node))
+        self.keyspaces
+            .get(&id)
+            .is_some_and(|known| known.is_closed && !known.declared.is_removed(node))
     }
 
     #[must_use]
     pub fn is_purged(&self, shard: GroupId) -> bool {
-        self.keyspaces.range(..=shard).next_back().is_some_and(|(_, known)| known.purged_in.is_some())
+        self.keyspaces
+            .range(..=shard)
+            .next_back()
+            .is_some_and(|(_, known)| known.purged_in.is_some())
     }
 
     /// The Raft groups in which a member may acknowledge entries before they are on disk.
     pub fn in_memory(&self) -> impl Iterator<Item = GroupId> + '_ {
-        let is_in_memory =
-            |declared: &Keyspace| declared.level.has_leader() && declared.durability == Durability::Memory;
-        let shards = self.shards().filter(move |(_, declared)| declared.in_force().iter().any(is_in_memory));
+        let is_in_memory = |declared: &Keyspace| {
+            declared.level.has_leader() && declared.durability == Durability::Memory
+        };
+        let shards =
+            self.shards().filter(move |(_, declared)| declared.in_force().iter().any(is_in_memory));
         shards.map(|(shard, _)| shard)
     }
 
@@ -180,7 +201,12 @@ impl CatalogOracle {
     ///
     /// # Errors
     /// If it has confirmed a newer version or joined in one, or has tables of a purged keyspace.
-    pub fn check_in_force(&self, node: NodeId, version: u64, tables: &LaggingEngine) -> Result<(), String> {
+    pub fn check_in_force(
+        &self,
+        node: NodeId,
+        version: u64,
+        tables: &LaggingEngine,
+    ) -> Result<(), String> {
         let confirmed = self.list.catalog.confirmed.get(&node).copied();
         if let Some(confirmed) =
             confirmed.filter(|newer| *newer > version && Some(*newer) > self.first_version)
@@ -189,17 +215,21 @@ impl CatalogOracle {
                 "Node {node} has version {version} of the catalog, but had confirmed {confirmed}."
             ));
         }
-        let is_later =
-            |joined_in: &&u64| (1..**joined_in).contains(&version) && Some(**joined_in) > self.first_version;
+        let is_later = |joined_in: &&u64| {
+            (1..**joined_in).contains(&version) && Some(**joined_in) > self.first_version
+        };
         if let Some(joined_in) = self.joined_in.get(&node).filter(is_later) {
             return Err(format!(
                 "Node {node} has version {version} of the catalog, but joined in {joined_in}."
             ));
         }
-        let purged = self.keyspaces.values().filter(|known| known.purged_in.is_some_and(|at| at <= version));
+        let purged =
+            self.keyspaces.values().filter(|known| known.purged_in.is_some_and(|at| at <= version));
         let mut shards = purged.flat_map(|known| known.declared.newest().shards());
         shards.find(|shard| tables.contains(&shard.0.to_string())).map_or(Ok(()), |shard| {
-            Err(format!("Node {node} has put the purge of shard {shard} in force, but still has its tables."))
+            Err(format!(
+                "Node {node} has put the purge of shard {shard} in force, but still has its tables."
+            ))
         })
     }
 

@@ -1,6 +1,7 @@
 //! **Liveness** during the run: every request ends by its deadline.
 //!
-//! Only a running node can end a request. A node that was paused gets some extra time after it resumes.
+//! Only a running node can end a request. A node that was paused gets some extra time after it
+//! resumes.
 
 use super::broken::{Check, broken};
 use crate::client::RequestId;
@@ -10,7 +11,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::time::Duration;
 
-/// A node that has not handled any input for this time is paused. The timers of a running node expire more often.
+/// A node that has not handled any input for this time is paused. The timers of a running node
+/// expire more often.
 const STILL_AFTER: Duration = Duration::from_secs(1);
 /// Extra time after a pause for requests that became due during it.
 const WAKING: Duration = Duration::from_secs(1);
@@ -76,7 +78,8 @@ impl Deadlines {
 
     /// Checks at the end of the run that no request at these nodes is overdue.
     pub(super) fn check_all(&self, now: Time, nodes: &[NodeId]) -> Check {
-        let is_late = |(_, (node, due)): &(&RequestId, &(NodeId, Time))| *due < now && nodes.contains(node);
+        let is_late =
+            |(_, (node, due)): &(&RequestId, &(NodeId, Time))| *due < now && nodes.contains(node);
         match self.open.iter().find(is_late) {
             Some((request, (node, due))) => late(now, *request, *node, *due),
             None => Ok(()),

@@ -1,7 +1,8 @@
 //! The level in force: which declarations of a keyspace a request may be served under.
 //!
-//! Members learn of a change at different times. So a request may get the declaration of the last change that was
-//! complete when it started, or any later one. The oracle does not ask the product which of two is stronger.
+//! Members learn of a change at different times. So a request may get the declaration of the last
+//! change that was complete when it started, or any later one. The oracle does not ask the product
+//! which of two is stronger.
 
 use quorate_types::NodeId;
 use std::collections::BTreeSet;

@@ -1,18 +1,20 @@
-//! **Disk durability:** after a restart, a node still has everything that it reported as durable (Raft figure 2,
-//! "persistent state"). **Durability**, when a client gets its response: the entry of its write is on the disks of a
-//! quorum.
+//! **Disk durability:** after a restart, a node still has everything that it reported as durable
+//! (Raft figure 2, "persistent state"). **Durability**, when a client gets its response: the entry
+//! of its write is on the disks of a quorum.
 //!
-//! This module keeps the minimum that each disk must contain after a restart. A restart may find more, because pending
-//! writes may have reached the disk. They may also have truncated the log. So entries that a node has truncated in
-//! memory are no longer required, even before the write that truncates them is durable. Each truncation in memory
-//! corresponds to one such write, in the same order. Everything that a start finds is durable.
+//! This module keeps the minimum that each disk must contain after a restart. A restart may find
+//! more, because pending writes may have reached the disk. They may also have truncated the log. So
+//! entries that a node has truncated in memory are no longer required, even before the write that
+//! truncates them is durable. Each truncation in memory corresponds to one such write, in the same
+//! order. Everything that a start finds is durable.
 //!
-//! In groups that acknowledge entries from memory, an entry counts as soon as the node has passed it to its log. Such a
-//! node can return without it, but must know that its log has a gap. A group counts as such for the whole run. While
-//! its durability is on disk, the writes of clients are checked against what is really synced.
+//! In groups that acknowledge entries from memory, an entry counts as soon as the node has passed
+//! it to its log. Such a node can return without it, but must know that its log has a gap. A group
+//! counts as such for the whole run. While its durability is on disk, the writes of clients are
+//! checked against what is really synced.
 //!
-//! During membership changes, the quorum depends on the leader that commits. It uses the newest configuration in its
-//! log before the step that commits, and both halves of a joint configuration.
+//! During membership changes, the quorum depends on the leader that commits. It uses the newest
+//! configuration in its log before the step that commits, and both halves of a joint configuration.
 
 use super::broken::{Check, broken};
 use super::terms::Terms;
@@ -29,7 +31,8 @@ struct Disk {
     /// The truncations of the log in memory that are not durable yet.
     truncations: VecDeque<LogIndex>,
     harmed: bool,
-    /// If the node may lose entries: its log before the last stop, and earlier logs that are not repaired yet.
+    /// If the node may lose entries: its log before the last stop, and earlier logs that are not
+    /// repaired yet.
     before: Vec<Terms>,
     /// The last entry that the node has acknowledged to a leader since its start.
     acknowledged: Option<(LogIndex, Term)>,
@@ -40,7 +43,8 @@ pub(super) struct Disks {
     disks: BTreeMap<NodeId, Disk>,
     /// The state of each node after its last step.
     groups: BTreeMap<NodeId, GroupState>,
-    /// The configurations that leaders used to commit, each with the last log index for which it was used, in order.
+    /// The configurations that leaders used to commit, each with the last log index for which it
+    /// was used, in order.
     committed_by: Vec<(LogIndex, Configuration)>,
     /// The configuration that applies to all other entries.
     configuration: Configuration,
@@ -78,7 +82,10 @@ impl Disks {
                 } else {
                     "Its disk is undamaged."
                 };
-                broken(Invariant::DiskDurability, format!("Node {node} starts {description}. {should}"))
+                broken(
+                    Invariant::DiskDurability,
+                    format!("Node {node} starts {description}. {should}"),
+                )
             })?;
         }
         let start = raft.first_index().previous();
@@ -88,7 +95,8 @@ impl Disks {
             .for_each(|term| terms.push(term));
         let harmed = self.harmed.contains(&node);
         let earlier = self.disks.remove(&node).filter(|_| self.from_memory || harmed);
-        let before = earlier.map(|disk| disk.into_earlier_logs(raft, !self.from_memory)).unwrap_or_default();
+        let before =
+            earlier.map(|disk| disk.into_earlier_logs(raft, !self.from_memory)).unwrap_or_default();
         let synced = terms.clone();
         let disk = Disk {
             hard_state: raft.hard_state(),
@@ -167,8 +175,15 @@ impl Disks {
         }
     }
 
-    /// Checks that a node has synced its votes and the entries that it acknowledges before it sends them.
-    pub(super) fn on_sent(&mut self, node: NodeId, raft: &Raft, to: NodeId, message: &Message) -> Check {
+    /// Checks that a node has synced its votes and the entries that it acknowledges before it sends
+    /// them.
+    pub(super) fn on_sent(
+        &mut self,
+        node: NodeId,
+        raft: &Raft,
+        to: NodeId,
+        message: &Message,
+    ) -> Check {
         let Some(disk) = self.disks.get_mut(&node) else { return Ok(()) };
         if let Body::AppendAccepted { matched } = message.body
             && raft.term() == message.term
@@ -184,8 +199,8 @@ impl Disks {
             && raft.term() > message.term
             && matches!(message.body, Body::AppendAccepted { .. })
         {
-            // Entries count from memory here. Entries of a later term may already have replaced them when the old
-            // message leaves.
+            // Entries count from memory here. Entries of a later term may already have replaced
+            // them when the old message leaves.
             return Ok(());
         }
         let description = match message.body {
@@ -201,9 +216,11 @@ impl Disks {
                     disk.terms.last()
                 )
             }
-            // Within a term, the log of a follower only grows. So it acknowledges what it has in memory now.
+            // Within a term, the log of a follower only grows. So it acknowledges what it has in
+            // memory now.
             Body::AppendAccepted { matched }
-                if raft.term() == message.term && differ(disk.terms.at(matched), raft.term_at(matched)) =>
+                if raft.term() == message.term
+                    && differ(disk.terms.at(matched), raft.term_at(matched)) =>
             {
                 let on_disk = disk.terms.at(matched);
                 let in_memory = raft.term_at(matched);
@@ -216,14 +233,16 @@ impl Disks {
         broken(Invariant::SyncBeforeSend, format!("Node {node} {description}."))
     }
 
-    /// Whether an entry is really on the disks of a quorum. Without durability in memory, other checks ensure that.
+    /// Whether an entry is really on the disks of a quorum. Without durability in memory, other
+    /// checks ensure that.
     fn is_synced(&self, index: LogIndex, term: Term) -> bool {
         let has = |terms: &Terms| index <= terms.start() || terms.at(index) == Some(term);
         let holds = |node: NodeId| self.disks.get(&node).is_some_and(|disk| has(&disk.synced));
         !self.from_memory || self.quorum_for(index).has_quorum(holds)
     }
 
-    /// Checks the entry of a write that is acknowledged while the durability of the keyspace is on disk.
+    /// Checks the entry of a write that is acknowledged while the durability of the keyspace is on
+    /// disk.
     pub(super) fn on_durable_write(&self, index: LogIndex, term: Term) -> Check {
         if self.is_synced(index, term) {
             return Ok(());
@@ -234,7 +253,8 @@ impl Disks {
         broken(Invariant::Durability, description)
     }
 
-    /// Checks that an entry which other groups rely on is on the disks of a quorum, even with durability in memory.
+    /// Checks that an entry which other groups rely on is on the disks of a quorum, even with
+    /// durability in memory.
     pub(super) fn on_relied_on(&self, index: LogIndex, term: Term) -> Check {
         if self.is_synced(index, term) {
             return Ok(());
@@ -281,8 +301,8 @@ impl Disk {
 
     /// The logs whose entries still count after the node has started as `raft`.
     ///
-    /// An acknowledgment can arrive after damage has destroyed the entry. That is safe while the node votes as if it
-    /// had the entry. [`Self::check_start`] has ensured this for the last log.
+    /// An acknowledgment can arrive after damage has destroyed the entry. That is safe while the
+    /// node votes as if it had the entry. [`Self::check_start`] has ensured this for the last log.
     fn into_earlier_logs(self, raft: &Raft, keeps_entries: bool) -> Vec<Terms> {
         let mut logs = vec![self.terms];
         let Some(loss) = raft.loss() else { return logs };
@@ -297,9 +317,14 @@ impl Disk {
         logs
     }
 
-    /// Compares the state of a starting node with what its disk must contain. Entries are compared only if
-    /// `keeps_entries` is set.
-    fn check_start(&self, raft: &Raft, stored: LogIndex, keeps_entries: bool) -> Result<(), String> {
+    /// Compares the state of a starting node with what its disk must contain. Entries are compared
+    /// only if `keeps_entries` is set.
+    fn check_start(
+        &self,
+        raft: &Raft,
+        stored: LogIndex,
+        keeps_entries: bool,
+    ) -> Result<(), String> {
         let synced = self.hard_state;
         let found = raft.hard_state();
         if found.term < synced.term {
@@ -309,7 +334,9 @@ impl Disk {
             let term = synced.term;
             let was = synced.vote;
             let is = found.vote;
-            return Err(format!("with the vote {is:?} in term {term}, but had synced the vote {was:?}"));
+            return Err(format!(
+                "with the vote {is:?} in term {term}, but had synced the vote {was:?}"
+            ));
         }
         let start = raft.first_index().previous();
         if stored < start && !(self.harmed && raft.has_lost_state()) {
@@ -317,10 +344,14 @@ impl Disk {
         }
         if !keeps_entries {
             let is_lost = |(index, term): &(LogIndex, Term)| {
-                self.terms.at(*index) == Some(*term) && raft.last_index() < *index && !raft.has_gap()
+                self.terms.at(*index) == Some(*term)
+                    && raft.last_index() < *index
+                    && !raft.has_gap()
             };
             return self.acknowledged.filter(is_lost).map_or(Ok(()), |(index, _)| {
-                Err(format!("without entry {index}, which it has acknowledged, and does not know of the gap"))
+                Err(format!(
+                    "without entry {index}, which it has acknowledged, and does not know of the gap"
+                ))
             });
         }
         let certain_below = self.truncations.iter().min().copied().unwrap_or(LogIndex(u64::MAX));

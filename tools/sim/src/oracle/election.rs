@@ -1,7 +1,8 @@
 //! **Election safety:** a term has at most one leader (Raft §5.2).
 //!
-//! This is checked when a node becomes leader and after every step of a leader. A node that leads the same term again
-//! after a restart counts as a second leader, because it must have forgotten its vote.
+//! This is checked when a node becomes leader and after every step of a leader. A node that leads
+//! the same term again after a restart counts as a second leader, because it must have forgotten
+//! its vote.
 
 use super::broken::{Check, broken};
 use crate::violation::Invariant;
@@ -34,7 +35,8 @@ impl Elections {
             return Ok(());
         }
         let incarnation = self.incarnations.get(&node).copied().unwrap_or_default();
-        let led = self.leaders.entry(term).or_insert(Leadership { by: node, incarnation, since: now });
+        let led =
+            self.leaders.entry(term).or_insert(Leadership { by: node, incarnation, since: now });
         if led.by != node {
             let description = format!("Nodes {} and {node} both lead in term {term}.", led.by);
             return broken(Invariant::ElectionSafety, description);

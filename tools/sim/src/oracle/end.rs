@@ -1,9 +1,10 @@
-//! **Liveness** at the end of the run: the healed core has one leader, has applied all entries, and has no pending
-//! requests (Raft §5.2, §5.4: a quorum that can communicate makes progress). **Durability**, checked again: the logs of
-//! the core contain all entries whose clients got a response.
+//! **Liveness** at the end of the run: the healed core has one leader, has applied all entries, and
+//! has no pending requests (Raft §5.2, §5.4: a quorum that can communicate makes progress).
+//! **Durability**, checked again: the logs of the core contain all entries whose clients got a
+//! response.
 //!
-//! A group with leases never becomes idle, because its leader regularly writes the time. So the other nodes may not
-//! have the newest entries yet.
+//! A group with leases never becomes idle, because its leader regularly writes the time. So the
+//! other nodes may not have the newest entries yet.
 
 use super::broken::{Check, broken};
 use super::machine::Machines;
@@ -20,7 +21,8 @@ const SETTLED_AFTER: Duration = Duration::from_secs(1);
 /// The state of the group on a node of the core at the end of the run.
 pub(super) type GroupOnNode<'a> = (NodeId, &'a Group, &'a View);
 
-/// Checks that all nodes of the core are in the same term and follow the same leader. Returns the term.
+/// Checks that all nodes of the core are in the same term and follow the same leader. Returns the
+/// term.
 pub(super) fn check_leader(core: &[GroupOnNode<'_>]) -> Check<Term> {
     let rafts = || core.iter().map(|(id, group, _)| (*id, group.raft()));
     let newest = rafts().map(|(_, raft)| raft.term()).max().unwrap_or_default();
@@ -40,11 +42,15 @@ pub(super) fn check_leader(core: &[GroupOnNode<'_>]) -> Check<Term> {
         .collect();
     broken(
         Invariant::Liveness,
-        format!("The nodes of the healed core do not follow the same leader: {}.", stand.join(", ")),
+        format!(
+            "The nodes of the healed core do not follow the same leader: {}.",
+            stand.join(", ")
+        ),
     )
 }
 
-/// Checks that a log of the core contains every entry up to `known`, the last one that a client has seen.
+/// Checks that a log of the core contains every entry up to `known`, the last one that a client has
+/// seen.
 pub(super) fn check_known(core: &[GroupOnNode<'_>], known: LogIndex) -> Check {
     let last = core.iter().map(|(_, group, _)| group.raft().last_index()).max();
     match last {
@@ -70,7 +76,8 @@ pub(super) fn check_replicas(
         machines.check_view(format_args!("At the end, node {id} is"), view)?;
         // Redis data is written to the tables and published only from time to time.
         let index = if serves_redis { group.raft().applied() } else { view.applied().0 };
-        let missed = machines.placed(index.next()).filter(|placed| now.since(placed.at) > SETTLED_AFTER);
+        let missed =
+            machines.placed(index.next()).filter(|placed| now.since(placed.at) > SETTLED_AFTER);
         if let Some(placed) = missed {
             let description = format!(
                 "At the end, node {id} has applied the log up to {index}, but entry {} was applied at {}, and the newest one is {newest}.",
@@ -81,7 +88,8 @@ pub(super) fn check_replicas(
         }
         let waiting = group.status().pending_requests;
         if waiting > 0 {
-            let description = format!("At the end, {waiting} requests are still pending at node {id}.");
+            let description =
+                format!("At the end, {waiting} requests are still pending at node {id}.");
             return broken(Invariant::Liveness, description);
         }
     }

@@ -72,15 +72,23 @@ impl Invariants {
         self.of(node).map(Group::raft)
     }
 
-    /// The maximum simulated time until a node's clock has advanced by `duration`. `None` without reliable clocks.
+    /// The maximum simulated time until a node's clock has advanced by `duration`. `None` without
+    /// reliable clocks.
     pub(super) fn longest(&self, duration: Duration) -> Option<Duration> {
-        let slowest_ppm =
-            1_000_000u64.checked_sub(self.drift_ppm).filter(|ppm| *ppm > 0 && self.clocks_are_true)?;
+        let slowest_ppm = 1_000_000u64
+            .checked_sub(self.drift_ppm)
+            .filter(|ppm| *ppm > 0 && self.clocks_are_true)?;
         let ns = duration.as_nanos().saturating_mul(1_000_000).div_ceil(slowest_ppm.into());
         Some(Duration::from_nanos(u64::try_from(ns).ok()?))
     }
 
-    pub(super) fn on_started(&mut self, node: NodeId, state: &Node, stored: LogIndex, view: &View) -> Check {
+    pub(super) fn on_started(
+        &mut self,
+        node: NodeId,
+        state: &Node,
+        stored: LogIndex,
+        view: &View,
+    ) -> Check {
         self.elections.on_started(node);
         let raft = self.raft(state);
         if let Some(raft) = raft {
@@ -183,8 +191,14 @@ impl Invariants {
         self.disks.on_write_response(response.index, response.term)
     }
 
-    pub(super) fn on_end(&mut self, now: Time, healed: Time, core: &[(NodeId, &Node, &View)]) -> Check {
-        let standing = core.iter().filter_map(|(id, node, view)| Some((*id, self.of(node)?, *view)));
+    pub(super) fn on_end(
+        &mut self,
+        now: Time,
+        healed: Time,
+        core: &[(NodeId, &Node, &View)],
+    ) -> Check {
+        let standing =
+            core.iter().filter_map(|(id, node, view)| Some((*id, self.of(node)?, *view)));
         let core = &standing.collect::<Vec<_>>()[..];
         let nodes: Vec<NodeId> = core.iter().map(|(id, ..)| *id).collect();
         for (id, group, _) in core {

@@ -1,10 +1,11 @@
-//! **Leases:** a lease lasts at least for its time to live after the last request to renew it, and then expires (ADR
-//! 0005; Gray and Cheriton, "Leases: An Efficient Fault-Tolerant Mechanism for Distributed File Cache Consistency").
+//! **Leases:** a lease lasts at least for its time to live after the last request to renew it, and
+//! then expires (ADR 0005; Gray and Cheriton, "Leases: An Efficient Fault-Tolerant Mechanism for
+//! Distributed File Cache Consistency").
 //!
-//! The lower limit in simulated time holds only without clock faults, and clocks may drift apart. With any clock, this
-//! holds: only an expiry from the term of its own log entry ends a lease, and only if the expiry includes the last
-//! renewal. The upper limit is checked at the end of the run. Group time advances only while the group has a leader, so
-//! the check starts with the last leader.
+//! The lower limit in simulated time holds only without clock faults, and clocks may drift apart.
+//! With any clock, this holds: only an expiry from the term of its own log entry ends a lease, and
+//! only if the expiry includes the last renewal. The upper limit is checked at the end of the run.
+//! Group time advances only while the group has a leader, so the check starts with the last leader.
 
 use super::broken::{Check, broken};
 use crate::violation::Invariant;
@@ -13,8 +14,8 @@ use quorate_types::{LeaseId, LogIndex, Term, Time};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum delay of an expiry while the group has a leader. A new leader does not count some of the time, and a lost
-/// expiry is proposed again after a while.
+/// Maximum delay of an expiry while the group has a leader. A new leader does not count some of the
+/// time, and a lost expiry is proposed again after a while.
 const GRACE: Duration = Duration::from_secs(3);
 /// Maximum rounding error of a lease.
 const ROUNDING: Duration = Duration::from_micros(1);
@@ -154,7 +155,8 @@ impl Leases {
         Duration::from_nanos(u64::try_from(ns).unwrap_or(u64::MAX)) + ROUNDING
     }
 
-    /// Checks at the end of the run that no lease has outlived its time to live. One node has led since `led_since`.
+    /// Checks at the end of the run that no lease has outlived its time to live. One node has led
+    /// since `led_since`.
     pub(super) fn check_ended(&self, now: Time, led_since: Time) -> Check {
         if !self.clocks_are_true {
             return Ok(());

@@ -1,15 +1,19 @@
-//! **Log matching:** if two logs have an entry with the same index and term, all earlier entries are equal (Raft §5.3).
-//! **Leader completeness:** a leader's log contains every entry that was committed in an earlier term (Raft §5.4).
-//! **State machine safety** of logs: no two nodes commit different entries at the same index (Raft §5.4.3).
+//! **Log matching:** if two logs have an entry with the same index and term, all earlier entries
+//! are equal (Raft §5.3).
+//! **Leader completeness:** a leader's log contains every entry that was committed in an earlier
+//! term (Raft §5.4).
+//! **State machine safety** of logs: no two nodes commit different entries at the same index (Raft
+//! §5.4.3).
 //!
-//! Comparing all pairs of logs after every step would be too expensive. Instead, there is one record for each pair of
-//! index and term. It contains the entry and the term of the previous entry. If every log agrees with these records,
-//! then two logs that share a pair also share all earlier entries, by induction. A step costs only as much as it
-//! appended. From time to time, whole logs are compared with the records, in case an older entry has changed.
+//! Comparing all pairs of logs after every step would be too expensive. Instead, there is one
+//! record for each pair of index and term. It contains the entry and the term of the previous
+//! entry. If every log agrees with these records, then two logs that share a pair also share all
+//! earlier entries, by induction. A step costs only as much as it appended. From time to time,
+//! whole logs are compared with the records, in case an older entry has changed.
 //!
-//! A leader need not have entries that were committed in its own or a later term: a candidate can win an old term late,
-//! with delayed votes. So each committed entry is stored with the lowest term in which a node knew that it is
-//! committed.
+//! A leader need not have entries that were committed in its own or a later term: a candidate can
+//! win an old term late, with delayed votes. So each committed entry is stored with the lowest term
+//! in which a node knew that it is committed.
 
 use super::broken::{Check, broken};
 use super::terms::Terms;
@@ -74,7 +78,8 @@ impl Logs {
         self.mirrors.remove(&node);
     }
 
-    /// A node has handled an input. Returns the first index that was truncated from its log, if any.
+    /// A node has handled an input. Returns the first index that was truncated from its log, if
+    /// any.
     pub(super) fn on_stepped(&mut self, node: NodeId, raft: &Raft) -> Check<Option<LogIndex>> {
         let truncated_from = self.follow(node, raft)?;
         self.follow_commit(node, raft)?;

@@ -1,9 +1,10 @@
-//! **State machine safety:** all nodes apply the same entry at the same index, one entry after another (Raft §5.4.3).
-//! **Replica equality:** all replicas have the same state after the same entry (the definition of a replicated state
-//! machine, Raft §2).
+//! **State machine safety:** all nodes apply the same entry at the same index, one entry after
+//! another (Raft §5.4.3).
+//! **Replica equality:** all replicas have the same state after the same entry (the definition of a
+//! replicated state machine, Raft §2).
 //!
-//! When a node is the first to apply an entry, the oracle applies it to its own state machine. All other nodes and all
-//! published views are compared with this one.
+//! When a node is the first to apply an entry, the oracle applies it to its own state machine. All
+//! other nodes and all published views are compared with this one.
 
 use super::broken::{Check, broken};
 use crate::violation::Invariant;
@@ -22,7 +23,8 @@ pub(super) struct AppliedEntry {
     /// When a node first applied it.
     pub(super) at: Time,
     pub(super) outcome: Result<Outcome, Refusal>,
-    /// The revision in the response. For a repeated numbered write, this is the revision of its first execution.
+    /// The revision in the response. For a repeated numbered write, this is the revision of its
+    /// first execution.
     pub(super) revision: Revision,
     /// The revision of the store after the entry.
     stands: Revision,
@@ -46,8 +48,8 @@ pub(super) struct Machines {
     events: Vec<Event>,
     /// All revisions up to which the history was compacted, in order.
     compactions: Vec<Revision>,
-    /// For each running node: the last entry that its state machine has applied, and the last one in its published
-    /// state.
+    /// For each running node: the last entry that its state machine has applied, and the last one
+    /// in its published state.
     stands: BTreeMap<NodeId, (LogIndex, LogIndex)>,
 }
 
@@ -55,11 +57,20 @@ impl Machines {
     pub(super) fn new(kv: Kv) -> Self {
         let view = kv.view();
         let mut events = Vec::new();
-        // On an error, watchers that start before the run cannot be checked: their events count as false.
+        // On an error, watchers that start before the run cannot be checked: their events count as
+        // false.
         let _ = view.events(view.compacted(), usize::MAX, usize::MAX, &mut events);
         let compactions = Vec::from([view.compacted()]);
         let base = kv.applied().0;
-        Machines { kv, view, base, placed: Vec::new(), events, compactions, stands: BTreeMap::new() }
+        Machines {
+            kv,
+            view,
+            base,
+            placed: Vec::new(),
+            events,
+            compactions,
+            stands: BTreeMap::new(),
+        }
     }
 
     /// Nothing was applied so far, and the first entry follows the state of `kv`.
@@ -99,8 +110,8 @@ impl Machines {
         self.placed.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
-    /// A node has started with tables at `index`. With `is_member`, it belongs to the cluster and must have the data
-    /// from before the run. Otherwise it starts without data.
+    /// A node has started with tables at `index`. With `is_member`, it belongs to the cluster and
+    /// must have the data from before the run. Otherwise it starts without data.
     pub(super) fn on_started(&mut self, node: NodeId, index: LogIndex, is_member: bool) -> Check {
         if index < self.base && (is_member || index > LogIndex(0)) {
             let description = format!(
@@ -118,7 +129,12 @@ impl Machines {
     }
 
     /// A node is about to apply `entry`. Returns the command if the node is the first to do so.
-    pub(super) fn on_apply(&mut self, now: Time, node: NodeId, entry: &Entry) -> Check<Option<Envelope>> {
+    pub(super) fn on_apply(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        entry: &Entry,
+    ) -> Check<Option<Envelope>> {
         let index = entry.index;
         let (stands, _) = self.stands.entry(node).or_insert((index.previous(), index.previous()));
         if stands.next() != index {
@@ -156,15 +172,17 @@ impl Machines {
             Payload::Command(bytes) => match Envelope::decode(bytes.clone()) {
                 Ok(envelope) => Some(envelope),
                 Err(error) => {
-                    let description =
-                        format!("Node {node} applies entry {index}, which cannot be decoded: {error}.");
+                    let description = format!(
+                        "Node {node} applies entry {index}, which cannot be decoded: {error}."
+                    );
                     return broken(Invariant::StateMachineSafety, description);
                 }
             },
             Payload::NoOp | Payload::Configuration(_) | Payload::Damaged => None,
         };
         let failed = |error: quorate_table::TableError| {
-            let description = format!("The oracle's own state machine cannot apply entry {index}: {error}.");
+            let description =
+                format!("The oracle's own state machine cannot apply entry {index}: {error}.");
             broken(Invariant::Assertion, description)
         };
         let applied = match self.kv.apply(*index, *term, envelope.as_ref()) {
@@ -197,12 +215,14 @@ impl Machines {
         Ok(envelope)
     }
 
-    /// The tables of `node` contain the log up to `index`. Returns whether this is the result of a snapshot.
+    /// The tables of `node` contain the log up to `index`. Returns whether this is the result of a
+    /// snapshot.
     pub(super) fn on_stored(&mut self, node: NodeId, index: LogIndex) -> Check<bool> {
         let (stands, published) = self.stands.entry(node).or_insert((index, index));
         if index < *published {
-            let description =
-                format!("Node {node} publishes its state at log index {index} after the one at {published}.");
+            let description = format!(
+                "Node {node} publishes its state at log index {index} after the one at {published}."
+            );
             return broken(Invariant::StateMachineSafety, description);
         }
         let jumped = index > *stands;
@@ -216,8 +236,8 @@ impl Machines {
         let jumped = self.on_stored(node, index)?;
         self.check_view(format_args!("Node {node} publishes a view"), view)?;
         match self.placed(index) {
-            // Only a snapshot changes a view without applying entries. It includes the state hash, so compare more than
-            // the hash.
+            // Only a snapshot changes a view without applying entries. It includes the state hash,
+            // so compare more than the hash.
             Some(placed) if jumped && placed.leases != view.leases().len() => {
                 let description = format!(
                     "Node {node} installed a snapshot at log index {index} with {} leases, but there must be {}.",

@@ -1,8 +1,10 @@
 //! The invariants, checked by an observer that sees all nodes at once.
 //!
-//! The simulated world reports every event to the oracle. When a node is the first to apply an entry, the oracle
-//! applies the entry to its own state machine. So it knows the entry, the state and the request for every log index.
-//! **Invariant:** the oracle does not influence the run. It keeps the first violation and then stops checking.
+//! The simulated world reports every event to the oracle. When a node is the first to apply an
+//! entry, the oracle applies the entry to its own state machine. So it knows the entry, the state
+//! and the request for every log index.
+//! **Invariant:** the oracle does not influence the run. It keeps the first violation and then
+//! stops checking.
 //!
 //! | file | invariant |
 //! |---|---|
@@ -22,8 +24,8 @@
 //! | `declared` | which declarations a request is checked against |
 //! | `leaderless` | the guarantees of leaderless keyspaces |
 //!
-//! Not checked here: `History`, which is checked after the run, and violations that the world itself detects, such as
-//! failed assertions and refused starts.
+//! Not checked here: `History`, which is checked after the run, and violations that the world
+//! itself detects, such as failed assertions and refused starts.
 
 mod broken;
 mod catalog;
@@ -68,8 +70,8 @@ use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, 
 use redis_data::{RedisData, Terms};
 use std::time::Duration;
 
-/// Observes one Raft group; a run has one oracle per group. `now` is always simulated time. The id of a request is the
-/// sequence number of its proposal.
+/// Observes one Raft group; a run has one oracle per group. `now` is always simulated time. The id
+/// of a request is the sequence number of its proposal.
 pub struct Oracle {
     invariants: Invariants,
     violation: Option<Violation>,
@@ -78,9 +80,9 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// The oracle at the start of a run. Every node starts with the rows of `kv`, at the first log index of the
-    /// scenario. Limits in simulated time, for leases and requests, are checked only if `clocks_are_true`: no clock
-    /// jumps, and none drifts by more than `drift_ppm`.
+    /// The oracle at the start of a run. Every node starts with the rows of `kv`, at the first log
+    /// index of the scenario. Limits in simulated time, for leases and requests, are checked only
+    /// if `clocks_are_true`: no clock jumps, and none drifts by more than `drift_ppm`.
     #[must_use]
     pub fn new(group: GroupId, kv: Kv, clocks_are_true: bool, drift_ppm: u64) -> Self {
         let invariants = Invariants::new(group, kv, clocks_are_true, drift_ppm);
@@ -130,7 +132,8 @@ impl Oracle {
     }
 
     fn terms(&self, keyspace: &Keyspace) -> Terms {
-        let max_staleness = keyspace.max_staleness().and_then(|bound| self.invariants.longest(bound));
+        let max_staleness =
+            keyspace.max_staleness().and_then(|bound| self.invariants.longest(bound));
         let is_on_disk = keyspace.durability == Durability::Disk;
         Terms {
             level: keyspace.level,
@@ -165,8 +168,9 @@ impl Oracle {
         });
     }
 
-    /// A client sends a Redis request to a node. `seen` is the last log index that its session knows. It can request a
-    /// maximum staleness. The response is due by `due`, unless it is a blocking command.
+    /// A client sends a Redis request to a node. `seen` is the last log index that its session
+    /// knows. It can request a maximum staleness. The response is due by `due`, unless it is a
+    /// blocking command.
     pub fn on_redis_request(
         &mut self,
         now: Time,
@@ -182,10 +186,9 @@ impl Oracle {
             let longest = |max| invariants.longest(max).unwrap_or(Duration::MAX);
             let max_staleness = max_staleness.map(longest);
             due.into_iter().for_each(|due| invariants.deadlines.on_request(node, request, due));
-            invariants
-                .redis_data
-                .iter_mut()
-                .for_each(|redis_data| redis_data.on_request(now, node, request, body, seen, max_staleness));
+            invariants.redis_data.iter_mut().for_each(|redis_data| {
+                redis_data.on_request(now, node, request, body, seen, max_staleness)
+            });
             Ok(())
         });
     }
@@ -221,9 +224,9 @@ impl Oracle {
                 (Some(redis_data), Ok(response)) => {
                     let entries = redis_data.must_be_on_disk(request);
                     redis_data.on_response(request, response)?;
-                    entries
-                        .into_iter()
-                        .try_for_each(|(index, term)| invariants.disks.on_durable_write(index, term))
+                    entries.into_iter().try_for_each(|(index, term)| {
+                        invariants.disks.on_durable_write(index, term)
+                    })
                 }
                 (Some(redis_data), Err(failure)) => redis_data.on_failed(request, *failure),
             }
@@ -252,8 +255,16 @@ impl Oracle {
         }
     }
 
-    /// A node has started and has not handled any input yet. Its tables contain the log up to `stored`.
-    pub fn on_started(&mut self, now: Time, node: NodeId, state: &Node, stored: LogIndex, view: &View) {
+    /// A node has started and has not handled any input yet. Its tables contain the log up to
+    /// `stored`.
+    pub fn on_started(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        state: &Node,
+        stored: LogIndex,
+        view: &View,
+    ) {
         self.run_check(now, |invariants| invariants.on_started(node, state, stored, view));
     }
 
@@ -273,7 +284,8 @@ impl Oracle {
         });
     }
 
-    /// A node's disk is damaged, so synced data may be lost. The node must not start with missing data.
+    /// A node's disk is damaged, so synced data may be lost. The node must not start with missing
+    /// data.
     pub fn on_harmed(&mut self, now: Time, node: NodeId) {
         self.run_check(now, |invariants| {
             invariants.disks.on_harmed(node);
@@ -281,7 +293,8 @@ impl Oracle {
         });
     }
 
-    /// A node passes a write to its log. Call this for each write, in order, before any other effect of the same step.
+    /// A node passes a write to its log. Call this for each write, in order, before any other
+    /// effect of the same step.
     pub fn on_appended(&mut self, now: Time, node: NodeId, write: &LogWrite) {
         self.run_check(now, |invariants| {
             invariants.disks.on_appended(node, write);
@@ -289,13 +302,20 @@ impl Oracle {
         });
     }
 
-    /// A write to the log is durable. Call this for each write, in order, before the messages that waited for it are
-    /// sent.
+    /// A write to the log is durable. Call this for each write, in order, before the messages that
+    /// waited for it are sent.
     pub fn on_persisted(&mut self, now: Time, node: NodeId, write: &LogWrite) {
         self.run_check(now, |invariants| invariants.on_persisted(node, write));
     }
 
-    pub fn on_sent(&mut self, now: Time, node: NodeId, state: &Node, to: NodeId, message: &PeerMessage) {
+    pub fn on_sent(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        state: &Node,
+        to: NodeId,
+        message: &PeerMessage,
+    ) {
         if let PeerMessage::Raft(message) = message {
             self.run_check(now, |invariants| match invariants.raft(state) {
                 Some(raft) => invariants.disks.on_sent(node, raft, to, message),
@@ -309,7 +329,8 @@ impl Oracle {
         self.run_check(now, |invariants| invariants.on_became(now, node, role, term, state));
     }
 
-    /// A node has handled an input. This is called after every step, so expensive checks run only from time to time.
+    /// A node has handled an input. This is called after every step, so expensive checks run only
+    /// from time to time.
     pub fn on_stepped(&mut self, now: Time, node: NodeId, state: &Node) {
         self.run_check(now, |invariants| invariants.on_stepped(now, node, state));
     }
@@ -337,7 +358,13 @@ impl Oracle {
         });
     }
 
-    pub fn on_write_response(&mut self, now: Time, node: NodeId, request: RequestId, response: &WriteResult) {
+    pub fn on_write_response(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        request: RequestId,
+        response: &WriteResult,
+    ) {
         self.run_check(now, |invariants| invariants.on_write_response(node, request, response));
     }
 
@@ -382,21 +409,30 @@ impl Oracle {
     pub fn on_read(&mut self, now: Time, request: RequestId, view: &View) {
         self.run_check(now, |invariants| {
             invariants.deadlines.on_ended(request);
-            invariants.machines.check_view(format_args!("Read {request} is served from a view"), view)?;
+            invariants
+                .machines
+                .check_view(format_args!("Read {request} is served from a view"), view)?;
             invariants.reads.on_read(request, view.applied().0)
         });
     }
 
-    /// A client has read the applied state of a node. The only guarantee is that this state existed.
+    /// A client has read the applied state of a node. The only guarantee is that this state
+    /// existed.
     pub fn on_polled(&mut self, now: Time, node: NodeId, view: &View) {
         self.run_check(now, |invariants| {
             invariants.machines.check_view(format_args!("Node {node} shows a view"), view)
         });
     }
 
-    /// A client sends a request on its watch stream. Call this in the order in which the node's state machine handles
-    /// the requests.
-    pub fn on_watch_request(&mut self, now: Time, node: NodeId, client: u64, request: &WatchRequest) {
+    /// A client sends a request on its watch stream. Call this in the order in which the node's
+    /// state machine handles the requests.
+    pub fn on_watch_request(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        client: u64,
+        request: &WatchRequest,
+    ) {
         self.run_check(now, |invariants| {
             invariants.watches.on_request(node, client, request);
             Ok(())
@@ -418,9 +454,9 @@ impl Oracle {
         });
     }
 
-    /// Checks the final state. All nodes of the core were healed at `healed` and are running, and all messages have
-    /// arrived. No request may be overdue, the core must have one leader and one state, expired leases must be gone,
-    /// and watchers must have all their events.
+    /// Checks the final state. All nodes of the core were healed at `healed` and are running, and
+    /// all messages have arrived. No request may be overdue, the core must have one leader and one
+    /// state, expired leases must be gone, and watchers must have all their events.
     pub fn on_end(&mut self, now: Time, healed: Time, core: &[(NodeId, &Node, &View)]) {
         self.run_check(now, |invariants| invariants.on_end(now, healed, core));
     }

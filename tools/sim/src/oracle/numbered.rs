@@ -1,8 +1,9 @@
-//! **Exactly once**, for numbered writes: of all log entries with the same session and number, at most one has an
-//! effect. **Correct responses:** the others fail or get the response of the first one (Raft §8; dissertation §6.3).
+//! **Exactly once**, for numbered writes: of all log entries with the same session and number, at
+//! most one has an effect. **Correct responses:** the others fail or get the response of the first
+//! one (Raft §8; dissertation §6.3).
 //!
-//! The check does not rely on the state machine's own bookkeeping. It compares the states before and after an entry,
-//! and remembers the response to the first one.
+//! The check does not rely on the state machine's own bookkeeping. It compares the states before
+//! and after an entry, and remembers the response to the first one.
 
 use super::broken::{Check, broken};
 use super::machine::AppliedEntry;

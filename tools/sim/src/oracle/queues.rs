@@ -1,8 +1,9 @@
 //! **Exactly once** and **correct responses** for elements that are removed from Redis lists.
 //!
-//! Each element is added only once. So the log shows where it was removed, and at most one client can get it. If no
-//! client got a removed element, it must belong to a client that does not know the result of its call. If there are
-//! more such elements than such clients, some were removed twice or for no client.
+//! Each element is added only once. So the log shows where it was removed, and at most one client
+//! can get it. If no client got a removed element, it must belong to a client that does not know
+//! the result of its call. If there are more such elements than such clients, some were removed
+//! twice or for no client.
 
 use super::broken::{Check, broken};
 use crate::client::RequestId;
@@ -22,9 +23,15 @@ pub(super) struct Queues {
 impl Queues {
     /// The state for a shard that is split off now.
     pub(super) fn of_child(&self) -> Queues {
-        let unreceived =
-            self.taken.iter().filter(|(_, (_, receiver))| receiver.is_none()).map(|(place, _)| place);
-        Queues { inherited: unreceived.chain(&self.inherited).cloned().collect(), ..Queues::default() }
+        let unreceived = self
+            .taken
+            .iter()
+            .filter(|(_, (_, receiver))| receiver.is_none())
+            .map(|(place, _)| place);
+        Queues {
+            inherited: unreceived.chain(&self.inherited).cloned().collect(),
+            ..Queues::default()
+        }
     }
 
     /// The entry at `index` removes `element` from `queue`.
@@ -32,7 +39,8 @@ impl Queues {
         self.taken.insert((queue.clone(), element), (index, None));
     }
 
-    /// Returns an element to its queue. Fails if a client has already received it or if it was not removed.
+    /// Returns an element to its queue. Fails if a client has already received it or if it was not
+    /// removed.
     pub(super) fn on_requeue(&mut self, queue: &Bytes, element: &Bytes) -> bool {
         let place = (queue.clone(), element.clone());
         let is_taken = matches!(self.taken.get(&place), Some((_, None)));
@@ -44,8 +52,10 @@ impl Queues {
 
     /// A transaction has given an element to a router whose client had disconnected.
     pub(super) fn on_undelivered(&mut self, queue: &Bytes, element: &Bytes) {
-        let receiver =
-            self.taken.get_mut(&(queue.clone(), element.clone())).and_then(|(_, receiver)| receiver.take());
+        let receiver = self
+            .taken
+            .get_mut(&(queue.clone(), element.clone()))
+            .and_then(|(_, receiver)| receiver.take());
         self.in_doubt += usize::from(receiver.is_some());
     }
 
@@ -63,8 +73,9 @@ impl Queues {
         floor: LogIndex,
         seen: LogIndex,
     ) -> Check {
-        let description =
-            || format!("{} of {}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue));
+        let description = || {
+            format!("{} of {}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue))
+        };
         let Some((index, receiver)) = self.taken.get_mut(&(queue.clone(), element.clone())) else {
             let description = format!(
                 "Request {request} returned {}, but the log does not contain its removal.",
@@ -94,7 +105,11 @@ impl Queues {
             return Ok(());
         }
         let named = unreceived().map(|((queue, element), (index, _))| {
-            format!("{} of {} at {index}", String::from_utf8_lossy(element), String::from_utf8_lossy(queue))
+            format!(
+                "{} of {} at {index}",
+                String::from_utf8_lossy(element),
+                String::from_utf8_lossy(queue)
+            )
         });
         let description = format!(
             "No client received {}, but the results of only {} clients are unknown.",

@@ -1,8 +1,10 @@
-//! **Fresh reads:** a linearizable read returns everything that was known before the read started (Raft §8;
-//! dissertation §6.4). A read with bounded staleness misses only changes that are newer than its limit.
+//! **Fresh reads:** a linearizable read returns everything that was known before the read started
+//! (Raft §8; dissertation §6.4). A read with bounded staleness misses only changes that are newer
+//! than its limit.
 //!
-//! An entry that any node has applied is committed, so the index of a later read must include it. This is stricter than
-//! what clients can observe, and detects stale reads even if no client could notice.
+//! An entry that any node has applied is committed, so the index of a later read must include it.
+//! This is stricter than what clients can observe, and detects stale reads even if no client could
+//! notice.
 
 use super::broken::{Check, broken};
 use crate::client::RequestId;

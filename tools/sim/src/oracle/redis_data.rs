@@ -1,9 +1,11 @@
-//! **Replica equality**, **exactly once**, **correct responses** and **fresh reads** for Redis data.
+//! **Replica equality**, **exactly once**, **correct responses** and **fresh reads** for Redis
+//! data.
 //!
-//! When a node is the first to apply an entry, the oracle applies it to its own copy of the data, and keeps all earlier
-//! states. Every replica must have the same state at the same log index. The result of a read must match a state
-//! between the last log index that its client knew and the one in the response. Clients write each element and each
-//! register value only once. So a value that appears twice in the log was applied twice.
+//! When a node is the first to apply an entry, the oracle applies it to its own copy of the data,
+//! and keeps all earlier states. Every replica must have the same state at the same log index. The
+//! result of a read must match a state between the last log index that its client knew and the one
+//! in the response. Clients write each element and each register value only once. So a value that
+//! appears twice in the log was applied twice.
 
 use super::broken::{Broken, Check, broken};
 use super::declared::{Declared, Position};
@@ -15,7 +17,9 @@ use quorate_consensus::raft::{self, Payload};
 use quorate_node::declaration::Level;
 use quorate_node::{EntrySequence, RedisEntry, RedisResponse};
 use quorate_redis_data::value::{End, GroupChange, StreamChange};
-use quorate_redis_data::{Change, Command, Dataset, Effect, ShardRequest, ShardResponse, UnixMs, bucket};
+use quorate_redis_data::{
+    Change, Command, Dataset, Effect, ShardRequest, ShardResponse, UnixMs, bucket,
+};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use std::collections::btree_map::Entry;
@@ -60,7 +64,8 @@ struct DataAfter {
     /// When a node first applied the entry.
     since: Time,
     dataset: Rc<Dataset>,
-    /// The data before and after a split at this entry. A response to an earlier read can name its index.
+    /// The data before and after a split at this entry. A response to an earlier read can name its
+    /// index.
     around_split: Vec<Rc<Dataset>>,
     /// The data before the effects. Entries without effects share one copy.
     before: Rc<Dataset>,
@@ -71,7 +76,8 @@ struct DataAfter {
 }
 
 impl DataAfter {
-    /// Whether `holds` is true after the entry or within it, because responses can show a state between two commands.
+    /// Whether `holds` is true after the entry or within it, because responses can show a state
+    /// between two commands.
     fn has_held(&self, holds: &dyn Fn(&Dataset) -> bool) -> bool {
         if holds(&self.dataset) || self.around_split.iter().any(|dataset| holds(dataset)) {
             return true;
@@ -79,7 +85,8 @@ impl DataAfter {
         if self.effects.len() < 2 {
             return false;
         }
-        // Few responses need these states, and a copy of each would take most of the memory of a run.
+        // Few responses need these states, and a copy of each would take most of the memory of a
+        // run.
         let mut dataset = Dataset::clone(&self.before);
         self.effects.iter().any(|effect| {
             dataset.apply(effect);
@@ -195,13 +202,20 @@ impl RedisData {
 
     /// Checks that an effect changes no key that a split has given away.
     fn check_range(&self, index: LogIndex, effect: &quorate_redis_data::Effect) -> Check {
-        let mut keys = effect.change.keys().flatten().filter(|_| effect.database < self.dataset.databases());
-        keys.find(|key| !self.dataset.buckets().contains(&bucket(key).into())).map_or(Ok(()), |key| {
-            broken(
-                Invariant::StateMachineSafety,
-                format!("Entry {index} changes {}, which is in another shard.", key.escape_ascii()),
-            )
-        })
+        let mut keys =
+            effect.change.keys().flatten().filter(|_| effect.database < self.dataset.databases());
+        keys.find(|key| !self.dataset.buckets().contains(&bucket(key).into())).map_or(
+            Ok(()),
+            |key| {
+                broken(
+                    Invariant::StateMachineSafety,
+                    format!(
+                        "Entry {index} changes {}, which is in another shard.",
+                        key.escape_ascii()
+                    ),
+                )
+            },
+        )
     }
 
     pub(super) fn set_declared(&mut self, declared: Declared<Terms>) {
@@ -212,8 +226,8 @@ impl RedisData {
         &self.dataset
     }
 
-    /// Whether the data had this property after the entry at `index`, or at any later moment. True if that entry is
-    /// from before the run.
+    /// Whether the data had this property after the entry at `index`, or at any later moment. True
+    /// if that entry is from before the run.
     pub(super) fn has_held_since(&self, index: LogIndex, holds: impl Fn(&Dataset) -> bool) -> bool {
         let mut later = self.states.iter().skip(index.0.saturating_sub(self.base.0) as usize);
         let then = self.state(index).map(|state| &*state.dataset);
@@ -233,14 +247,15 @@ impl RedisData {
         self.states.get(index.0.checked_sub(self.base.0 + 1)? as usize)
     }
 
-    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether other shards may rely
-    /// on the entry: it prepares a transaction, records a decision, ends a prepared transaction, begins a term, or
-    /// is a split.
+    /// A node is about to apply `entry`. Does nothing if another node was first. Returns whether
+    /// other shards may rely on the entry: it prepares a transaction, records a decision, ends a
+    /// prepared transaction, begins a term, or is a split.
     pub(super) fn on_apply(&mut self, now: Time, entry: &raft::Entry) -> Result<bool, Broken> {
         if entry.index != self.newest().next() {
             return Ok(false);
         }
-        let prepared_transactions = |dataset: &Dataset| dataset.prepared_transactions().collect::<Vec<_>>();
+        let prepared_transactions =
+            |dataset: &Dataset| dataset.prepared_transactions().collect::<Vec<_>>();
         let prepared = prepared_transactions(&self.dataset);
         let decisions = self.dataset.decisions().count();
         let previous = self.states.last().map(|state| Rc::clone(&state.dataset));
@@ -250,12 +265,16 @@ impl RedisData {
         if let Payload::Command(command) = &entry.payload
             && RedisEntry::is_one(command)
         {
-            let Ok(RedisEntry { sequence, effects, .. }) = RedisEntry::decode(command.clone()) else {
-                let description =
-                    format!("The entry with Redis effects at log index {} cannot be decoded.", entry.index);
+            let Ok(RedisEntry { sequence, effects, .. }) = RedisEntry::decode(command.clone())
+            else {
+                let description = format!(
+                    "The entry with Redis effects at log index {} cannot be decoded.",
+                    entry.index
+                );
                 return Err(Broken { invariant: Invariant::StateMachineSafety, description });
             };
-            let follows = sequence.epoch == self.last.epoch && sequence.number == self.last.number + 1;
+            let follows =
+                sequence.epoch == self.last.epoch && sequence.number == self.last.number + 1;
             if follows || sequence.epoch > self.last.epoch && sequence.number == 1 {
                 self.last = sequence;
                 if let Some(bucket) = RedisEntry::split_at(command) {
@@ -290,7 +309,8 @@ impl RedisData {
         if let Payload::Configuration(members) = &entry.payload {
             self.members = members.clone();
         }
-        let dataset = if applied.is_empty() { Rc::clone(&before) } else { Rc::new(self.dataset.clone()) };
+        let dataset =
+            if applied.is_empty() { Rc::clone(&before) } else { Rc::new(self.dataset.clone()) };
         let hash = self.dataset.state_hash();
         self.states.push(DataAfter {
             since: now,
@@ -301,8 +321,8 @@ impl RedisData {
             hash,
             term: entry.term,
         });
-        let has_step =
-            prepared_transactions(&self.dataset) != prepared || self.dataset.decisions().count() > decisions;
+        let has_step = prepared_transactions(&self.dataset) != prepared
+            || self.dataset.decisions().count() > decisions;
         Ok(has_step || self.half.is_some() || entry.payload == Payload::NoOp)
     }
 
@@ -360,7 +380,9 @@ impl RedisData {
                 elements.into_iter().for_each(|element| self.queues.on_taken(index, key, element));
             }
             Moved::Returned(elements) => {
-                if let Some(element) = elements.iter().find(|element| !self.queues.on_requeue(key, element)) {
+                if let Some(element) =
+                    elements.iter().find(|element| !self.queues.on_requeue(key, element))
+                {
                     let description = named(&(key.clone(), element.clone()));
                     let description = format!(
                         "{description} returns to the queue at log index {index}, but a client has received it."
@@ -409,8 +431,8 @@ impl RedisData {
         broken(Invariant::ReplicaEquality, description)
     }
 
-    /// A client sends a request. `seen` is the last log index that its session knows. `requested` is the maximum
-    /// staleness that it requests.
+    /// A client sends a request. `seen` is the last log index that its session knows. `requested`
+    /// is the maximum staleness that it requests.
     pub(super) fn on_request(
         &mut self,
         now: Time,
@@ -428,7 +450,8 @@ impl RedisData {
         let body = body.clone();
         let newest = self.newest();
         let declaration = self.declared.oldest_at(node);
-        self.open.insert(request, OpenRequest { body, at: now, newest, seen, requested, declaration });
+        self.open
+            .insert(request, OpenRequest { body, at: now, newest, seen, requested, declaration });
     }
 
     /// The response to `open` must not be older than this log index.
@@ -436,16 +459,18 @@ impl RedisData {
         let oldest = |bound: Duration| {
             Time(open.at.0.saturating_sub(u64::try_from(bound.as_nanos()).unwrap_or(u64::MAX)))
         };
-        let floor = |terms: &Terms| match terms.max_staleness.into_iter().chain(open.requested).min() {
-            None if terms.level == Level::Linearizable => open.newest,
-            Some(bound) => open.seen.max(self.newest_at(oldest(bound))),
-            None => open.seen,
-        };
+        let floor =
+            |terms: &Terms| match terms.max_staleness.into_iter().chain(open.requested).min() {
+                None if terms.level == Level::Linearizable => open.newest,
+                Some(bound) => open.seen.max(self.newest_at(oldest(bound))),
+                None => open.seen,
+            };
         let floors = self.declared.since(open.declaration).iter().map(floor);
         floors.min().expect("there is a declaration").max(self.loaded_upto)
     }
 
-    /// The entries with the values of a pending request that must be on disk when it is acknowledged.
+    /// The entries with the values of a pending request that must be on disk when it is
+    /// acknowledged.
     pub(super) fn must_be_on_disk(&self, request: RequestId) -> Vec<(LogIndex, Term)> {
         let is_on_disk = |open: &&OpenRequest| {
             self.declared.since(open.declaration).iter().all(|declared| declared.is_on_disk)
@@ -474,7 +499,10 @@ impl RedisData {
 
     /// The node sends a refused request again, so it may be written once from now on.
     fn allow_again(&mut self, body: &ShardRequest) {
-        commands(body).iter().filter_map(unique).for_each(|written| _ = self.undone.remove(&written));
+        commands(body)
+            .iter()
+            .filter_map(unique)
+            .for_each(|written| _ = self.undone.remove(&written));
     }
 
     /// The response says that `body` had no effect.
@@ -512,7 +540,9 @@ impl RedisData {
             return Ok(());
         }
         let replies = match (&response.body, &body) {
-            (ShardResponse::Committed(shards), _) if taken_from(&body).is_some() => &shards[shards.len() - 1],
+            (ShardResponse::Committed(shards), _) if taken_from(&body).is_some() => {
+                &shards[shards.len() - 1]
+            }
             (ShardResponse::Replies(replies), ShardRequest::Transaction { .. })
                 if taken_from(&body).is_some()
                     && let [Reply::Array(all)] = &replies[..] =>
@@ -528,13 +558,16 @@ impl RedisData {
         if let Some(queue) = taken_from(&body) {
             let element = match &replies[..] {
                 [Reply::Bulk(element)] => element.clone(),
-                [Reply::Array(pair)] if let [_, Reply::Bulk(element)] = &pair[..] => element.clone(),
+                [Reply::Array(pair)] if let [_, Reply::Bulk(element)] = &pair[..] => {
+                    element.clone()
+                }
                 [reply] if let Some(element) = delivered(reply) => element,
                 _ if queue.starts_with(b"stream/") => {
                     let is_empty = |dataset: &Dataset| streams::is_empty(dataset, queue);
                     return self.check_shown(request, &body, floor, replies, seen, is_empty);
                 }
-                // Otherwise the client would have received an element. So the queue must have been empty.
+                // Otherwise the client would have received an element. So the queue must have been
+                // empty.
                 _ => {
                     let len = command(&[b"LLEN", queue]);
                     let body = ShardRequest::Commands(vec![len]);
@@ -593,8 +626,8 @@ impl RedisData {
             Some(state) => state.has_held(&shows),
             None => shows(&Dataset::new(self.dataset.databases())),
         };
-        // Other nodes may be the first to apply entries of the same leader that contain no data, such as a new
-        // configuration.
+        // Other nodes may be the first to apply entries of the same leader that contain no data,
+        // such as a new configuration.
         let version = |index| self.state(index).map(|state| (state.term, state.hash));
         let floor = if version(floor) == version(seen) { floor.min(seen) } else { floor };
         if (floor.0..=seen.0).rev().any(shows) {

@@ -1,9 +1,10 @@
-//! **Exactly once:** a request is applied at most once, and never if the response said that it failed. **Correct
-//! responses:** a response contains the log index, revision and result of its request. The Raft paper requires both
-//! from clients and servers together (Raft §8; dissertation §6.3).
+//! **Exactly once:** a request is applied at most once, and never if the response said that it
+//! failed. **Correct responses:** a response contains the log index, revision and result of its
+//! request. The Raft paper requires both from clients and servers together (Raft §8; dissertation
+//! §6.3).
 //!
-//! A request that starts after an entry was applied gets a later log index. This is one half of linearizability;
-//! `reads` checks the other half.
+//! A request that starts after an entry was applied gets a later log index. This is one half of
+//! linearizability; `reads` checks the other half.
 
 use super::broken::{Check, broken};
 use super::machine::AppliedEntry;
@@ -62,7 +63,8 @@ impl Requests {
             return Ok(());
         }
         let Some(open) = self.open.get(&request) else {
-            let description = format!("Entry {index} contains request {request}, which no client sent.");
+            let description =
+                format!("Entry {index} contains request {request}, which no client sent.");
             return broken(Invariant::ExactlyOnce, description);
         };
         if let Some(before) = self.placed.insert(request, index) {
@@ -95,8 +97,8 @@ impl Requests {
         Ok(())
     }
 
-    /// `node` responds to a request. `placed` is the entry at the log index in the response. A state machine that
-    /// applies an entry again after a crash responds again.
+    /// `node` responds to a request. `placed` is the entry at the log index in the response. A
+    /// state machine that applies an entry again after a crash responds again.
     pub(super) fn on_write_response(
         &mut self,
         node: NodeId,
@@ -107,7 +109,9 @@ impl Requests {
         let index = response.index;
         let wrong = |description: String| broken(Invariant::TrueResponses, description);
         let Some(open) = self.open.get_mut(&request) else {
-            return wrong(format!("Node {node} responds to request {request}, which no client sent."));
+            return wrong(format!(
+                "Node {node} responds to request {request}, which no client sent."
+            ));
         };
         let origin = open.envelope.id.origin;
         if origin != node {
@@ -159,11 +163,13 @@ impl Requests {
         }
         match open.end {
             None => open.end = Some(if is_undone { End::Undone(failure) } else { End::Unknown }),
-            // The node timed out before it received the response of its state machine, or it is down.
+            // The node timed out before it received the response of its state machine, or it is
+            // down.
             Some(End::Responded | End::Unknown) if !is_undone => {}
             Some(end) => {
-                let description =
-                    format!("Request {request} already ended as {end:?}, but then fails with {failure:?}.");
+                let description = format!(
+                    "Request {request} already ended as {end:?}, but then fails with {failure:?}."
+                );
                 return broken(Invariant::TrueResponses, description);
             }
         }
@@ -172,7 +178,8 @@ impl Requests {
 
     /// `node` has crashed. Its clients get no more responses.
     pub(super) fn on_crashed(&mut self, node: NodeId) {
-        let of_node = |open: &&mut OpenRequest| open.envelope.id.origin == node && open.end.is_none();
+        let of_node =
+            |open: &&mut OpenRequest| open.envelope.id.origin == node && open.end.is_none();
         for open in self.open.values_mut().filter(of_node) {
             open.end = Some(End::Unknown);
         }

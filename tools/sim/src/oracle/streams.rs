@@ -1,4 +1,5 @@
-//! Interprets a stream with a consumer group as a queue: each entry is an element, which one consumer receives.
+//! Interprets a stream with a consumer group as a queue: each entry is an element, which one
+//! consumer receives.
 
 use quorate_redis_data::value::{GroupChange, Stream, StreamId, Value};
 use quorate_redis_data::{Command, Dataset};
@@ -19,7 +20,8 @@ fn stream<'a>(dataset: &'a Dataset, key: &[u8]) -> Option<&'a Stream> {
     }
 }
 
-/// The elements that a change of a consumer group affects. Must be called before the change is applied.
+/// The elements that a change of a consumer group affects. Must be called before the change is
+/// applied.
 pub(super) fn moved(dataset: &Dataset, key: &[u8], change: &GroupChange) -> Moved {
     let element = |id: StreamId| {
         let (_, element) = stream(dataset, key)?.get(id)?.pairs().next()?;
@@ -41,7 +43,8 @@ pub(super) fn moved(dataset: &Dataset, key: &[u8], change: &GroupChange) -> Move
 /// Whether no consumer group of the stream has entries to deliver.
 pub(super) fn is_empty(dataset: &Dataset, key: &[u8]) -> bool {
     stream(dataset, key).is_none_or(|stream| {
-        let is_read = |last: StreamId| last.next().is_none_or(|next| stream.iter_from(next).next().is_none());
+        let is_read =
+            |last: StreamId| last.next().is_none_or(|next| stream.iter_from(next).next().is_none());
         stream.groups().all(|(_, group)| is_read(group.position().last))
     })
 }

@@ -1,4 +1,5 @@
-//! **Undos of etcd keys:** an undo changes no lock, and nothing after its end. Then the keys are those of its backup.
+//! **Undos of etcd keys:** an undo changes no lock, and nothing after its end. Then the keys are
+//! those of its backup.
 //!
 //! Source: ADR 51.
 
@@ -33,8 +34,14 @@ pub fn backup_of(job: JobId) -> [KeyValue; 3] {
 }
 
 fn restored_in(view: &View) -> BTreeMap<Bytes, Bytes> {
-    let request = RangeRequest { range: KeyRange::prefix(RESTORED.as_bytes()), ..RangeRequest::default() };
-    view.range(&request).expect("memory").kvs.into_iter().map(|pair| (pair.key, pair.value)).collect()
+    let request =
+        RangeRequest { range: KeyRange::prefix(RESTORED.as_bytes()), ..RangeRequest::default() };
+    view.range(&request)
+        .expect("memory")
+        .kvs
+        .into_iter()
+        .map(|pair| (pair.key, pair.value))
+        .collect()
 }
 
 /// Checks an entry of `job`, which has caused `events`.
@@ -58,7 +65,10 @@ pub(super) fn check_entry(job: JobId, before: &View, events: &[Event], after: &V
         expected.extend(present.clone());
     }
     if mode.is_some() && is.running.is_none() && present != expected {
-        return broken(Invariant::Jobs, format!("Job {job} ends with {present:?} instead of {expected:?}."));
+        return broken(
+            Invariant::Jobs,
+            format!("Job {job} ends with {present:?} instead of {expected:?}."),
+        );
     }
     Ok(())
 }

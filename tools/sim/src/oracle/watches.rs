@@ -1,10 +1,10 @@
-//! **Watches:** a watcher receives every change of its range once and in order, or learns where the gap starts. These
-//! are the guarantees of etcd's watch API: ordered, unique, reliable, atomic, resumable, bookmarkable; see
-//! `quorate_kv::watch`.
+//! **Watches:** a watcher receives every change of its range once and in order, or learns where the
+//! gap starts. These are the guarantees of etcd's watch API: ordered, unique, reliable, atomic,
+//! resumable, bookmarkable; see `quorate_kv::watch`.
 //!
-//! The oracle has a list of all changes, and each watcher has a position in it. The next event of a watcher must be the
-//! next matching change after its position. If a message guarantees that all events up to a revision were sent, no
-//! matching change may be left before this revision.
+//! The oracle has a list of all changes, and each watcher has a position in it. The next event of a
+//! watcher must be the next matching change after its position. If a message guarantees that all
+//! events up to a revision were sent, no matching change may be left before this revision.
 
 use super::broken::{Check, broken};
 use super::machine::Machines;
@@ -77,7 +77,12 @@ impl Watches {
     }
 
     /// Handles a message. Messages of closed streams, or without any request, are ignored.
-    pub(super) fn on_response(&mut self, client: u64, message: &WatchMessage, truth: &Machines) -> Check {
+    pub(super) fn on_response(
+        &mut self,
+        client: u64,
+        message: &WatchMessage,
+        truth: &Machines,
+    ) -> Check {
         if matches!(message, WatchMessage::Ended { .. }) {
             self.streams.remove(&client);
             return Ok(());
@@ -91,9 +96,14 @@ impl Watches {
 
     /// Checks at the end of the run that the watchers on these nodes have received everything.
     pub(super) fn check_all(&self, nodes: &[NodeId], truth: &Machines) -> Check {
-        for (client, stream) in self.streams.iter().filter(|(_, stream)| nodes.contains(&stream.node)) {
+        for (client, stream) in
+            self.streams.iter().filter(|(_, stream)| nodes.contains(&stream.node))
+        {
             if let Some(spec) = stream.creating.front() {
-                return wrong(*client, &format!("the request for a watcher got no response: {spec:?}."));
+                return wrong(
+                    *client,
+                    &format!("the request for a watcher got no response: {spec:?}."),
+                );
             }
             if let Some(id) = stream.fragmented {
                 return wrong(
@@ -144,11 +154,17 @@ impl Stream {
                 let was_requested = self.canceling.remove(id);
                 match self.watchers.remove(id) {
                     Some(_) if was_requested => Ok(()),
-                    _ => Err(format!("watcher {id} is canceled without a request, or had already ended.")),
+                    _ => Err(format!(
+                        "watcher {id} is canceled without a request, or had already ended."
+                    )),
                 }
             }
-            WatchMessage::Progress { id: Some(id), revision } => self.on_progress(*id, *revision, truth),
-            WatchMessage::Progress { id: None, revision } => self.on_stream_progress(*revision, truth),
+            WatchMessage::Progress { id: Some(id), revision } => {
+                self.on_progress(*id, *revision, truth)
+            }
+            WatchMessage::Progress { id: None, revision } => {
+                self.on_stream_progress(*revision, truth)
+            }
             WatchMessage::Ended { .. } => Ok(()),
         }
     }
@@ -169,7 +185,8 @@ impl Stream {
                 "a watcher is created with the id {id}, which is in use or differs from the requested id {wanted:?}."
             ));
         }
-        let start = if spec.start_revision == 0 { revision.next() } else { Revision(spec.start_revision) };
+        let start =
+            if spec.start_revision == 0 { revision.next() } else { Revision(spec.start_revision) };
         let position = truth.events().partition_point(|event| event.revision() < start);
         self.watchers.insert(id, Watcher { spec, next: start, position });
         Ok(())
@@ -177,7 +194,9 @@ impl Stream {
 
     fn on_refused(&mut self, reason: WatchRefusal) -> Result<(), String> {
         let Some(spec) = self.creating.pop_front() else {
-            return Err(format!("there is an error for a new watcher ({reason:?}) without a request."));
+            return Err(format!(
+                "there is an error for a new watcher ({reason:?}) without a request."
+            ));
         };
         let is_true = match reason {
             WatchRefusal::Denied(_) | WatchRefusal::InvalidToken => false,
@@ -191,7 +210,9 @@ impl Stream {
         if is_true {
             Ok(())
         } else {
-            Err(format!("a request for a watcher failed with {reason:?}, which is not true: {spec:?}."))
+            Err(format!(
+                "a request for a watcher failed with {reason:?}, which is not true: {spec:?}."
+            ))
         }
     }
 
@@ -256,7 +277,9 @@ impl Stream {
     fn on_progress(&mut self, id: i64, revision: Revision, truth: &Machines) -> Result<(), String> {
         let watcher = self.watcher(id)?;
         if !watcher.spec.progress_notify {
-            return Err(format!("watcher {id} receives a progress message that it did not request."));
+            return Err(format!(
+                "watcher {id} receives a progress message that it did not request."
+            ));
         }
         if revision.next() < watcher.next {
             return Err(format!(
@@ -269,7 +292,9 @@ impl Stream {
 
     fn on_stream_progress(&mut self, revision: Revision, truth: &Machines) -> Result<(), String> {
         if self.progress_requests == 0 {
-            return Err(format!("there is a progress message for revision {revision} without a request."));
+            return Err(format!(
+                "there is a progress message for revision {revision} without a request."
+            ));
         }
         self.progress_requests -= 1;
         self.watchers
@@ -330,7 +355,8 @@ impl Watcher {
         Ok(())
     }
 
-    /// Whether `sent` is a correct message for `event`. The previous value may be missing if it has been compacted.
+    /// Whether `sent` is a correct message for `event`. The previous value may be missing if it has
+    /// been compacted.
     fn wants(&self, event: &Event, sent: EventRef<'_>, compacted: Revision) -> bool {
         let previous_is_right = match sent.prev_kv {
             Some(previous) => self.spec.prev_kv && event.prev_kv.as_ref() == Some(previous),

@@ -1,7 +1,8 @@
 //! The log that all members must agree on, and the registers that follow from it.
 //!
-//! **Idea:** the first member that applies a position decides what is chosen there. Every other one must apply the same
-//! value. So the state of a member follows from the length of its log, and there is one state machine for all.
+//! **Idea:** the first member that applies a position decides what is chosen there. Every other one
+//! must apply the same value. So the state of a member follows from the length of its log, and
+//! there is one state machine for all.
 
 use crate::protocols::{Command, Position, Protocol, Value, Words, name};
 use crate::scenario::{ApiCall, Operation};
@@ -47,7 +48,10 @@ impl Agreed {
     /// The result of a command for a member that has applied the log up to `applied`.
     #[must_use]
     pub fn result(&self, command: Command, applied: Position) -> Option<Reply> {
-        self.results.get(&command).filter(|(position, _)| *position <= applied).map(|(_, reply)| *reply)
+        self.results
+            .get(&command)
+            .filter(|(position, _)| *position <= applied)
+            .map(|(_, reply)| *reply)
     }
 
     /// The position of a command.
@@ -71,14 +75,16 @@ impl Agreed {
             let Words { applies, position: place, .. } = self.protocol.words();
             let value = name(value);
             let chosen = name(*chosen);
-            let description =
-                format!("node {id} {applies} {value} at {place} {position}, where node {first} had {chosen}");
+            let description = format!(
+                "node {id} {applies} {value} at {place} {position}, where node {first} had {chosen}"
+            );
             return Err((Invariant::StateMachineSafety, description));
         }
         self.values.push((value, id));
         if let Some(command) = value.filter(|command| !self.results.contains_key(command)) {
-            let reply =
-                operations.get(command.0 as usize).map_or(0, |operation| self.execute(&operation.call));
+            let reply = operations
+                .get(command.0 as usize)
+                .map_or(0, |operation| self.execute(&operation.call));
             self.results.insert(command, (position, reply));
         }
         Ok(())
@@ -103,7 +109,8 @@ impl Agreed {
         }
     }
 
-    /// A member leads with this number. `keeps` returns whether it has the value that is chosen at a position.
+    /// A member leads with this number. `keeps` returns whether it has the value that is chosen at
+    /// a position.
     pub fn on_leader(
         &mut self,
         id: NodeId,
@@ -127,13 +134,16 @@ impl Agreed {
         }
         // A leader that was elected late can lack what a newer one has committed.
         let is_newest = self.leaders.last_key_value().is_some_and(|(newest, _)| *newest == number);
-        let mut chosen = (1..).zip(self.values.iter().map(|(value, _)| value)).filter(|_| is_newest);
+        let mut chosen =
+            (1..).zip(self.values.iter().map(|(value, _)| value)).filter(|_| is_newest);
         match chosen.find(|(position, chosen)| !keeps(*position, **chosen)) {
             None => Ok(()),
             Some((position, chosen)) => {
                 let chosen = name(*chosen);
-                let description =
-                    format!("{} without {chosen}, which is {committed} at {place} {position}", leads());
+                let description = format!(
+                    "{} without {chosen}, which is {committed} at {place} {position}",
+                    leads()
+                );
                 Err((Invariant::LeaderCompleteness, description))
             }
         }

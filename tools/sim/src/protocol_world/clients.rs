@@ -62,7 +62,13 @@ impl Clients {
             clients.entry(operation.client).or_default().queue.push_back(at);
         }
         let timeout = Duration::from_millis(TIMEOUT * scenario.settings.election_max_ms);
-        Clients { clients, replies_needed, timeout, members: (1..=scenario.nodes).collect(), seen: 0 }
+        Clients {
+            clients,
+            replies_needed,
+            timeout,
+            members: (1..=scenario.nodes).collect(),
+            seen: 0,
+        }
     }
 
     /// From now on, clients use only these members.
@@ -105,8 +111,8 @@ impl Clients {
         Some(Request { command, to: vec![NodeId(node)], again_at: now + self.timeout })
     }
 
-    /// The client repeats the request for this command, if it still needs responses. If members can be Byzantine, it
-    /// sends the request to all of them.
+    /// The client repeats the request for this command, if it still needs responses. If members can
+    /// be Byzantine, it sends the request to all of them.
     pub fn repeat(&mut self, now: Time, client: u64, command: Command) -> Option<Request> {
         let state = self.clients.get_mut(&client)?;
         let call = state.call.as_mut().filter(|call| call.command == command)?;
@@ -117,8 +123,8 @@ impl Clients {
         Some(Request { command, to, again_at: now + self.timeout })
     }
 
-    /// Handles a response. `position` is that of the command. Returns the end of the call, if this was the last
-    /// response that it needed.
+    /// Handles a response. `position` is that of the command. Returns the end of the call, if this
+    /// was the last response that it needed.
     pub fn on_reply(
         &mut self,
         client: u64,

@@ -1,11 +1,12 @@
 //! Connections, for protocols that rely on them.
 //!
-//! **Problem:** the simulated network loses, repeats and reorders messages. ZAB runs over TCP, which does not, until a
-//! connection ends.
+//! **Problem:** the simulated network loses, repeats and reorders messages. ZAB runs over TCP,
+//! which does not, until a connection ends.
 //!
-//! **Idea:** each end numbers the connection with each other member, and the messages on it. If a message is missing,
-//! the receiver ends the connection: it takes a new number, discards what belongs to the old one, and informs the
-//! sender. Both ends learn of it at different times. **Invariant:** what a member gets on one connection has no gap.
+//! **Idea:** each end numbers the connection with each other member, and the messages on it. If a
+//! message is missing, the receiver ends the connection: it takes a new number, discards what
+//! belongs to the old one, and informs the sender. Both ends learn of it at different times.
+//! **Invariant:** what a member gets on one connection has no gap.
 
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
@@ -31,7 +32,8 @@ struct End {
 #[derive(PartialEq, Eq, Debug)]
 pub enum Arrival {
     Accept,
-    /// The message belongs to a newer connection: the receiver must first learn that the old one has ended.
+    /// The message belongs to a newer connection: the receiver must first learn that the old one
+    /// has ended.
     AcceptAfterEnd,
     /// The message belongs to an older connection: the sender must learn that it has ended.
     Discard,

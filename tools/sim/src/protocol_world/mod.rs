@@ -1,14 +1,15 @@
 //! Runs a consensus protocol alone, to compare it with others.
 //!
-//! **Problem:** the product's node needs Raft, with snapshots, reads and membership changes. The other protocols in
-//! [`crate::protocols`] have none of that.
+//! **Problem:** the product's node needs Raft, with snapshots, reads and membership changes. The
+//! other protocols in [`crate::protocols`] have none of that.
 //!
-//! **Idea:** a small world drives any [`Core`], with the network, clocks, scenarios, traces and minimizer of the
-//! simulator. Its clients use registers, and repeat each request until they get a response. Reads are commands like
-//! writes, so all protocols do the same work. The product's Raft core takes part, too.
+//! **Idea:** a small world drives any [`Core`], with the network, clocks, scenarios, traces and
+//! minimizer of the simulator. Its clients use registers, and repeat each request until they get a
+//! response. Reads are commands like writes, so all protocols do the same work. The product's Raft
+//! core takes part, too.
 //!
-//! **Invariant:** a response is only given for a command that has its position in the one log that all members agree
-//! on.
+//! **Invariant:** a response is only given for a command that has its position in the one log that
+//! all members agree on.
 //!
 //! | module | contents |
 //! |---|---|
@@ -46,7 +47,12 @@ pub fn run(scenario: &Scenario, protocol: Protocol, trace: Trace, guard: Guard<'
     }
 }
 
-fn run_core<C: Core>(scenario: &Scenario, protocol: Protocol, trace: Trace, guard: Guard<'_>) -> Outcome {
+fn run_core<C: Core>(
+    scenario: &Scenario,
+    protocol: Protocol,
+    trace: Trace,
+    guard: Guard<'_>,
+) -> Outcome {
     let mut world = World::<C>::new(scenario, protocol, trace);
     let failed = guard(&mut || world.run());
     let at = world.now();

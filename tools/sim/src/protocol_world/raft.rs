@@ -3,8 +3,8 @@
 use crate::protocols::{Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
 use crate::world::descriptions;
 use quorate_consensus::raft::{
-    self, Body, Configuration, Entry, LogWrite, Payload, Proposal, Raft, Restored, Role, SnapshotMeta,
-    WriteId,
+    self, Body, Configuration, Entry, LogWrite, Payload, Proposal, Raft, Restored, Role,
+    SnapshotMeta, WriteId,
 };
 use quorate_types::{Bytes, NodeId, ProposalId, Time};
 
@@ -56,7 +56,9 @@ impl Core for RaftCore {
             Input::Message { from, message: Message::Peer(message) } => {
                 raft::Input::Message { from, message }
             }
-            Input::Message { message: Message::Persisted(write), .. } => raft::Input::Persisted { write },
+            Input::Message { message: Message::Persisted(write), .. } => {
+                raft::Input::Persisted { write }
+            }
             Input::Request { command } => {
                 let id = ProposalId { origin: self.id, sequence: command.0 + 1 };
                 let command = Bytes::copy_from_slice(&command.0.to_le_bytes());
@@ -98,7 +100,9 @@ impl Core for RaftCore {
     }
 
     fn describe(message: &Message, summary: Summary) -> Summary {
-        let Message::Peer(raft::Message { term, body }) = message else { return summary.named("Persisted") };
+        let Message::Peer(raft::Message { term, body }) = message else {
+            return summary.named("Persisted");
+        };
         let summary = summary.named(descriptions::raft_kind(body)).number("term", term);
         match body {
             Body::PreVote { last_index, last_term } | Body::Vote { last_index, last_term, .. } => {
@@ -109,10 +113,12 @@ impl Core for RaftCore {
             }
             Body::Append { previous_index, previous_term, entries, commit } => {
                 // The index of an entry follows from the previous one.
-                let entry =
-                    |list: Summary, entry: &Entry| list.number("term", entry.term).value(value_of(entry));
-                let append =
-                    summary.number("previous index", previous_index).number("previous term", previous_term);
+                let entry = |list: Summary, entry: &Entry| {
+                    list.number("term", entry.term).value(value_of(entry))
+                };
+                let append = summary
+                    .number("previous index", previous_index)
+                    .number("previous term", previous_term);
                 append.list("entries", entries, entry).number("commit index", commit)
             }
             Body::AppendAccepted { matched } => summary.number("match index", matched),
@@ -124,16 +130,21 @@ impl Core for RaftCore {
                 summary.number("commit index", commit).number("round", round)
             }
             Body::HeartbeatReply { round } => summary.number("round", round),
-            Body::Forward { proposals, .. } => summary
-                .list("proposals", proposals, |list, proposal| list.value(command_of(&proposal.command))),
-            // The other messages belong to features that only the product has. No measurement includes them.
+            Body::Forward { proposals, .. } => {
+                summary.list("proposals", proposals, |list, proposal| {
+                    list.value(command_of(&proposal.command))
+                })
+            }
+            // The other messages belong to features that only the product has. No measurement
+            // includes them.
             _ => summary,
         }
     }
 }
 
 impl RaftCore {
-    /// Passes an effect on. Returns the next input of the core, if the effect needs an immediate response.
+    /// Passes an effect on. Returns the next input of the core, if the effect needs an immediate
+    /// response.
     fn translate(&mut self, effect: raft::Effect, out: &mut Effects<Self>) -> Option<raft::Input> {
         match effect {
             raft::Effect::Append { write, log, then } => {
@@ -152,7 +163,8 @@ impl RaftCore {
                 out.extend(entries.iter().map(|entry| Effect::Apply { value: value_of(entry) }));
                 return entries.last().map(|last| raft::Input::Applied { index: last.index });
             }
-            // Clients repeat rejected requests. All reads go through the log, and nothing is compacted.
+            // Clients repeat rejected requests. All reads go through the log, and nothing is
+            // compacted.
             _ => {}
         }
         None

@@ -1,13 +1,16 @@
-//! Other consensus protocols, for comparison with Raft: Multi-Paxos, Viewstamped Replication, ZAB and PBFT.
+//! Other consensus protocols, for comparison with Raft: Multi-Paxos, Viewstamped Replication, ZAB
+//! and PBFT.
 //!
-//! **Problem:** papers describe these protocols with different terms and different assumptions, so it is hard to see
-//! what they share and where they differ.
+//! **Problem:** papers describe these protocols with different terms and different assumptions, so
+//! it is hard to see what they share and where they differ.
 //!
-//! **Idea:** each one is a state machine without I/O behind the same interface, [`Core`]. This is the interface of the
-//! product's Raft core without snapshots, membership changes and reads that bypass the log. So one simulator runs all
-//! of them under the same faults. Each module begins with the terms of its paper, and says where it differs.
+//! **Idea:** each one is a state machine without I/O behind the same interface, [`Core`]. This is
+//! the interface of the product's Raft core without snapshots, membership changes and reads that
+//! bypass the log. So one simulator runs all of them under the same faults. Each module begins with
+//! the terms of its paper, and says where it differs.
 //!
-//! **Invariant:** all members apply the same value at the same position. The simulator checks this after each step.
+//! **Invariant:** all members apply the same value at the same position. The simulator checks this
+//! after each step.
 //!
 //! The product uses none of this. Its protocol is `quorate_consensus::raft`.
 
@@ -33,8 +36,8 @@ use std::fmt;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Command(pub u64);
 
-/// The content of one position: a command, or nothing. New leaders fill positions with nothing if no command can have
-/// been chosen there.
+/// The content of one position: a command, or nothing. New leaders fill positions with nothing if
+/// no command can have been chosen there.
 pub type Value = Option<Command>;
 
 /// A value in reports.
@@ -43,7 +46,8 @@ pub fn name(value: Value) -> String {
     value.map_or_else(|| "a no-op".to_owned(), |Command(number)| format!("command {number}"))
 }
 
-/// A position in the log. The first one is 1. The cores calculate with positions all the time, so this is a number.
+/// A position in the log. The first one is 1. The cores calculate with positions all the time, so
+/// this is a number.
 pub type Position = u64;
 
 /// Something that happened outside the core.
@@ -51,10 +55,11 @@ pub type Position = u64;
 pub enum Input<M> {
     /// A message arrived. It can come from the core itself.
     Message { from: NodeId, message: M },
-    /// A client submits a command to this node. The client repeats its request until it gets a response.
+    /// A client submits a command to this node. The client repeats its request until it gets a
+    /// response.
     Request { command: Command },
-    /// The connection with this node has ended, and messages in transit are lost. Only for protocols that use
-    /// connections ([`Core::USES_CONNECTIONS`]).
+    /// The connection with this node has ended, and messages in transit are lost. Only for
+    /// protocols that use connections ([`Core::USES_CONNECTIONS`]).
     Disconnected { from: NodeId },
     /// Time has passed. Sent at [`Core::next_deadline`] or later.
     Tick,
@@ -65,7 +70,8 @@ pub enum Input<M> {
 pub enum Effect<M, R> {
     /// Append these records to the disk. Send the messages in `then` once the records are durable.
     Write { records: Vec<R>, then: Vec<(NodeId, M)> },
-    /// Send now. A message of a core to itself arrives at once, and only if the node does not crash.
+    /// Send now. A message of a core to itself arrives at once, and only if the node does not
+    /// crash.
     Send { to: NodeId, message: M },
     /// The value of the next position is chosen: the first one after a start is that of position 1.
     Apply { value: Value },
@@ -79,18 +85,19 @@ pub type Effects<C> = Vec<Effect<<C as Core>::Message, <C as Core>::Record>>;
 /// One member of a group that replicates a log.
 pub trait Core: Sized {
     type Message: Clone + fmt::Debug;
-    /// What the core writes to its disk. Recovery reads all records in order. A power failure can remove the last ones
-    /// that were not durable yet.
+    /// What the core writes to its disk. Recovery reads all records in order. A power failure can
+    /// remove the last ones that were not durable yet.
     type Record: Clone;
 
-    /// Whether the protocol relies on connections, which deliver everything in order until they end. If not, messages
-    /// can be lost, repeated and reordered.
+    /// Whether the protocol relies on connections, which deliver everything in order until they
+    /// end. If not, messages can be lost, repeated and reordered.
     const USES_CONNECTIONS: bool = false;
 
     /// Whether a leader can lead with the same number after a restart.
     const LEADS_AGAIN: bool = false;
 
-    /// A member after a start, with the records on its disk. `seed` must be different for each start.
+    /// A member after a start, with the records on its disk. `seed` must be different for each
+    /// start.
     fn start(config: Config, records: Vec<Self::Record>, now: Time, seed: u64) -> Self;
 
     /// Processes one input and appends the effects to `out`.
@@ -99,7 +106,8 @@ pub trait Core: Sized {
     /// When to send the next [`Input::Tick`].
     fn next_deadline(&self) -> Time;
 
-    /// The number of the leadership that this member takes part in: a ballot, view or epoch. For messages and charts.
+    /// The number of the leadership that this member takes part in: a ballot, view or epoch. For
+    /// messages and charts.
     fn leadership(&self) -> u64;
 
     /// The closest of Raft's roles. [`Words::role`] has the protocol's name for it.

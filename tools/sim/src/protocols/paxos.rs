@@ -1,7 +1,8 @@
-//! Multi-Paxos: the members choose a value for each slot of a log, and one of them proposes all values.
+//! Multi-Paxos: the members choose a value for each slot of a log, and one of them proposes all
+//! values.
 //!
-//! Sources: Lamport, "Paxos Made Simple" (2001), whose section 3 is the replicated log; Howard, Malkhi, Spiegelman,
-//! "Flexible Paxos" (2016), for the sizes of the quorums.
+//! Sources: Lamport, "Paxos Made Simple" (2001), whose section 3 is the replicated log; Howard,
+//! Malkhi, Spiegelman, "Flexible Paxos" (2016), for the sizes of the quorums.
 //!
 //! | term | meaning |
 //! |---|---|
@@ -11,15 +12,18 @@
 //! | phase 1 | the acceptors promise to ignore older ballots, and report what they have accepted |
 //! | phase 2 | the acceptors accept values. A value is chosen once a phase-2 quorum has accepted it in one ballot |
 //!
-//! **Invariant:** if a value was chosen in a ballot, every higher ballot proposes this value for the slot. Each phase-1
-//! quorum has a member in common with each phase-2 quorum, and reports what that member has accepted.
+//! **Invariant:** if a value was chosen in a ballot, every higher ballot proposes this value for
+//! the slot. Each phase-1 quorum has a member in common with each phase-2 quorum, and reports what
+//! that member has accepted.
 //!
-//! **Differences from the paper:** a member starts a ballot when it has heard nothing from a leader for a while; the
-//! paper leaves leader election open. One promise covers all slots. Members learn which slots are chosen from the
-//! leader's next message, and request the values that they lack.
+//! **Differences from the paper:** a member starts a ballot when it has heard nothing from a leader
+//! for a while; the paper leaves leader election open. One promise covers all slots. Members learn
+//! which slots are chosen from the leader's next message, and request the values that they lack.
 
 use super::words::BALLOT_BASE;
-use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
+use crate::protocols::{
+    Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value,
+};
 use quorate_consensus::raft;
 use quorate_types::{NodeId, Rng, Time, reach};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +54,8 @@ pub struct Report {
 pub enum Message {
     /// A member passes a command of its client to the leader.
     Request { command: Command },
-    /// Phase 1: promise to ignore older ballots, and report what you have accepted from this slot on.
+    /// Phase 1: promise to ignore older ballots, and report what you have accepted from this slot
+    /// on.
     Prepare { ballot: Ballot, first: Position },
     /// The response, once the promise is on disk.
     Promise { ballot: Ballot, reports: Vec<Report> },
@@ -157,7 +162,9 @@ impl Core for Paxos {
             Input::Message { from, message } => self.on_message(from, message, out),
             Input::Request { command } => match (&self.role, self.leader) {
                 (Role::Leader(_), _) => self.propose(Some(command), out),
-                (_, Some(to)) => out.push(Effect::Send { to, message: Message::Request { command } }),
+                (_, Some(to)) => {
+                    out.push(Effect::Send { to, message: Message::Request { command } })
+                }
                 // The client repeats its request.
                 (_, None) => {}
             },
@@ -195,7 +202,8 @@ impl Core for Paxos {
     }
 
     fn check_invariants(&self) {
-        let newest = self.accepted.last_key_value().map(|(_, (ballot, _))| *ballot).unwrap_or_default();
+        let newest =
+            self.accepted.last_key_value().map(|(_, (ballot, _))| *ballot).unwrap_or_default();
         let may_forget = self.config.has(Bug::AcceptWithoutPromise);
         assert!(newest <= self.promised || may_forget, "an accepted ballot is also promised");
         assert!(self.chosen.len() as u64 >= self.applied, "applied slots are chosen");
@@ -220,7 +228,9 @@ impl Core for Paxos {
             Message::Accepted { ballot, slot } => {
                 summary.named("Accepted").number("ballot", ballot).number("slot", slot)
             }
-            Message::Refused { promised } => summary.named("Refused").number("promised ballot", promised),
+            Message::Refused { promised } => {
+                summary.named("Refused").number("promised ballot", promised)
+            }
             Message::Alive { ballot, chosen } => {
                 summary.named("Alive").number("ballot", ballot).number("chosen up to", chosen)
             }
@@ -234,7 +244,8 @@ impl Core for Paxos {
 }
 
 impl Paxos {
-    /// With an even number of members, half of them are enough for phase 2, because phase 1 needs one more.
+    /// With an even number of members, half of them are enough for phase 2, because phase 1 needs
+    /// one more.
     fn phase_2_quorum(&self) -> usize {
         self.config.nodes as usize + 1 - self.config.majority()
     }
@@ -303,7 +314,13 @@ impl Paxos {
         out.push(Effect::Write { records: vec![Record::Promised(ballot)], then });
     }
 
-    fn on_promise(&mut self, from: NodeId, ballot: Ballot, reports: Vec<Report>, out: &mut Effects<Self>) {
+    fn on_promise(
+        &mut self,
+        from: NodeId,
+        ballot: Ballot,
+        reports: Vec<Report>,
+        out: &mut Effects<Self>,
+    ) {
         let quorum = self.phase_1_quorum();
         let Role::Candidate(own, promises) = &mut self.role else { return };
         if ballot != *own {
@@ -316,9 +333,14 @@ impl Paxos {
         }
     }
 
-    /// The invariant: for each slot, propose the value of the highest ballot that was reported. If there is none, no
-    /// value can have been chosen, and the slot is filled with nothing.
-    fn take_over(&mut self, ballot: Ballot, reports: impl Iterator<Item = Report>, out: &mut Effects<Self>) {
+    /// The invariant: for each slot, propose the value of the highest ballot that was reported. If
+    /// there is none, no value can have been chosen, and the slot is filled with nothing.
+    fn take_over(
+        &mut self,
+        ballot: Ballot,
+        reports: impl Iterator<Item = Report>,
+        out: &mut Effects<Self>,
+    ) {
         let mut highest: BTreeMap<Position, Report> = BTreeMap::new();
         for report in reports {
             let known = highest.entry(report.slot).or_insert(report);
@@ -327,7 +349,8 @@ impl Paxos {
             }
         }
         let last = highest.last_key_value().map_or(0, |(slot, _)| *slot).max(self.applied);
-        self.role = Role::Leader(Leadership { ballot, next: self.applied + 1, open: BTreeMap::new() });
+        self.role =
+            Role::Leader(Leadership { ballot, next: self.applied + 1, open: BTreeMap::new() });
         for slot in self.applied + 1..=last {
             match highest.get(&slot) {
                 Some(report) => self.propose(report.value, out),
@@ -379,7 +402,9 @@ impl Paxos {
         let ballot = *ballot;
         let chosen = self.applied;
         self.config.broadcast(&Message::Alive { ballot, chosen }, out);
-        for (&slot, proposal) in open.iter_mut().filter(|(_, proposal)| proposal.repeat_at <= self.now) {
+        for (&slot, proposal) in
+            open.iter_mut().filter(|(_, proposal)| proposal.repeat_at <= self.now)
+        {
             proposal.repeat_at = self.now + self.config.timeout_min;
             let message = Message::Accept { ballot, slot, value: proposal.value, chosen };
             let missing = self.config.members().filter(|id| !proposal.acceptors.contains(id));
@@ -401,7 +426,13 @@ impl Paxos {
 
     // Acceptor.
 
-    fn on_prepare(&mut self, from: NodeId, ballot: Ballot, first: Position, out: &mut Effects<Self>) {
+    fn on_prepare(
+        &mut self,
+        from: NodeId,
+        ballot: Ballot,
+        first: Position,
+        out: &mut Effects<Self>,
+    ) {
         if self.refuses(from, ballot, out) {
             return;
         }
@@ -410,10 +441,12 @@ impl Paxos {
             self.leader = None;
             self.deadline = self.now + self.config.timeout(&mut self.rng);
         }
-        let hides =
-            |slot: &Position| self.config.has(Bug::PromiseHidesChosen) && self.chosen.contains_key(slot);
+        let hides = |slot: &Position| {
+            self.config.has(Bug::PromiseHidesChosen) && self.chosen.contains_key(slot)
+        };
         let accepted = self.accepted.range(first..).filter(|(slot, _)| !hides(slot));
-        let reports = accepted.map(|(&slot, &(ballot, value))| Report { slot, ballot, value }).collect();
+        let reports =
+            accepted.map(|(&slot, &(ballot, value))| Report { slot, ballot, value }).collect();
         let records = vec![Record::Promised(ballot)];
         let response = (from, Message::Promise { ballot, reports });
         if self.config.has(Bug::PromiseBeforeSync) {
@@ -442,7 +475,10 @@ impl Paxos {
     fn refuses(&self, from: NodeId, ballot: Ballot, out: &mut Effects<Self>) -> bool {
         let is_old = ballot < self.promised;
         if is_old {
-            out.push(Effect::Send { to: from, message: Message::Refused { promised: self.promised } });
+            out.push(Effect::Send {
+                to: from,
+                message: Message::Refused { promised: self.promised },
+            });
         }
         is_old
     }
@@ -463,8 +499,8 @@ impl Paxos {
 
     // Learner.
 
-    /// All slots up to `chosen` are chosen. This member knows the value if it has accepted it in the same ballot. A
-    /// value of an older ballot can have been replaced.
+    /// All slots up to `chosen` are chosen. This member knows the value if it has accepted it in
+    /// the same ballot. A value of an older ballot can have been replaced.
     fn learn_up_to(&mut self, ballot: Ballot, chosen: Position) {
         for (&slot, &(accepted_in, value)) in
             self.accepted.range(self.applied + 1..=chosen.max(self.applied + 1))

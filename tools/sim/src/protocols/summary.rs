@@ -1,7 +1,8 @@
 //! The name, size and contents of a message.
 //!
-//! **Idea:** each protocol lists the fields of its messages, and this module gives them their sizes. So the bytes of
-//! all protocols are counted in the same way, whatever encoding an implementation would use.
+//! **Idea:** each protocol lists the fields of its messages, and this module gives them their
+//! sizes. So the bytes of all protocols are counted in the same way, whatever encoding an
+//! implementation would use.
 
 use super::{Command, Value};
 use std::fmt::{self, Write};
@@ -32,7 +33,9 @@ impl Summary {
     /// The fields in parentheses, or nothing if there are none.
     #[must_use]
     pub fn into_text(self) -> String {
-        self.text.filter(|text| !text.is_empty()).map_or_else(String::new, |text| format!("({text})"))
+        self.text
+            .filter(|text| !text.is_empty())
+            .map_or_else(String::new, |text| format!("({text})"))
     }
 
     pub fn named(self, kind: &'static str) -> Self {
@@ -72,7 +75,8 @@ impl Summary {
         list.append("]")
     }
 
-    /// A list of proofs. It has the size of a [`Summary::list`], but the text shows only its length.
+    /// A list of proofs. It has the size of a [`Summary::list`], but the text shows only its
+    /// length.
     pub fn proofs<T>(self, name: &str, items: &[T], item: impl Fn(Self, &T) -> Self) -> Self {
         let len_bytes = Summary::new(false).list(name, items, item).len_bytes;
         self.field(len_bytes, format_args!("{name}: {}", items.len()))
@@ -82,7 +86,8 @@ impl Summary {
         self.len_bytes += len_bytes;
         if let Some(text) = &mut self.text {
             let is_first = text.is_empty() || text.ends_with(['[', ' ']);
-            write!(text, "{}{field}", if is_first { "" } else { ", " }).expect("a string takes everything");
+            write!(text, "{}{field}", if is_first { "" } else { ", " })
+                .expect("a string takes everything");
         }
         self
     }

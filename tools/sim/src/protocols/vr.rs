@@ -1,7 +1,8 @@
-//! Viewstamped Replication: the number of a view says who leads, and a view change finds the newest log.
+//! Viewstamped Replication: the number of a view says who leads, and a view change finds the newest
+//! log.
 //!
-//! Source: Liskov, Cowling, "Viewstamped Replication Revisited" (2012). Sections 4.1 (normal operation), 4.2 (view
-//! changes), 4.3 (recovery) and 5.2 (state transfer).
+//! Source: Liskov, Cowling, "Viewstamped Replication Revisited" (2012). Sections 4.1 (normal
+//! operation), 4.2 (view changes), 4.3 (recovery) and 5.2 (state transfer).
 //!
 //! | term | meaning |
 //! |---|---|
@@ -11,17 +12,21 @@
 //! | commit-number | everything up to here is committed |
 //! | last normal view | the last view whose log this member has |
 //!
-//! **Invariant:** of any majority of logs, the longest one of the highest last normal view contains every committed
-//! operation. The last normal view changes only together with the log.
+//! **Invariant:** of any majority of logs, the longest one of the highest last normal view contains
+//! every committed operation. The last normal view changes only together with the log.
 //!
 //! **Differences from the paper:**
-//! - The state is on disk. Recovery as in section 4.3, from the memory of others, can lose committed operations: a vote
-//!   for a view change can arrive after its sender has restarted and forgotten it ([`Bug::RecoverWithoutDisk`]).
-//! - A member that is behind keeps its log until it has the newer one. The paper removes what may not be committed
-//!   first, which can also remove committed operations ([`Bug::TruncateBeforeTransfer`]).
+//! - The state is on disk. Recovery as in section 4.3, from the memory of others, can lose
+//!   committed operations: a vote for a view change can arrive after its sender has restarted and
+//!   forgotten it ([`Bug::RecoverWithoutDisk`]).
+//! - A member that is behind keeps its log until it has the newer one. The paper removes what may
+//!   not be committed first, which can also remove committed operations
+//!   ([`Bug::TruncateBeforeTransfer`]).
 //! - The log contains no results of requests: the simulator recognizes repeated commands.
 
-use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
+use crate::protocols::{
+    Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value,
+};
 use quorate_consensus::raft::Role;
 use quorate_types::{NodeId, Rng, Time, reach};
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +93,8 @@ pub enum Message {
     },
 }
 
-/// A change of the durable state, atomic. The commands replace everything in the log after a position.
+/// A change of the durable state, atomic. The commands replace everything in the log after a
+/// position.
 #[derive(Clone, Debug)]
 pub struct Record {
     view: u64,
@@ -171,7 +177,8 @@ impl Core for Vr {
             vr.log.extend(record.commands);
         }
         reach!("vr: a member restarted during a view change", if vr.view > vr.last_normal);
-        // A primary may have lost operations that it has already sent. So it never leads the same view again.
+        // A primary may have lost operations that it has already sent. So it never leads the same
+        // view again.
         if vr.primary() == config.id {
             vr.view += 1;
         }
@@ -191,7 +198,10 @@ impl Core for Vr {
             Input::Message { from, message } => self.on_message(from, message, out),
             Input::Request { command } if self.is_leader() => self.append(command, out),
             Input::Request { command } if self.status == Status::Normal => {
-                out.push(Effect::Send { to: self.primary(), message: Message::Request { command } });
+                out.push(Effect::Send {
+                    to: self.primary(),
+                    message: Message::Request { command },
+                });
             }
             // The client repeats its request.
             Input::Request { .. } | Input::Disconnected { .. } => {}
@@ -233,12 +243,15 @@ impl Core for Vr {
 
     fn describe(message: &Message, summary: Summary) -> Summary {
         let with_log = |summary: Summary, log: &[Command], commit: &Position| {
-            summary.list("log", log, |list, command| list.value(*command)).number("commit-number", commit)
+            summary
+                .list("log", log, |list, command| list.value(*command))
+                .number("commit-number", commit)
         };
         match message {
             Message::Request { command } => summary.named("Request").value(*command),
             Message::Prepare { view, number, command, commit } => {
-                let prepare = summary.named("Prepare").number("view", view).number("op-number", number);
+                let prepare =
+                    summary.named("Prepare").number("view", view).number("op-number", number);
                 prepare.value(*command).number("commit-number", commit)
             }
             Message::PrepareOk { view, number } => {
@@ -247,7 +260,9 @@ impl Core for Vr {
             Message::Commit { view, commit } => {
                 summary.named("Commit").number("view", view).number("commit-number", commit)
             }
-            Message::StartViewChange { view } => summary.named("StartViewChange").number("view", view),
+            Message::StartViewChange { view } => {
+                summary.named("StartViewChange").number("view", view)
+            }
             Message::DoViewChange { view, last_normal, log, commit } => {
                 let vote = summary.named("DoViewChange").number("view", view);
                 with_log(vote.number("last normal view", last_normal), log, commit)
@@ -255,14 +270,17 @@ impl Core for Vr {
             Message::StartView { view, log, commit } => {
                 with_log(summary.named("StartView").number("view", view), log, commit)
             }
-            Message::GetState { number } => summary.named("GetState").number("after op-number", number),
+            Message::GetState { number } => {
+                summary.named("GetState").number("after op-number", number)
+            }
             Message::NewState { view, after, log, commit } => {
                 let state = summary.named("NewState").number("view", view);
                 with_log(state.number("after op-number", after), log, commit)
             }
             Message::Recovery { nonce } => summary.named("Recovery").number("nonce", nonce),
             Message::RecoveryResponse { view, nonce, state } => {
-                let response = summary.named("RecoveryResponse").number("view", view).number("nonce", nonce);
+                let response =
+                    summary.named("RecoveryResponse").number("view", view).number("nonce", nonce);
                 match state {
                     Some((log, commit)) => with_log(response, log, commit),
                     None => response,
@@ -313,7 +331,8 @@ impl Vr {
                 self.on_do_view_change(from, view, Vote { last_normal, log, commit }, out);
             }
             Message::StartView { view, log, commit } => {
-                let is_new = view > self.view || (view == self.view && self.status == Status::ViewChange);
+                let is_new =
+                    view > self.view || (view == self.view && self.status == Status::ViewChange);
                 if is_new || (view < self.view && self.config.has(Bug::OldStartViewTaken)) {
                     self.adopt(view, 0, log, out);
                     self.commit_up_to(commit, out);
@@ -351,7 +370,8 @@ impl Vr {
     /// Writes the view and the log after a position. Then sends the messages.
     fn write(&self, after: Position, then: Vec<(NodeId, Message)>, out: &mut Effects<Self>) {
         let Vr { view, last_normal, .. } = *self;
-        let record = Record { view, last_normal, after, commands: self.log[after as usize..].to_vec() };
+        let record =
+            Record { view, last_normal, after, commands: self.log[after as usize..].to_vec() };
         out.push(Effect::Write { records: vec![record], then });
     }
 
@@ -390,13 +410,19 @@ impl Vr {
         is_backup
     }
 
-    /// Requests the log after everything that this member knows to be committed (section 5.2). It keeps its own log
-    /// until it has the response.
+    /// Requests the log after everything that this member knows to be committed (section 5.2). It
+    /// keeps its own log until it has the response.
     fn get_state(&self, from: NodeId, out: &mut Effects<Self>) {
         out.push(Effect::Send { to: from, message: Message::GetState { number: self.commit } });
     }
 
-    fn on_prepare(&mut self, from: NodeId, number: Position, command: Command, out: &mut Effects<Self>) {
+    fn on_prepare(
+        &mut self,
+        from: NodeId,
+        number: Position,
+        command: Command,
+        out: &mut Effects<Self>,
+    ) {
         if number > self.end() + 1 {
             return self.get_state(from, out);
         }
@@ -407,7 +433,13 @@ impl Vr {
         self.write(number - 1, vec![(from, ok)], out);
     }
 
-    fn on_prepare_ok(&mut self, from: NodeId, view: u64, number: Position, out: &mut Effects<Self>) {
+    fn on_prepare_ok(
+        &mut self,
+        from: NodeId,
+        view: u64,
+        number: Position,
+        out: &mut Effects<Self>,
+    ) {
         if view != self.view || !self.is_leader() {
             return;
         }
@@ -427,7 +459,8 @@ impl Vr {
         }
     }
 
-    /// Sends a heartbeat to the backups, and repeats the first operation that each of them may lack.
+    /// Sends a heartbeat to the backups, and repeats the first operation that each of them may
+    /// lack.
     fn send_heartbeat(&mut self, out: &mut Effects<Self>) {
         self.deadline = self.now + self.config.heartbeat;
         let view = self.view;

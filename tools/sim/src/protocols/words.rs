@@ -19,7 +19,8 @@ pub struct Words {
     pub applies: &'static str,
     /// The label for the number of leaderships that began.
     pub elections: &'static str,
-    /// The protocol's names for follower, pre-candidate, candidate and leader. Empty if it has no such role.
+    /// The protocol's names for follower, pre-candidate, candidate and leader. Empty if it has no
+    /// such role.
     pub roles: [&'static str; 4],
     /// The kinds of messages that nodes send while they are idle.
     pub heartbeats: &'static [&'static str],

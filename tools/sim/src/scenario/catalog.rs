@@ -5,12 +5,14 @@ use super::{Keyspace, Scenario};
 use quorate_node::declaration::{Durability, Level};
 use serde::{Deserialize, Serialize};
 
-/// An operator changes a keyspace. The product decides whether that is allowed, so a refused change is no mistake.
+/// An operator changes a keyspace. The product decides whether that is allowed, so a refused change
+/// is no mistake.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyspaceChange {
     pub at_us: u64,
-    /// The node that gets the request first. If that fails, the operator tries the next ones for a while.
+    /// The node that gets the request first. If that fails, the operator tries the next ones for a
+    /// while.
     pub node: u64,
     pub keyspace: Keyspace,
     pub change: ChangeKind,
@@ -19,8 +21,8 @@ pub struct KeyspaceChange {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ChangeKind {
-    /// Creates the keyspace with the settings of the scenario. If this is its first change, the cluster starts without
-    /// it. Clients only use the first keyspace that has the name.
+    /// Creates the keyspace with the settings of the scenario. If this is its first change, the
+    /// cluster starts without it. Clients only use the first keyspace that has the name.
     Create,
     Alter(Alteration),
     /// The buckets from `at` on become a new shard.
@@ -36,10 +38,11 @@ pub enum ChangeKind {
     Purge,
     /// Starts a job that replaces the keyspace by a copy of this kind. Its clients continue there.
     Convert(Layout),
-    /// Starts a job that makes a copy of this kind, without the keys that it cannot hold. The copy has no clients.
+    /// Starts a job that makes a copy of this kind, without the keys that it cannot hold. The copy
+    /// has no clients.
     Copy(Layout),
-    /// Runs a command that restores some keys in place, or only the missing ones of them. Clients use other keys.
-    /// In the default keyspace, it also selects their locks.
+    /// Runs a command that restores some keys in place, or only the missing ones of them. Clients
+    /// use other keys. In the default keyspace, it also selects their locks.
     Undo {
         missing: bool,
     },
@@ -83,8 +86,8 @@ pub struct Alteration {
 }
 
 impl Scenario {
-    /// The level and the durability with which `keyspace` is created. `None` unless it is one with Redis data that the
-    /// scenario has.
+    /// The level and the durability with which `keyspace` is created. `None` unless it is one with
+    /// Redis data that the scenario has.
     fn first_settings(&self, keyspace: Keyspace) -> Option<(Level, Durability)> {
         if keyspace == Keyspace::Redis {
             return self.redis.as_ref().map(|redis| (redis.level, redis.durability));
@@ -94,11 +97,19 @@ impl Scenario {
     }
 
     fn changes_of(&self, keyspace: Keyspace) -> impl Iterator<Item = ChangeKind> + '_ {
-        self.catalog.iter().filter(move |planned| planned.keyspace == keyspace).map(|planned| planned.change)
+        self.catalog
+            .iter()
+            .filter(move |planned| planned.keyspace == keyspace)
+            .map(|planned| planned.change)
     }
 
-    pub(crate) fn is_altered(&self, keyspace: Keyspace, is_wanted: impl Fn(Alteration) -> bool) -> bool {
-        self.changes_of(keyspace).any(|change| matches!(change, ChangeKind::Alter(to) if is_wanted(to)))
+    pub(crate) fn is_altered(
+        &self,
+        keyspace: Keyspace,
+        is_wanted: impl Fn(Alteration) -> bool,
+    ) -> bool {
+        self.changes_of(keyspace)
+            .any(|change| matches!(change, ChangeKind::Alter(to) if is_wanted(to)))
     }
 
     /// What `keyspace` can be converted to.
@@ -113,7 +124,10 @@ impl Scenario {
     #[must_use]
     pub fn has_faults_and_copies(&self) -> bool {
         let copies = |planned: &KeyspaceChange| {
-            matches!(planned.change, ChangeKind::Convert(_) | ChangeKind::Copy(_) | ChangeKind::Undo { .. })
+            matches!(
+                planned.change,
+                ChangeKind::Convert(_) | ChangeKind::Copy(_) | ChangeKind::Undo { .. }
+            )
         };
         !self.faults.is_empty() && self.catalog.iter().any(copies)
     }
@@ -151,7 +165,9 @@ impl Scenario {
         self.gets_replicas(Keyspace::Redis)
             || self.settings.size_factor > 0
             || self.nodes > quorate_membership::VOTERS_MAX.into()
-            || self.changes_of(Keyspace::Redis).any(|change| matches!(change, ChangeKind::Split { .. }))
+            || self
+                .changes_of(Keyspace::Redis)
+                .any(|change| matches!(change, ChangeKind::Split { .. }))
     }
 
     /// Whether `keyspace` can have this level at some time of the run.
@@ -188,7 +204,8 @@ impl Scenario {
                     return Err(wrong(Mistake::NoSuchRedisData(to.level)));
                 }
                 _ => {
-                    self.first_settings(*keyspace).ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?;
+                    self.first_settings(*keyspace)
+                        .ok_or(wrong(Mistake::NotChangeable(keyspace.name())))?;
                 }
             }
         }

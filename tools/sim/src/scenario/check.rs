@@ -1,8 +1,9 @@
 //! Validates a scenario.
 //!
-//! **Problem:** people and the minimizer edit scenarios. An invalid one, for example with a value that is written
-//! twice, would report violations in a correct cluster. **Idea:** [`Scenario::validate`] reports the first mistake, its
-//! position, and how to fix it. **Invariant:** every valid scenario can be run.
+//! **Problem:** people and the minimizer edit scenarios. An invalid one, for example with a value
+//! that is written twice, would report violations in a correct cluster. **Idea:**
+//! [`Scenario::validate`] reports the first mistake, its position, and how to fix it.
+//! **Invariant:** every valid scenario can be run.
 
 use super::{ApiCall, FORMAT, Fault, FaultKind, Keyspace, Link, Operation, Scenario, Target};
 use crate::bugs;
@@ -57,7 +58,8 @@ pub enum Mistake {
     /// Fewer nodes are healed than make a quorum.
     #[error("the core has {found} of {nodes} nodes, less than a quorum; name at least {quorum}")]
     NoQuorum { found: u64, nodes: u64, quorum: u64 },
-    /// If members change, the final members are not known in advance, so at most one host can stay broken.
+    /// If members change, the final members are not known in advance, so at most one host can stay
+    /// broken.
     #[error("with new members, at most one host stays broken; name all others")]
     CoreLacksHosts,
     #[error("Redis data cannot have the level {0}; use linearizable or sequential")]
@@ -86,7 +88,9 @@ pub enum Mistake {
     #[error("the scenario has no keyspace `{0}` with Redis data; add it, or remove its changes")]
     NotChangeable(&'static str),
     /// The scenario changes members, but does not configure new ones.
-    #[error("members can change only in a scenario with `new_members`; remove this, or set `new_members`")]
+    #[error(
+        "members can change only in a scenario with `new_members`; remove this, or set `new_members`"
+    )]
     NoNewMembers,
     #[error("{found} entries for {nodes} nodes; give one for each node")]
     NotOneForEachNode { found: usize, nodes: u64 },
@@ -94,7 +98,9 @@ pub enum Mistake {
     #[error("{0}")]
     Config(InvalidConfig),
     /// It starts after the phase with faults and clients.
-    #[error("it starts at {at_us} µs, after the {faulty_ms} ms of `faulty_ms`; move it or make that longer")]
+    #[error(
+        "it starts at {at_us} µs, after the {faulty_ms} ms of `faulty_ms`; move it or make that longer"
+    )]
     TooLate { at_us: u64, faulty_ms: u64 },
     #[error("it starts before the previous one; sort them by time")]
     OutOfOrder,
@@ -201,7 +207,10 @@ impl Scenario {
             self.timely(fault.at_us, &mut before_us).map_err(wrong)?;
             bounded(fault.for_us, 0, MAX_RUN_MS * 1_000).map_err(wrong)?;
             self.validate_fault(fault).map_err(wrong)?;
-            if fault.kind.harms_disk() && !self.settings.healing && !self.is_given_up(fault.kind.target()) {
+            if fault.kind.harms_disk()
+                && !self.settings.healing
+                && !self.is_given_up(fault.kind.target())
+            {
                 return Err(wrong(Mistake::HarmsCore));
             }
         }
@@ -218,8 +227,8 @@ impl Scenario {
         for (node, clock) in (1..).zip(&self.settings.clocks) {
             let mut back_ms: u64 = 0;
             for (position, fault) in self.faults.iter().enumerate() {
-                let (FaultKind::ClockJump { target, by_ms } | FaultKind::ClockStrobe { target, by_ms, .. }) =
-                    &fault.kind
+                let (FaultKind::ClockJump { target, by_ms }
+                | FaultKind::ClockStrobe { target, by_ms, .. }) = &fault.kind
                 else {
                     continue;
                 };
@@ -243,7 +252,9 @@ impl Scenario {
             self.known(node)?;
         }
         match &fault.kind {
-            FaultKind::Partition { links, .. } | FaultKind::Clog { links } => self.validate_links(links),
+            FaultKind::Partition { links, .. } | FaultKind::Clog { links } => {
+                self.validate_links(links)
+            }
             FaultKind::Degrade { loss_per_mille, duplicate_per_mille, .. } => {
                 bounded(*loss_per_mille, 0, PER_MILLE)?;
                 bounded(*duplicate_per_mille, 0, PER_MILLE)
@@ -319,8 +330,12 @@ impl Scenario {
     }
 }
 
-/// Checks the arguments of a call. `used` contains the kind and value of the numbers that must not be used again.
-fn validate_call(operation: &Operation, used: &mut BTreeSet<(&'static str, u64)>) -> Result<(), Mistake> {
+/// Checks the arguments of a call. `used` contains the kind and value of the numbers that must not
+/// be used again.
+fn validate_call(
+    operation: &Operation,
+    used: &mut BTreeSet<(&'static str, u64)>,
+) -> Result<(), Mistake> {
     let mut use_up = |what: &'static str, number: u64| {
         if used.insert((what, number)) { Ok(()) } else { Err(Mistake::Twice { what, number }) }
     };
@@ -400,7 +415,9 @@ impl FaultKind {
     pub fn moves_clock(&self) -> bool {
         matches!(
             self,
-            FaultKind::ClockJump { .. } | FaultKind::ClockDrift { .. } | FaultKind::ClockStrobe { .. }
+            FaultKind::ClockJump { .. }
+                | FaultKind::ClockDrift { .. }
+                | FaultKind::ClockStrobe { .. }
         )
     }
 

@@ -97,9 +97,9 @@ impl Settings {
         if !self.lanes.is_empty() {
             one_for_each("lanes", self.lanes.len(), nodes)?;
         }
-        self.lanes
-            .iter()
-            .try_for_each(|count| within("lanes", *count, 1, quorate_node::Lane::COUNT_MAX as u64))?;
+        self.lanes.iter().try_for_each(|count| {
+            within("lanes", *count, 1, quorate_node::Lane::COUNT_MAX as u64)
+        })?;
         one_for_each("clocks", self.clocks.len(), nodes)?;
         for clock in &self.clocks {
             let drift_ppm = clock.drift_ppm.unsigned_abs();
@@ -111,14 +111,14 @@ impl Settings {
         Ok(())
     }
 
-    /// Whether a cluster can elect a leader and serve requests when all nodes are up. This requires that messages and
-    /// syncs are fast enough for the timeouts of followers and leaders.
+    /// Whether a cluster can elect a leader and serve requests when all nodes are up. This requires
+    /// that messages and syncs are fast enough for the timeouts of followers and leaders.
     #[must_use]
     pub fn can_serve(&self) -> bool {
         let network = &self.network;
         let regions = network.regions.iter();
-        let distance =
-            regions.clone().max().copied().unwrap_or_default() - regions.min().copied().unwrap_or_default();
+        let distance = regions.clone().max().copied().unwrap_or_default()
+            - regions.min().copied().unwrap_or_default();
         let slowest_us = network.base_us + network.jitter_us + network.region_us * distance * 3 / 2;
         let slow_us = if network.tail_per_mille == 0 { 0 } else { network.tail_ms * 1_000 };
         let election_us = self.election_min_ms * 1_000;

@@ -1,14 +1,14 @@
 //! The default settings: scenario files omit them, and minimizing a scenario moves towards them.
 //!
-//! **Invariant:** these numbers are part of the file format. A saved scenario relies on the defaults of its time, so a
-//! change needs a new [`FORMAT`](super::FORMAT).
+//! **Invariant:** these numbers are part of the file format. A saved scenario relies on the
+//! defaults of its time, so a change needs a new [`FORMAT`](super::FORMAT).
 
 use super::{Bounds, ClockSettings, DiskSettings, NetworkSettings, Settings};
 use quorate_kv::SESSIONS_MAX;
 use std::iter;
 
-/// A cluster with a fast network and fast disks, which lose nothing. `clocks` is empty: in a file, this means that no
-/// clock drifts. See [`Settings::plain`].
+/// A cluster with a fast network and fast disks, which lose nothing. `clocks` is empty: in a file,
+/// this means that no clock drifts. See [`Settings::plain`].
 impl Default for Settings {
     fn default() -> Self {
         Settings {
@@ -79,7 +79,12 @@ impl Default for NetworkSettings {
 
 impl Default for DiskSettings {
     fn default() -> Self {
-        DiskSettings { sync_max_us: 1_000, segment_kib: 1_024, persist_every_ms: 200, max_batch: 16 }
+        DiskSettings {
+            sync_max_us: 1_000,
+            segment_kib: 1_024,
+            persist_every_ms: 200,
+            max_batch: 16,
+        }
     }
 }
 

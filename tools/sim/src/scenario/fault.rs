@@ -43,8 +43,8 @@ pub enum FaultKind {
         /// The node stops right after it has carried out this many more effects.
         #[serde(default, skip_serializing_if = "is_zero")]
         after_effects: u64,
-        /// Whether the power fails: each write that was not synced is lost, kept or torn. If not, only the process
-        /// ends.
+        /// Whether the power fails: each write that was not synced is lost, kept or torn. If not,
+        /// only the process ends.
         power: bool,
     },
     /// A process stops and continues later. It loses nothing, but everything is late.
@@ -75,10 +75,11 @@ pub enum FaultKind {
     },
     /// A node loses all or part of its disk while it is down.
     Wipe { target: Target, what: Wiped },
-    /// The leaderless replicas on a node's disk are copied. Afterwards the node stops, and starts from this copy.
+    /// The leaderless replicas on a node's disk are copied. Afterwards the node stops, and starts
+    /// from this copy.
     OldCopy { target: Target },
-    /// The whole disk of a node is copied. Afterwards the copy starts in its place, or with `beside` on another
-    /// machine.
+    /// The whole disk of a node is copied. Afterwards the copy starts in its place, or with
+    /// `beside` on another machine.
     CopyDisk { target: Target, beside: bool },
     /// The next commit of a node's tables fails. An operator restarts the node afterwards.
     FailTables { target: Target },
@@ -102,8 +103,8 @@ pub enum Target {
     Node(u64),
     /// The leader at that time. No node if there is none.
     Leader,
-    /// The next leader that starts a membership change, immediately after it has appended the change to its log. No
-    /// other node has received the change.
+    /// The next leader that starts a membership change, immediately after it has appended the
+    /// change to its log. No other node has received the change.
     ChangingLeader,
 }
 
@@ -142,7 +143,8 @@ pub enum Shape {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Wiped {
-    /// Everything. The node starts with its old flags and must not vote, because it does not know its earlier votes.
+    /// Everything. The node starts with its old flags and must not vote, because it does not know
+    /// its earlier votes.
     All,
     /// The log, and with it the votes.
     Log,

@@ -1,6 +1,7 @@
 //! The file format of scenarios: short enough to read, complete enough to run again.
 //!
-//! The file is TOML, with one fault or operation per line. Settings with default values are omitted:
+//! The file is TOML, with one fault or operation per line. Settings with default values are
+//! omitted:
 //!
 //! ```toml
 //! format = 1
@@ -20,8 +21,9 @@
 //! heartbeat_ms = 20
 //! ```
 //!
-//! **Invariant:** reading a written scenario gives the same scenario. Every scenario that was read is
-//! [valid](Scenario::validate), and no part of the file was ignored: a misspelled field is an error.
+//! **Invariant:** reading a written scenario gives the same scenario. Every scenario that was read
+//! is [valid](Scenario::validate), and no part of the file was ignored: a misspelled field is an
+//! error.
 
 use super::defaults::true_clocks;
 use super::{FORMAT, Flaw, FlawLocation, MAX_NODES, Mistake, Scenario, Settings};
@@ -193,7 +195,8 @@ impl Scenario {
 impl Settings {
     /// Each setting as a line of TOML, with the name of its table.
     fn lines(&self) -> Vec<(String, String)> {
-        let text = toml::to_string(self).expect("settings are numbers, lists of numbers, and tables of them");
+        let text = toml::to_string(self)
+            .expect("settings are numbers, lists of numbers, and tables of them");
         let mut table = "settings".to_owned();
         let mut lines = Vec::new();
         for line in text.lines().filter(|line| !line.is_empty()) {
@@ -231,20 +234,24 @@ fn list<T: Serialize>(elements: &[T]) -> String {
     if elements.is_empty() {
         return "[]".to_owned();
     }
-    let lines: String = elements.iter().map(|element| format!("  {},\n", inline(element))).collect();
+    let lines: String =
+        elements.iter().map(|element| format!("  {},\n", inline(element))).collect();
     format!("[\n{lines}]")
 }
 
 /// Reads a value from the parsed `text`. An error shows its line.
-fn read<'a, T: Deserialize<'a>>(document: &Spanned<DeTable<'a>>, text: &str) -> Result<T, toml::de::Error> {
+fn read<'a, T: Deserialize<'a>>(
+    document: &Spanned<DeTable<'a>>,
+    text: &str,
+) -> Result<T, toml::de::Error> {
     T::deserialize(toml::de::Deserializer::from(document.clone())).map_err(|mut error| {
         error.set_input(Some(text));
         error
     })
 }
 
-/// Rejects unknown fields. Serde cannot do it for an enum that is flattened into its struct. So this compares the
-/// written fields with the parsed ones.
+/// Rejects unknown fields. Serde cannot do it for an enum that is flattened into its struct. So
+/// this compares the written fields with the parsed ones.
 fn refuse_unknown<T: Serialize>(
     text: &str,
     location: FlawLocation,
@@ -252,7 +259,8 @@ fn refuse_unknown<T: Serialize>(
     understood: &T,
 ) -> Result<(), BadScenario> {
     let understood = toml::Table::try_from(understood).expect("it was parsed from a table");
-    let is_unknown = |name: &&String| !understood.contains_key(*name) && !LEFT_OUT.contains(&name.as_str());
+    let is_unknown =
+        |name: &&String| !understood.contains_key(*name) && !LEFT_OUT.contains(&name.as_str());
     match written.get_ref().keys().find(is_unknown) {
         None => Ok(()),
         Some(name) => {
@@ -268,7 +276,8 @@ fn line_at(text: &str, span: Range<usize>) -> usize {
 
 fn line_of_field(text: &str, name: &str) -> Option<usize> {
     let sets = |line: &str| {
-        line.match_indices(name).any(|(at, _)| line[at + name.len()..].trim_start().starts_with('='))
+        line.match_indices(name)
+            .any(|(at, _)| line[at + name.len()..].trim_start().starts_with('='))
     };
     text.lines().position(sets).map(|position| position + 1)
 }

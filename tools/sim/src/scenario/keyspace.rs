@@ -2,7 +2,8 @@
 
 use super::check::{Flaw, Mistake, field, within};
 use quorate_node::declaration::{
-    DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Durability, Level, MAX_LEADERLESS_SHARDS, REDIS_KEYSPACE,
+    DEFAULT_KEYSPACE, DEFAULT_WRITE_QUORUM, Durability, Level, MAX_LEADERLESS_SHARDS,
+    REDIS_KEYSPACE,
 };
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,8 @@ quorate_types::named! {
     #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     pub enum Keyspace (name) {
-        /// Keys for etcd clients. Every cluster has this keyspace. Its log contains the list of members.
+        /// Keys for etcd clients. Every cluster has this keyspace. Its log contains the list of
+        /// members.
         #[default]
         Default = DEFAULT_KEYSPACE,
         /// Redis data with a leader.
@@ -46,7 +48,8 @@ pub struct LeaderlessSettings {
     /// How many nodes a read contacts. Only eventual keyspaces allow more than 1.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub reads: u8,
-    /// How many nodes store each shard. If absent, all nodes store everything. Eventual keyspaces only.
+    /// How many nodes store each shard. If absent, all nodes store everything. Eventual keyspaces
+    /// only.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
     /// Number of shards, if `replicas` is set.

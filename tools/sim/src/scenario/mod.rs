@@ -1,9 +1,9 @@
 //! The input of one run: the cluster, the faults and the operations of clients.
 //!
-//! A seed determines a scenario ([`draw`](crate::draw)), and a scenario determines its run completely. Faults and
-//! operations are lists, so omitting some of them minimizes a failing run. Small random decisions, such as the delay of
-//! a message, depend on `noise` and on their subject, but not on earlier decisions. So a shortened scenario still
-//! behaves much like the original.
+//! A seed determines a scenario ([`draw`](crate::draw)), and a scenario determines its run
+//! completely. Faults and operations are lists, so omitting some of them minimizes a failing run.
+//! Small random decisions, such as the delay of a message, depend on `noise` and on their subject,
+//! but not on earlier decisions. So a shortened scenario still behaves much like the original.
 
 mod catalog;
 mod check;
@@ -55,8 +55,8 @@ pub struct Scenario {
     pub liars: Vec<u64>,
     /// The initial number of voters. Their ids are 1 to `nodes`.
     pub nodes: u64,
-    /// Number of additional hosts. Their ids follow those of the initial voters. They join the cluster only when a
-    /// client adds them. If 0, members never change.
+    /// Number of additional hosts. Their ids follow those of the initial voters. They join the
+    /// cluster only when a client adds them. If 0, members never change.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub new_members: u64,
     /// The clients that number their writes and retry those with an unknown result.
@@ -95,18 +95,25 @@ impl Scenario {
     /// The same scenario with other delays and losses. Variant 0 is this one.
     #[must_use]
     pub fn variant(&self, number: u64) -> Scenario {
-        Scenario { noise: self.noise.wrapping_add(number) & i64::MAX.cast_unsigned(), ..self.clone() }
+        Scenario {
+            noise: self.noise.wrapping_add(number) & i64::MAX.cast_unsigned(),
+            ..self.clone()
+        }
     }
 
     /// Whether nodes may join or be removed.
     #[must_use]
     pub fn members_change(&self) -> bool {
-        self.new_members > 0 || self.settings.repair_after_ms > 0 || !self.settings.lost_nodes.is_empty()
+        self.new_members > 0
+            || self.settings.repair_after_ms > 0
+            || !self.settings.lost_nodes.is_empty()
     }
 
     #[must_use]
     pub fn keyspace_of(&self, client: u64) -> Keyspace {
-        if let Some(used) = self.leaderless.iter().find(|settings| settings.clients.contains(&client)) {
+        if let Some(used) =
+            self.leaderless.iter().find(|settings| settings.clients.contains(&client))
+        {
             return used.keyspace();
         }
         if self.redis.is_none() || self.etcd_clients.contains(&client) {

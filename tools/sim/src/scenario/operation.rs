@@ -4,8 +4,8 @@ use super::Keyspace;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// One call of one client. A client makes one call at a time: the call starts at `at_us` or when the previous call
-/// ends, whichever is later.
+/// One call of one client. A client makes one call at a time: the call starts at `at_us` or when
+/// the previous call ends, whichever is later.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Operation {
     pub at_us: u64,
@@ -30,14 +30,16 @@ pub enum ApiCall {
     Put { key: u64, value: u64 },
     /// Writes a register if its value is `from` (0: no value).
     CompareAndSet { key: u64, from: u64, to: u64 },
-    /// An atomic transaction that reads some lists and appends to others, as (list, element). Elements are unique in a
-    /// scenario. The client reads the lists, and then writes on condition that none of them has changed.
+    /// An atomic transaction that reads some lists and appends to others, as (list, element).
+    /// Elements are unique in a scenario. The client reads the lists, and then writes on condition
+    /// that none of them has changed.
     Transact { reads: Vec<u64>, appends: Vec<(u64, u64)> },
     /// Reads a counter and then adds 1, on condition that it has not changed.
     Increment { counter: u64 },
     /// Deletes the registers from `key` (inclusive) to `end` (exclusive).
     Delete { key: u64, end: u64 },
-    /// Creates a lease and a key that is attached to it. The numbers of leases are unique in a scenario.
+    /// Creates a lease and a key that is attached to it. The numbers of leases are unique in a
+    /// scenario.
     Grant { lease: u64, ttl_s: u64 },
     /// Renews a lease.
     Renew { lease: u64 },
@@ -47,8 +49,8 @@ pub enum ApiCall {
     Lock { lock: u64, lease: u64, ttl_s: u64 },
     /// Releases a lock, if this client still has it.
     Unlock { lock: u64 },
-    /// Watches all registers, starting `back` revisions ago (0: now). A client has one watch: a new one replaces the
-    /// old one.
+    /// Watches all registers, starting `back` revisions ago (0: now). A client has one watch: a new
+    /// one replaces the old one.
     Watch { back: u64 },
     /// Requests the progress of the client's watch.
     WatchProgress,
@@ -58,18 +60,18 @@ pub enum ApiCall {
     PutFor { key: u64, value: u64, ttl_ms: u64 },
     /// Reads a counter. Only with Redis data.
     Count { counter: u64 },
-    /// Increments a counter `times` times in one pipeline. In a causal keyspace, some increments are transactions. Only
-    /// with Redis data.
+    /// Increments a counter `times` times in one pipeline. In a causal keyspace, some increments
+    /// are transactions. Only with Redis data.
     PipelineIncrements { counter: u64, times: u64 },
     /// Appends an element to a queue. Elements are unique in a scenario. Only with Redis data.
     Push { queue: u64, element: u64 },
     /// Removes the first element of a queue, if there is one. Only with Redis data.
     Pop { queue: u64 },
-    /// Removes the first element of a queue, and waits up to `wait_ms` if the queue is empty (0: forever). The client
-    /// disconnects after `leave_ms`. Only with Redis data.
+    /// Removes the first element of a queue, and waits up to `wait_ms` if the queue is empty (0:
+    /// forever). The client disconnects after `leave_ms`. Only with Redis data.
     AwaitPop { queue: u64, wait_ms: u64, leave_ms: u64 },
-    /// Sets the score of a player. All calls about rankings need Redis data. The second ranking is a declared
-    /// leaderboard.
+    /// Sets the score of a player. All calls about rankings need Redis data. The second ranking is
+    /// a declared leaderboard.
     Score { ranking: u64, player: u64, score: u64 },
     /// Adds to the score of a player.
     IncrementScore { ranking: u64, player: u64, by: u64 },
@@ -79,13 +81,15 @@ pub enum ApiCall {
     Rank { ranking: u64, player: u64 },
     /// Lists the best players.
     Top { ranking: u64, count: u64 },
-    /// Moves money between two accounts in a transaction, unless the first one has too little. Only with Redis data.
+    /// Moves money between two accounts in a transaction, unless the first one has too little. Only
+    /// with Redis data.
     Transfer { from: u64, to: u64, amount: u64 },
     /// Reads the balances of all accounts at one moment. Only with Redis data.
     Balances,
     /// Sets all accounts to 0 with `FLUSHDB`. Only with Redis data.
     ClearAccounts,
-    /// Adds a host to the members. Fails if it is a member or was removed. Only in a scenario with new members.
+    /// Adds a host to the members. Fails if it is a member or was removed. Only in a scenario with
+    /// new members.
     AddMember { member: u64 },
     /// Adds a host as a learner. Fails like `AddMember`. Only in a scenario with new members.
     AddLearner { member: u64 },
@@ -142,7 +146,9 @@ impl ApiCall {
     #[must_use]
     pub fn max_staleness(&self) -> Option<Duration> {
         match self {
-            ApiCall::GetRecent { max_staleness_ms, .. } => Some(Duration::from_millis(*max_staleness_ms)),
+            ApiCall::GetRecent { max_staleness_ms, .. } => {
+                Some(Duration::from_millis(*max_staleness_ms))
+            }
             _ => None,
         }
     }

@@ -14,7 +14,11 @@ impl Scenario {
     /// A single protocol runs without the other parts of the product.
     pub(super) fn validate_protocol(&self) -> Result<(), Flaw> {
         let Some(protocol) = self.protocol else {
-            return if self.liars.is_empty() { Ok(()) } else { Err(field("liars", Mistake::OnlyPbft)) };
+            return if self.liars.is_empty() {
+                Ok(())
+            } else {
+                Err(field("liars", Mistake::OnlyPbft))
+            };
         };
         let least = if protocol == Protocol::Pbft { 4 } else { 3 };
         within("nodes", self.nodes, least, MAX_NODES)?;
@@ -35,15 +39,22 @@ impl Scenario {
             return Err(field("protocol", Mistake::NotInProtocol));
         }
         if let Some(position) = self.faults.iter().position(|fault| fault.kind.needs_product()) {
-            return Err(Flaw { location: FlawLocation::Fault(position), what: Mistake::NotInProtocol });
+            return Err(Flaw {
+                location: FlawLocation::Fault(position),
+                what: Mistake::NotInProtocol,
+            });
         }
         let is_of_register = |call: &ApiCall| {
-            matches!(call, ApiCall::Get { .. } | ApiCall::Put { .. } | ApiCall::CompareAndSet { .. })
+            matches!(
+                call,
+                ApiCall::Get { .. } | ApiCall::Put { .. } | ApiCall::CompareAndSet { .. }
+            )
         };
         match self.operations.iter().position(|operation| !is_of_register(&operation.call)) {
-            Some(position) => {
-                Err(Flaw { location: FlawLocation::Operation(position), what: Mistake::NotInProtocol })
-            }
+            Some(position) => Err(Flaw {
+                location: FlawLocation::Operation(position),
+                what: Mistake::NotInProtocol,
+            }),
             None => Ok(()),
         }
     }

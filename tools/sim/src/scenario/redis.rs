@@ -20,10 +20,12 @@ pub struct RedisSettings {
     /// The preferred region of the leader. If absent, any region.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader_region: Option<u64>,
-    /// The number of bytes beyond which the least recently used keys are evicted. If absent, no key is evicted.
+    /// The number of bytes beyond which the least recently used keys are evicted. If absent, no key
+    /// is evicted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maxmemory: Option<u32>,
-    /// The number of shards (Raft groups) of a linearizable keyspace. If absent, the keyspace is not sharded.
+    /// The number of shards (Raft groups) of a linearizable keyspace. If absent, the keyspace is
+    /// not sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
     /// The number of nodes that keep each shard. If absent, all do.
@@ -32,7 +34,8 @@ pub struct RedisSettings {
     /// Whether each node has clients that cache values (`CLIENT TRACKING`).
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tracking: bool,
-    /// How far the wall clock of each node is ahead, in order of node ids. If absent, all are correct.
+    /// How far the wall clock of each node is ahead, in order of node ids. If absent, all are
+    /// correct.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub skews_ms: Vec<i64>,
 }
@@ -64,14 +67,20 @@ impl RedisSettings {
             within("max_staleness_ms", ms.into(), 1, most)?;
         }
         let most = if self.level == Level::Linearizable { MAX_RAFT_SHARDS } else { 0 };
-        within("shards", self.shards.unwrap_or(most.min(1)).into(), most.min(1).into(), most.into())?;
+        within(
+            "shards",
+            self.shards.unwrap_or(most.min(1)).into(),
+            most.min(1).into(),
+            most.into(),
+        )?;
         let (fewest, most) = if self.shards.is_some() { (3, MAX_NODES) } else { (0, 0) };
         within("replicas", self.replicas.map_or(fewest, u64::from), fewest, most)?;
         within("maxmemory", self.maxmemory.unwrap_or(1).into(), 1, u32::MAX.into())?;
         if !self.skews_ms.is_empty() {
             one_for_each("skews_ms", self.skews_ms.len(), nodes)?;
         }
-        let most = self.skews_ms.iter().map(|skew_ms| skew_ms.unsigned_abs()).max().unwrap_or_default();
+        let most =
+            self.skews_ms.iter().map(|skew_ms| skew_ms.unsigned_abs()).max().unwrap_or_default();
         within("skews_ms", most, 0, MAX_RUN_MS)
     }
 }

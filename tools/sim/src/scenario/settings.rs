@@ -13,8 +13,8 @@ pub struct Settings {
     pub election_max_ms: u64,
     /// A leader steps down when its disk stalls for this time.
     pub disk_stall_ms: u64,
-    /// Enables lease reads, which assume that clocks drift by at most this much. The clocks of the scenario must
-    /// comply. If absent, every read contacts a quorum.
+    /// Enables lease reads, which assume that clocks drift by at most this much. The clocks of the
+    /// scenario must comply. If absent, every read contacts a quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_reads_ppm: Option<u32>,
     pub network: NetworkSettings,
@@ -24,60 +24,67 @@ pub struct Settings {
     pub bounds: Bounds,
     /// In order of node ids.
     pub clocks: Vec<ClockSettings>,
-    /// The log index at which the run starts. If it is close to a multiple of the checkpoint interval, even a short run
-    /// reaches a checkpoint.
+    /// The log index at which the run starts. If it is close to a multiple of the checkpoint
+    /// interval, even a short run reaches a checkpoint.
     pub first_index: u64,
     pub snapshot_chunk_bytes: u64,
     /// Maximum number of unread bytes in a watch stream.
     pub watch_window_bytes: u64,
     /// Maximum number of write sessions in a state machine.
     pub sessions_max: u64,
-    /// Values of registers are padded with spaces, some to nearly this size. Large values span several sectors of the
-    /// log.
+    /// Values of registers are padded with spaces, some to nearly this size. Large values span
+    /// several sectors of the log.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub value_bytes: u64,
-    /// Whether a pause stops only the executors, as on a busy machine. Then the node sends keepalives, and notices the
-    /// stall afterwards.
+    /// Whether a pause stops only the executors, as on a busy machine. Then the node sends
+    /// keepalives, and notices the stall afterwards.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stalls: bool,
-    /// Whether the nodes run the failure detector. The repair and sharded keyspaces without a leader use it.
+    /// Whether the nodes run the failure detector. The repair and sharded keyspaces without a
+    /// leader use it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub failure_detector: bool,
-    /// Whether the nodes route around broken links, and refuse requests while they are cut off, as in production.
+    /// Whether the nodes route around broken links, and refuse requests while they are cut off, as
+    /// in production.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub detours: bool,
-    /// Whether messages wait for a shard that their node has not opened yet. Otherwise they are lost, as with a full
-    /// queue in production.
+    /// Whether messages wait for a shard that their node has not opened yet. Otherwise they are
+    /// lost, as with a full queue in production.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub early_messages: bool,
-    /// The allowance of connections that execute their own Redis requests, in steps. 0: all requests take the queue.
+    /// The allowance of connections that execute their own Redis requests, in steps. 0: all
+    /// requests take the queue.
     pub inline_steps: u64,
-    /// The number of lanes of each node, in order of node ids. Replicas without a leader get as many again. If absent,
-    /// all shards of a node share one lane.
+    /// The number of lanes of each node, in order of node ids. Replicas without a leader get as
+    /// many again. If absent, all shards of a node share one lane.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lanes: Vec<u64>,
     /// Whether the cluster has a continuous backup, in a bucket that fails from time to time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,
-    /// Whether damage stays within the fault model of repairs, and new hosts rejoin in place of those without votes.
+    /// Whether damage stays within the fault model of repairs, and new hosts rejoin in place of
+    /// those without votes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub healing: bool,
-    /// A member that is silent for this long is marked as dead. 0: never. It needs the failure detector.
+    /// A member that is silent for this long is marked as dead. 0: never. It needs the failure
+    /// detector.
     #[serde(skip_serializing_if = "is_zero")]
     pub repair_after_ms: u64,
     /// The nodes that have no room for the shards of a dead member.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub full_nodes: Vec<u64>,
-    /// These nodes are lost together in the second half of phase one, and an operator runs `quorate member recover`.
+    /// These nodes are lost together in the second half of phase one, and an operator runs
+    /// `quorate member recover`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub lost_nodes: Vec<u64>,
-    /// In phase one, controllers see each byte of a shard as this many, so that shards split and move by themselves.
-    /// 0: controllers do not observe their shards.
+    /// In phase one, controllers see each byte of a shard as this many, so that shards split and
+    /// move by themselves. 0: controllers do not observe their shards.
     #[serde(skip_serializing_if = "is_zero")]
     pub size_factor: u64,
 }
 
-/// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a slow one.
+/// The network. A message takes `base_us`, plus up to `jitter_us`, plus up to `tail_ms` if it is a
+/// slow one.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NetworkSettings {
@@ -94,8 +101,8 @@ pub struct NetworkSettings {
     /// The region of each node, in order of node ids. If absent, there is one region.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub regions: Vec<u64>,
-    /// Extra delay of a message from region a to region b, times |a - b|. The other direction takes half as much again,
-    /// so delays are asymmetric.
+    /// Extra delay of a message from region a to region b, times |a - b|. The other direction takes
+    /// half as much again, so delays are asymmetric.
     #[serde(default)]
     pub region_us: u64,
 }
@@ -113,7 +120,8 @@ pub struct DiskSettings {
     pub max_batch: u64,
 }
 
-/// Limits of the Raft core; [`quorate_consensus::raft::Config`] explains them. They are small, so that runs reach them.
+/// Limits of the Raft core; [`quorate_consensus::raft::Config`] explains them. They are small, so
+/// that runs reach them.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Bounds {
@@ -127,7 +135,8 @@ pub struct Bounds {
     pub unapplied_bytes: u64,
     pub log_tail_bytes: u64,
     pub log_tail_entries: u64,
-    /// How large the log may become for members that are behind. 0: they never get entries from the disk.
+    /// How large the log may become for members that are behind. 0: they never get entries from the
+    /// disk.
     #[serde(skip_serializing_if = "is_zero")]
     pub log_retention_kib: u64,
     pub snapshot_retry_ms: u64,

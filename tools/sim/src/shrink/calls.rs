@@ -4,7 +4,8 @@ use super::search::Search;
 use crate::scenario::{ApiCall, Scenario};
 use std::collections::BTreeMap;
 
-/// Replacing calls by reads is tried only for scenarios with at most this many calls, because each attempt takes a run.
+/// Replacing calls by reads is tried only for scenarios with at most this many calls, because each
+/// attempt takes a run.
 const MAX_READ_TRIES: usize = 40;
 
 /// Replaces calls by reads, shortens transactions, and uses the lowest client and key numbers.
@@ -32,7 +33,9 @@ pub(super) fn simplify(search: &mut Search<'_>) {
 
 /// Lets as few clients as possible number their writes.
 fn number_fewer(search: &mut Search<'_>) {
-    if search.best().numbered.is_empty() || search.attempt_with(|scenario| scenario.numbered.clear()) {
+    if search.best().numbered.is_empty()
+        || search.attempt_with(|scenario| scenario.numbered.clear())
+    {
         return;
     }
     for client in search.best().numbered.clone() {
@@ -44,8 +47,9 @@ fn number_fewer(search: &mut Search<'_>) {
 fn add_with_votes(search: &mut Search<'_>) {
     for position in 0..search.best().operations.len() {
         if let ApiCall::AddLearner { member } = search.best().operations[position].call {
-            search
-                .attempt_with(|scenario| scenario.operations[position].call = ApiCall::AddMember { member });
+            search.attempt_with(|scenario| {
+                scenario.operations[position].call = ApiCall::AddMember { member }
+            });
         }
     }
 }
@@ -97,18 +101,25 @@ fn first_clients(scenario: &Scenario) -> Scenario {
     }
     let known = |client: &u64| numbers.0.get(client).copied();
     let of_leaderless = renumbered.leaderless.iter_mut().map(|settings| &mut settings.clients);
-    for clients in [&mut renumbered.numbered, &mut renumbered.etcd_clients].into_iter().chain(of_leaderless) {
+    for clients in
+        [&mut renumbered.numbered, &mut renumbered.etcd_clients].into_iter().chain(of_leaderless)
+    {
         *clients = clients.iter().filter_map(known).collect();
         clients.sort_unstable();
     }
     renumbered
 }
 
-/// Numbers the keys 1, 2, 3, … in the order of their first use, separately for registers, lists, counters and locks.
-/// Does nothing if ranges are deleted, because these depend on the order of keys.
+/// Numbers the keys 1, 2, 3, … in the order of their first use, separately for registers, lists,
+/// counters and locks. Does nothing if ranges are deleted, because these depend on the order of
+/// keys.
 fn first_keys(scenario: &Scenario) -> Scenario {
     let mut renumbered = scenario.clone();
-    if renumbered.operations.iter().any(|operation| matches!(operation.call, ApiCall::Delete { .. })) {
+    if renumbered
+        .operations
+        .iter()
+        .any(|operation| matches!(operation.call, ApiCall::Delete { .. }))
+    {
         return renumbered;
     }
     let [mut registers, mut lists, mut counters, mut locks, mut queues, mut players] =
@@ -130,7 +141,9 @@ fn first_keys(scenario: &Scenario) -> Scenario {
             | ApiCall::Count { counter } => {
                 *counter = counters.number(*counter);
             }
-            ApiCall::Push { queue, .. } | ApiCall::Pop { queue } | ApiCall::AwaitPop { queue, .. } => {
+            ApiCall::Push { queue, .. }
+            | ApiCall::Pop { queue }
+            | ApiCall::AwaitPop { queue, .. } => {
                 *queue = queues.number(*queue);
             }
             // The number of a ranking determines its type, so it does not change.

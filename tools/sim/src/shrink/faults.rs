@@ -9,7 +9,8 @@ const SHORT_US: [u64; 3] = [0, MS_US, 100 * MS_US];
 
 /// Simplifies each fault separately.
 pub(super) fn simplify(search: &mut Search<'_>) {
-    // Start with the last fault, which is the closest to the violation. Earlier events stay the same.
+    // Start with the last fault, which is the closest to the violation. Earlier events stay the
+    // same.
     for position in (0..search.best().faults.len()).rev() {
         shorten(search, position);
         fix_target(search, position);
@@ -17,7 +18,8 @@ pub(super) fn simplify(search: &mut Search<'_>) {
         while milder(&search.best().faults[position].kind)
             .into_iter()
             .any(|kind| search.attempt_with(|scenario| scenario.faults[position].kind = kind))
-        {}
+        {
+        }
     }
 }
 
@@ -28,7 +30,8 @@ fn shorten(search: &mut Search<'_>, position: usize) {
         let parts = [now_us / 4, now_us / 2, now_us / 4 * 3].map(|us| us / MS_US * MS_US);
         let round = [100 * MS_US, 10 * MS_US, MS_US].map(|unit_us| now_us / unit_us * unit_us);
         let shorter = SHORT_US.into_iter().chain(parts).chain(round).filter(|us| *us < now_us);
-        let mut attempt = |us| search.attempt_with(|scenario| scenario.faults[position].for_us = us);
+        let mut attempt =
+            |us| search.attempt_with(|scenario| scenario.faults[position].for_us = us);
         if !shorter.into_iter().any(&mut attempt) {
             return;
         }
@@ -47,14 +50,18 @@ fn fix_target(search: &mut Search<'_>, position: usize) {
         let target = scenario.faults[position].kind.target_mut();
         target.into_iter().for_each(|target| *target = at);
     };
-    nodes.chain(before.iter().copied()).any(|target| search.attempt_with(|scenario| aim(scenario, target)));
+    nodes
+        .chain(before.iter().copied())
+        .any(|target| search.attempt_with(|scenario| aim(scenario, target)));
 }
 
 fn fewer_links(search: &mut Search<'_>, position: usize) {
     let mut at = 0;
     loop {
         let mut kind = search.best().faults[position].kind.clone();
-        let (FaultKind::Partition { links, .. } | FaultKind::Clog { links }) = &mut kind else { return };
+        let (FaultKind::Partition { links, .. } | FaultKind::Clog { links }) = &mut kind else {
+            return;
+        };
         if links.len() < 2 || at >= links.len() {
             return;
         }
@@ -86,7 +93,9 @@ fn milder(kind: &FaultKind) -> Vec<FaultKind> {
                 })
             })
             .into(),
-        FaultKind::Degrade { .. } => [0, 1, 2].map(|which| with(&|kind| milder_degrade(kind, which))).into(),
+        FaultKind::Degrade { .. } => {
+            [0, 1, 2].map(|which| with(&|kind| milder_degrade(kind, which))).into()
+        }
         FaultKind::Crash { .. } => vec![
             with(&|kind| {
                 if let FaultKind::Crash { after_effects, .. } = kind {

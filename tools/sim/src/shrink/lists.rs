@@ -35,9 +35,14 @@ fn only<T: Clone>(elements: &[T], kept: &BTreeSet<usize>) -> Vec<T> {
     elements.iter().enumerate().filter(is_kept).map(|(_, element)| element.clone()).collect()
 }
 
-/// Delta debugging over groups of positions. `keep` removes all other positions from the scenario. Afterwards each
-/// remaining group is necessary, unless the search has reached its maximum number of runs.
-fn reduce(search: &mut Search<'_>, groups: Vec<Vec<usize>>, keep: impl Fn(&mut Scenario, &BTreeSet<usize>)) {
+/// Delta debugging over groups of positions. `keep` removes all other positions from the scenario.
+/// Afterwards each remaining group is necessary, unless the search has reached its maximum number
+/// of runs.
+fn reduce(
+    search: &mut Search<'_>,
+    groups: Vec<Vec<usize>>,
+    keep: impl Fn(&mut Scenario, &BTreeSet<usize>),
+) {
     let base = search.best().clone();
     let mut attempt = |groups: &[Vec<usize>]| {
         let kept: BTreeSet<usize> = groups.iter().flatten().copied().collect();

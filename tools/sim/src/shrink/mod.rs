@@ -1,13 +1,14 @@
 //! Minimizes a failing scenario.
 //!
-//! **Problem:** a drawn scenario fails with dozens of faults and hundreds of calls, and nearly all of them are
-//! irrelevant. **Idea:** remove something, run again, and keep the change if the same invariant is still violated.
-//! Large parts are removed first, because that makes all later runs shorter. The passes repeat until none of them makes
-//! progress. **Invariant:** the result was run and violated the same invariant. Violations of other invariants do not
-//! count, because they could have a different cause.
+//! **Problem:** a drawn scenario fails with dozens of faults and hundreds of calls, and nearly all
+//! of them are irrelevant. **Idea:** remove something, run again, and keep the change if the same
+//! invariant is still violated. Large parts are removed first, because that makes all later runs
+//! shorter. The passes repeat until none of them makes progress. **Invariant:** the result was run
+//! and violated the same invariant. Violations of other invariants do not count, because they could
+//! have a different cause.
 //!
-//! Lists are reduced by delta debugging (Zeller, Hildebrandt: "Simplifying and isolating failure-inducing input",
-//! 2002), first by client, then by call.
+//! Lists are reduced by delta debugging (Zeller, Hildebrandt: "Simplifying and isolating
+//! failure-inducing input", 2002), first by client, then by call.
 
 mod calls;
 mod faults;
@@ -23,8 +24,8 @@ use crate::scenario::Scenario;
 use crate::violation::{Invariant, Violation};
 use search::Search;
 
-/// Minimizes `scenario`, which violates `invariant`. `run` returns the first violation of a scenario and must be
-/// deterministic. `on_run` is called after each run.
+/// Minimizes `scenario`, which violates `invariant`. `run` returns the first violation of a
+/// scenario and must be deterministic. `on_run` is called after each run.
 ///
 /// # Errors
 /// The scenario does not violate this invariant when it is run again.

@@ -1,8 +1,8 @@
 //! Removes nodes.
 //!
-//! The remaining nodes are renumbered, so that ids stay 1 to n. New members are removed like other nodes. With the last
-//! new member, all membership changes are removed. Two nodes are removed at a time first: an odd number of nodes
-//! preserves the proportion of failures that a quorum tolerates.
+//! The remaining nodes are renumbered, so that ids stay 1 to n. New members are removed like other
+//! nodes. With the last new member, all membership changes are removed. Two nodes are removed at a
+//! time first: an odd number of nodes preserves the proportion of failures that a quorum tolerates.
 
 use super::search::Search;
 use crate::scenario::{Fault, FaultKind, Scenario, Target};
@@ -20,8 +20,8 @@ enum Reassignment {
     Nobody,
 }
 
-/// Random seeds to try for a smaller cluster. Its messages have different delays, so the violation may need a different
-/// seed.
+/// Random seeds to try for a smaller cluster. Its messages have different delays, so the violation
+/// may need a different seed.
 const NOISES: u64 = 4;
 
 /// Removes nodes, two at a time and then one by one.
@@ -45,17 +45,22 @@ fn remove_one(search: &mut Search<'_>) -> bool {
 
 /// Removes nodes. `gone` is in descending order, because each removal renumbers the higher ids.
 fn remove(search: &mut Search<'_>, gone: &[u64]) -> bool {
-    let inheritance = [Reassignment::Clients, Reassignment::Both, Reassignment::Leader, Reassignment::Nobody];
+    let inheritance =
+        [Reassignment::Clients, Reassignment::Both, Reassignment::Leader, Reassignment::Nobody];
     let smaller = |scenario: &Scenario, inheritance| {
         gone.iter().fold(scenario.clone(), |scenario, node| without(&scenario, *node, inheritance))
     };
-    let has_changed = |smaller: &Scenario| has_too_many_liars(smaller) && !has_too_many_liars(search.best());
+    let has_changed =
+        |smaller: &Scenario| has_too_many_liars(smaller) && !has_too_many_liars(search.best());
     // With fewer nodes, the loss of the same ones would leave no majority.
     let loses_nodes = !search.best().settings.lost_nodes.is_empty();
     if loses_nodes || has_changed(&smaller(search.best(), Reassignment::Both)) {
         return false;
     }
-    if inheritance.into_iter().any(|inheritance| search.attempt(smaller(search.best(), inheritance))) {
+    if inheritance
+        .into_iter()
+        .any(|inheritance| search.attempt(smaller(search.best(), inheritance)))
+    {
         return true;
     }
     (0..NOISES).any(|noise| {
@@ -64,7 +69,8 @@ fn remove(search: &mut Search<'_>, gone: &[u64]) -> bool {
     })
 }
 
-/// Whether too many members are Byzantine for any protocol to agree. Removing nodes must not cause this.
+/// Whether too many members are Byzantine for any protocol to agree. Removing nodes must not cause
+/// this.
 fn has_too_many_liars(scenario: &Scenario) -> bool {
     3 * scenario.liars.len() as u64 >= scenario.nodes
 }
@@ -132,7 +138,9 @@ fn inherited(mut fault: Fault, gone: u64, heir: u64, inheritance: Reassignment) 
     match &mut fault.kind {
         FaultKind::Partition { links, .. } | FaultKind::Clog { links } => {
             links.retain(|(from, to)| *from != gone && *to != gone);
-            links.iter_mut().for_each(|(from, to)| (*from, *to) = (renumbered(*from), renumbered(*to)));
+            links
+                .iter_mut()
+                .for_each(|(from, to)| (*from, *to) = (renumbered(*from), renumbered(*to)));
             if links.is_empty() {
                 return None;
             }

@@ -56,7 +56,8 @@ pub struct Size {
 impl Size {
     #[must_use]
     pub fn of(scenario: &Scenario) -> Self {
-        let clients: BTreeSet<u64> = scenario.operations.iter().map(|operation| operation.client).collect();
+        let clients: BTreeSet<u64> =
+            scenario.operations.iter().map(|operation| operation.client).collect();
         Size {
             nodes: scenario.hosts(),
             faults: scenario.faults.len(),
@@ -77,8 +78,8 @@ pub(super) struct Search<'a> {
     runs: u64,
     accepted: u64,
     stage: &'static str,
-    /// Whether candidates must be able to serve requests. If the original cluster could, a smaller one that cannot
-    /// would violate liveness for a different reason.
+    /// Whether candidates must be able to serve requests. If the original cluster could, a smaller
+    /// one that cannot would violate liveness for a different reason.
     must_serve: bool,
     /// Hashes of all scenarios that were run. A collision only skips a candidate.
     tried: BTreeSet<u64>,
@@ -136,12 +137,14 @@ impl<'a> Search<'a> {
         if self.is_exhausted() {
             return false;
         }
-        let is_sound = candidate.validate().is_ok() && (candidate.settings.can_serve() || !self.must_serve);
+        let is_sound =
+            candidate.validate().is_ok() && (candidate.settings.can_serve() || !self.must_serve);
         if !is_sound || !self.tried.insert(hash(&candidate)) {
             return false;
         }
         self.runs += 1;
-        let found = (self.run)(&candidate).filter(|found| found.invariant == self.violation.invariant);
+        let found =
+            (self.run)(&candidate).filter(|found| found.invariant == self.violation.invariant);
         let is_accepted = found.is_some();
         if let Some(violation) = found {
             self.violation = violation;
@@ -149,7 +152,12 @@ impl<'a> Search<'a> {
             self.accepted += 1;
         }
         let size = Size::of(&self.best);
-        (self.on_run)(&Progress { runs: self.runs, max_runs: self.max_runs, stage: self.stage, size });
+        (self.on_run)(&Progress {
+            runs: self.runs,
+            max_runs: self.max_runs,
+            stage: self.stage,
+            size,
+        });
         is_accepted
     }
 

@@ -1,23 +1,30 @@
 //! Resets settings to their defaults.
 //!
-//! First all settings together, then each table, then each number. The settings that remain are necessary for the
-//! violation.
+//! First all settings together, then each table, then each number. The settings that remain are
+//! necessary for the violation.
 
 use super::search::Search;
-use crate::scenario::{Bounds, ClockSettings, DiskSettings, Keyspace, NetworkSettings, Scenario, Settings};
+use crate::scenario::{
+    Bounds, ClockSettings, DiskSettings, Keyspace, NetworkSettings, Scenario, Settings,
+};
 use quorate_node::declaration::Level;
 use toml::{Table, Value};
 
 /// Noise below this value is not reduced further.
 const SMALL_NOISE: u64 = 8;
-/// The timeouts of elections and disk stalls depend on one another, so they are reset together first.
+/// The timeouts of elections and disk stalls depend on one another, so they are reset together
+/// first.
 const TIMES: [&str; 4] = ["heartbeat_ms", "election_min_ms", "election_max_ms", "disk_stall_ms"];
 
 pub(super) fn simplify(search: &mut Search<'_>) {
     leave_keyspaces_out(search);
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.skews_ms.clear()));
-    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None));
-    attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.leader_region = None));
+    attempt(search, |scenario| {
+        scenario.redis.iter_mut().for_each(|redis| redis.max_staleness_ms = None)
+    });
+    attempt(search, |scenario| {
+        scenario.redis.iter_mut().for_each(|redis| redis.leader_region = None)
+    });
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.maxmemory = None));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.tracking = false));
     attempt(search, |scenario| scenario.redis.iter_mut().for_each(|redis| redis.replicas = None));
@@ -29,11 +36,18 @@ pub(super) fn simplify(search: &mut Search<'_>) {
         redis.for_each(|redis| (redis.level, redis.max_staleness_ms) = (Level::Linearizable, None));
     });
     attempt(search, |scenario| {
-        scenario.leaderless.iter_mut().for_each(|keyspace| (keyspace.replicas, keyspace.shards) = (None, 1));
+        scenario
+            .leaderless
+            .iter_mut()
+            .for_each(|keyspace| (keyspace.replicas, keyspace.shards) = (None, 1));
     });
-    attempt(search, |scenario| scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1));
+    attempt(search, |scenario| {
+        scenario.leaderless.iter_mut().for_each(|keyspace| keyspace.shards = 1)
+    });
     let plain = Settings::plain(search.best().hosts());
-    if search.best().settings == plain || search.attempt_with(|scenario| scenario.settings = plain.clone()) {
+    if search.best().settings == plain
+        || search.attempt_with(|scenario| scenario.settings = plain.clone())
+    {
         return;
     }
     let clocks = &plain.clocks;
@@ -84,9 +98,9 @@ fn leave_keyspaces_out(search: &mut Search<'_>) {
                 scenario.redis = None;
                 scenario.etcd_clients = Vec::new();
             }
-            scenario
-                .operations
-                .retain(|operation| stays(operation.client, operation.call.changed_member().is_some()));
+            scenario.operations.retain(|operation| {
+                stays(operation.client, operation.call.changed_member().is_some())
+            });
         });
     }
 }
@@ -100,7 +114,9 @@ fn simplify_clocks(search: &mut Search<'_>) {
         }
         let now = search.best().settings.clocks[position];
         attempt(search, |scenario| clock(scenario, ClockSettings { drift_ppm: 0, ..now }));
-        attempt(search, |scenario| clock(scenario, ClockSettings { offset_ms: plain.offset_ms, ..now }));
+        attempt(search, |scenario| {
+            clock(scenario, ClockSettings { offset_ms: plain.offset_ms, ..now })
+        });
     }
 }
 

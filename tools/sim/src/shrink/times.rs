@@ -1,7 +1,8 @@
 //! Makes runs shorter and times rounder.
 //!
-//! The duration of the healing phase does not change. With less time to recover than required, a cluster would violate
-//! liveness for a different reason. If the violation happens earlier, this phase never starts, so it costs nothing.
+//! The duration of the healing phase does not change. With less time to recover than required, a
+//! cluster would violate liveness for a different reason. If the violation happens earlier, this
+//! phase never starts, so it costs nothing.
 
 use super::search::Search;
 use crate::scenario::Scenario;
@@ -11,12 +12,14 @@ const MS_US: u64 = 1_000;
 /// Numerators; [`PARTS`] is the denominator. The shortest run comes first.
 const FRACTIONS: [u64; 6] = [1, 2, 4, 8, 12, 14];
 const PARTS: u64 = 16;
-/// Gaps are closed one by one only if there are at most this many different times, because each takes at least one run.
+/// Gaps are closed one by one only if there are at most this many different times, because each
+/// takes at least one run.
 const MAX_MOMENTS: usize = 60;
 /// Gaps of at most this length do not change.
 const SHORT_GAP_US: u64 = 2 * MS_US;
 
-/// Ends the phase with faults earlier, first immediately after the violation. Later faults and calls are removed.
+/// Ends the phase with faults earlier, first immediately after the violation. Later faults and
+/// calls are removed.
 pub(super) fn end_earlier(search: &mut Search<'_>) {
     let end_ms = search.violation().at.since(Time(0)).as_millis() as u64 + 1;
     if end_ms < search.best().faulty_ms {
@@ -29,7 +32,8 @@ pub(super) fn end_earlier(search: &mut Search<'_>) {
     // This terminates, because each success reduces the duration.
     while FRACTIONS.iter().any(|numerator| {
         let shorter_ms = search.best().faulty_ms * numerator / PARTS;
-        shorter_ms < search.best().faulty_ms && search.attempt_with(|scenario| end_at(scenario, shorter_ms))
+        shorter_ms < search.best().faulty_ms
+            && search.attempt_with(|scenario| end_at(scenario, shorter_ms))
     }) {}
 }
 
@@ -68,7 +72,9 @@ fn close_gaps(search: &mut Search<'_>) {
         let gap_us = to_us - from_us;
         let shorter = [0, gap_us / 4, gap_us / 2, gap_us / 4 * 3].map(|us| us / MS_US * MS_US);
         if gap_us > SHORT_GAP_US {
-            shorter.into_iter().any(|us| search.attempt_with(|scenario| pull(scenario, to_us, gap_us - us)));
+            shorter
+                .into_iter()
+                .any(|us| search.attempt_with(|scenario| pull(scenario, to_us, gap_us - us)));
         }
         // Times that have moved to the start of the gap count as one time.
         let next = moments(search.best()).into_iter().find(|at_us| *at_us > from_us);
@@ -86,7 +92,8 @@ fn pull(scenario: &mut Scenario, from_us: u64, by_us: u64) {
 fn round_each(search: &mut Search<'_>) {
     for moment in moments(search.best()).into_iter().filter(|moment| moment % MS_US != 0) {
         let round = moment / MS_US * MS_US;
-        // Events between the rounded and the original time move as well, so that the order stays the same.
+        // Events between the rounded and the original time move as well, so that the order stays
+        // the same.
         search.attempt_with(|scenario| {
             map(scenario, |at_us| if (round..=moment).contains(&at_us) { round } else { at_us });
         });

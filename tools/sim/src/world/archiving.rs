@@ -1,6 +1,7 @@
 //! Runs the continuous backup of the keyspaces with a leader.
 //!
-//! Until the healing, the bucket goes away from time to time. An upload that fails can still arrive, much later.
+//! Until the healing, the bucket goes away from time to time. An upload that fails can still
+//! arrive, much later.
 
 use super::event::{Event, Local};
 use super::noise::Topic;
@@ -43,16 +44,23 @@ impl World {
     }
 
     fn led_by(&mut self, id: NodeId) -> BTreeMap<GroupId, Term> {
-        let led = self.host(id).up().lanes.groups().filter(|group| group.raft().role() == Role::Leader);
+        let led =
+            self.host(id).up().lanes.groups().filter(|group| group.raft().role() == Role::Leader);
         led.map(|group| (group.id(), group.raft().term())).collect()
     }
 
     pub(super) fn on_backup_round(&mut self, id: NodeId) {
         // The last checks expect nodes without requests.
-        if self.env.now() >= Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms) {
+        if self.env.now()
+            >= Time::from_millis(self.env.scenario.faulty_ms + self.env.scenario.healing_ms)
+        {
             return;
         }
-        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), ROUND_MS * MS, Local::BackupRound);
+        self.env.timeline.schedule_local(
+            self.hosts[&id].incarnation(),
+            ROUND_MS * MS,
+            Local::BackupRound,
+        );
         let led = self.led_by(id);
         let unix_ms = self.unix_ms(id);
         let running = self.host(id).up();
@@ -75,7 +83,10 @@ impl World {
         );
         let deadline = self.hosts[&id].clock.local(self.env.now()) + Duration::from_secs(2);
         for group in groups {
-            self.step(id, quorate_node::Input::Archived { group, upto: Some(LogIndex(0)), unix_ms });
+            self.step(
+                id,
+                quorate_node::Input::Archived { group, upto: Some(LogIndex(0)), unix_ms },
+            );
             if led.contains_key(&group) {
                 let reads = vec![ReadRequest {
                     sequence,
@@ -98,7 +109,8 @@ impl World {
             .hosted()
             .find(|keyspace| keyspace.shards().contains(&group))
             .cloned();
-        let (Some(term), Some(keyspace), state @ Some(_)) = (term, keyspace, running.machine(group).state())
+        let (Some(term), Some(keyspace), state @ Some(_)) =
+            (term, keyspace, running.machine(group).state())
         else {
             return;
         };
@@ -127,15 +139,18 @@ impl World {
                 _ if !self.hosts.is_up(id) => return,
                 Effect::Run(job_id, job) => self.begin_backup_job(id, job_id, job),
                 Effect::Archived { group, upto } => {
-                    self.step(id, quorate_node::Input::Archived { group, upto: Some(upto), unix_ms });
+                    self.step(
+                        id,
+                        quorate_node::Input::Archived { group, upto: Some(upto), unix_ms },
+                    );
                 }
                 Effect::Gap { group, .. } => self.on_backup_gap(id, group),
             }
         }
     }
 
-    /// Only a limit of the log, a damaged disk, a snapshot from another node or a clock that jumps explains a gap. So
-    /// does a forced recovery, which begins a new log.
+    /// Only a limit of the log, a damaged disk, a snapshot from another node or a clock that jumps
+    /// explains a gap. So does a forced recovery, which begins a new log.
     fn on_backup_gap(&mut self, id: NodeId, group: GroupId) {
         let has_log = self.env.scenario.settings.bounds.log_retention_kib >= Bounds::AMPLE_LOG_KIB
             && self.counts.snapshots == 0
@@ -153,12 +168,16 @@ impl World {
         let timeline = &mut self.env.timeline;
         let is_remote = !matches!(job, Job::ReadLog { .. });
         let mut rng = timeline.decide(Topic::Backup, id);
-        let is_gone = timeline.noise().of(Topic::Backup, 0, timeline.now().0 / MS / PERIOD_MS).chance(1, 4);
-        let fails = is_remote && self.healed_at.is_none() && (is_gone || rng.chance(1, FAILS_ONE_OF));
+        let is_gone =
+            timeline.noise().of(Topic::Backup, 0, timeline.now().0 / MS / PERIOD_MS).chance(1, 4);
+        let fails =
+            is_remote && self.healed_at.is_none() && (is_gone || rng.chance(1, FAILS_ONE_OF));
         let delay = rng.below(REQUEST_MAX_MS * MS);
         let upload = match &job {
             Job::Put { name, content } => Some((name.clone(), content.clone())),
-            Job::WriteManifest { slot, content } => Some((format!("manifests/{id}-{slot}"), content.clone())),
+            Job::WriteManifest { slot, content } => {
+                Some((format!("manifests/{id}-{slot}"), content.clone()))
+            }
             _ => None,
         };
         if let Some((name, content)) = upload.filter(|_| !fails || rng.chance(1, 2)) {
@@ -177,18 +196,21 @@ impl World {
     pub(super) fn on_backup_job(&mut self, id: NodeId, job_id: JobId, job: Job, fails: bool) {
         let result = match job {
             _ if fails => Err("the bucket does not respond".to_owned()),
-            Job::ReadManifests => {
-                Ok(Outcome::Manifest(Branch { manifest: self.backups.manifest(), ..Branch::default() }))
-            }
-            Job::ReadLog { group, first, last, max_bytes } => {
-                Ok(Outcome::Log(self.host(id).up().log.read_for_backup(group, first, last, max_bytes)))
-            }
+            Job::ReadManifests => Ok(Outcome::Manifest(Branch {
+                manifest: self.backups.manifest(),
+                ..Branch::default()
+            })),
+            Job::ReadLog { group, first, last, max_bytes } => Ok(Outcome::Log(
+                self.host(id).up().log.read_for_backup(group, first, last, max_bytes),
+            )),
             Job::Delete { before } => {
                 let folder = &before[..=before.rfind('/').expect("it is in a folder")];
                 self.backups.objects.retain(|name, _| !name.starts_with(folder) || *name >= before);
                 Ok(Outcome::Done)
             }
-            Job::Check { name } if !self.backups.objects.contains_key(&name) => Ok(Outcome::Missing),
+            Job::Check { name } if !self.backups.objects.contains_key(&name) => {
+                Ok(Outcome::Missing)
+            }
             Job::Put { .. } | Job::WriteManifest { .. } | Job::Check { .. } => Ok(Outcome::Done),
             Job::ReadRows { .. } => unreachable!("all these shards have leaders"),
         };

@@ -1,4 +1,5 @@
-//! Reads keys from a backup of all shards, so that the history checks prove that a backup is a consistent snapshot.
+//! Reads keys from a backup of all shards, so that the history checks prove that a backup is a
+//! consistent snapshot.
 
 use quorate_node::declaration::DATABASES_MAX;
 use quorate_redis_data::{Command, Dataset, UnixMs, bucket};
@@ -20,7 +21,12 @@ pub(super) struct BackupReader {
 
 impl BackupReader {
     pub fn new(reads: Vec<Command>) -> BackupReader {
-        BackupReader { reads, chunks: Vec::new(), shards: BTreeMap::new(), decided: BTreeSet::new() }
+        BackupReader {
+            reads,
+            chunks: Vec::new(),
+            shards: BTreeMap::new(),
+            decided: BTreeSet::new(),
+        }
     }
 
     pub fn add(&mut self, shard: usize, rows: Bytes, is_first: bool, is_last: bool) {
@@ -30,7 +36,9 @@ impl BackupReader {
         self.chunks.push(rows);
         if is_last {
             let mut tables = SnapshotWriter::new(Box::new(MemoryTables::new()));
-            self.chunks.iter().for_each(|chunk| _ = tables.store(chunk).expect("the rows are intact"));
+            self.chunks
+                .iter()
+                .for_each(|chunk| _ = tables.store(chunk).expect("the rows are intact"));
             let tables = tables.finish().expect("it was the last chunk");
             let mut dataset = Dataset::load(&*tables, DATABASES_MAX).expect("the rows are valid");
             dataset.finish_all(&mut self.decided);

@@ -1,7 +1,8 @@
 //! Checks that all clients are served again soon after a link breaks, in runs without other faults.
 //!
-//! Every node gets writes and reads for all shards, and a transaction across them. A request that the link has lost
-//! must end within the limit, too, because its client sends no other one meanwhile.
+//! Every node gets writes and reads for all shards, and a transaction across them. A request that
+//! the link has lost must end within the limit, too, because its client sends no other one
+//! meanwhile.
 
 use super::requests::FIRST_LINK_PROBE;
 use super::{MS, World, probes};
@@ -17,13 +18,15 @@ const RESPONSE_MS: u64 = 300;
 /// When the requests are sent that may fail, after the link breaks.
 const EARLY_MS: [u64; 3] = [0, 800, 1_600];
 
-/// When the link breaks, or when one of its ends has restarted. `None` unless a node can relay, the link stays broken
-/// for the whole check, and nothing else fails.
+/// When the link breaks, or when one of its ends has restarted. `None` unless a node can relay, the
+/// link stays broken for the whole check, and nothing else fails.
 fn begins_at(scenario: &Scenario) -> Option<Time> {
     let (broken, others) = scenario.faults.split_first()?;
     let at_us = match others {
         [] => broken.at_us,
-        [Fault { at_us, for_us, kind: FaultKind::Crash { after_effects: 0, .. } }] => at_us + for_us,
+        [Fault { at_us, for_us, kind: FaultKind::Crash { after_effects: 0, .. } }] => {
+            at_us + for_us
+        }
         _ => return None,
     };
     let is_checked = matches!(broken.kind, FaultKind::Partition { shape: Shape::OneLink, .. })

@@ -1,12 +1,13 @@
 //! Clients that cache values (`CLIENT TRACKING`), and the check that they keep no outdated one.
 //!
-//! Each node runs its production broker, and has two such clients. One is informed about the keys that it has read, and
-//! the other one about all keys. They start at any time, and read keys that they do not have. Like the front end, a
-//! client handles invalidations only after the reply to its read.
+//! Each node runs its production broker, and has two such clients. One is informed about the keys
+//! that it has read, and the other one about all keys. They start at any time, and read keys that
+//! they do not have. Like the front end, a client handles invalidations only after the reply to its
+//! read.
 //!
-//! **Invariants.** Once a cached value differs from the committed data, it is invalidated within [`limit_ns`]. This
-//! also holds during faults, and for nodes that stay cut off. And no client keeps a value that is older than the last
-//! entry whose keys its node has reported.
+//! **Invariants.** Once a cached value differs from the committed data, it is invalidated within
+//! [`limit_ns`]. This also holds during faults, and for nodes that stay cut off. And no client
+//! keeps a value that is older than the last entry whose keys its node has reported.
 
 use super::MS;
 use super::environment::Environment;
@@ -15,8 +16,8 @@ use crate::scenario::{Keyspace, Scenario};
 use crate::violation::Invariant;
 use quorate_node::{Origin, RedisRequest, RedisResponse};
 use quorate_redis_data::pubsub::{
-    Broker, CachingClient, FeedMessage, Message, Notifications, PeerMessage, SILENCE, SubscriberInterest,
-    TrackedKeys,
+    Broker, CachingClient, FeedMessage, Message, Notifications, PeerMessage, SILENCE,
+    SubscriberInterest, TrackedKeys,
 };
 use quorate_redis_data::{Command, Dataset, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
@@ -45,9 +46,12 @@ pub(super) fn is_read(sequence: u64) -> bool {
     sequence >= FIRST_READ
 }
 
-/// How long a client may keep an outdated value. A leader that was replaced needs two election timeouts to notice it.
+/// How long a client may keep an outdated value. A leader that was replaced needs two election
+/// timeouts to notice it.
 fn limit_ns(scenario: &Scenario) -> u64 {
-    (SILENCE + READ_TIMEOUT).as_nanos() as u64 + 2 * scenario.settings.election_max_ms * MS + 4 * TICK_NS
+    (SILENCE + READ_TIMEOUT).as_nanos() as u64
+        + 2 * scenario.settings.election_max_ms * MS
+        + 4 * TICK_NS
 }
 
 /// The command that reads a key. The dump of a stream depends on the wall clock of the node.
@@ -137,7 +141,8 @@ pub struct Caches {
     clients: [Client; 2],
     /// The keys that have existed. Clients also read them after they are gone.
     keys: BTreeSet<(GroupId, Bytes)>,
-    /// When any node was last seen paused. A leader that resumes does not know yet that it was replaced.
+    /// When any node was last seen paused. A leader that resumes does not know yet that it was
+    /// replaced.
     paused_at: Time,
     /// When the values were last checked. A longer interval than usual shows a pause of this node.
     checked_at: Time,
@@ -181,13 +186,17 @@ impl Caches {
     /// Handles the result of a read.
     pub(super) fn on_response(&mut self, sequence: u64, response: Option<&RedisResponse>) {
         for client in &mut self.clients {
-            let Some(Read { group, key, .. }) = client.read.take_if(|read| read.sequence == sequence) else {
+            let Some(Read { group, key, .. }) =
+                client.read.take_if(|read| read.sequence == sequence)
+            else {
                 continue;
             };
             if let Some(RedisResponse { body: ShardResponse::Replies(replies), .. }) = response
                 && let [value @ (Reply::Bulk(_) | Reply::Integer(_) | Reply::Null)] = &replies[..]
             {
-                client.values.insert(key, Cached { group, value: value.clone(), outdated_at: None });
+                client
+                    .values
+                    .insert(key, Cached { group, value: value.clone(), outdated_at: None });
             }
             client.take_invalidations();
         }
@@ -214,7 +223,9 @@ impl Caches {
         }
         let may_read = now < Time::from_millis(env.scenario.faulty_ms + READS_AFTER_FAULTS_MS);
         // The scenario may create the keyspace later.
-        let Some(first) = env.keyspaces.shards(Keyspace::Redis).first() else { return (out, Vec::new()) };
+        let Some(first) = env.keyspaces.shards(Keyspace::Redis).first() else {
+            return (out, Vec::new());
+        };
         let keyspace = first.keyspace();
         (out, self.step_clients(now, local, may_read, keyspace, &mut rng))
     }
@@ -234,12 +245,16 @@ impl Caches {
         for group in env.keyspaces.shards(Keyspace::Redis) {
             let Some(oracle) = env.checks.group(*group) else { continue };
             let Some(data) = oracle.redis_dataset() else { continue };
-            self.keys.extend(data.keys(0, BEFORE_ALL).map(|key| (*group, Bytes::copy_from_slice(key))));
+            self.keys
+                .extend(data.keys(0, BEFORE_ALL).map(|key| (*group, Bytes::copy_from_slice(key))));
             let heard = self.interest.tracked.heard(*group);
             for client in &mut self.clients {
                 let is_informed = client.mailbox.0.hold().is_empty();
-                for (key, cached) in client.values.iter_mut().filter(|(_, cached)| cached.group == *group) {
-                    let is_in = |data: &Dataset| data.read(BEFORE_ALL, 0, &reading(key)) == cached.value;
+                for (key, cached) in
+                    client.values.iter_mut().filter(|(_, cached)| cached.group == *group)
+                {
+                    let is_in =
+                        |data: &Dataset| data.read(BEFORE_ALL, 0, &reading(key)) == cached.value;
                     if cached.outdated_at.is_none() && is_in(data) {
                         continue;
                     }
@@ -255,7 +270,9 @@ impl Caches {
                 }
             }
         }
-        violation.into_iter().for_each(|description| env.report_violation(Invariant::Caches, description));
+        violation
+            .into_iter()
+            .for_each(|description| env.report_violation(Invariant::Caches, description));
     }
 
     /// Lets each client take its next step. Returns the reads for the state machines.
@@ -279,7 +296,11 @@ impl Caches {
             }
             let lacking: Vec<_> =
                 self.keys.iter().filter(|(_, key)| !client.values.contains_key(key)).collect();
-            if !may_read || client.phase != Phase::Tracking || client.read.is_some() || lacking.is_empty() {
+            if !may_read
+                || client.phase != Phase::Tracking
+                || client.read.is_some()
+                || lacking.is_empty()
+            {
                 continue;
             }
             let (group, key) = lacking[rng.below(lacking.len() as u64) as usize].clone();

@@ -1,4 +1,5 @@
-//! The thread that puts the catalog in force. As in production, [`CatalogFollower`] decides what changes.
+//! The thread that puts the catalog in force. As in production, [`CatalogFollower`] decides what
+//! changes.
 //!
 //! A node ignores messages for shards that it has not opened, and executes no requests for them.
 
@@ -14,8 +15,8 @@ use std::sync::Arc;
 
 /// Maximum time until the thread looks at a new list.
 const WAKE_MAX_NS: u64 = 2 * MS;
-/// In runs with faults and copies, the thread stalls at 1 of this many changes, for at most `STALL_MAX_NS`. Then only
-/// the fences in the logs keep its node from serving old data.
+/// In runs with faults and copies, the thread stalls at 1 of this many changes, for at most
+/// `STALL_MAX_NS`. Then only the fences in the logs keep its node from serving old data.
 const STALLED_ONE_OF: u64 = 48;
 const STALLED_AT_FENCE_ONE_OF: u64 = 6;
 const STALL_MAX_NS: u64 = 1_500 * MS;
@@ -23,8 +24,8 @@ const STALL_MAX_NS: u64 = 1_500 * MS;
 const RETRY_NS: u64 = 200 * MS;
 
 impl World {
-    /// Wakes the thread of `id`, if the node may have a catalog that is not in force. A purged keyspace leaves the
-    /// catalog without a new version.
+    /// Wakes the thread of `id`, if the node may have a catalog that is not in force. A purged
+    /// keyspace leaves the catalog without a new version.
     pub(super) fn wake_catalog(&mut self, id: NodeId, version: u64) {
         let host = &mut self.hosts[&id];
         if version > host.up().catalog.in_force() || self.env.catalog_changes() {
@@ -33,8 +34,8 @@ impl World {
             let is_new = version > host.up().catalog.in_force();
             let may_stall = self.healed_at.is_none() && self.env.scenario.has_faults_and_copies();
             let mut entries = host.up().informed.catalog.keyspaces.values();
-            let is_fence =
-                entries.any(|entry| entry.state == KeyspaceState::Serving && entry.gate.stage.is_closed());
+            let is_fence = entries
+                .any(|entry| entry.state == KeyspaceState::Serving && entry.gate.stage.is_closed());
             if is_new
                 && may_stall
                 && rng.chance(1, if is_fence { STALLED_AT_FENCE_ONE_OF } else { STALLED_ONE_OF })
@@ -55,10 +56,15 @@ impl World {
             return;
         } else if self.env.now() < running.catalog_stalled_until {
             let until = running.catalog_stalled_until;
-            return self.env.timeline.schedule_local_at(host.incarnation(), until, Local::FollowCatalog);
+            return self.env.timeline.schedule_local_at(
+                host.incarnation(),
+                until,
+                Local::FollowCatalog,
+            );
         }
         let default = running.machine(DEFAULT_GROUP);
-        let (list, Some(tables)) = (default.view().members().clone(), default.persist_handle()) else {
+        let (list, Some(tables)) = (default.view().members().clone(), default.persist_handle())
+        else {
             return;
         };
         let mut seeds = self.env.timeline.decide(Topic::Catalog, id);
@@ -104,7 +110,8 @@ impl World {
         self.hosts[&id].queue_log(LogJob::Barrier { closed }, &mut self.env);
     }
 
-    /// Passes a new declaration to the shards of `id`. Later requests are behind it in the queues of their machines.
+    /// Passes a new declaration to the shards of `id`. Later requests are behind it in the queues
+    /// of their machines.
     fn declare(&mut self, id: NodeId, keyspace: &Keyspace) {
         coverage_points::KEYSPACE_ALTERED.reach();
         let host = &mut self.hosts[&id];
@@ -127,7 +134,8 @@ impl World {
         self.follow_catalog(id);
     }
 
-    /// Does the last step for a version that the shards of `id` follow, unless it must wait for the log.
+    /// Does the last step for a version that the shards of `id` follow, unless it must wait for the
+    /// log.
     fn finish_catalog(&mut self, id: NodeId) {
         let running = self.hosts[&id].up();
         if !running.catalog.is_unfinished() || running.awaits_barrier || running.log.has_failed() {
@@ -140,10 +148,12 @@ impl World {
         self.wake_controller(id);
     }
 
-    /// Checks the version of the catalog that is in force on `id` against its confirmations and its tables.
+    /// Checks the version of the catalog that is in force on `id` against its confirmations and its
+    /// tables.
     pub(super) fn check_in_force(&mut self, id: NodeId) {
         let (running, disk) = self.hosts[&id].up_with_disk();
-        let checked = self.env.checks.catalog().check_in_force(id, running.catalog.in_force(), disk.tables());
+        let checked =
+            self.env.checks.catalog().check_in_force(id, running.catalog.in_force(), disk.tables());
         if let Err(description) = checked {
             self.env.report_violation(Invariant::Catalog, description);
         }
@@ -160,7 +170,12 @@ impl World {
     }
 
     /// Runs these shards on `id`. The node can crash at their first effects.
-    pub(super) fn add_shards(&mut self, id: NodeId, groups: Vec<OpenedGroup>, replicas: Vec<OpenedReplica>) {
+    pub(super) fn add_shards(
+        &mut self,
+        id: NodeId,
+        groups: Vec<OpenedGroup>,
+        replicas: Vec<OpenedReplica>,
+    ) {
         let host = &mut self.hosts[&id];
         let env = &mut self.env;
         let now = env.now();
@@ -170,12 +185,17 @@ impl World {
         for OpenedGroup { group, machine, .. } in groups {
             let group_id = group.id();
             let worker = running.add_machine(group_id, machine, env);
-            // The oracle must see the group before its first input, which it gets when it joins a running node.
+            // The oracle must see the group before its first input, which it gets when it joins a
+            // running node.
             let mut alone = Node::new();
             alone.add(local, Shard::Raft(Box::new(group)), &mut effects);
             env.oracle(group_id).on_started(now, id, &alone, worker.stored_index(), worker.view());
             worker.schedule_persist(env);
-            running.lanes.add(local, alone.remove(group_id).expect("it was just added"), &mut effects);
+            running.lanes.add(
+                local,
+                alone.remove(group_id).expect("it was just added"),
+                &mut effects,
+            );
         }
         for OpenedReplica { replica, .. } in replicas {
             env.checks

@@ -1,4 +1,5 @@
-//! The checks of a run: an oracle for the catalog, for each Raft group and for each shard of a leaderless keyspace.
+//! The checks of a run: an oracle for the catalog, for each Raft group and for each shard of a
+//! leaderless keyspace.
 //!
 //! **Invariant:** the first violation is kept, and nothing after it counts.
 
@@ -74,8 +75,12 @@ impl Checks {
                 continue;
             }
             if !keyspace.level.has_leader() {
-                let oracle =
-                    LeaderlessOracle::new(keyspace, group, scenario.hosts() as usize, clocks_are_true);
+                let oracle = LeaderlessOracle::new(
+                    keyspace,
+                    group,
+                    scenario.hosts() as usize,
+                    clocks_are_true,
+                );
                 self.shards.insert(group, oracle);
                 continue;
             }
@@ -88,7 +93,8 @@ impl Checks {
             let mut oracle = Oracle::new(group, kv, clocks_are_true, drift_ppm.unwrap_or_default());
             if keyspace.data == declaration::Data::Redis {
                 oracle.expect_redis(keyspace);
-                let is_in_memory = |of: Keyspace| of.name() == keyspace.name && scenario.may_be_in_memory(of);
+                let is_in_memory =
+                    |of: Keyspace| of.name() == keyspace.name && scenario.may_be_in_memory(of);
                 if Keyspace::ALL.into_iter().any(is_in_memory) {
                     oracle.expect_memory();
                 }
@@ -97,8 +103,8 @@ impl Checks {
         }
     }
 
-    /// A node is about to apply an entry of the default keyspace, and its oracle has done so. Passes changes of the
-    /// catalog to the other oracles, and new keyspaces to `keyspaces`.
+    /// A node is about to apply an entry of the default keyspace, and its oracle has done so.
+    /// Passes changes of the catalog to the other oracles, and new keyspaces to `keyspaces`.
     pub fn follow_catalog(&mut self, now: Time, scenario: &Scenario, keyspaces: &mut Keyspaces) {
         let list = self.groups[&DEFAULT_GROUP].members();
         if !self.catalog.is_news(list) {
@@ -114,12 +120,19 @@ impl Checks {
             self.add(&keyspace, LogIndex(0), scenario, keyspaces);
         }
         for (shard, declared) in self.catalog.shards() {
-            self.groups.get_mut(&shard).into_iter().for_each(|oracle| oracle.set_declared(declared));
-            self.shards.get_mut(&shard).into_iter().for_each(|oracle| oracle.set_declared(declared));
+            self.groups
+                .get_mut(&shard)
+                .into_iter()
+                .for_each(|oracle| oracle.set_declared(declared));
+            self.shards
+                .get_mut(&shard)
+                .into_iter()
+                .for_each(|oracle| oracle.set_declared(declared));
         }
     }
 
-    /// The oracle of `parent` has seen an entry. If that was a split, the log of the child begins after it.
+    /// The oracle of `parent` has seen an entry. If that was a split, the log of the child begins
+    /// after it.
     pub fn follow_split(&mut self, parent: GroupId) {
         let Some(half) = self.group(parent).and_then(Oracle::take_half) else { return };
         let mut kv = Kv::open(Box::new(MemoryTables::new())).expect("memory");
@@ -138,7 +151,9 @@ impl Checks {
             self.fail(
                 now,
                 Invariant::Liveness,
-                format!("A request at node {id} waits for shard {group}, which does not exist yet."),
+                format!(
+                    "A request at node {id} waits for shard {group}, which does not exist yet."
+                ),
             );
         }
     }
@@ -182,7 +197,9 @@ impl Checks {
             self.fail(
                 now,
                 Invariant::ReplicaEquality,
-                format!("Node {id} begins shard {group} at {at:?}, but its split was at {first:?}."),
+                format!(
+                    "Node {id} begins shard {group} at {at:?}, but its split was at {first:?}."
+                ),
             );
         }
     }
@@ -235,7 +252,9 @@ impl Checks {
         let Some(oracle) = self.shards.get_mut(&group) else { return };
         let Some(replica) = lanes.replicas().find(|replica| replica.id() == group) else { return };
         match input {
-            Input::Peer { message: PeerMessage::Redis(RedisMessage::Requests(_)), sent_at, .. } => {
+            Input::Peer {
+                message: PeerMessage::Redis(RedisMessage::Requests(_)), sent_at, ..
+            } => {
                 oracle.on_forwarded(local.since(*sent_at), replica);
             }
             Input::Redis { requests, .. } => {
@@ -330,12 +349,18 @@ impl Checks {
         running: &[(NodeId, &'a Lanes)],
         view: impl Fn(NodeId, GroupId) -> &'a View,
     ) {
-        for (group, oracle) in self.groups.iter_mut().filter(|(group, _)| !self.catalog.is_purged(**group)) {
+        for (group, oracle) in
+            self.groups.iter_mut().filter(|(group, _)| !self.catalog.is_purged(**group))
+        {
             let keeps = |node: &Node| {
-                node.groups().find(|kept| kept.id() == *group).is_some_and(|group| !group.is_elsewhere())
+                node.groups()
+                    .find(|kept| kept.id() == *group)
+                    .is_some_and(|group| !group.is_elsewhere())
             };
             let nodes = running.iter().map(|(id, lanes)| (*id, lanes.of_group(*group)));
-            let nodes = nodes.filter(|(_, node)| keeps(node)).map(|(id, node)| (id, node, view(id, *group)));
+            let nodes = nodes
+                .filter(|(_, node)| keeps(node))
+                .map(|(id, node)| (id, node, view(id, *group)));
             oracle.on_end(now, healed_at, &nodes.collect::<Vec<_>>());
         }
         let members = self.members().clone();
@@ -358,7 +383,8 @@ impl Checks {
     pub fn poll(&mut self) {
         if self.violation.is_none() {
             let of_shards = || self.shards.values().find_map(LeaderlessOracle::violation);
-            self.violation = self.groups.values().find_map(Oracle::violation).or_else(of_shards).cloned();
+            self.violation =
+                self.groups.values().find_map(Oracle::violation).or_else(of_shards).cloned();
         }
     }
 

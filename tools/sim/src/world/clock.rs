@@ -1,7 +1,7 @@
 //! The clock of a host. It starts at any value, drifts and jumps.
 //!
-//! **Invariant:** between two changes, local time is a linear function of simulated time. So each can be computed from
-//! the other.
+//! **Invariant:** between two changes, local time is a linear function of simulated time. So each
+//! can be computed from the other.
 
 use crate::scenario::ClockSettings;
 use quorate_types::Time;
@@ -34,7 +34,8 @@ impl HostClock {
     #[must_use]
     pub fn local(&self, now: Time) -> Time {
         let passed = i128::from(now.0.saturating_sub(self.base.0.0));
-        let local = i128::from(self.base.1.0) + passed + passed * i128::from(self.drift_ppm) / MILLION;
+        let local =
+            i128::from(self.base.1.0) + passed + passed * i128::from(self.drift_ppm) / MILLION;
         Time(u64::try_from(local.max(0)).unwrap_or(u64::MAX))
     }
 
@@ -74,7 +75,8 @@ impl HostClock {
         self.latest = self.latest.max(self.base.1);
     }
 
-    /// Ends all faults of the clock. It continues from the latest time that it has shown, with its usual drift.
+    /// Ends all faults of the clock. It continues from the latest time that it has shown, with its
+    /// usual drift.
     pub fn heal(&mut self, now: Time) {
         self.set_drift(now, None);
         self.base.1 = self.latest;

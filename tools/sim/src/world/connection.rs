@@ -35,7 +35,8 @@ impl Connection {
         self.calls.insert(call, shards);
     }
 
-    /// `shard` has responded at the index `seen`. `newest` returns the last applied index of a shard.
+    /// `shard` has responded at the index `seen`. `newest` returns the last applied index of a
+    /// shard.
     pub fn on_response(
         &mut self,
         call: CallId,

@@ -1,4 +1,5 @@
-//! A running node's state for the clients of the default keyspace: collected requests and watch streams.
+//! A running node's state for the clients of the default keyspace: collected requests and watch
+//! streams.
 
 use super::MS;
 use super::event::{Incarnation, Local};
@@ -74,14 +75,21 @@ impl Connections {
         self.streams.remove(&client);
     }
 
-    /// Sends a message to the client of a watch stream. Clients read in order, and sometimes slowly.
+    /// Sends a message to the client of a watch stream. Clients read in order, and sometimes
+    /// slowly.
     pub fn send(&mut self, stream: StreamId, message: WatchMessage, timeline: &mut Timeline) {
         let mut rng = timeline.decide(Topic::Watcher, self.owner.node);
         let slow = if rng.chance(1, 16) { rng.below(300 * MS) } else { 0 };
         let at = Time(timeline.now().0 + rng.below(2 * MS) + slow);
-        if let Some((&client, (_, reads_at))) = self.streams.iter_mut().find(|(_, (id, _))| *id == stream) {
+        if let Some((&client, (_, reads_at))) =
+            self.streams.iter_mut().find(|(_, (id, _))| *id == stream)
+        {
             *reads_at = at.max(*reads_at);
-            timeline.schedule_local_at(self.owner, *reads_at, Local::Watched { client, stream, message });
+            timeline.schedule_local_at(
+                self.owner,
+                *reads_at,
+                Local::Watched { client, stream, message },
+            );
         }
     }
 }

@@ -1,13 +1,15 @@
 //! Runs the [`Controller`] of each node, as the driver does.
 //!
-//! Each effect is carried out after a delay of its own, so they overtake each other. Some are late by seconds: such a
-//! worker has stalled, and continues after another one has taken over.
+//! Each effect is carried out after a delay of its own, so they overtake each other. Some are late
+//! by seconds: such a worker has stalled, and continues after another one has taken over.
 
 use super::event::{Local, Timer};
 use super::noise::Topic;
 use super::{MS, World, coverage_points};
 use crate::violation::Invariant;
-use quorate_control::{CallId, Cluster, Controller, Effect, Input, Options, Outcome, Report, Survey, Work};
+use quorate_control::{
+    CallId, Cluster, Controller, Effect, Input, Options, Outcome, Report, Survey, Work,
+};
 use quorate_kv::{Command, Envelope};
 use quorate_membership::{Capacity, ClusterMetadata, MemberCommand};
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -85,7 +87,11 @@ impl World {
 
     pub(super) fn send_to_controller(&mut self, id: NodeId, input: Input) {
         let delay = self.env.timeline.decide(Topic::Control, id).below(DELAY_MAX_NS);
-        self.env.timeline.schedule_local(self.hosts[&id].incarnation(), delay, Local::Control(input));
+        self.env.timeline.schedule_local(
+            self.hosts[&id].incarnation(),
+            delay,
+            Local::Control(input),
+        );
     }
 
     pub(super) fn on_control_timer(&mut self, id: NodeId, at: Time) {
@@ -98,9 +104,13 @@ impl World {
     pub(super) fn with_cluster<T>(&self, id: NodeId, decide: impl FnOnce(&Cluster<'_>) -> T) -> T {
         let running = self.hosts.running(id).expect("the node is up");
         let configuration = |group| {
-            running.group(group).map(|group| group.raft().configuration().clone()).unwrap_or_default()
+            running
+                .group(group)
+                .map(|group| group.raft().configuration().clone())
+                .unwrap_or_default()
         };
-        let connected = self.hosts.ids().into_iter().filter(|other| self.are_connected(id, *other)).collect();
+        let connected =
+            self.hosts.ids().into_iter().filter(|other| self.are_connected(id, *other)).collect();
         decide(&Cluster {
             me: id,
             metadata: running.machines()[&DEFAULT_GROUP].view().members().clone(),
@@ -110,7 +120,8 @@ impl World {
             liveness: running.monitor.liveness(connected),
             // In phase two, no further purge becomes due, so the catalog comes to rest.
             unix_ms: 1000
-                * self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now())) as i64,
+                * self.hosts[&id].wall_clock.unix_s(self.healed_at.unwrap_or(self.env.now()))
+                    as i64,
             is_disk_low: running.monitor.disks().is_low(),
             has_backup: self.env.scenario.settings.backup,
             configuration: &configuration,
@@ -118,7 +129,8 @@ impl World {
     }
 
     pub(super) fn are_connected(&self, id: NodeId, other: NodeId) -> bool {
-        let is_blocked = self.network.is_blocked((id.0, other.0)) || self.network.is_blocked((other.0, id.0));
+        let is_blocked =
+            self.network.is_blocked((id.0, other.0)) || self.network.is_blocked((other.0, id.0));
         self.hosts.is_up(other) && !is_blocked
     }
 
@@ -163,7 +175,8 @@ impl World {
                 }
                 self.kv(id).propose(command);
             }
-            Effect::Observe if self.env.scenario.settings.size_factor == 0 || self.healed_at.is_some() => {}
+            Effect::Observe
+                if self.env.scenario.settings.size_factor == 0 || self.healed_at.is_some() => {}
             Effect::Observe => {
                 let shards = self.observe(id);
                 self.send_to_controller(id, Input::Observed(shards));
@@ -175,7 +188,9 @@ impl World {
             Effect::Call { call, work: Work::Transfer { shard, request, quorum } } => {
                 self.call_shard(id, call, shard, request, quorum);
             }
-            Effect::Call { call, work: Work::View { keyspace } } => self.call_keys(id, call, keyspace, None),
+            Effect::Call { call, work: Work::View { keyspace } } => {
+                self.call_keys(id, call, keyspace, None)
+            }
             Effect::Call { call, work: Work::Write { keyspace, command } } => {
                 self.call_keys(id, call, keyspace, Some(*command));
             }
@@ -194,7 +209,8 @@ impl World {
         shards.sort_unstable();
         let observation = |shard: GroupId| {
             let data = running.machines().get(&shard)?.redis_status()?;
-            let data = RedisStatus { memory_bytes: data.memory_bytes.saturating_mul(factor), ..data };
+            let data =
+                RedisStatus { memory_bytes: data.memory_bytes.saturating_mul(factor), ..data };
             Observation::of(&running.group(shard)?.status(), &data, Load::default(), metadata)
         };
         shards.into_iter().filter_map(observation).collect()
@@ -205,17 +221,23 @@ impl World {
         let members = self.env.checks.members();
         let report = |other: NodeId| {
             let responds = self.are_connected(id, other) && !self.hosts.is_paused(other);
-            let running = self.hosts.running(other).filter(|running| responds && !running.has_failed())?;
-            let groups =
-                running.lanes.groups().filter_map(|group| Some((group.id(), group.status().recovery?)));
+            let running =
+                self.hosts.running(other).filter(|running| responds && !running.has_failed())?;
+            let groups = running
+                .lanes
+                .groups()
+                .filter_map(|group| Some((group.id(), group.status().recovery?)));
             let is_full = self.env.scenario.settings.full_nodes.contains(&other.0);
             let capacity = Capacity {
                 free_bytes: if is_full { 0 } else { u64::MAX },
                 shard_bytes: members.shards_placed_on(other).map(|shard| (shard, 1)).collect(),
             };
-            let published = running.backup.iter().flat_map(|backup| &backup.archiver.published().shards);
-            let archived =
-                published.filter(|(_, history)| !history.windows().is_empty()).map(|(id, _)| *id).collect();
+            let published =
+                running.backup.iter().flat_map(|backup| &backup.archiver.published().shards);
+            let archived = published
+                .filter(|(_, history)| !history.windows().is_empty())
+                .map(|(id, _)| *id)
+                .collect();
             Some((other, Report { capacity, groups: groups.collect(), archived }))
         };
         let mut survey: Survey = self.hosts.ids().into_iter().filter_map(report).collect();
@@ -239,7 +261,10 @@ impl World {
     /// Returns the id of its request, or fails it.
     fn begin_call(&mut self, id: NodeId, call: CallId, shard: GroupId) -> Option<u64> {
         if !self.host(id).up().has_opened(shard) {
-            self.send_to_controller(id, Input::Done { call, outcome: Err(RequestFailure::NoKeyspace) });
+            self.send_to_controller(
+                id,
+                Input::Done { call, outcome: Err(RequestFailure::NoKeyspace) },
+            );
             return None;
         }
         let control = self.control(id);
@@ -248,7 +273,12 @@ impl World {
         Some(control.last_call)
     }
 
-    pub(super) fn end_call(&mut self, id: NodeId, sequence: u64, outcome: Result<Outcome, RequestFailure>) {
+    pub(super) fn end_call(
+        &mut self,
+        id: NodeId,
+        sequence: u64,
+        outcome: Result<Outcome, RequestFailure>,
+    ) {
         if let Some(call) = self.control(id).calls.remove(&sequence) {
             self.send_to_controller(id, Input::Done { call, outcome });
         }
@@ -258,7 +288,12 @@ impl World {
     fn call_keys(&mut self, id: NodeId, call: CallId, group: GroupId, command: Option<Command>) {
         let Some(sequence) = self.begin_call(id, call, group) else { return };
         let deadline = self.hosts[&id].clock.local(self.env.now()) + CALL_TIMEOUT;
-        let read = ReadRequest { sequence, deadline, require_leader: false, max_staleness: Duration::ZERO };
+        let read = ReadRequest {
+            sequence,
+            deadline,
+            require_leader: false,
+            max_staleness: Duration::ZERO,
+        };
         let reads = Vec::from_iter(command.is_none().then_some(read));
         let envelope = command.map(|command| Envelope {
             id: ProposalId { origin: id, sequence },
@@ -289,7 +324,8 @@ impl World {
         let origin = Origin::Here(sequence);
         let host = &mut self.hosts[&id];
         let deadline = host.clock.local(self.env.now()) + CALL_TIMEOUT;
-        let requests = vec![RedisRequest::new(origin, ShardRequest::Transfer(Box::new(request)), deadline)];
+        let requests =
+            vec![RedisRequest::new(origin, ShardRequest::Transfer(Box::new(request)), deadline)];
         if host.up().group(shard).is_some() {
             host.send_to_redis(shard, ToMachine::Execute { requests }, &mut self.env);
         } else {

@@ -1,6 +1,8 @@
-//! **Jobs:** when a copy begins to serve, it has the data of its source. In the end, each job is done or undone.
+//! **Jobs:** when a copy begins to serve, it has the data of its source. In the end, each job is
+//! done or undone.
 //!
-//! The check reads both keyspaces with the commands of clients. It does not use the digests that the job compares.
+//! The check reads both keyspaces with the commands of clients. It does not use the digests that
+//! the job compares.
 
 use super::World;
 use crate::oracle::Published;
@@ -41,8 +43,10 @@ fn contents(dataset: &Dataset) -> Contents {
 
 fn content(dataset: &Dataset, database: u16, key: &Bytes) -> Content {
     let read = |line: &str| {
-        let word = |word: &str| if word == "key" { key.clone() } else { Bytes::from(word.to_owned()) };
-        let command = Command::parse(line.split(' ').map(word).collect(), database).expect("it is valid");
+        let word =
+            |word: &str| if word == "key" { key.clone() } else { Bytes::from(word.to_owned()) };
+        let command =
+            Command::parse(line.split(' ').map(word).collect(), database).expect("it is valid");
         dataset.read(BEFORE_ALL, 0, &command)
     };
     // The other kinds give errors, which are the same in both keyspaces.
@@ -83,7 +87,8 @@ impl World {
         let found = self.source_contents(copy).expect("it has a leader");
         expected.retain(|(_, key), _| is_missing || !key.starts_with(RESTORED.as_bytes()));
         for (key, content) in contents(&backup) {
-            // A key that is evicted while the job runs was not missing when it began. Both orders are valid.
+            // A key that is evicted while the job runs was not missing when it began. Both orders
+            // are valid.
             let may_stay_deleted = is_missing && self.undos.was_present(copy.id, &key.1);
             if !may_stay_deleted || found.contains_key(&key) {
                 expected.entry(key).or_insert(content);
@@ -96,8 +101,13 @@ impl World {
         for ((_, key), content) in
             loaded.into_iter().flatten().filter(|((_, key), _)| key.starts_with(b"counter/"))
         {
-            let Reply::Bulk(text) = &content.value[0] else { unreachable!("a counter is a string") };
-            oracle.on_loaded(key, String::from_utf8_lossy(text).parse().expect("a counter is a number"));
+            let Reply::Bulk(text) = &content.value[0] else {
+                unreachable!("a counter is a string")
+            };
+            oracle.on_loaded(
+                key,
+                String::from_utf8_lossy(text).parse().expect("a counter is a number"),
+            );
         }
     }
 
@@ -117,11 +127,17 @@ impl World {
         self.replicas_of(shard).map(|replica| contents(replica.data().dataset())).collect()
     }
 
-    /// All data of a fenced keyspace. `None` if faults may have destroyed a part that the job has read.
+    /// All data of a fenced keyspace. `None` if faults may have destroyed a part that the job has
+    /// read.
     fn source_contents(&mut self, source: &Keyspace) -> Option<Contents> {
         if source.level.has_leader() {
             return Some(
-                source.shards().into_iter().flat_map(|shard| self.shard_contents(shard)).flatten().collect(),
+                source
+                    .shards()
+                    .into_iter()
+                    .flat_map(|shard| self.shard_contents(shard))
+                    .flatten()
+                    .collect(),
             );
         }
         let scenario = &self.env.scenario;
@@ -159,7 +175,8 @@ fn difference(
     let expected_here = expected.keys().filter(|(_, key)| shards.of(key) == shard.number());
     for name @ (database, key) in expected_here.chain(found.keys()) {
         let pair = [expected.get(name), found.get(name)];
-        // Without a leader, keys expire at any time. Such a keyspace also lacks some kinds of values.
+        // Without a leader, keys expire at any time. Such a keyspace also lacks some kinds of
+        // values.
         let may_expire = !(source.level.has_leader() && copy.level.has_leader())
             && pair.iter().flatten().all(|content| content.expires);
         let is_plain = key.starts_with(b"register/") || key.starts_with(b"counter/");
@@ -167,7 +184,9 @@ fn difference(
         if pair[0] != pair[1] && !may_expire && !may_be_left {
             let [expected, found] = pair.map(|content| content.map(|content| &content.value));
             let key = key.escape_ascii();
-            return Some(format!("{key} in database {database} is {found:?} instead of {expected:?}"));
+            return Some(format!(
+                "{key} in database {database} is {found:?} instead of {expected:?}"
+            ));
         }
     }
     None
@@ -177,7 +196,8 @@ fn difference(
 pub(super) fn check_ended(list: &ClusterMetadata) -> Result<(), String> {
     for (id, job) in &list.jobs {
         // Faults explain other failures. A recovery in the simulator finds a copy of each shard.
-        let is_wrong = job.progress.note.contains("differs") || matches!(job.task, Task::Recover { .. });
+        let is_wrong =
+            job.progress.note.contains("differs") || matches!(job.task, Task::Recover { .. });
         if job.phase == Phase::Failed && is_wrong {
             return Err(format!("Job {id} has failed: {}.", job.progress.note));
         }

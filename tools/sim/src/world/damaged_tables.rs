@@ -1,15 +1,16 @@
 //! Tables in which single rows cannot be read.
 
 use quorate_table::{
-    Batch, Bounds, Direction, Engine, LaggingEngine, Persist, Read, Rows, Salvage, Snapshot, TableError,
-    TableId, Tables,
+    Batch, Bounds, Direction, Engine, LaggingEngine, Persist, Read, Rows, Salvage, Snapshot,
+    TableError, TableId, Tables,
 };
 use quorate_types::{Bytes, Lock, Rng};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex};
 
-/// A space with a damaged row cannot be opened, as after a pass over the disk has found it. Clones share the damage.
+/// A space with a damaged row cannot be opened, as after a pass over the disk has found it. Clones
+/// share the damage.
 #[derive(Clone, Default)]
 pub struct DamagedEngine {
     pub intact: LaggingEngine,
@@ -31,13 +32,18 @@ impl DamagedEngine {
         };
         let mut all: Vec<_> = rows.tables().into_iter().flat_map(keys).collect();
         if !all.is_empty() {
-            self.rows.hold().insert(space.to_owned(), all.swap_remove(rng.below(all.len() as u64) as usize));
+            self.rows
+                .hold()
+                .insert(space.to_owned(), all.swap_remove(rng.below(all.len() as u64) as usize));
         }
     }
 
     #[must_use]
     pub fn copy(&self) -> DamagedEngine {
-        DamagedEngine { intact: self.intact.copy(), rows: Arc::new(Mutex::new(self.rows.hold().clone())) }
+        DamagedEngine {
+            intact: self.intact.copy(),
+            rows: Arc::new(Mutex::new(self.rows.hold().clone())),
+        }
     }
 }
 
@@ -64,7 +70,10 @@ impl Engine for DamagedEngine {
         self.intact.remove(&|other| other == space)?;
         let new = self.intact.open(space)?;
         let persist = new.persist_handle();
-        salvage(Box::new(WithDamage { rows: old.snapshot(), persist: old.persist_handle(), row }), new)?;
+        salvage(
+            Box::new(WithDamage { rows: old.snapshot(), persist: old.persist_handle(), row }),
+            new,
+        )?;
         persist.persist()
     }
 }

@@ -22,7 +22,9 @@ pub fn kind(message: &PeerMessage) -> (&'static str, Term) {
         PeerMessage::Redis(RedisMessage::Outcomes { term, .. }) => return ("Outcomes", *term),
         PeerMessage::Probe(_) => return ("Probe", Term(0)),
         PeerMessage::Lane { message: LaneMessage::Confirm(_), .. } => return ("Confirm", Term(0)),
-        PeerMessage::Lane { message: LaneMessage::Confirmed(_), .. } => return ("Confirmed", Term(0)),
+        PeerMessage::Lane { message: LaneMessage::Confirmed(_), .. } => {
+            return ("Confirmed", Term(0));
+        }
         PeerMessage::Lane { .. } => return ("Heartbeat", Term(0)),
         PeerMessage::PubSub(_) => return ("PubSub", Term(0)),
         PeerMessage::Links(_) => return ("Links", Term(0)),
@@ -98,17 +100,21 @@ pub fn raft_message(body: &Body) -> String {
         Body::PreVote { last_index, last_term } | Body::Vote { last_index, last_term, .. } => {
             format!("with a log up to {last_index} of term {last_term}")
         }
-        Body::PreVoteReply { granted: false, .. } | Body::VoteReply { granted: false, .. } => "no".to_owned(),
-        Body::PreVoteReply { gap_before: Term(0), .. } | Body::VoteReply { gap_before: Term(0), .. } => {
-            "yes".to_owned()
+        Body::PreVoteReply { granted: false, .. } | Body::VoteReply { granted: false, .. } => {
+            "no".to_owned()
         }
+        Body::PreVoteReply { gap_before: Term(0), .. }
+        | Body::VoteReply { gap_before: Term(0), .. } => "yes".to_owned(),
         Body::PreVoteReply { gap_before, .. } | Body::VoteReply { gap_before, .. } => {
             format!("yes, from a log that may have a gap before term {gap_before}")
         }
         Body::Append { previous_index, previous_term, entries, commit } => {
             let entries = match (entries.first(), entries.last()) {
                 (Some(first), Some(last)) => {
-                    format!("{}..{} of terms {}..{}", first.index, last.index, first.term, last.term)
+                    format!(
+                        "{}..{} of terms {}..{}",
+                        first.index, last.index, first.term, last.term
+                    )
                 }
                 _ => "nothing".to_owned(),
             };
@@ -123,16 +129,19 @@ pub fn raft_message(body: &Body) -> String {
         Body::SnapshotChunk { meta, sequence, last, .. } => {
             format!("chunk {sequence} of {}{}", meta.index, if *last { ", the last" } else { "" })
         }
-        Body::SnapshotProgress { index, next } if *next == u64::MAX => format!("{index} is installed"),
+        Body::SnapshotProgress { index, next } if *next == u64::MAX => {
+            format!("{index} is installed")
+        }
         Body::SnapshotProgress { index, next } => format!("{index}, next chunk: {next}"),
         Body::Forward { proposals, .. } => format!("{} proposals", proposals.len()),
         Body::ForwardRejected { ids, reason, .. } => format!("{} proposals: {reason:?}", ids.len()),
         Body::RepairRequest { first, last, has_lost_state } => {
             format!(", entries {first} to {last}{}", if *has_lost_state { ", tables" } else { "" })
         }
-        Body::RepairResponse { .. } | Body::ReadIndex { .. } | Body::Retain { .. } | Body::TimeoutNow => {
-            String::new()
-        }
+        Body::RepairResponse { .. }
+        | Body::ReadIndex { .. }
+        | Body::Retain { .. }
+        | Body::TimeoutNow => String::new(),
         Body::ReadIndexReply { index: Some(index), .. } => format!("at {index}"),
         Body::ReadIndexReply { index: None, .. } => "not available, try again".to_owned(),
     }
@@ -165,10 +174,14 @@ fn about_redis(message: &RedisMessage) -> String {
         RedisMessage::StaleRead { number, max_staleness, .. } => {
             format!("number {number}, at most {max_staleness:?} stale")
         }
-        RedisMessage::Cancel { number } => format!("the client of number {number} has disconnected"),
+        RedisMessage::Cancel { number } => {
+            format!("the client of number {number} has disconnected")
+        }
         RedisMessage::ScriptRuns { number } => format!("the script of number {number} still runs"),
         RedisMessage::Leads { .. } | RedisMessage::Present { .. } => String::new(),
-        RedisMessage::Outcomes { outcomes, .. } => format!("{} responses", outcomes.responses.len()),
+        RedisMessage::Outcomes { outcomes, .. } => {
+            format!("{} responses", outcomes.responses.len())
+        }
     }
 }
 
@@ -180,9 +193,9 @@ fn about_lane(message: &LaneMessage) -> String {
             None => format!("of the same idle groups ({:?})", heartbeat.topic),
         },
         LaneMessage::Confirm(rounds) | LaneMessage::Confirmed(rounds) => {
-            let rounds = rounds
-                .iter()
-                .map(|read| format!("round {} of group {} in term {}", read.round, read.group, read.term));
+            let rounds = rounds.iter().map(|read| {
+                format!("round {} of group {} in term {}", read.round, read.group, read.term)
+            });
             rounds.collect::<Vec<_>>().join(", ")
         }
     }

@@ -1,7 +1,7 @@
 //! The disk of a host, with the faults that are planned for it.
 //!
-//! **Invariant:** the log and the tables fail only because of a planned fault or damage. Anything else is a violation,
-//! so the disk knows the reasons.
+//! **Invariant:** the log and the tables fail only because of a planned fault or damage. Anything
+//! else is a violation, so the disk knows the reasons.
 
 use super::damaged_tables::DamagedEngine;
 use crate::scenario::Wiped;
@@ -33,11 +33,13 @@ pub struct HostDisk {
     slow_sync_us: BTreeMap<usize, u64>,
     /// Number of active faults that keep the disk full.
     full: u64,
-    /// Set while a misdirected write is planned or has happened: the number of batches written since it was planned.
+    /// Set while a misdirected write is planned or has happened: the number of batches written
+    /// since it was planned.
     astray: Option<u64>,
     /// The offset from [`HostDisk::set_last_batch`].
     last_batch: Option<u64>,
-    /// Whether the last run has written that batch. Otherwise, its start has made the mark after it durable.
+    /// Whether the last run has written that batch. Otherwise, its start has made the mark after it
+    /// durable.
     is_last_batch_new: bool,
 }
 
@@ -159,7 +161,8 @@ impl HostDisk {
         self.astray = Some(0);
     }
 
-    /// The log has written a batch. Returns true when later data proves that a misdirected write is missing.
+    /// The log has written a batch. Returns true when later data proves that a misdirected write is
+    /// missing.
     pub fn on_batch(&mut self) -> bool {
         self.astray.as_mut().is_some_and(|batches| {
             *batches += 1;
@@ -195,8 +198,9 @@ impl HostDisk {
         self.files.crash_at(self.files.operations() + operation);
     }
 
-    /// The node has stopped, which ends planned failures. Returns false if it must not return: no later data proves
-    /// that a misdirected write is missing, so the node could not detect the loss.
+    /// The node has stopped, which ends planned failures. Returns false if it must not return: no
+    /// later data proves that a misdirected write is missing, so the node could not detect the
+    /// loss.
     pub fn on_stopped(&mut self) -> bool {
         self.tables_fail = false;
         self.sync_fails = false;
@@ -252,7 +256,8 @@ impl HostDisk {
                 let Some((path, len_bytes)) = self.segment(rng.next_u64()) else { return };
                 let content = self.files.content(&path).expect("it is listed");
                 self.files.install(&path, &content[..rng.below(len_bytes) as usize]);
-                // Only this file shows that whole batches are missing. The model lets no power failure revert it, too.
+                // Only this file shows that whole batches are missing. The model lets no power
+                // failure revert it, too.
                 let progress = path.with_file_name("progress");
                 self.files
                     .content(&progress)
@@ -263,9 +268,9 @@ impl HostDisk {
         }
     }
 
-    /// In the newest segment of the log, the last batch does not begin before this offset, so damage before it is
-    /// always detected. `None` if the segment has only its first batch: the segment is named only after that batch is
-    /// durable.
+    /// In the newest segment of the log, the last batch does not begin before this offset, so
+    /// damage before it is always detected. `None` if the segment has only its first batch: the
+    /// segment is named only after that batch is durable.
     pub fn set_last_batch(&mut self, offset: Option<u64>) {
         self.is_last_batch_new = offset != self.last_batch;
         self.last_batch = offset;
@@ -284,7 +289,8 @@ impl HostDisk {
         };
         let mut content = self.files.content(&path).expect("it is listed");
         // A mark has an empty outline.
-        let is_mark = |block: &&mut [u8]| block.starts_with(b"BTCH") && block.get(24..28) == Some(&[0; 4]);
+        let is_mark =
+            |block: &&mut [u8]| block.starts_with(b"BTCH") && block.get(24..28) == Some(&[0; 4]);
         let blocks = content.chunks_mut(BLOCK_BYTES).skip(offset as usize / BLOCK_BYTES + 1);
         blocks
             .take_while(|block| block[0] != 0)
@@ -331,8 +337,8 @@ impl HostDisk {
         true
     }
 
-    /// A segment of the log, with the number of bytes in which damage is always detected. Damage to the last batch
-    /// looks like a write that a power failure has interrupted.
+    /// A segment of the log, with the number of bytes in which damage is always detected. Damage to
+    /// the last batch looks like a write that a power failure has interrupted.
     fn segment(&self, place: u64) -> Option<(PathBuf, u64)> {
         let mut segments = self.segments();
         if let (Some((_, len_bytes)), Some(last_batch)) = (segments.last_mut(), self.last_batch) {

@@ -1,7 +1,7 @@
 //! The state that all components of the world share: the scenario, simulated time, and the checks.
 //!
-//! It has no access to hosts, the network or clients. So a component that gets only this cannot affect another one,
-//! except by scheduling an event.
+//! It has no access to hosts, the network or clients. So a component that gets only this cannot
+//! affect another one, except by scheduling an event.
 
 use super::checks::Checks;
 use super::keyspaces::Keyspaces;
@@ -21,7 +21,8 @@ pub struct Environment {
     pub keyspaces: Keyspaces,
     pub timeline: Timeline,
     pub checks: Checks,
-    /// The entries of each group, and when a node has first applied them. Only with a continuous backup.
+    /// The entries of each group, and when a node has first applied them. Only with a continuous
+    /// backup.
     pub applied: BTreeMap<GroupId, Vec<(Time, Entry)>>,
 }
 
@@ -78,7 +79,9 @@ impl Environment {
         if self.scenario.settings.backup {
             let log = self.applied.entry(group).or_default();
             log.extend(
-                log.last().is_none_or(|(_, last)| last.index < entry.index).then(|| (now, entry.clone())),
+                log.last()
+                    .is_none_or(|(_, last)| last.index < entry.index)
+                    .then(|| (now, entry.clone())),
             );
         }
         if group == DEFAULT_GROUP && self.catalog_changes() {
@@ -86,8 +89,8 @@ impl Environment {
         }
     }
 
-    /// Whether the first leader writes the initial members and keyspaces to the log. It does so only if necessary, to
-    /// keep the log short.
+    /// Whether the first leader writes the initial members and keyspaces to the log. It does so
+    /// only if necessary, to keep the log short.
     #[must_use]
     pub fn records_members(&self) -> bool {
         self.members_change() || self.keyspaces.has_others() || self.catalog_changes()
@@ -98,8 +101,8 @@ impl Environment {
         self.checks.group(group).expect("every group has one")
     }
 
-    /// Adds an event in a group at `id` to the trace. Roles and log positions appear only for the main group. Events of
-    /// other groups appear as text.
+    /// Adds an event in a group at `id` to the trace. Roles and log positions appear only for the
+    /// main group. Events of other groups appear as text.
     pub fn record_in(&mut self, group: GroupId, id: NodeId, what: EventKind) {
         if group == self.keyspaces.main() {
             self.timeline.record(Actor::Node(id), what);

@@ -35,7 +35,8 @@ pub enum Event {
         /// Whether the last jump was forward.
         forward: bool,
     },
-    /// An operator tries a change of the scenario's `catalog`, unless the cluster has accepted the last `proposal`.
+    /// An operator tries a change of the scenario's `catalog`, unless the cluster has accepted the
+    /// last `proposal`.
     ChangeKeyspace { change: usize, attempt: u64, proposal: Option<u64> },
     /// The command of an undo, which is this change of the scenario, takes its next step.
     FeedUndo { change: usize },
@@ -138,12 +139,14 @@ impl Local {
     }
 }
 
-/// The time of the one scheduled event that counts. Events cannot be canceled, so all others are void.
+/// The time of the one scheduled event that counts. Events cannot be canceled, so all others are
+/// void.
 #[derive(Default)]
 pub struct Timer(Option<Time>);
 
 impl Timer {
-    /// Sets the timer, unless it expires by `at` anyway. Returns whether the caller must schedule an event.
+    /// Sets the timer, unless it expires by `at` anyway. Returns whether the caller must schedule
+    /// an event.
     pub fn set(&mut self, at: Time) -> bool {
         let is_sooner = self.0.is_none_or(|scheduled| at < scheduled);
         if is_sooner {

@@ -68,7 +68,10 @@ impl World {
             Local::Report(input) => self.step(id, input),
             Local::Persist { group } => running.machine(group).begin_persist(env),
             Local::Persisted { group, index } => {
-                let Some(has_advanced) = running.machine(group).end_persist(index, disk, env) else { return };
+                let Some(has_advanced) = running.machine(group).end_persist(index, disk, env)
+                else {
+                    return;
+                };
                 if has_advanced {
                     self.step(id, Input::Durable { group, index });
                 }
@@ -87,9 +90,13 @@ impl World {
             Local::FollowCatalog => self.follow_catalog(id),
             Local::BarrierPassed => self.on_barrier_passed(id),
             Local::BackupRound => self.on_backup_round(id),
-            Local::BackupJob { id: job_id, job, fails } => self.on_backup_job(id, job_id, job, fails),
+            Local::BackupJob { id: job_id, job, fails } => {
+                self.on_backup_job(id, job_id, job, fails)
+            }
             Local::Caches => self.tick_caches(id),
-            Local::Watched { client, stream, message } => self.kv(id).on_watched(client, stream, message),
+            Local::Watched { client, stream, message } => {
+                self.kv(id).on_watched(client, stream, message)
+            }
         }
     }
 
@@ -141,7 +148,12 @@ impl World {
     }
 
     /// Checks `id` after a step of the shard `stepped`, or of any, and carries out the effects.
-    pub(super) fn on_stepped(&mut self, id: NodeId, stepped: Option<GroupId>, effects: Vec<Effect>) {
+    pub(super) fn on_stepped(
+        &mut self,
+        id: NodeId,
+        stepped: Option<GroupId>,
+        effects: Vec<Effect>,
+    ) {
         let now = self.env.now();
         let incarnation = self.hosts[&id].starts();
         let lanes = &self.hosts.running(id).expect("the node has just handled an input").lanes;
@@ -212,8 +224,12 @@ impl World {
                 let read = Local::ReadSnapshot { group, request };
                 env.timeline.schedule_local(host.incarnation(), delay, read);
             }
-            Effect::Became { group, role, term, leader } => self.on_became(id, group, role, term, leader),
-            Effect::Respond { sequence, response } => self.on_redis_response(id, sequence, Ok(response)),
+            Effect::Became { group, role, term, leader } => {
+                self.on_became(id, group, role, term, leader)
+            }
+            Effect::Respond { sequence, response } => {
+                self.on_redis_response(id, sequence, Ok(response))
+            }
             Effect::PublishMessages { .. } => unreachable!("nobody subscribes here"),
             Effect::Redis { group, message } => host.send_to_redis(group, message, env),
             Effect::Ignored { from, what, .. } => {
@@ -229,7 +245,14 @@ impl World {
         }
     }
 
-    fn on_became(&mut self, id: NodeId, group: GroupId, role: Role, term: Term, leader: Option<NodeId>) {
+    fn on_became(
+        &mut self,
+        id: NodeId,
+        group: GroupId,
+        role: Role,
+        term: Term,
+        leader: Option<NodeId>,
+    ) {
         let host = &mut self.hosts[&id];
         let env = &mut self.env;
         self.counts.elections += u64::from(role == Role::Leader);
@@ -287,7 +310,9 @@ impl World {
         let incarnation = host.starts();
         let installs = installs_snapshot(&input);
         let (running, disk) = host.up_with_disk();
-        let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else { return };
+        let Some(effects) = running.machine(group).step(local, input, disk, &mut self.env) else {
+            return;
+        };
         if let Some(repeated) = running.machine(group).inline.take_repeated() {
             host.send_to_redis(group, repeated, &mut self.env);
         }
@@ -321,14 +346,18 @@ impl World {
             }
             MachineEffect::ToNode(input) => running.machine(group).report(input, env),
             MachineEffect::Members { list } => self.on_members(id, &list),
-            MachineEffect::Respond { sequence, response } => self.on_redis_response(id, sequence, response),
+            MachineEffect::Respond { sequence, response } => {
+                self.on_redis_response(id, sequence, response)
+            }
             MachineEffect::Watch { stream, message } => {
                 running.connections.send(stream, message, &mut env.timeline);
             }
             // Simulated clients do not subscribe.
             MachineEffect::PublishMessages { .. } => {}
             MachineEffect::EndTicket { .. } => unreachable!("it has become responses"),
-            MachineEffect::ExpiryPostponed { .. } => unreachable!("these tables always have spare capacity"),
+            MachineEffect::ExpiryPostponed { .. } => {
+                unreachable!("these tables always have spare capacity")
+            }
             MachineEffect::Skipped { index, source } => {
                 env.report_violation(
                     Invariant::Assertion,
@@ -347,12 +376,24 @@ impl World {
         }
         let sender = self.hosts.running(from).expect("the sender is running");
         if let Some(oracle) = self.env.checks.group(group) {
-            oracle.on_sent(self.env.timeline.now(), from, sender.lanes.of_group(group), to, message);
+            oracle.on_sent(
+                self.env.timeline.now(),
+                from,
+                sender.lanes.of_group(group),
+                to,
+                message,
+            );
         }
     }
 
     /// Encodes a message and puts it on the link to `to`.
-    pub(super) fn transmit(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
+    pub(super) fn transmit(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        group: GroupId,
+        message: &PeerMessage,
+    ) {
         assert_ne!(from, to, "nodes never send messages to themselves");
         self.counts.messages += 1;
         let number = self.counts.messages;
@@ -375,8 +416,14 @@ impl World {
                 for delay in delays {
                     let message = number;
                     let bytes = bytes.clone();
-                    let event =
-                        Event::Message { to, from, bootstrap_id, message, bytes, sent_at: self.env.now() };
+                    let event = Event::Message {
+                        to,
+                        from,
+                        bootstrap_id,
+                        message,
+                        bytes,
+                        sent_at: self.env.now(),
+                    };
                     if let Some(event) = self.network.hold(link, event) {
                         self.env.timeline.schedule(delay, event);
                     }
@@ -409,7 +456,9 @@ impl World {
                 self.lose(to, number, "refused");
             }
             Ok((group, message)) => {
-                self.env.timeline.record(Actor::Node(to), EventKind::Delivered { message: number, from });
+                self.env
+                    .timeline
+                    .record(Actor::Node(to), EventKind::Delivered { message: number, from });
                 match message {
                     PeerMessage::Envelope(envelope) => self.on_envelope(to, from, number, envelope),
                     message => self.receive(to, from, group, message, sent_at),
@@ -423,9 +472,17 @@ impl World {
     }
 
     /// Whether `to` accepts this message of `from`.
-    pub(super) fn accepts(&self, to: NodeId, from: NodeId, bootstrap_id: u64, message: &PeerMessage) -> bool {
-        let access =
-            self.hosts.running(to).and_then(|receiver| receiver.known.access(from, bootstrap_id).ok());
+    pub(super) fn accepts(
+        &self,
+        to: NodeId,
+        from: NodeId,
+        bootstrap_id: u64,
+        message: &PeerMessage,
+    ) -> bool {
+        let access = self
+            .hosts
+            .running(to)
+            .and_then(|receiver| receiver.known.access(from, bootstrap_id).ok());
         access.is_some_and(|access| access == Access::Full || message.is_of_leader())
     }
 
@@ -441,7 +498,9 @@ impl World {
         let local = self.hosts[&to].clock.local(self.env.now());
         let sent_at = Time(local.0.saturating_sub(self.env.now().since(sent_at).as_nanos() as u64));
         match message {
-            message if Monitor::handles(&message) => self.send_to_monitor(to, from, sent_at, message),
+            message if Monitor::handles(&message) => {
+                self.send_to_monitor(to, from, sent_at, message)
+            }
             PeerMessage::PubSub(message) => self.on_pubsub(to, from, message),
             message => self.step_or_keep(to, Input::Peer { from, group, message, sent_at }),
         }
@@ -471,7 +530,8 @@ impl World {
     /// Sends the keepalives of a node that is stalled.
     pub(super) fn send_keepalives(&mut self, id: NodeId) {
         if self.hosts[&id].schedule_keepalives(&mut self.env) {
-            let keepalives: Vec<_> = self.host(id).up().lanes.iter().flat_map(Node::keepalives).collect();
+            let keepalives: Vec<_> =
+                self.host(id).up().lanes.iter().flat_map(Node::keepalives).collect();
             for (to, group, message) in keepalives {
                 self.send(id, to, group, &message);
             }

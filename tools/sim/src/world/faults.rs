@@ -46,7 +46,8 @@ impl World {
         }
     }
 
-    /// Starts the faults that wait for a membership change, if `effects` contain one that `id` has started as leader.
+    /// Starts the faults that wait for a membership change, if `effects` contain one that `id` has
+    /// started as leader.
     pub(super) fn begin_waiting_faults(&mut self, id: NodeId, effects: &[Effect]) {
         let changes = |effect: &Effect| match effect {
             Effect::Append { group, log, .. } => {
@@ -71,7 +72,9 @@ impl World {
         let all: Vec<u64> = self.hosts.iter().map(|host| host.id.0).collect();
         let links = planned.kind.blocked_links(node.map(|id| id.0), &all);
         let incarnation = node.map_or(0, |id| self.hosts[&id].starts());
-        self.faults.active.insert(fault, Active { target: node, incarnation, links: links.clone() });
+        self.faults
+            .active
+            .insert(fault, Active { target: node, incarnation, links: links.clone() });
         if planned.for_us > 0 {
             self.env.timeline.schedule(1000 * planned.for_us, Event::EndFault { fault });
         }
@@ -94,7 +97,8 @@ impl World {
                 self.network.degrade(fault, by);
             }
             FaultKind::Transfer { to } => {
-                if let Some(leader) = self.leader().filter(|leader| !self.hosts.is_paused(*leader)) {
+                if let Some(leader) = self.leader().filter(|leader| !self.hosts.is_paused(*leader))
+                {
                     let group = self.env.keyspaces.main();
                     let to = NodeId(*to);
                     self.step(leader, Input::TransferLeadership { group, to });
@@ -112,7 +116,8 @@ impl World {
                 } else {
                     self.host(id).plan_crash(Some((*after_effects, *power)));
                 }
-                // The node is down for this time, even if it crashes later. Restarting a running node has no effect.
+                // The node is down for this time, even if it crashes later. Restarting a running
+                // node has no effect.
                 self.env.timeline.schedule(for_ns.max(MS), Event::Restart { node: id });
                 if for_ns == 0 {
                     self.env.timeline.schedule(MS, Event::EndFault { fault });
@@ -141,13 +146,17 @@ impl World {
                     self.host(id).disk.misdirect_next_write(at);
                 }
             }
-            FaultKind::FlipBit { .. } | FaultKind::LatentSectorError { .. } | FaultKind::Wipe { .. } => {
+            FaultKind::FlipBit { .. }
+            | FaultKind::LatentSectorError { .. }
+            | FaultKind::Wipe { .. } => {
                 self.damage(fault, kind, id, for_ns);
             }
             FaultKind::CopyDisk { .. } => self.copy_disk(fault, id),
             FaultKind::OldCopy { .. } => self.hosts[&id].copy_replicas(&self.env),
             FaultKind::ClockJump { by_ms, .. } => self.hosts[&id].jump_clock(*by_ms, &mut self.env),
-            FaultKind::ClockDrift { ppm, .. } => self.hosts[&id].set_drift(Some(*ppm), &mut self.env),
+            FaultKind::ClockDrift { ppm, .. } => {
+                self.hosts[&id].set_drift(Some(*ppm), &mut self.env)
+            }
             FaultKind::ClockStrobe { .. } => self.strobe(fault, false),
             FaultKind::Isolate { .. }
             | FaultKind::Partition { .. }
@@ -158,8 +167,12 @@ impl World {
     }
 
     pub(super) fn end_fault(&mut self, fault: usize) {
-        let Some(Active { target, incarnation, links }) = self.faults.active.remove(&fault) else { return };
-        self.env.timeline.record(target.map_or(Actor::World, Actor::Node), EventKind::FaultEnded { fault });
+        let Some(Active { target, incarnation, links }) = self.faults.active.remove(&fault) else {
+            return;
+        };
+        self.env
+            .timeline
+            .record(target.map_or(Actor::World, Actor::Node), EventKind::FaultEnded { fault });
         self.network.reconnect(&links);
         let kind = self.env.scenario.faults[fault].kind.clone();
         match (&kind, target) {
@@ -182,7 +195,9 @@ impl World {
                 self.host(id).disk.cancel_failures();
                 self.operate(id);
             }
-            (FaultKind::ClockDrift { .. }, Some(id)) => self.hosts[&id].set_drift(None, &mut self.env),
+            (FaultKind::ClockDrift { .. }, Some(id)) => {
+                self.hosts[&id].set_drift(None, &mut self.env)
+            }
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).plan_crash(None),
             (FaultKind::OldCopy { .. }, Some(id)) => self.revert_replicas(id),
             (FaultKind::CopyDisk { beside, .. }, Some(id)) => self.start_copy(fault, id, *beside),
@@ -212,7 +227,8 @@ impl World {
         let by_ms = *by_ms;
         let every_ns = (*every_ms).max(1) * MS;
         if let Some(id) = active.target {
-            self.hosts[&id].jump_clock(if forward { by_ms.saturating_neg() } else { by_ms }, &mut self.env);
+            self.hosts[&id]
+                .jump_clock(if forward { by_ms.saturating_neg() } else { by_ms }, &mut self.env);
             self.env.timeline.schedule(every_ns, Event::Strobe { fault, forward: !forward });
         }
     }
@@ -227,14 +243,24 @@ impl World {
     fn damage(&mut self, fault: usize, kind: &FaultKind, id: NodeId, for_ns: u64) {
         self.note_repairs();
         self.crash(id, false);
-        let mut rng =
-            self.env.timeline.noise().of(Topic::Damage, id.0, self.env.scenario.faults[fault].at_us);
-        let keyspaces: Vec<_> =
-            self.env.keyspaces.declarations.iter().map(|keyspace| keyspace.id.0.to_string()).collect();
+        let mut rng = self.env.timeline.noise().of(
+            Topic::Damage,
+            id.0,
+            self.env.scenario.faults[fault].at_us,
+        );
+        let keyspaces: Vec<_> = self
+            .env
+            .keyspaces
+            .declarations
+            .iter()
+            .map(|keyspace| keyspace.id.0.to_string())
+            .collect();
         let space = &keyspaces[rng.below(keyspaces.len() as u64) as usize];
         let apply = |disk: &mut HostDisk| match kind {
             FaultKind::FlipBit { place, .. } => disk.flip_bit(*place, &mut rng.clone()),
-            FaultKind::LatentSectorError { place, .. } => disk.break_sector(*place, &mut rng.clone()),
+            FaultKind::LatentSectorError { place, .. } => {
+                disk.break_sector(*place, &mut rng.clone())
+            }
             FaultKind::Wipe { what, .. } => {
                 disk.wipe(*what, space, &mut rng.clone());
                 true
@@ -247,7 +273,8 @@ impl World {
                 self.hosts[&id].on_wiped(*what, self.env.scenario.nodes);
                 match what {
                     Wiped::Tables | Wiped::Row => self.env.checks.on_tables_deleted(id),
-                    // A leaderless replica catches up after a doubtful batch, but does not wait for that.
+                    // A leaderless replica catches up after a doubtful batch, but does not wait for
+                    // that.
                     Wiped::LastBatch => self.env.checks.on_reverted(id),
                     Wiped::All | Wiped::Log | Wiped::Segment => {}
                 }
@@ -256,18 +283,20 @@ impl World {
         self.env.timeline.schedule(for_ns.max(self.clock_lag_ns(id)), Event::Restart { node: id });
     }
 
-    /// After this time, the wall clock of `id` is not behind any timestamp that a leaderless replica has used so far.
+    /// After this time, the wall clock of `id` is not behind any timestamp that a leaderless
+    /// replica has used so far.
     fn clock_lag_ns(&self, id: NodeId) -> u64 {
         let ahead_ms = |host: &Host| host.wall_clock.ahead_ms();
-        let behind_ms = self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
+        let behind_ms =
+            self.hosts.iter().map(ahead_ms).max().unwrap_or(0) - ahead_ms(&self.hosts[&id]);
         if self.env.checks.has_shards() { (behind_ms.unsigned_abs() + 1) * MS } else { MS }
     }
 
-    /// Stops the node, and starts its leaderless replicas from an old copy, as if a virtual machine was reset to a
-    /// snapshot. Its clock must not be behind the time when it stopped.
+    /// Stops the node, and starts its leaderless replicas from an old copy, as if a virtual machine
+    /// was reset to a snapshot. Its clock must not be behind the time when it stopped.
     ///
-    /// The Raft groups on the same disk stay as they are. Raft does not permit that a node forgets its votes and
-    /// acknowledgments, so operators must not start such a node.
+    /// The Raft groups on the same disk stay as they are. Raft does not permit that a node forgets
+    /// its votes and acknowledgments, so operators must not start such a node.
     fn revert_replicas(&mut self, id: NodeId) {
         let Some(copy) = self.host(id).take_old_copy() else { return };
         self.crash(id, false);
@@ -297,7 +326,8 @@ impl World {
         });
         // A node with an empty disk is not in the core, but its machine is.
         let core = if self.env.scenario.settings.healing { self.hosts.ids() } else { core };
-        let lacks_hosts = core.len() < self.hosts.len() || !self.env.scenario.settings.lost_nodes.is_empty();
+        let lacks_hosts =
+            core.len() < self.hosts.len() || !self.env.scenario.settings.lost_nodes.is_empty();
         let numbers: Vec<u64> = core.iter().map(|id| id.0).collect();
         let all: Vec<u64> = self.hosts.ids().iter().map(|id| id.0).collect();
         self.faults.await_change.clear();
@@ -319,9 +349,12 @@ impl World {
         }
     }
 
-    /// Only a host that never returns may know whether the last batch of `id` was acknowledged. The operator says no.
+    /// Only a host that never returns may know whether the last batch of `id` was acknowledged. The
+    /// operator says no.
     fn accept_torn_batch(&mut self, id: NodeId) {
-        if self.hosts[&id].disk.is_harmed() || self.env.checks.catalog().in_memory().next().is_some() {
+        if self.hosts[&id].disk.is_harmed()
+            || self.env.checks.catalog().in_memory().next().is_some()
+        {
             return;
         }
         self.host(id).accepts_loss = true;

@@ -1,4 +1,5 @@
-//! Disks that are damaged, emptied, rolled back or cloned, and the fault model within which all of that must heal.
+//! Disks that are damaged, emptied, rolled back or cloned, and the fault model within which all of
+//! that must heal.
 //!
 //! | while | this can happen |
 //! |---|---|
@@ -6,8 +7,8 @@
 //! | others have damaged entries or tables | the same on a further node, if some member keeps a copy of everything |
 //! | a member is connected | a clone of it starts |
 //!
-//! A fault outside this model only restarts its node. A host has one member id, so another host stands for a machine
-//! that rejoins.
+//! A fault outside this model only restarts its node. A host has one member id, so another host
+//! stands for a machine that rejoins.
 
 use super::disk::HostDisk;
 use super::event::Event;
@@ -44,7 +45,8 @@ pub struct Healing {
     successors: BTreeMap<NodeId, NodeId>,
     /// Of each running node: its own runs, and those of its peers.
     runs: BTreeMap<NodeId, (Vec<Run>, PeerRuns)>,
-    /// By sender and receiver: when the last ping has arrived, and the run that the receiver has on its disk.
+    /// By sender and receiver: when the last ping has arrived, and the run that the receiver has on
+    /// its disk.
     connections: BTreeMap<(NodeId, NodeId), Time>,
     saved: BTreeMap<(NodeId, NodeId), Run>,
     /// By fault: a disk, and how far its run had got.
@@ -89,10 +91,13 @@ impl World {
     pub(super) fn is_replaced(&self, id: NodeId) -> bool {
         let list = self.env.checks.members();
         let is_settled = |group| {
-            let leader =
-                self.hosts.leader_of(group).and_then(|leader| self.hosts.running(leader)?.group(group));
-            let leader =
-                leader.map(|group| group.raft()).filter(|raft| raft.commit() >= raft.configuration_index());
+            let leader = self
+                .hosts
+                .leader_of(group)
+                .and_then(|leader| self.hosts.running(leader)?.group(group));
+            let leader = leader
+                .map(|group| group.raft())
+                .filter(|raft| raft.commit() >= raft.configuration_index());
             leader.map(|raft| raft.configuration().clone()) == list.configuration(group)
         };
         let is_moving = list.replicas.values().any(|placement| placement.replicas.is_moving());
@@ -107,7 +112,8 @@ impl World {
         })
     }
 
-    /// Whether the damage that `apply` does to the disk of the stopped node `id` is within the model. Records it then.
+    /// Whether the damage that `apply` does to the disk of the stopped node `id` is within the
+    /// model. Records it then.
     pub(super) fn admits_damage(
         &mut self,
         id: NodeId,
@@ -157,9 +163,9 @@ impl World {
         let harmed = &self.healing.harmed;
         let list = self.env.checks.members();
         let has_good_replica = |shard| {
-            list.replicas
-                .get(&shard)
-                .is_some_and(|placed| placed.replicas.current.keys().any(|id| !harmed.contains_key(id)))
+            list.replicas.get(&shard).is_some_and(|placed| {
+                placed.replicas.current.keys().any(|id| !harmed.contains_key(id))
+            })
         };
         if harmed.values().any(|harm| matches!(harm, Harm::Log | Harm::Identity))
             || !self.env.checks.leaderless_shards().all(has_good_replica)
@@ -175,13 +181,19 @@ impl World {
             if groups.get(&UNKNOWN_GROUPS).is_some_and(|log| log.loss.is_certain) {
                 return false;
             }
-            let is_voter =
-                |group: GroupId| list.configuration(group).is_none_or(|members| members.is_voter(host.id));
+            let is_voter = |group: GroupId| {
+                list.configuration(group).is_none_or(|members| members.is_voter(host.id))
+            };
             for (group, log) in groups.into_iter().filter(|(group, _)| is_voter(*group)) {
-                logs.entry(group).or_default().push((harmed.get(&host.id) != Some(&Harm::Tables), log));
+                logs.entry(group)
+                    .or_default()
+                    .push((harmed.get(&host.id) != Some(&Harm::Tables), log));
             }
         }
-        self.env.checks.groups().all(|group| logs.get(&group).is_none_or(|logs| can_be_rebuilt(logs)))
+        self.env
+            .checks
+            .groups()
+            .all(|group| logs.get(&group).is_none_or(|logs| can_be_rebuilt(logs)))
     }
 
     pub(super) fn start_upkeep(&mut self, id: NodeId) {
@@ -191,7 +203,9 @@ impl World {
         } else if self.hosts[&id].serves() {
             return;
         }
-        self.env.timeline.schedule(MS, Event::Upkeep { node: id, incarnation: self.hosts[&id].starts() });
+        self.env
+            .timeline
+            .schedule(MS, Event::Upkeep { node: id, incarnation: self.hosts[&id].starts() });
     }
 
     pub(super) fn on_upkeep(&mut self, id: NodeId, incarnation: u64) {
@@ -224,14 +238,22 @@ impl World {
 
     /// The members with which the machine of `id` can complete a handshake.
     fn reached_by(&self, id: NodeId) -> Vec<NodeId> {
-        let is_reached =
-            |peer: &NodeId| *peer != id && self.are_connected(id, *peer) && !self.hosts.is_paused(*peer);
-        self.healing.runs.keys().copied().filter(is_reached).filter(|peer| self.is_member(*peer)).collect()
+        let is_reached = |peer: &NodeId| {
+            *peer != id && self.are_connected(id, *peer) && !self.hosts.is_paused(*peer)
+        };
+        self.healing
+            .runs
+            .keys()
+            .copied()
+            .filter(is_reached)
+            .filter(|peer| self.is_member(*peer))
+            .collect()
     }
 
     fn is_member(&self, id: NodeId) -> bool {
         self.hosts[&id].can_return()
-            && (id.0 <= self.env.scenario.nodes || self.env.checks.members().present.contains_key(&id))
+            && (id.0 <= self.env.scenario.nodes
+                || self.env.checks.members().present.contains_key(&id))
     }
 
     fn admit(&mut self, peer: NodeId, id: NodeId, runs: &[Run]) -> Result<(), RunRefusal> {
@@ -258,7 +280,12 @@ impl World {
     fn save_runs(&mut self, id: NodeId) {
         let seen = self.healing.runs[&id].1.seen().clone();
         if !self.healing.copies.is_empty()
-            && self.host(id).up().bootstrap.remember(|history| history.seen.clone_from(&seen)).is_ok()
+            && self
+                .host(id)
+                .up()
+                .bootstrap
+                .remember(|history| history.seen.clone_from(&seen))
+                .is_ok()
         {
             self.healing.saved.extend(seen.into_iter().map(|(from, run)| ((from, id), run)));
         }
@@ -287,10 +314,13 @@ impl World {
         // A mark counts as a batch after a start.
         let is_later =
             |saved: &Run| (saved.number, saved.next_batch) > (copied.number, copied.next_batch + 1);
-        let mut peers = self.hosts.ids().into_iter().filter(|peer| *peer != id && self.is_member(*peer));
+        let mut peers =
+            self.hosts.ids().into_iter().filter(|peer| *peer != id && self.is_member(*peer));
         let is_known = peers.all(|peer| self.healing.saved.get(&(id, peer)).is_some_and(is_later));
         self.note_repairs();
-        if is_known && self.admits_damage(id, &self.env.scenario.faults[fault].kind.clone(), &|_| true) {
+        if is_known
+            && self.admits_damage(id, &self.env.scenario.faults[fault].kind.clone(), &|_| true)
+        {
             self.crash_and_restart(id, false, MS);
             self.host(id).disk = disk;
             self.healing.rolled_back = Some(id);
@@ -300,11 +330,16 @@ impl World {
     fn start_clone(&mut self, id: NodeId, disk: HostDisk) {
         let mut clone = Host::new(id, &self.env);
         clone.disk = disk;
-        let runs =
-            clone.start(false, &mut self.env).expect("a copy of a disk that works").bootstrap.history().runs;
+        let runs = clone
+            .start(false, &mut self.env)
+            .expect("a copy of a disk that works")
+            .bootstrap
+            .history()
+            .runs;
         let now = self.env.now();
         for peer in self.reached_by(id) {
-            if self.healing.connections.get(&(id, peer)).is_some_and(|at| now.since(*at) < SILENCE) {
+            if self.healing.connections.get(&(id, peer)).is_some_and(|at| now.since(*at) < SILENCE)
+            {
                 coverage_points::CLONE_REFUSED.reach();
                 if self.admit(peer, id, &runs).is_ok() {
                     self.env.report_violation(
@@ -316,7 +351,8 @@ impl World {
         }
     }
 
-    /// The node has no effect on the cluster until a peer accepts it. The checks of its start then find what it lacks.
+    /// The node has no effect on the cluster until a peer accepts it. The checks of its start then
+    /// find what it lacks.
     pub(super) fn on_rolled_back(&mut self, id: NodeId, mut opened: Opened) {
         self.host(id).disk.keep_power();
         let runs = opened.bootstrap.history().runs;
@@ -355,8 +391,10 @@ impl World {
             return coverage_points::REJOINED.reach();
         }
         self.env.timeline.schedule(3 * INTERVAL_NS, Event::Rejoin { old, new });
-        let Some(asked) =
-            self.hosts.leader_of(DEFAULT_GROUP).filter(|leader| self.reached_by(new).contains(leader))
+        let Some(asked) = self
+            .hosts
+            .leader_of(DEFAULT_GROUP)
+            .filter(|leader| self.reached_by(new).contains(leader))
         else {
             return;
         };
@@ -369,28 +407,39 @@ impl World {
     }
 }
 
-/// Whether a member has its tables, and each later entry is intact in some log. The flag says who has tables.
+/// Whether a member has its tables, and each later entry is intact in some log. The flag says who
+/// has tables.
 fn can_be_rebuilt(logs: &[(bool, RecoveredGroup)]) -> bool {
     let entries = || logs.iter().flat_map(|(_, log)| &log.entries);
     let has_copy = |damaged: &Entry| {
         entries().any(|entry| {
-            (entry.index, entry.term) == (damaged.index, damaged.term) && entry.payload != Payload::Damaged
+            (entry.index, entry.term) == (damaged.index, damaged.term)
+                && entry.payload != Payload::Damaged
         })
     };
-    let floor =
-        logs.iter().map(|(_, log)| &log.snapshot).max_by_key(|floor| floor.index).expect("there are logs");
+    let floor = logs
+        .iter()
+        .map(|(_, log)| &log.snapshot)
+        .max_by_key(|floor| floor.index)
+        .expect("there are logs");
     let reaches_floor = |log: &RecoveredGroup| {
         log.snapshot.index == floor.index
-            || log.entries.iter().any(|entry| (entry.index, entry.term) == (floor.index, floor.term))
+            || log
+                .entries
+                .iter()
+                .any(|entry| (entry.index, entry.term) == (floor.index, floor.term))
     };
     let base = logs
         .iter()
         .filter(|(has_tables, log)| *has_tables && reaches_floor(log))
         .map(|(_, log)| log.snapshot.index)
         .max();
-    let has_lost_end = logs.iter().any(|(_, log)| log.loss.is_certain && log.loss.concerns(log.last()));
+    let has_lost_end =
+        logs.iter().any(|(_, log)| log.loss.is_certain && log.loss.concerns(log.last()));
     !has_lost_end
         && base.is_some_and(|base| {
-            entries().filter(|entry| entry.index > base && entry.payload == Payload::Damaged).all(has_copy)
+            entries()
+                .filter(|entry| entry.index > base && entry.payload == Payload::Damaged)
+                .all(has_copy)
         })
 }

@@ -16,7 +16,9 @@ use quorate_kv::watch::HubOptions;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Input, LogRequest, MachineInput, StallDetector, ToMachine};
 use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan};
-use quorate_storage::{BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions};
+use quorate_storage::{
+    BootstrapRecord, Disk, FaultyDisk, RecoveredGroup, Wal, WalError, WalOptions,
+};
 use quorate_table::{Engine, LaggingEngine};
 use quorate_types::{ClusterId, DirectoryId, GroupId, LogIndex, NodeId, Rng, Term, Time};
 use std::collections::BTreeMap;
@@ -159,7 +161,8 @@ impl Host {
         }
     }
 
-    /// Handles the timer of the node, or of the state machine of `group`. Returns whether a tick is due.
+    /// Handles the timer of the node, or of the state machine of `group`. Returns whether a tick is
+    /// due.
     pub fn on_timer(&mut self, group: Option<GroupId>, at: Time, env: &mut Environment) -> bool {
         self.running
             .as_mut()
@@ -171,11 +174,14 @@ impl Host {
         running.log.queue(job, disk, env);
     }
 
-    /// Reads the log for a follower. A leader keeps entries only for members, because any snapshot tells a former
-    /// member of its removal.
+    /// Reads the log for a follower. A leader keeps entries only for members, because any snapshot
+    /// tells a former member of its removal.
     pub fn read_log(&mut self, group: GroupId, request: LogRequest, env: &mut Environment) {
         let running = self.up();
-        if running.group(group).is_some_and(|group| !group.raft().configuration().contains(request.to)) {
+        if running
+            .group(group)
+            .is_some_and(|group| !group.raft().configuration().contains(request.to))
+        {
             running.log.on_former_member(group, request.to);
         }
         self.queue_log(LogJob::Read { group, request }, env);
@@ -191,22 +197,30 @@ impl Host {
         self.queue_machine(group, MachineInput::Redis { message, unix }, env);
     }
 
-    /// Begins a new incarnation and opens the data. With `may_lose_power`, the power sometimes fails during a restart.
+    /// Begins a new incarnation and opens the data. With `may_lose_power`, the power sometimes
+    /// fails during a restart.
     ///
     /// # Errors
     /// [`OpenError`].
-    pub fn start(&mut self, may_lose_power: bool, env: &mut Environment) -> Result<Opened, OpenError> {
+    pub fn start(
+        &mut self,
+        may_lose_power: bool,
+        env: &mut Environment,
+    ) -> Result<Opened, OpenError> {
         let now = env.now();
         let id = self.id;
         let is_restart = self.incarnation > 0;
         self.incarnation += 1;
         if is_restart {
-            let base = MS * 1000 + env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
+            let base =
+                MS * 1000 + env.timeline.decide(Topic::ClockBase, id).below(CLOCK_BASE_MAX_NS);
             self.clock.restart(now, Time(base));
         }
         let mut seeds = env.timeline.decide(Topic::Start, id);
-        let interruption = (is_restart && may_lose_power).then(|| env.timeline.decide(Topic::StartCrash, id));
-        if let Some(mut rng) = interruption.filter(|rng| rng.clone().chance(1, START_CRASH_CHANCE)) {
+        let interruption =
+            (is_restart && may_lose_power).then(|| env.timeline.decide(Topic::StartCrash, id));
+        if let Some(mut rng) = interruption.filter(|rng| rng.clone().chance(1, START_CRASH_CHANCE))
+        {
             rng.next_u64();
             self.disk.cut_power_at(1 + rng.below(20));
         }
@@ -215,8 +229,8 @@ impl Host {
         self.open(env, &members, self.clock.local(now), &mut seeds)
     }
 
-    /// Stops the node, which must be up. With `power`, unsynced data can be lost. Returns the clients that had a watch
-    /// stream.
+    /// Stops the node, which must be up. With `power`, unsynced data can be lost. Returns the
+    /// clients that had a watch stream.
     pub fn stop(&mut self, power: bool, env: &mut Environment) -> Vec<u64> {
         let mut rng = env.timeline.decide(Topic::Survivors, self.id);
         let mut running = self.running.take().expect("callers check that the node is up");
@@ -244,7 +258,10 @@ impl Host {
             self.disk.kill_processes();
         }
         if let Err(description) = self.disk.tables().check_space() {
-            env.report_violation(Invariant::DiskSpace, format!("On node {}, {description}.", self.id));
+            env.report_violation(
+                Invariant::DiskSpace,
+                format!("On node {}, {description}.", self.id),
+            );
         }
         streams
     }
@@ -264,7 +281,8 @@ impl Host {
         self.crash_after = after;
     }
 
-    /// Counts an effect of the node. If a planned crash is due, returns whether it is a power failure.
+    /// Counts an effect of the node. If a planned crash is due, returns whether it is a power
+    /// failure.
     pub fn count_effect(&mut self) -> Option<bool> {
         let (left, power) = self.crash_after.as_mut()?;
         let is_due = *left == 0;
@@ -284,7 +302,8 @@ impl Host {
         }
     }
 
-    /// Schedules the next keepalives of a paused node, if pauses are stalls. Returns whether they are due now.
+    /// Schedules the next keepalives of a paused node, if pauses are stalls. Returns whether they
+    /// are due now.
     pub fn schedule_keepalives(&self, env: &mut Environment) -> bool {
         let Some(detector) = self.stall_detector(env) else { return false };
         let interval = detector.interval();
@@ -298,8 +317,10 @@ impl Host {
     /// Only while the node is paused, and if pauses are stalls.
     fn stall_detector(&self, env: &Environment) -> Option<StallDetector> {
         let Settings { stalls, heartbeat_ms, election_max_ms, .. } = env.scenario.settings;
-        let detector =
-            StallDetector::new(Duration::from_millis(heartbeat_ms), Duration::from_millis(election_max_ms));
+        let detector = StallDetector::new(
+            Duration::from_millis(heartbeat_ms),
+            Duration::from_millis(election_max_ms),
+        );
         (stalls && self.is_paused()).then_some(detector)
     }
 
@@ -316,13 +337,21 @@ impl Host {
         }
         if let Some(detector) = self.stall_detector(env) {
             let duration = detector.stalled_for(env.now(), self.paused_at, self.paused_at);
-            env.timeline.schedule_local(self.incarnation(), 0, Local::Report(Input::Stalled { duration }));
+            env.timeline.schedule_local(
+                self.incarnation(),
+                0,
+                Local::Report(Input::Stalled { duration }),
+            );
         }
         // Messages that waited are handled before timers, as in a round of the executor.
         let is_tick = |event: &Event| {
-            matches!(event, Event::Local { what: Local::Tick { .. } | Local::MachineTick { .. }, .. })
+            matches!(
+                event,
+                Event::Local { what: Local::Tick { .. } | Local::MachineTick { .. }, .. }
+            )
         };
-        let (ticks, others): (Vec<_>, Vec<_>) = self.held.take().into_iter().flatten().partition(is_tick);
+        let (ticks, others): (Vec<_>, Vec<_>) =
+            self.held.take().into_iter().flatten().partition(is_tick);
         for event in others.into_iter().chain(ticks) {
             env.timeline.schedule(0, event);
         }
@@ -330,8 +359,8 @@ impl Host {
 
     pub fn jump_clock(&mut self, by_ms: i64, env: &mut Environment) {
         if env.scenario.redis.is_some() || env.checks.has_shards() {
-            // Redis data depends on wall clocks, which people and time servers can change. The monotonic clock for
-            // timers does not jump.
+            // Redis data depends on wall clocks, which people and time servers can change. The
+            // monotonic clock for timers does not jump.
             return self.wall_clock.jump(by_ms);
         }
         self.clock.jump(env.now(), by_ms);
@@ -346,8 +375,8 @@ impl Host {
 
     pub fn on_wiped(&mut self, what: Wiped, initial_members: u64) {
         if what == Wiped::All {
-            // The node starts with its old flags and must not vote. It cannot detect the loss if it is the only
-            // initial member or joined later. Then it must not return.
+            // The node starts with its old flags and must not vote. It cannot detect the loss if it
+            // is the only initial member or joined later. Then it must not return.
             self.is_empty = true;
             self.stays_down = initial_members < 2 || self.id.0 > initial_members;
         }
@@ -363,7 +392,8 @@ impl Host {
         self.resume(env);
     }
 
-    /// Lets the cluster start at `first_index`: every node has applied the entries up to it, and no log contains them.
+    /// Lets the cluster start at `first_index`: every node has applied the entries up to it, and no
+    /// log contains them.
     ///
     /// # Errors
     /// [`OpenError`]; never on a disk without faults.
@@ -373,8 +403,11 @@ impl Host {
         }
         self.age_groups(env)?;
         if env.keyspaces.has_others() {
-            let tables =
-                self.disk.tables().open(&DEFAULT_GROUP.0.to_string()).expect("tables without faults");
+            let tables = self
+                .disk
+                .tables()
+                .open(&DEFAULT_GROUP.0.to_string())
+                .expect("tables without faults");
             let mut default =
                 Kv::open_with(tables, env.scenario.settings.machine_options()).expect("valid rows");
             env.keyspaces.restore_catalog(&mut default);
@@ -395,10 +428,12 @@ impl Host {
             self.open(env, &members, now, &mut Rng::new(0))?;
         groups.retain(|opened| opened.machine.stored().at.index < first);
         for OpenedGroup { group, mut machine, .. } in groups {
-            let entry = |index| Entry { term: Term(1), index: LogIndex(index), payload: Payload::NoOp };
+            let entry =
+                |index| Entry { term: Term(1), index: LogIndex(index), payload: Payload::NoOp };
             let entries = MachineInput::Apply { entries: (1..=first.0).map(entry).collect() };
             // Redis data is written to the tables 1 second later.
-            for (at, input) in [(now, entries), (now + Duration::from_secs(1), MachineInput::Tick)] {
+            for (at, input) in [(now, entries), (now + Duration::from_secs(1), MachineInput::Tick)]
+            {
                 machine.step(at, input, &mut Vec::new()).expect("tables without faults");
             }
             machine.persist_handle().persist().expect("tables without faults");
@@ -416,8 +451,8 @@ impl Host {
         Ok(())
     }
 
-    /// The bootstrap record on an empty disk. At the start of a run, the cluster has already completed its bootstrap.
-    /// Only a node that has lost its disk comes with a new directory.
+    /// The bootstrap record on an empty disk. At the start of a run, the cluster has already
+    /// completed its bootstrap. Only a node that has lost its disk comes with a new directory.
     fn new_directory(&self, members: &[NodeId]) -> BootstrapRecord {
         let others = members.iter().copied().filter(|member| *member != self.id);
         let directory = |id: NodeId, incarnation| DirectoryId(id.0 << 32 | incarnation);
@@ -453,10 +488,13 @@ impl Host {
 
     /// Removes the copy, and returns it if the node could start from it.
     pub fn take_old_copy(&mut self) -> Option<OldCopy> {
-        self.old_copy.take().filter(|_| self.is_up() && !self.disk.is_harmed() && !self.disk.is_full())
+        self.old_copy
+            .take()
+            .filter(|_| self.is_up() && !self.disk.is_harmed() && !self.disk.is_full())
     }
 
-    /// Replaces the leaderless replicas by a copy. The node must be down. Returns false if it never starts again.
+    /// Replaces the leaderless replicas by a copy. The node must be down. Returns false if it never
+    /// starts again.
     ///
     /// # Errors
     /// [`WalError`]; never on a disk without faults.

@@ -58,7 +58,8 @@ impl Hosts {
         2 * nodes.len() > self.0.len()
     }
 
-    /// The leader of a group. If several nodes consider themselves leader, the one with the highest term.
+    /// The leader of a group. If several nodes consider themselves leader, the one with the highest
+    /// term.
     #[must_use]
     pub fn leader_of(&self, group: GroupId) -> Option<NodeId> {
         let leaders = self.0.iter().filter_map(|host| {

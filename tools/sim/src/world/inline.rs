@@ -1,8 +1,9 @@
-//! Threads with other work that run a state machine: connections that execute their own requests, and keep the
-//! responses until their tickets end.
+//! Threads with other work that run a state machine: connections that execute their own requests,
+//! and keep the responses until their tickets end.
 
 use quorate_node::{
-    Executed, Machine, MachineEffect, MachineFailure, MachineInput, Origin, RedisRequest, Ticket, ToMachine,
+    Executed, Machine, MachineEffect, MachineFailure, MachineInput, Origin, RedisRequest, Ticket,
+    ToMachine,
 };
 use quorate_redis_data::ShardResponse;
 use quorate_types::{Rng, Time};
@@ -24,7 +25,8 @@ impl InlineThreads {
         deadline.max(self.turn_ends_at.unwrap_or_default())
     }
 
-    /// As [`Machine::step`], but mostly within this allowance unless it is 0. Tickets become responses.
+    /// As [`Machine::step`], but mostly within this allowance unless it is 0. Tickets become
+    /// responses.
     pub fn step(
         &mut self,
         machine: &mut Machine,
@@ -35,15 +37,17 @@ impl InlineThreads {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
         let is_inline = allowance > 0 && rng.chance(4, 5);
-        let rest = if is_inline { self.execute(machine, now, input, allowance, out) } else { Some(input) };
+        let rest =
+            if is_inline { self.execute(machine, now, input, allowance, out) } else { Some(input) };
         let Some(input) = rest else {
             self.turn_ends_at.get_or_insert(now + Duration::from_nanos(rng.below(TURN_MAX_NS)));
             return Ok(());
         };
         // Timers wake the machine's own thread.
         let is_timer = self.turn_ends_at.take().is_none() && matches!(input, MachineInput::Tick);
-        let allowance = (is_inline && !is_timer && machine.can_step_inline(&input, allowance, false))
-            .then_some(allowance);
+        let allowance =
+            (is_inline && !is_timer && machine.can_step_inline(&input, allowance, false))
+                .then_some(allowance);
         machine.step_within(now, input, allowance, out)?;
         self.end_tickets(out);
         Ok(())
@@ -66,9 +70,15 @@ impl InlineThreads {
         let mut rest = Vec::new();
         for mut request in requests {
             let is_here = matches!(request.origin, Origin::Here(_));
-            match is_here.then(|| machine.execute_inline(now, &mut request, allowance, out)).flatten() {
+            match is_here
+                .then(|| machine.execute_inline(now, &mut request, allowance, out))
+                .flatten()
+            {
                 Some(Executed::Ready(response)) => {
-                    out.push(MachineEffect::Respond { sequence: sequence(&request), response: Ok(response) });
+                    out.push(MachineEffect::Respond {
+                        sequence: sequence(&request),
+                        response: Ok(response),
+                    });
                 }
                 Some(Executed::Held(body, ticket)) => self.held.push((ticket, request, body)),
                 None => rest.push(request),

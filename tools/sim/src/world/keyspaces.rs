@@ -36,18 +36,24 @@ impl Keyspaces {
         };
         if let Some(redis) = &scenario.redis {
             let staleness = redis.max_staleness_ms.map(|ms| format!("max_staleness = '{ms}ms'\n"));
-            let region =
-                redis.leader_region.map(|region| format!("leader_region = \"{}\"\n", region_name(region)));
-            let cache =
-                redis.maxmemory.map(|bytes| format!("maxmemory = {bytes}\neviction = \"allkeys-lru\"\n"));
+            let region = redis
+                .leader_region
+                .map(|region| format!("leader_region = \"{}\"\n", region_name(region)));
+            let cache = redis
+                .maxmemory
+                .map(|bytes| format!("maxmemory = {bytes}\neviction = \"allkeys-lru\"\n"));
             let count = redis.shards.map(|count| format!("shards = {count}\n"));
             let replicas = redis.replicas.map(|replicas| format!("replicas = {replicas}\n"));
-            let more: String = [staleness, region, cache, count, replicas].into_iter().flatten().collect();
+            let more: String =
+                [staleness, region, cache, count, replicas].into_iter().flatten().collect();
             declare(Keyspace::Redis, redis.level, redis.durability, &more);
         }
         for (select, settings) in (1..).zip(&scenario.leaderless) {
-            let reads =
-                if settings.reads > 1 { format!("\nreads = {}", settings.reads) } else { String::new() };
+            let reads = if settings.reads > 1 {
+                format!("\nreads = {}", settings.reads)
+            } else {
+                String::new()
+            };
             let sharded = settings
                 .replicas
                 .map(|replicas| format!("\nreplicas = {replicas}\nshards = {}", settings.shards));
@@ -66,10 +72,12 @@ impl Keyspaces {
         let first = declared.iter().filter(|(keyspace, _)| !scenario.is_created_later(**keyspace));
         let declarations = Declarations::of(first.map(|(_, keyspace)| keyspace.clone()).collect())
             .expect("so is a part of them");
-        let of_first = |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
+        let of_first =
+            |name| declarations.get(name).map_or(Vec::new(), declaration::Keyspace::shards);
         let shards: BTreeMap<_, _> =
             declared.keys().map(|keyspace| (*keyspace, of_first(keyspace.name()))).collect();
-        let lineage = |keyspace: &Keyspace| Some((*keyspace, declarations.get(keyspace.name())?.id));
+        let lineage =
+            |keyspace: &Keyspace| Some((*keyspace, declarations.get(keyspace.name())?.id));
         let lineages: BTreeMap<_, _> = declared.keys().filter_map(lineage).collect();
         Keyspaces { declarations, declared, shards, lineages }
     }
@@ -80,10 +88,13 @@ impl Keyspaces {
         &self.declared[&keyspace]
     }
 
-    /// A keyspace was added to the catalog, or has a new shard. Clients use it if it is the first one with its name.
+    /// A keyspace was added to the catalog, or has a new shard. Clients use it if it is the first
+    /// one with its name.
     pub fn on_created(&mut self, created: &declaration::Keyspace) {
         for (keyspace, shards) in &mut self.shards {
-            if keyspace.name() == created.name && shards.first().is_none_or(|first| *first == created.id) {
+            if keyspace.name() == created.name
+                && shards.first().is_none_or(|first| *first == created.id)
+            {
                 *shards = created.shards();
                 self.lineages.entry(*keyspace).or_insert(created.id);
             }
@@ -108,14 +119,17 @@ impl Keyspaces {
         self.shards.len() > 1
     }
 
-    /// Gives the default keyspace of a cluster that starts with data the catalog of that data, as a restore does.
+    /// Gives the default keyspace of a cluster that starts with data the catalog of that data, as a
+    /// restore does.
     ///
     /// # Panics
     /// If the tables fail.
     pub fn restore_catalog(&self, default: &mut Kv) {
         if self.has_others() {
             let (catalog, _) = Declarations::default().seed(&self.declarations, NodeId(1));
-            default.import_members(ClusterMetadata::of_backup(&catalog).expect("it is the first change"));
+            default.import_members(
+                ClusterMetadata::of_backup(&catalog).expect("it is the first change"),
+            );
             default.commit().expect("tables without faults");
         }
     }
@@ -129,8 +143,8 @@ impl Keyspaces {
         self.shards.get(&keyspace).expect("only clients of an existing keyspace call this")
     }
 
-    /// The main group. Faults that affect "the leader" affect the leader of this group, and the trace shows its roles
-    /// and log positions.
+    /// The main group. Faults that affect "the leader" affect the leader of this group, and the
+    /// trace shows its roles and log positions.
     #[must_use]
     pub fn main(&self) -> GroupId {
         let first = self.shards.get(&Keyspace::Redis).and_then(|shards| shards.first());

@@ -44,7 +44,8 @@ impl<'a> KvFrontEnd<'a> {
         self.host.up().connections.add_write(write, &mut self.env.timeline);
     }
 
-    /// Proposes a change of the member list. The node repeats it until the list contains the change.
+    /// Proposes a change of the member list. The node repeats it until the list contains the
+    /// change.
     pub fn propose(&mut self, command: MemberCommand) -> RequestId {
         let request = self.requests.next_proposal();
         self.write(request, Envelope::by_node(Command::Members(command)), PROBE_TIMEOUT);
@@ -57,7 +58,13 @@ impl<'a> KvFrontEnd<'a> {
         }
         let now = self.env.now();
         let node = self.host.id;
-        self.env.oracle(DEFAULT_GROUP).on_read_request(now, node, request, max_staleness, due(now, timeout));
+        self.env.oracle(DEFAULT_GROUP).on_read_request(
+            now,
+            node,
+            request,
+            max_staleness,
+            due(now, timeout),
+        );
         self.requests.add(request, node, DEFAULT_GROUP, false);
         let local = self.host.clock.local(now);
         let staleness = self.host.up().machine(DEFAULT_GROUP).staleness;
@@ -73,7 +80,11 @@ impl<'a> KvFrontEnd<'a> {
     /// Whether the client prefers an immediate error if no leader is known.
     fn requires_leader(&mut self, request: RequestId) -> bool {
         request < FIRST_PROBE
-            && self.env.timeline.decide(Topic::Client, self.host.id).chance(1, REQUIRES_LEADER_CHANCE)
+            && self
+                .env
+                .timeline
+                .decide(Topic::Client, self.host.id)
+                .chance(1, REQUIRES_LEADER_CHANCE)
     }
 
     pub fn poll(&mut self, request: RequestId) {
@@ -153,7 +164,11 @@ impl<'a> KvFrontEnd<'a> {
         let now = self.env.now();
         let len_bytes = message.len_bytes();
         self.env.oracle(DEFAULT_GROUP).on_watch_message(now, client, &message);
-        self.host.queue_machine(DEFAULT_GROUP, MachineInput::Consumed { stream, len_bytes }, self.env);
+        self.host.queue_machine(
+            DEFAULT_GROUP,
+            MachineInput::Consumed { stream, len_bytes },
+            self.env,
+        );
         self.requests.notify_stream(client, StreamEvent::Message(message), self.env);
     }
 }

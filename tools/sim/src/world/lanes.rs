@@ -14,7 +14,8 @@ pub struct Lanes {
 impl Lanes {
     /// `count` lanes of each kind, without shards. With `None`, all shards share one.
     pub fn new(count: Option<u64>) -> Lanes {
-        let of_kind = || Lane::all(count.unwrap_or(1) as usize).map(|lane| (lane, Node::of_lane(lane)));
+        let of_kind =
+            || Lane::all(count.unwrap_or(1) as usize).map(|lane| (lane, Node::of_lane(lane)));
         let mut all: Vec<_> = of_kind().collect();
         let for_raft = all.len();
 
@@ -53,7 +54,8 @@ impl Lanes {
         }
     }
 
-    /// Passes an input to the lanes that it concerns. A lane ignores one for a shard that it does not have.
+    /// Passes an input to the lanes that it concerns. A lane ignores one for a shard that it does
+    /// not have.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         let is_concerned = |position: &usize| {
             let (own, _) = self.all[*position];

@@ -23,7 +23,8 @@ impl World {
         }
         self.counts.starts += 1;
         let started = self.hosts[&id].start(self.healed_at.is_none(), &mut self.env);
-        // A start ignores that its last write does not fit on the disk, even if the power fails during it.
+        // A start ignores that its last write does not fit on the disk, even if the power fails
+        // during it.
         let has_power = !self.hosts[&id].disk.files().is_without_power();
         match started {
             interrupted if !has_power => {
@@ -36,21 +37,26 @@ impl World {
             Ok(opened) if self.healing.is_rolled_back(id) => self.on_rolled_back(id, opened),
             Ok(opened) => self.on_opened(id, opened),
             Err(error) if error.needs_new_member() => self.on_refused(id, error.to_string()),
-            Err(error @ quorate_recovery::OpenError::NoCopy { .. }) => self.on_refused(id, error.to_string()),
+            Err(error @ quorate_recovery::OpenError::NoCopy { .. }) => {
+                self.on_refused(id, error.to_string())
+            }
             // An operator frees space and then restarts the node.
             Err(_) if self.hosts[&id].disk.is_full() => {
                 self.host(id).disk.kill_processes();
                 self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
             }
             Err(error) => {
-                self.env.report_violation(Invariant::Restart, format!("node {id} refuses to start: {error}"));
+                self.env.report_violation(
+                    Invariant::Restart,
+                    format!("node {id} refuses to start: {error}"),
+                );
             }
         }
     }
 
-    /// Handles a node with an empty disk. It sends the id of its new directory to the other members that it can reach.
-    /// It stops permanently if one of them knows another directory of this node. Otherwise it tries again later, and
-    /// does not take part in the cluster until then.
+    /// Handles a node with an empty disk. It sends the id of its new directory to the other members
+    /// that it can reach. It stops permanently if one of them knows another directory of this node.
+    /// Otherwise it tries again later, and does not take part in the cluster until then.
     fn on_pending(&mut self, id: NodeId, bootstrap: &Bootstrap) {
         let is_reached = |other: &NodeId| {
             self.hosts.is_up(*other)
@@ -58,7 +64,8 @@ impl World {
                 && !self.network.is_blocked((id.0, other.0))
                 && !self.network.is_blocked((other.0, id.0))
         };
-        let reached: Vec<NodeId> = bootstrap.unconfirmed().iter().copied().filter(is_reached).collect();
+        let reached: Vec<NodeId> =
+            bootstrap.unconfirmed().iter().copied().filter(is_reached).collect();
         let is_known = reached.into_iter().any(|other| {
             let response = self.host(other).up().bootstrap.on_request(id, bootstrap.directory());
             matches!(response, Ok(Registration::StartedBefore))
@@ -66,7 +73,8 @@ impl World {
         self.host(id).disk.kill_processes();
         if is_known {
             coverage_points::LOST_DISK_REFUSED.reach();
-            return self.on_refused(id, "another member knows another data directory of it".to_owned());
+            return self
+                .on_refused(id, "another member knows another data directory of it".to_owned());
         }
         self.env.timeline.schedule(RETRY_NS, Event::Restart { node: id });
     }
@@ -95,8 +103,12 @@ impl World {
         // A new node has only the default keyspace.
         let main = groups.iter().find(|opened| opened.group.id() == self.env.keyspaces.main());
         let raft = main.unwrap_or(&groups[0]).group.raft();
-        let description =
-            format!("log up to {}, applied {}, term {}", raft.last_index(), raft.applied(), raft.term());
+        let description = format!(
+            "log up to {}, applied {}, term {}",
+            raft.last_index(),
+            raft.applied(),
+            raft.term()
+        );
         if self.hosts[&id].disk.is_harmed() {
             coverage_points::HARM_SURVIVED.reach();
         }
@@ -118,7 +130,8 @@ impl World {
         }
         self.add_shards(id, groups, replicas);
         if self.env.records_members() {
-            let initial = if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
+            let initial =
+                if id.0 <= self.env.scenario.nodes { self.initial_list() } else { Vec::new() };
             self.host(id)
                 .up()
                 .machine(DEFAULT_GROUP)
@@ -177,7 +190,8 @@ impl World {
         self.env.timeline.record(Actor::Node(id), EventKind::Refused { description });
     }
 
-    /// Stops `id` now. With `power`, the power fails and unsynced data can be lost. Otherwise the process is killed.
+    /// Stops `id` now. With `power`, the power fails and unsynced data can be lost. Otherwise the
+    /// process is killed.
     pub(super) fn crash(&mut self, id: NodeId, power: bool) {
         if !self.hosts.is_up(id) {
             return;
@@ -191,8 +205,9 @@ impl World {
         self.on_crashed(id, power, &streams);
     }
 
-    /// Whether data in the memory of `id` may exist nowhere else, because the other nodes have lost it or never had it.
-    /// Keyspaces with `durability = "memory"` permit losing such data, so the simulator does not test that case.
+    /// Whether data in the memory of `id` may exist nowhere else, because the other nodes have lost
+    /// it or never had it. Keyspaces with `durability = "memory"` permit losing such data, so the
+    /// simulator does not test that case.
     fn is_last_resort(&self, id: NodeId) -> bool {
         self.env.checks.catalog().in_memory().any(|group| self.is_last_resort_of(id, group))
     }
@@ -200,9 +215,15 @@ impl World {
     fn is_last_resort_of(&self, id: NodeId, group: GroupId) -> bool {
         let core = |id: &NodeId| Some(self.hosts.running(*id)?.group(group)?.raft());
         let cores = || self.hosts.iter().filter_map(|host| core(&host.id));
-        // During membership changes, a new member can lack more than the entries that are in transit.
-        let least = cores().map(Raft::commit).max().filter(|_| self.env.members_change()).unwrap_or_default();
-        let may_lack = |id: NodeId| core(&id).is_none_or(|core| core.has_gap() || core.last_index() < least);
+        // During membership changes, a new member can lack more than the entries that are in
+        // transit.
+        let least = cores()
+            .map(Raft::commit)
+            .max()
+            .filter(|_| self.env.members_change())
+            .unwrap_or_default();
+        let may_lack =
+            |id: NodeId| core(&id).is_none_or(|core| core.has_gap() || core.last_index() < least);
         // Checks every configuration that any node uses. Nodes without a vote do not count.
         cores().map(Raft::configuration).filter(|members| members.is_voter(id)).any(|members| {
             let mut others = members.all_voters().filter(|other| *other != id).peekable();

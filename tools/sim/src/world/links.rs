@@ -46,18 +46,24 @@ impl World {
         let running = self.hosts[&id].up();
         let Some(links) = &mut running.links else { return };
         let routes = running.monitor.links().routes();
-        for (to, route) in routes.iter().filter(|(to, route)| links.detours.via(**to) != route.via) {
-            let how = || route.via.map_or("directly".to_owned(), |via| format!("through node {via}"));
+        for (to, route) in routes.iter().filter(|(to, route)| links.detours.via(**to) != route.via)
+        {
+            let how =
+                || route.via.map_or("directly".to_owned(), |via| format!("through node {via}"));
             self.env.timeline.note(id, || format!("it sends to node {to} {}", how()));
         }
-        for (next, envelope) in links.detours.set_routes(local, running.known.list().bootstrap_id, &routes) {
+        for (next, envelope) in
+            links.detours.set_routes(local, running.known.list().bootstrap_id, &routes)
+        {
             self.send_directly(id, next, DEFAULT_GROUP, &envelope);
         }
     }
 
-    /// Whether `from` has a connection to `to`. Opening one needs both directions, and it ends with either process.
+    /// Whether `from` has a connection to `to`. Opening one needs both directions, and it ends with
+    /// either process.
     fn is_connected(&mut self, from: NodeId, to: NodeId) -> bool {
-        let can_open = !self.network.is_blocked((from.0, to.0)) && !self.network.is_blocked((to.0, from.0));
+        let can_open =
+            !self.network.is_blocked((from.0, to.0)) && !self.network.is_blocked((to.0, from.0));
         let process = self.hosts.is_up(to).then(|| self.hosts[&to].starts());
         let connected = &mut self.links(from).connected;
         connected.extend(process.filter(|_| can_open).map(|process| (to, process)));
@@ -79,8 +85,15 @@ impl World {
         is_connected
     }
 
-    /// Sends a message along its route. As in the driver, a request without a connection gets a response at once.
-    pub(super) fn route(&mut self, from: NodeId, to: NodeId, group: GroupId, message: &PeerMessage) {
+    /// Sends a message along its route. As in the driver, a request without a connection gets a
+    /// response at once.
+    pub(super) fn route(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        group: GroupId,
+        message: &PeerMessage,
+    ) {
         let now = self.env.now();
         let local = self.hosts[&from].clock.local(self.env.now());
         let detours = &self.links(from).detours;
@@ -90,10 +103,11 @@ impl World {
             message.encode(&mut body);
         }
         let body = Bytes::from(body);
-        let is_queued = match detours.via(to).map(|via| (via, detours.wrap(to, message, body.clone()))) {
-            Some((via, envelope)) => self.send_directly(from, via, DEFAULT_GROUP, &envelope),
-            None => self.send_directly(from, to, group, message),
-        };
+        let is_queued =
+            match detours.via(to).map(|via| (via, detours.wrap(to, message, body.clone()))) {
+                Some((via, envelope)) => self.send_directly(from, via, DEFAULT_GROUP, &envelope),
+                None => self.send_directly(from, to, group, message),
+            };
         self.links(from).detours.keep(local, to, message, &body, is_queued);
         for message in if is_queued { Vec::new() } else { message.unsent() } {
             let response = Local::Report(Input::Peer { from: to, group, message, sent_at: local });
@@ -106,20 +120,34 @@ impl World {
     }
 
     /// Relays or opens an envelope that has arrived at `id` in the message with this number.
-    pub(super) fn on_envelope(&mut self, id: NodeId, neighbor: NodeId, number: u64, envelope: Envelope) {
+    pub(super) fn on_envelope(
+        &mut self,
+        id: NodeId,
+        neighbor: NodeId,
+        number: u64,
+        envelope: Envelope,
+    ) {
         let incarnation = self.host(id).up().monitor.links().incarnation();
         match envelope.handling(id, incarnation, neighbor) {
             Handling::Relay => {
                 coverage_points::RELAYED.reach();
-                self.send_directly(id, envelope.to, DEFAULT_GROUP, &PeerMessage::Envelope(envelope));
+                self.send_directly(
+                    id,
+                    envelope.to,
+                    DEFAULT_GROUP,
+                    &PeerMessage::Envelope(envelope),
+                );
             }
             Handling::Open => {
-                let (sent_at, group, message) = decode_whole(envelope.body).expect("`route` has encoded it");
+                let (sent_at, group, message) =
+                    decode_whole(envelope.body).expect("`route` has encoded it");
                 if self.accepts(id, envelope.from, envelope.bootstrap_id, &message) {
                     self.receive(id, envelope.from, group, message, Time(sent_at));
                 }
             }
-            Handling::Drop => self.env.timeline.note(id, || format!("#{number} was for an earlier process")),
+            Handling::Drop => {
+                self.env.timeline.note(id, || format!("#{number} was for an earlier process"))
+            }
         }
     }
 }

@@ -18,14 +18,16 @@ use quorate_types::{GroupId, NodeId, Time, reach};
 /// Maximum response time of a healed cluster, without network and disk latency.
 const SETTLING_MS: u64 = 400;
 
-/// Calls that are pending at the end of phase two end within this time. It is longer than the timeout of any client.
+/// Calls that are pending at the end of phase two end within this time. It is longer than the
+/// timeout of any client.
 const LAST_CALLS_MS: u64 = 4000;
 
-/// Healed leaderless replicas converge within this time. They announce their versions every 500 ms and repeat a lost
-/// request after 1 s.
+/// Healed leaderless replicas converge within this time. They announce their versions every 500 ms
+/// and repeat a lost request after 1 s.
 const REPLICAS_SETTLE_MS: u64 = 2500;
 
-/// The members of every healed group match the member list within this time, however many changes that takes.
+/// The members of every healed group match the member list within this time, however many changes
+/// that takes.
 const MEMBERS_SETTLE_MS: u64 = 10_000;
 
 /// A job ends within this time, even if each of its attempts waits for a node that is not healed.
@@ -50,12 +52,14 @@ impl<'a> LivenessCheck<'a> {
         LivenessCheck { world, until, settling_ns, next_probe: FIRST_PROBE }
     }
 
-    /// Checks that a healed cluster serves a write and a read at each node of its core, and that all replicas converge.
+    /// Checks that a healed cluster serves a write and a read at each node of its core, and that
+    /// all replicas converge.
     pub fn run(mut self) {
         let World { hosts, env, requests, .. } = self.world;
         let core = hosts.core(&env.scenario);
         let members_change = env.members_change();
-        let lost = hosts.ids().into_iter().find(|id| members_change && !env.scenario.core.contains(&id.0));
+        let lost =
+            hosts.ids().into_iter().find(|id| members_change && !env.scenario.core.contains(&id.0));
         let has_quorums = match lost {
             Some(lost) => have_quorums_without(lost, hosts, env),
             None => members_change || hosts.is_majority(&core),
@@ -66,11 +70,13 @@ impl<'a> LivenessCheck<'a> {
         {
             return;
         }
-        let replicas_settling_ns = if env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 };
+        let replicas_settling_ns =
+            if env.checks.has_shards() { REPLICAS_SETTLE_MS * MS } else { 0 };
         let have_left = requests.stop_clients(env);
         self.world.drain_requests();
         if have_left {
-            // The leader can still remove elements for stopped clients until it learns that they have disconnected.
+            // The leader can still remove elements for stopped clients until it learns that they
+            // have disconnected.
             self.wait(self.settling_ns);
         }
         if self.world.requests.are_open() {
@@ -93,9 +99,11 @@ impl<'a> LivenessCheck<'a> {
             return;
         }
         self.wait(replicas_settling_ns);
-        // Removals can leave no majority of right clocks. If the common time then steps back, keys expire later.
+        // Removals can leave no majority of right clocks. If the common time then steps back, keys
+        // expire later.
         let offsets = replica_offsets_ms(&core, &self.world.hosts, &self.world.env);
-        let behind_ms = offsets.map(|(_, ahead_ms)| ahead_ms.min(0).unsigned_abs()).max().unwrap_or(0);
+        let behind_ms =
+            offsets.map(|(_, ahead_ms)| ahead_ms.min(0).unsigned_abs()).max().unwrap_or(0);
         if behind_ms > DIFFERENCE_MAX_MS
             && !has_right_clocks(&core, &self.world.hosts, &self.world.env)
             && members_change
@@ -121,15 +129,16 @@ impl<'a> LivenessCheck<'a> {
         self.world.run_until(self.until);
     }
 
-    /// Waits until all jobs have ended, and checks what they have left. The replacement of a member can wait for an
-    /// operator, or for a new member that is lost.
+    /// Waits until all jobs have ended, and checks what they have left. The replacement of a member
+    /// can wait for an operator, or for a new member that is lost.
     fn finish_jobs(&mut self) {
         let deadline = Time(self.until.0 + JOBS_END_MS * MS);
         let mut has_waited = false;
         while self.world.violation().is_none() {
             let env = &self.world.env;
             let is_for_lost = |job: &Job| matches!(job.task, Task::Replace { new, .. } if !env.scenario.core.contains(&new.0));
-            let must_end = |(_, job): &(u64, &Job)| !job.progress.needs_operator && !is_for_lost(job);
+            let must_end =
+                |(_, job): &(u64, &Job)| !job.progress.needs_operator && !is_for_lost(job);
             let running = env.checks.members().running_jobs().find(must_end);
             let Some((id, job)) = running else { break };
             if self.until >= deadline {
@@ -150,21 +159,27 @@ impl<'a> LivenessCheck<'a> {
         }
     }
 
-    /// Waits until the members of all groups match the member list and no data is moving. Returns these members, which
-    /// must work in the end. Removed hosts may have stopped, and hosts that were never added know nothing. An operator
-    /// removes the `lost` host. If that is refused, because it has the last copy of some data, no member must work.
+    /// Waits until the members of all groups match the member list and no data is moving. Returns
+    /// these members, which must work in the end. Removed hosts may have stopped, and hosts that
+    /// were never added know nothing. An operator removes the `lost` host. If that is refused,
+    /// because it has the last copy of some data, no member must work.
     fn settle_members(&mut self, lost: Option<NodeId>) -> Vec<NodeId> {
         let deadline = Time(self.until.0 + MEMBERS_SETTLE_MS * MS);
         loop {
             let World { hosts, env, .. } = self.world;
             let members = env.checks.members();
             let listed = members.configuration(DEFAULT_GROUP);
-            let moving = members.replicas.values().filter(|placement| placement.replicas.is_moving()).count();
+            let moving = members
+                .replicas
+                .values()
+                .filter(|placement| placement.replicas.is_moving())
+                .count();
             let configuration = |group| {
                 let leader = hosts.running(hosts.leader_of(group)?)?;
                 Some(leader.group(group)?.raft().configuration().clone())
             };
-            let present: Vec<_> = env.checks.groups().map(|group| (group, configuration(group))).collect();
+            let present: Vec<_> =
+                env.checks.groups().map(|group| (group, configuration(group))).collect();
             let is_as_listed = |(group, present): &(GroupId, Option<Configuration>)| {
                 *present == members.configuration(*group)
             };
@@ -178,7 +193,9 @@ impl<'a> LivenessCheck<'a> {
             {
                 return listed.iter().flat_map(Configuration::members).collect();
             }
-            if env.checks.violation().is_some() || lost.is_some_and(|lost| members.is_last_replica(lost)) {
+            if env.checks.violation().is_some()
+                || lost.is_some_and(|lost| members.is_last_replica(lost))
+            {
                 return Vec::new();
             }
             if self.until >= deadline {
@@ -188,15 +205,19 @@ impl<'a> LivenessCheck<'a> {
                 env.report_violation(Invariant::Liveness, description);
                 return Vec::new();
             }
-            // The controller removes a member that has a successor, unless it may have had the only copy of a write.
+            // The controller removes a member that has a successor, unless it may have had the only
+            // copy of a write.
             let needs_operator = |id: &NodeId| {
                 !env.scenario.settings.healing
                     || members.is_replaced(*id)
                         && env.scenario.leaderless.iter().any(|keyspace| {
-                            keyspace.writes == 1 || keyspace.level == quorate_node::declaration::Level::Causal
+                            keyspace.writes == 1
+                                || keyspace.level == quorate_node::declaration::Level::Causal
                         })
             };
-            if let (Some(id), Some(leader)) = (lost.filter(needs_operator), hosts.leader_of(DEFAULT_GROUP)) {
+            if let (Some(id), Some(leader)) =
+                (lost.filter(needs_operator), hosts.leader_of(DEFAULT_GROUP))
+            {
                 coverage_points::LOST_MEMBER_REMOVED.reach();
                 self.world.kv(leader).propose(MemberCommand::Remove { id });
             }
@@ -204,7 +225,8 @@ impl<'a> LivenessCheck<'a> {
         }
     }
 
-    /// A key that a lone node with a fast clock has written expires late. Its deletion needs as long as any update.
+    /// A key that a lone node with a fast clock has written expires late. Its deletion needs as
+    /// long as any update.
     fn wait_after_last_update(&mut self, duration_ns: u64) {
         const REPEATS_MAX: usize = 3;
         for _ in 0..REPEATS_MAX {
@@ -219,8 +241,12 @@ impl<'a> LivenessCheck<'a> {
     fn made_updates(&self) -> u64 {
         let mut count = 0;
         for id in self.world.hosts.ids() {
-            let replicas =
-                self.world.hosts.running(id).into_iter().flat_map(|running| running.lanes.replicas());
+            let replicas = self
+                .world
+                .hosts
+                .running(id)
+                .into_iter()
+                .flat_map(|running| running.lanes.replicas());
             let own = replicas
                 .flat_map(|replica| replica.core().version().iter())
                 .filter(|(origin, _)| origin.node == id);
@@ -236,10 +262,10 @@ impl<'a> LivenessCheck<'a> {
             return self.world.env.report_violation(Invariant::Liveness, description);
         }
         if self.world.env.scenario.settings.healing && !self.world.is_whole(id) {
-            return self
-                .world
-                .env
-                .report_violation(Invariant::Liveness, format!("after healing, node {id} is still damaged"));
+            return self.world.env.report_violation(
+                Invariant::Liveness,
+                format!("after healing, node {id} is still damaged"),
+            );
         }
         let requests = self.world.probe(id, core, &mut self.next_probe);
         self.wait(self.settling_ns);
@@ -256,11 +282,13 @@ impl<'a> LivenessCheck<'a> {
         check_leader_region(core, hosts, env);
         check_clocks(core, hosts, env);
         if let Some(id) = env.checks.catalog().unconfirmed_among(core) {
-            let description = format!("after healing, node {id} does not confirm the newest catalog");
+            let description =
+                format!("after healing, node {id} does not confirm the newest catalog");
             env.report_violation(Invariant::Liveness, description);
         }
         let catalog = &env.checks.members().catalog;
-        let mut splits = catalog.keyspaces.iter().filter_map(|(id, entry)| entry.pending_split(*id));
+        let mut splits =
+            catalog.keyspaces.iter().filter_map(|(id, entry)| entry.pending_split(*id));
         if let Some((parent, _)) = splits.find(|(parent, _)| !catalog.is_purged(*parent)) {
             env.report_violation(
                 Invariant::Liveness,
@@ -271,8 +299,11 @@ impl<'a> LivenessCheck<'a> {
         if env.checks.violation().is_some() {
             return;
         }
-        let nodes: Vec<_> = core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.lanes))).collect();
-        let view = |id, group| hosts.running(id).expect("the node is up").machines()[&group].view().as_ref();
+        let nodes: Vec<_> =
+            core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.lanes))).collect();
+        let view = |id, group| {
+            hosts.running(id).expect("the node is up").machines()[&group].view().as_ref()
+        };
         env.checks.on_end(env.now(), healed_at.unwrap_or_default(), &nodes, view);
         env.checks.poll();
     }
@@ -291,12 +322,14 @@ fn settling_ns(settings: &Settings) -> u64 {
 fn groups_have_quorums(core: &[NodeId], env: &Environment) -> bool {
     let members = env.checks.members();
     if !members.chosen_voters.is_empty()
-        && 2 * members.default_voters().filter(|id| core.contains(id)).count() <= members.chosen_voters.len()
+        && 2 * members.default_voters().filter(|id| core.contains(id)).count()
+            <= members.chosen_voters.len()
     {
         return false;
     }
     let mut placements = env.checks.groups().filter_map(|group| members.placement(group));
-    let here = |placement: &GroupPlacement| placement.nodes.iter().filter(|id| core.contains(id)).count();
+    let here =
+        |placement: &GroupPlacement| placement.nodes.iter().filter(|id| core.contains(id)).count();
     placements.all(|placement| 2 * here(placement) > placement.nodes.len())
 }
 
@@ -305,9 +338,15 @@ fn has_moved_away(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
     let lacks_quorum = |group| {
         let rafts = core.iter().filter_map(|id| Some(hosts.running(*id)?.group(group)?.raft()));
         let newest = rafts.max_by_key(|raft| (raft.term_at(raft.last_index()), raft.last_index()));
-        let members = newest.map(|raft| raft.configuration()).filter(|members| !members.voters().is_empty());
+        let members =
+            newest.map(|raft| raft.configuration()).filter(|members| !members.voters().is_empty());
         let first = || {
-            env.checks.members().groups.get(&group).map(|first| &first.voters).filter(|all| !all.is_empty())
+            env.checks
+                .members()
+                .groups
+                .get(&group)
+                .map(|first| &first.voters)
+                .filter(|all| !all.is_empty())
         };
         let members = members
             .or(env.checks.first_members(group))
@@ -318,9 +357,11 @@ fn has_moved_away(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
     env.scenario.changes_placement() && env.checks.groups().any(lacks_quorum)
 }
 
-/// Whether all groups can continue without the `lost` host. If members were removed, it may be one of only two voters.
+/// Whether all groups can continue without the `lost` host. If members were removed, it may be one
+/// of only two voters.
 fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool {
-    let others = hosts.iter().filter(|host| host.id != lost).filter_map(|host| host.running.as_ref());
+    let others =
+        hosts.iter().filter(|host| host.id != lost).filter_map(|host| host.running.as_ref());
     let groups = others.flat_map(|running| running.lanes.groups());
     let listed = env.checks.members().configuration(DEFAULT_GROUP);
     let mut all = groups.map(|group| group.raft().configuration()).chain(&listed);
@@ -329,16 +370,21 @@ fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool 
 
 /// Checks that the leader of the Redis data is in the preferred region, if a node there can lead.
 fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
-    let declared = env.scenario.redis.as_ref().and_then(|redis| redis.leader_region).map(region_name);
+    let declared =
+        env.scenario.redis.as_ref().and_then(|redis| redis.leader_region).map(region_name);
     let declared = declared.filter(|_| !env.keyspaces.shards(Keyspace::Redis).is_empty());
-    let (Some(region), Some(leader)) = (declared, hosts.leader_of(env.keyspaces.main())) else { return };
+    let (Some(region), Some(leader)) = (declared, hosts.leader_of(env.keyspaces.main())) else {
+        return;
+    };
     let members = &env.checks.members().present;
     let placement = env.checks.members().placement(env.keyspaces.main());
     // A move does not end while one of its nodes is down. Until then, the others have no vote.
-    let is_stuck = placement.is_some_and(|placement| !placement.nodes.iter().all(|id| core.contains(id)));
+    let is_stuck =
+        placement.is_some_and(|placement| !placement.nodes.iter().all(|id| core.contains(id)));
     let group = hosts.running(leader).and_then(|running| running.group(env.keyspaces.main()));
-    let may_lead =
-        |id: NodeId| !is_stuck || group.is_none_or(|group| group.raft().configuration().is_voter(id));
+    let may_lead = |id: NodeId| {
+        !is_stuck || group.is_none_or(|group| group.raft().configuration().is_voter(id))
+    };
     let is_there = |id: &NodeId| {
         members.get(id).is_some_and(|member| member.region == region)
             && env
@@ -348,8 +394,9 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
                 .is_some_and(|members| members.is_voter(*id))
     };
     // Without declared replicas, the region must also get a voter.
-    let could_vote =
-        |id: &NodeId| members.get(id).is_some_and(|member| member.region == region && !member.is_learner);
+    let could_vote = |id: &NodeId| {
+        members.get(id).is_some_and(|member| member.region == region && !member.is_learner)
+    };
     let is_everywhere = env
         .checks
         .members()
@@ -359,8 +406,9 @@ fn check_leader_region(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
         .is_some_and(|entry| entry.replication_factor.is_none());
     let lacks_voter = is_everywhere && core.iter().any(could_vote) && !members.keys().any(is_there);
     if lacks_voter || !is_there(&leader) && core.iter().any(|id| is_there(id) && may_lead(*id)) {
-        let description =
-            format!("after healing, node {leader} leads, but the leader should be in region {region}");
+        let description = format!(
+            "after healing, node {leader} leads, but the leader should be in region {region}"
+        );
         env.report_violation(Invariant::Liveness, description);
     }
 }
@@ -401,9 +449,12 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
 
 /// Checks that groups have noticed the loss of their leaders before a request wakes them.
 fn check_no_dead_leader(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
-    let groups = core.iter().filter_map(|id| hosts.running(*id)).flat_map(|running| running.lanes.groups());
+    let groups =
+        core.iter().filter_map(|id| hosts.running(*id)).flat_map(|running| running.lanes.groups());
     for group in groups {
-        if let Some(leader) = group.raft().leader().filter(|leader| !env.scenario.core.contains(&leader.0)) {
+        if let Some(leader) =
+            group.raft().leader().filter(|leader| !env.scenario.core.contains(&leader.0))
+        {
             let description = format!(
                 "after healing, node {} still follows node {leader} in group {}, although it cannot hear it",
                 group.raft().id(),

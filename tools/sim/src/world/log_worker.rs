@@ -1,4 +1,5 @@
-//! The log thread of a node. It collects writes, writes and syncs them as one batch, and then reports.
+//! The log thread of a node. It collects writes, writes and syncs them as one batch, and then
+//! reports.
 
 use super::disk::HostDisk;
 use super::environment::Environment;
@@ -99,8 +100,10 @@ impl LogWorker {
         last_batch: Option<u64>,
         now: Time,
     ) -> LogWorker {
-        let limits =
-            RetentionLimits { progressing_bytes: retention_kib << 10, stalled_bytes: retention_kib << 9 };
+        let limits = RetentionLimits {
+            progressing_bytes: retention_kib << 10,
+            stalled_bytes: retention_kib << 9,
+        };
         log.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits));
         LogWorker {
             owner,
@@ -215,12 +218,13 @@ impl LogWorker {
         let mut rng = env.timeline.decide(Topic::LogBatch, self.owner.node);
         let settings = &env.scenario.settings.disk;
         self.writing = ready.min(1 + rng.below(settings.max_batch) as usize);
-        let delay = 1000 * (rng.below(settings.sync_max_us + 1) + disk.slow_sync_us()) + rng.below(1000);
+        let delay =
+            1000 * (rng.below(settings.sync_max_us + 1) + disk.slow_sync_us()) + rng.below(1000);
         env.timeline.schedule_local(self.owner, delay, Local::LogDone);
     }
 
-    /// The write and the sync of a batch have returned. Returns whether the power must fail now, because enough batches
-    /// have followed a misdirected write to detect the loss.
+    /// The write and the sync of a batch have returned. Returns whether the power must fail now,
+    /// because enough batches have followed a misdirected write to detect the loss.
     #[must_use]
     pub fn on_done(&mut self, disk: &mut HostDisk, env: &mut Environment) -> bool {
         let Some(mut batch) = self.finish() else { return false };
@@ -247,7 +251,11 @@ impl LogWorker {
         }
         self.start(disk, env);
         if self.plan_maintenance() {
-            env.timeline.schedule_local(self.owner, IDLE_BEFORE_HOUSEKEEPING_NS, Local::Housekeeping);
+            env.timeline.schedule_local(
+                self.owner,
+                IDLE_BEFORE_HOUSEKEEPING_NS,
+                Local::Housekeeping,
+            );
         }
         false
     }
@@ -281,20 +289,30 @@ impl LogWorker {
         LogRead::Entries(read.and_then(Result::ok).unwrap_or_default())
     }
 
-    /// Reads entries for a follower. Checks that those after its snapshot are there, unless the limit was reached.
-    fn read(&mut self, group: GroupId, request: LogRequest, disk: &HostDisk, env: &mut Environment) {
+    /// Reads entries for a follower. Checks that those after its snapshot are there, unless the
+    /// limit was reached.
+    fn read(
+        &mut self,
+        group: GroupId,
+        request: LogRequest,
+        disk: &HostDisk,
+        env: &mut Environment,
+    ) {
         let id = self.owner.node;
         let LogRequest { to, first, last, max_bytes } = request;
-        let Some((wal, reader)) = self.log.as_mut().and_then(Log::wal).zip(self.reader.as_mut()) else {
+        let Some((wal, reader)) = self.log.as_mut().and_then(Log::wal).zip(self.reader.as_mut())
+        else {
             return;
         };
         let read = wal.locate(group, first, last).map(|location| reader.read(location, max_bytes));
         // As in the driver, a follower gets a snapshot if the log cannot be read.
         let entries = read.and_then(Result::ok).unwrap_or_default();
-        let had_capacity =
-            wal.written_bytes() + wal.len_bytes() < env.scenario.settings.bounds.log_retention_kib << 9;
+        let had_capacity = wal.written_bytes() + wal.len_bytes()
+            < env.scenario.settings.bounds.log_retention_kib << 9;
         let snapshot = self.snapshots.remove(&(group, to)).filter(|index| *index < first);
-        if let Some(index) = snapshot.filter(|_| entries.is_empty() && had_capacity && !disk.is_harmed()) {
+        if let Some(index) =
+            snapshot.filter(|_| entries.is_empty() && had_capacity && !disk.is_harmed())
+        {
             let description = format!(
                 "Node {id} sent node {to} a snapshot at {index}, and then no longer has entry {first}."
             );
@@ -340,8 +358,10 @@ impl LogWorker {
         env.timeline.note(id, || format!("the log fails: {error}"));
         let at = self.fail();
         if !disk.may_log_fail() {
-            return env
-                .report_violation(Invariant::Assertion, format!("the log of node {id} fails: {error}"));
+            return env.report_violation(
+                Invariant::Assertion,
+                format!("the log of node {id} fails: {error}"),
+            );
         }
         env.timeline.schedule_local_at(self.owner, at, Local::Report(Input::DiskFailed));
     }
@@ -363,8 +383,13 @@ mod tests {
 
     #[test]
     fn one_batch_is_written_at_a_time_and_reports_stay_in_order() {
-        let mut worker =
-            LogWorker::new(Incarnation { node: NodeId(1), incarnation: 1 }, Log::Memory, 0, None, Time(5));
+        let mut worker = LogWorker::new(
+            Incarnation { node: NodeId(1), incarnation: 1 },
+            Log::Memory,
+            0,
+            None,
+            Time(5),
+        );
         worker.jobs.extend((1..=3).map(|upto| {
             LogJob::Change(super::LogChange::Compact {
                 group: GroupId(1),

@@ -1,5 +1,5 @@
-//! The threads of a state machine: the apply thread, and the maintenance thread that persists tables and reads
-//! snapshots.
+//! The threads of a state machine: the apply thread, and the maintenance thread that persists
+//! tables and reads snapshots.
 
 use super::disk::HostDisk;
 use super::environment::Environment;
@@ -14,8 +14,8 @@ use quorate_consensus::raft::{Entry, Payload};
 use quorate_kv::{Kv, View};
 use quorate_membership::Bootstrapper;
 use quorate_node::{
-    ChunkRequest, Input, Machine, MachineEffect, MachineInput, SnapshotReader, Staleness, StoredState,
-    ToMachine,
+    ChunkRequest, Input, Machine, MachineEffect, MachineInput, SnapshotReader, Staleness,
+    StoredState, ToMachine,
 };
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_table::{MemoryTables, Persist};
@@ -28,8 +28,8 @@ use std::sync::Arc;
 const REPORT_MAX_NS: u64 = 300_000;
 /// Maximum time until tables are durable.
 const PERSIST_MAX_NS: u64 = 30 * MS;
-/// Beyond this many jobs, the acknowledgments of watchers take no time. There is one for each message, so they would
-/// overload a machine that needs as long for each as for a batch of entries.
+/// Beyond this many jobs, the acknowledgments of watchers take no time. There is one for each
+/// message, so they would overload a machine that needs as long for each as for a batch of entries.
 const BACKLOG_LEN: usize = 8;
 /// Unused snapshots are dropped 1 time in this many.
 const FORGET_CHANCE: u64 = 8;
@@ -40,7 +40,8 @@ pub struct MachineWorker {
     group: GroupId,
     /// `None` after it has failed.
     machine: Option<Machine>,
-    /// The deadline of `machine` since its last change. The host asks all its workers after each step of any.
+    /// The deadline of `machine` since its last change. The host asks all its workers after each
+    /// step of any.
     deadline: OnceCell<Option<Time>>,
     view: Arc<View>,
     /// What the tables contain.
@@ -106,7 +107,12 @@ impl MachineWorker {
             return Some(ShardState::of_view(&self.view));
         };
         let (applied, hash) = machine.state();
-        Some(ShardState { applied, hash, stored: self.stored.clone(), revision: quorate_types::Revision(0) })
+        Some(ShardState {
+            applied,
+            hash,
+            stored: self.stored.clone(),
+            revision: quorate_types::Revision(0),
+        })
     }
 
     /// `None` without Redis data, and after the state machine has failed.
@@ -125,7 +131,9 @@ impl MachineWorker {
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let machine = self.machine.as_ref()?;
-        *self.deadline.get_or_init(|| machine.next_deadline().map(|deadline| self.inline.tick_at(deadline)))
+        *self
+            .deadline
+            .get_or_init(|| machine.next_deadline().map(|deadline| self.inline.tick_at(deadline)))
     }
 
     fn machine_mut(&mut self) -> Option<&mut Machine> {
@@ -162,7 +170,8 @@ impl MachineWorker {
             return;
         }
         self.is_working = true;
-        let is_free = self.jobs.len() > BACKLOG_LEN && matches!(self.jobs[0], MachineInput::Consumed { .. });
+        let is_free =
+            self.jobs.len() > BACKLOG_LEN && matches!(self.jobs[0], MachineInput::Consumed { .. });
         let max = if is_free { 0 } else { env.scenario.settings.apply_max_us };
         let delay = 1000 * env.timeline.decide(Topic::MachineJob, self.owner.node).below(max + 1);
         env.timeline.schedule_local(self.owner, delay, Local::MachineDone { group: self.group });
@@ -182,7 +191,8 @@ impl MachineWorker {
         Some(job)
     }
 
-    /// Passes an input to the state machine and returns its effects. `None` if it has failed, now or before.
+    /// Passes an input to the state machine and returns its effects. `None` if it has failed, now
+    /// or before.
     pub fn step(
         &mut self,
         local: Time,
@@ -205,7 +215,8 @@ impl MachineWorker {
             _ => None,
         };
         let installs = installs_snapshot(&input);
-        let before = if let Machine::Redis(machine) = machine { machine.state().0 } else { LogIndex(0) };
+        let before =
+            if let Machine::Redis(machine) = machine { machine.state().0 } else { LogIndex(0) };
         let applies = match &input {
             MachineInput::Apply { entries } => entries.last().map(|last| (last.index, last.term)),
             _ => None,
@@ -213,7 +224,8 @@ impl MachineWorker {
         let mut effects = Vec::new();
         let allowance = env.scenario.settings.inline_steps;
         let rng = &mut env.timeline.decide(Topic::Inline, id);
-        if let Err(failure) = self.inline.step(machine, local, input, allowance, rng, &mut effects) {
+        if let Err(failure) = self.inline.step(machine, local, input, allowance, rng, &mut effects)
+        {
             reach!("recover: the tables failed meanwhile", if recovers.is_some());
             self.on_failure(&failure.to_string(), disk, env);
             return None;
@@ -283,7 +295,8 @@ impl MachineWorker {
     /// Schedules persisting the tables.
     pub fn schedule_persist(&self, env: &mut Environment) {
         let every_ns = env.scenario.settings.disk.persist_every_ms * MS;
-        let delay = every_ns / 2 + env.timeline.decide(Topic::Persist, self.owner.node).below(every_ns + 1);
+        let delay =
+            every_ns / 2 + env.timeline.decide(Topic::Persist, self.owner.node).below(every_ns + 1);
         env.timeline.schedule_local(self.owner, delay, Local::Persist { group: self.group });
     }
 
@@ -294,14 +307,24 @@ impl MachineWorker {
         if rng.chance(1, FORGET_CHANCE) {
             self.reader.forget_idle(index);
         }
-        // As in the maintenance thread: take the state first, then the handle. In between, a snapshot can replace the
-        // tables.
+        // As in the maintenance thread: take the state first, then the handle. In between, a
+        // snapshot can replace the tables.
         self.persisting = self.persist_handle();
-        env.timeline.schedule_local(self.owner, rng.below(PERSIST_MAX_NS), Local::Persisted { group, index });
+        env.timeline.schedule_local(
+            self.owner,
+            rng.below(PERSIST_MAX_NS),
+            Local::Persisted { group, index },
+        );
     }
 
-    /// Returns whether more entries are durable than before. `None` if the state machine has failed, now or before.
-    pub fn end_persist(&mut self, index: LogIndex, disk: &HostDisk, env: &mut Environment) -> Option<bool> {
+    /// Returns whether more entries are durable than before. `None` if the state machine has
+    /// failed, now or before.
+    pub fn end_persist(
+        &mut self,
+        index: LogIndex,
+        disk: &HostDisk,
+        env: &mut Environment,
+    ) -> Option<bool> {
         let persisting = self.persisting.take().filter(|_| self.machine.is_some())?;
         if index <= self.durable {
             return Some(false);
@@ -322,7 +345,8 @@ impl MachineWorker {
 
     /// Reads a chunk of a snapshot, and returns it as an input for the node.
     pub fn read_snapshot(&mut self, request: &ChunkRequest) -> Input {
-        // If a chunk cannot be read, the leader starts the snapshot again, as with the driver's maintenance thread.
+        // If a chunk cannot be read, the leader starts the snapshot again, as with the driver's
+        // maintenance thread.
         let chunk = self.reader.read(&self.stored, request).unwrap_or_default();
         Input::SnapshotRead { group: self.group, to: request.to, chunk }
     }

@@ -1,8 +1,8 @@
 //! Membership changes, as seen by the nodes.
 //!
-//! Hosts that are not members yet are running, but know nothing of the cluster. As in production, [`KnownMembers`]
-//! decides which messages a node accepts and when a removed node stops. A removed node learns of its removal from the
-//! nodes that it can reach.
+//! Hosts that are not members yet are running, but know nothing of the cluster. As in production,
+//! [`KnownMembers`] decides which messages a node accepts and when a removed node stops. A removed
+//! node learns of its removal from the nodes that it can reach.
 
 use super::keyspaces::region_name;
 use super::noise::Topic;
@@ -24,9 +24,11 @@ const POLL_LATE_MAX_NS: u64 = 20 * MS;
 impl World {
     /// The initial members, as the first leader writes them to the log.
     pub(super) fn initial_list(&self) -> Vec<Member> {
-        let has_regions = self.env.scenario.redis.as_ref().is_some_and(|redis| redis.leader_region.is_some());
+        let has_regions =
+            self.env.scenario.redis.as_ref().is_some_and(|redis| redis.leader_region.is_some());
         let regions = self.env.scenario.settings.network.regions.iter().filter(|_| has_regions);
-        let names = regions.map(|region| region_name(*region)).chain(std::iter::repeat(String::new()));
+        let names =
+            regions.map(|region| region_name(*region)).chain(std::iter::repeat(String::new()));
         self.env
             .initial_members()
             .into_iter()
@@ -38,9 +40,11 @@ impl World {
 
     /// When `id` is upgraded from the previous release. `None` if it starts with the current one.
     fn upgraded_at(&self, id: NodeId) -> Option<Time> {
-        let is_upgraded = self.env.timeline.noise().of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
+        let is_upgraded =
+            self.env.timeline.noise().of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
         let faulty_ns = self.env.scenario.faulty_ms * MS;
-        is_upgraded.then(|| Time(self.env.timeline.noise().of(Topic::Upgrade, id.0, 0).below(faulty_ns)))
+        is_upgraded
+            .then(|| Time(self.env.timeline.noise().of(Topic::Upgrade, id.0, 0).below(faulty_ns)))
     }
 
     fn version_at_start(&self, id: NodeId) -> ClusterVersion {
@@ -67,8 +71,9 @@ impl World {
     /// The members that `id` knows when it starts.
     pub(super) fn known_at_start(&self, id: NodeId) -> KnownMembers {
         let is_initial = id.0 <= self.env.scenario.nodes;
-        let is_new =
-            is_initial && self.hosts[&id].starts() == 1 && self.env.scenario.settings.first_index == 0;
+        let is_new = is_initial
+            && self.hosts[&id].starts() == 1
+            && self.env.scenario.settings.first_index == 0;
         KnownMembers::new(id, if is_initial { self.initial_list() } else { Vec::new() }, is_new)
     }
 
@@ -87,7 +92,9 @@ impl World {
             let running = self.hosts[&id].up();
             let before = std::mem::replace(&mut running.informed, list.clone());
             if list.concerns_shards(&before) {
-                running.machine(DEFAULT_GROUP).report(Input::Members { list: list.clone() }, &mut self.env);
+                running
+                    .machine(DEFAULT_GROUP)
+                    .report(Input::Members { list: list.clone() }, &mut self.env);
             }
             self.wake_catalog(id, list.catalog.version);
             self.wake_controller(id);
@@ -151,7 +158,8 @@ impl World {
         self.advise(id);
     }
 
-    /// Passes on the refusals that `id` gets when it connects. Returns whether it stops because it was removed.
+    /// Passes on the refusals that `id` gets when it connects. Returns whether it stops because it
+    /// was removed.
     fn must_stop(&mut self, id: NodeId) -> bool {
         self.refresh_needs(id);
         let now = self.env.now();

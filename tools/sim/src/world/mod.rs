@@ -1,13 +1,14 @@
 //! A cluster, its clients and its faults in simulated time.
 //!
-//! The world simulates the environment of the nodes: threads, disks, network, clocks, clients and faults. It carries
-//! out the effects of nodes and state machines like the threads of the driver, each with its own delay. It makes no
-//! decision that production code makes.
+//! The world simulates the environment of the nodes: threads, disks, network, clocks, clients and
+//! faults. It carries out the effects of nodes and state machines like the threads of the driver,
+//! each with its own delay. It makes no decision that production code makes.
 //!
-//! [`World`] runs the event loop and does everything that affects several components: it carries out effects
-//! (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces (`operator`, `catalog`), runs
-//! controllers (`control`), and injects faults (`faults`). The components do not depend on it. Each one keeps its own
-//! state, and gets the `Environment` as an argument. Only `liveness` and `broken_link` drive the world.
+//! [`World`] runs the event loop and does everything that affects several components: it carries
+//! out effects (`executor`), starts and stops nodes (`lifecycle`, `membership`), changes keyspaces
+//! (`operator`, `catalog`), runs controllers (`control`), and injects faults (`faults`). The
+//! components do not depend on it. Each one keeps its own state, and gets the `Environment` as an
+//! argument. Only `liveness` and `broken_link` drive the world.
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
@@ -131,7 +132,8 @@ impl World {
             if id.0 <= self.env.scenario.nodes {
                 self.hosts[&id].age(&self.env).expect("a disk without faults");
             }
-            let delay = self.env.timeline.noise().of(Topic::Start, id.0, 0).below(START_SPREAD_MS * MS);
+            let delay =
+                self.env.timeline.noise().of(Topic::Start, id.0, 0).below(START_SPREAD_MS * MS);
             self.env.timeline.schedule(delay, Event::Restart { node: id });
         }
         for (fault, planned) in self.env.scenario.faults.iter().enumerate() {
@@ -270,7 +272,8 @@ impl World {
     fn count_step(&mut self) {
         self.counts.steps += 1;
         if self.counts.steps > MAX_STEPS {
-            self.env.report_violation(Invariant::Liveness, "the cluster never becomes idle".to_owned());
+            self.env
+                .report_violation(Invariant::Liveness, "the cluster never becomes idle".to_owned());
         }
     }
 }

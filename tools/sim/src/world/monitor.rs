@@ -44,15 +44,26 @@ impl World {
     }
 
     /// `sent_at` is on the clock of `id`.
-    pub(super) fn send_to_monitor(&mut self, id: NodeId, from: NodeId, sent_at: Time, message: PeerMessage) {
+    pub(super) fn send_to_monitor(
+        &mut self,
+        id: NodeId,
+        from: NodeId,
+        sent_at: Time,
+        message: PeerMessage,
+    ) {
         self.step_monitor(id, |monitor, now, unix, out| {
-            // The sender knows the time of this node from an earlier message, which took about as long.
+            // The sender knows the time of this node from an earlier message, which took about as
+            // long.
             let earliest = Time(sent_at.0.saturating_sub(now.since(sent_at).as_nanos() as u64));
             monitor.on_message(now, unix, from, earliest, message, out);
         });
     }
 
-    fn step_monitor(&mut self, id: NodeId, step: impl FnOnce(&mut Monitor, Time, UnixMs, &mut Vec<Effect>)) {
+    fn step_monitor(
+        &mut self,
+        id: NodeId,
+        step: impl FnOnce(&mut Monitor, Time, UnixMs, &mut Vec<Effect>),
+    ) {
         let now = self.env.now();
         let host = &mut self.hosts[&id];
         let local = host.clock.local(now);
@@ -62,7 +73,11 @@ impl World {
         if let Some(deadline) = host.up().monitor.next_deadline() {
             let at = host.clock.when(deadline).max(Time(now.0 + 1));
             if host.up().monitor_timer.set(at) {
-                self.env.timeline.schedule_local_at(host.incarnation(), at, Local::MonitorTick { at });
+                self.env.timeline.schedule_local_at(
+                    host.incarnation(),
+                    at,
+                    Local::MonitorTick { at },
+                );
             }
         }
         for effect in effects {
@@ -73,9 +88,13 @@ impl World {
                 }
                 Effect::DiskBecameLow { member } => {
                     coverage_points::LOW_DISK_REPORTED.reach();
-                    self.env.timeline.note(id, || format!("it learns that the disk of node {member} is low"));
+                    self.env
+                        .timeline
+                        .note(id, || format!("it learns that the disk of node {member} is low"));
                 }
-                Effect::RoundTrip { .. } | Effect::MemberChanged { .. } | Effect::ClockChanged { .. } => {}
+                Effect::RoundTrip { .. }
+                | Effect::MemberChanged { .. }
+                | Effect::ClockChanged { .. } => {}
             }
         }
     }

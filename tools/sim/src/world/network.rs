@@ -1,6 +1,7 @@
 //! The network between nodes. Links can be blocked, clogged, slow or lossy.
 //!
-//! Several faults can affect the same link, so each link counts them. It works again when the last one ends.
+//! Several faults can affect the same link, so each link counts them. It works again when the last
+//! one ends.
 
 use crate::scenario::{Link, NetworkSettings};
 use crate::world::noise::{Noise, Topic};
@@ -106,8 +107,9 @@ impl<E> Network<E> {
         self.degraded.remove(&fault);
     }
 
-    /// Ends all faults between the nodes of `core`, and blocks all links between them and the other nodes. Otherwise a
-    /// leader that reaches only some of the core could block the others forever, which Raft permits.
+    /// Ends all faults between the nodes of `core`, and blocks all links between them and the other
+    /// nodes. Otherwise a leader that reaches only some of the core could block the others forever,
+    /// which Raft permits.
     pub fn heal(&mut self, core: &[u64], all: &[u64]) {
         let is_outside = |link: &Link| !core.contains(&link.0) && !core.contains(&link.1);
         self.blocked.retain(|link, _| is_outside(link));
@@ -132,17 +134,19 @@ impl<E> Network<E> {
         }
         let mut rng = self.noise.of(Topic::Message, link.0 << 8 | link.1, *count);
         let worse = self.degraded.values();
-        let loss: u64 = self.settings.loss_per_mille + worse.clone().map(|by| by.loss_per_mille).sum::<u64>();
+        let loss: u64 =
+            self.settings.loss_per_mille + worse.clone().map(|by| by.loss_per_mille).sum::<u64>();
         if rng.chance(loss.min(1000), 1000) {
             return Fate::Lost("loss");
         }
-        let twice: u64 =
-            self.settings.duplicate_per_mille + worse.clone().map(|by| by.duplicate_per_mille).sum::<u64>();
+        let twice: u64 = self.settings.duplicate_per_mille
+            + worse.clone().map(|by| by.duplicate_per_mille).sum::<u64>();
         let slow_us: u64 = worse.map(|by| by.slow_us).sum();
         let copies = 1 + usize::from(rng.chance(twice.min(1000), 1000));
         let delays = (0..copies).map(|_| {
-            let mut us =
-                self.settings.base_us + rng.below(self.settings.jitter_us + 1) + rng.below(slow_us + 1);
+            let mut us = self.settings.base_us
+                + rng.below(self.settings.jitter_us + 1)
+                + rng.below(slow_us + 1);
             if rng.chance(self.settings.tail_per_mille.min(1000), 1000) {
                 us += 1000 * rng.below(self.settings.tail_ms + 1);
             }
@@ -154,7 +158,8 @@ impl<E> Network<E> {
     /// The extra delay of a link between two regions.
     #[must_use]
     pub fn between_regions_us(&self, (from, to): Link) -> u64 {
-        let region = |node: u64| self.settings.regions.get(node as usize - 1).copied().unwrap_or_default();
+        let region =
+            |node: u64| self.settings.regions.get(node as usize - 1).copied().unwrap_or_default();
         let from = region(from);
         let to = region(to);
         let once = from.abs_diff(to) * self.settings.region_us;

@@ -1,8 +1,10 @@
-//! Small random decisions, such as the delay of a message or the part of a write that survives a crash.
+//! Small random decisions, such as the delay of a message or the part of a write that survives a
+//! crash.
 //!
-//! With a single random generator, each decision would depend on all earlier ones, and removing one fault would change
-//! the whole run. So each decision has its own generator, derived from the scenario's noise and the subject of the
-//! decision. A minimized run then behaves much like the original.
+//! With a single random generator, each decision would depend on all earlier ones, and removing one
+//! fault would change the whole run. So each decision has its own generator, derived from the
+//! scenario's noise and the subject of the decision. A minimized run then behaves much like the
+//! original.
 
 use quorate_types::Rng;
 
@@ -56,7 +58,8 @@ pub enum Topic {
     Cache,
     /// When a node follows the catalog, and the seeds of its new shards.
     Catalog,
-    /// The requests to the bucket of a continuous backup, its outages, and the moments that are restored.
+    /// The requests to the bucket of a continuous backup, its outages, and the moments that are
+    /// restored.
     Backup,
     /// The seed and the delays of a controller.
     Control,

@@ -1,14 +1,18 @@
-//! The operator who changes keyspaces. As in production, [`Change::plan`] and [`jobs`] decide what a change means.
+//! The operator who changes keyspaces. As in production, [`Change::plan`] and [`jobs`] decide what
+//! a change means.
 //!
-//! A change is planned with the list of one node, which can be old. The cluster then refuses it. The operator repeats
-//! a request at the next node until it has succeeded, and does not wait for one change before the next.
+//! A change is planned with the list of one node, which can be old. The cluster then refuses it.
+//! The operator repeats a request at the next node until it has succeeded, and does not wait for
+//! one change before the next.
 
 use super::{Event, MS, World, coverage_points};
 use crate::client::{RequestId, member};
 use crate::scenario::{Alteration, ChangeKind, KeyspaceChange, Layout};
 use quorate_control::{Cluster, jobs};
 use quorate_membership::{CatalogChange, Task};
-use quorate_node::declaration::{Change, ChangeRefusal, Declarations, Durability, Keyspace, KeyspaceState};
+use quorate_node::declaration::{
+    Change, ChangeRefusal, Declarations, Durability, Keyspace, KeyspaceState,
+};
 use quorate_types::NodeId;
 
 /// The operator gives up after this many attempts, or at the end of phase one.
@@ -17,8 +21,14 @@ const ATTEMPTS_MAX: u64 = 20;
 const PAUSE_NS: u64 = 100 * MS;
 
 impl World {
-    /// Makes the next attempt for a change of the scenario, if one is needed. `proposal` is that of the last attempt.
-    pub(super) fn change_keyspace(&mut self, change: usize, attempt: u64, proposal: Option<RequestId>) {
+    /// Makes the next attempt for a change of the scenario, if one is needed. `proposal` is that of
+    /// the last attempt.
+    pub(super) fn change_keyspace(
+        &mut self,
+        change: usize,
+        attempt: u64,
+        proposal: Option<RequestId>,
+    ) {
         let wanted = self.env.scenario.catalog[change].clone();
         if attempt == 0 && matches!(wanted.change, ChangeKind::Undo { .. }) {
             self.feed_undo(change);
@@ -38,19 +48,22 @@ impl World {
         let id = NodeId((wanted.node - 1 + attempt) % self.env.scenario.hosts() + 1);
         let mut proposal = None;
         if self.hosts.is_up(id) && !self.hosts.is_paused(id) {
-            let (version, planned) = self
-                .with_cluster(id, |cluster| (cluster.metadata.catalog.version, self.plan(change, cluster)));
+            let (version, planned) = self.with_cluster(id, |cluster| {
+                (cluster.metadata.catalog.version, self.plan(change, cluster))
+            });
             match planned {
                 Ok(Some(entries)) => {
                     let KeyspaceChange { keyspace, change, .. } = wanted;
-                    self.env
-                        .timeline
-                        .note(id, || format!("an operator changes {}: {change:?}", keyspace.name()));
+                    self.env.timeline.note(id, || {
+                        format!("an operator changes {}: {change:?}", keyspace.name())
+                    });
                     proposal = Some(self.kv(id).propose(entries.into()));
                 }
                 Ok(None) if version == self.env.checks.members().catalog.version => return,
                 Ok(None) => {}
-                Err(refusal) => self.env.timeline.note(id, || format!("it refuses a change: {refusal}")),
+                Err(refusal) => {
+                    self.env.timeline.note(id, || format!("it refuses a change: {refusal}"))
+                }
             }
         }
         self.env
@@ -66,9 +79,12 @@ impl World {
         if list.present.is_empty() {
             return Err("it knows no members yet".to_owned());
         }
-        let declared = Declarations::of_catalog(&list.catalog).expect("nodes write valid declarations");
+        let declared =
+            Declarations::of_catalog(&list.catalog).expect("nodes write valid declarations");
         let serving = declared.get(&name).ok_or_else(|| format!("there is no keyspace {name}"));
-        let start = |task| Ok(jobs::start(cluster, task, "").map_err(|refusal| refusal.to_string())?.change);
+        let start = |task| {
+            Ok(jobs::start(cluster, task, "").map_err(|refusal| refusal.to_string())?.change)
+        };
         let request = match wanted.change {
             ChangeKind::Create => {
                 Change::Create { keyspace: self.env.keyspaces.declared(wanted.keyspace).clone() }
@@ -80,8 +96,10 @@ impl World {
             ChangeKind::Split { at } => Change::Split { name, at },
             ChangeKind::Undelete => Change::Undelete { name, id: None },
             ChangeKind::Purge => {
-                let mut named = declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
-                let deleted = named.find(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
+                let mut named =
+                    declared.hidden().iter().filter(|hidden| hidden.keyspace.name == name);
+                let deleted =
+                    named.find(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
                 Change::Purge { id: deleted.ok_or("no such keyspace is deleted")?.keyspace.id }
             }
             ChangeKind::Convert(layout) => {
@@ -93,18 +111,35 @@ impl World {
                 let source = serving?;
                 let like = Keyspace { durability: Durability::Disk, ..source.clone() };
                 let like = laid_out(source, like, layout)?;
-                let copy =
-                    Keyspace { name: format!("copy-{change}"), select: None, other_databases: false, ..like };
-                return start(Task::Copy { from: source.id, declaration: copy.encoded(), leaves_keys: true });
+                let copy = Keyspace {
+                    name: format!("copy-{change}"),
+                    select: None,
+                    other_databases: false,
+                    ..like
+                };
+                return start(Task::Copy {
+                    from: source.id,
+                    declaration: copy.encoded(),
+                    leaves_keys: true,
+                });
             }
-            ChangeKind::Undo { missing } => return start(super::undos::task(change, serving?, missing)),
+            ChangeKind::Undo { missing } => {
+                return start(super::undos::task(change, serving?, missing));
+            }
             ChangeKind::Replace { old, new } => {
                 let peer_urls = member(new).peer_urls;
                 let [old, new] = [old, new].map(NodeId);
-                return start(Task::Replace { old, new, peer_urls, accepts_loss: false, is_forced: false });
+                return start(Task::Replace {
+                    old,
+                    new,
+                    peer_urls,
+                    accepts_loss: false,
+                    is_forced: false,
+                });
             }
             ChangeKind::Cancel => {
-                let replacing = list.running_jobs().find(|(_, job)| matches!(job.task, Task::Replace { .. }));
+                let replacing =
+                    list.running_jobs().find(|(_, job)| matches!(job.task, Task::Replace { .. }));
                 let (job, _) = list.job_of(&name).or(replacing).ok_or("no job is running")?;
                 return jobs::cancel(cluster, job).map_err(|refusal| refusal.to_string());
             }
@@ -113,7 +148,9 @@ impl World {
             (Err(ChangeRefusal::NeedsJob { .. }), Change::Create { keyspace }) => {
                 start(Task::Create { declaration: keyspace.encoded() })
             }
-            (planned, _) => planned.map(|planned| planned.change).map_err(|refusal| refusal.to_string()),
+            (planned, _) => {
+                planned.map(|planned| planned.change).map_err(|refusal| refusal.to_string())
+            }
         }
     }
 }
@@ -124,7 +161,8 @@ fn laid_out(
     like: Keyspace,
     Layout { level, shards, replicas }: Layout,
 ) -> Result<Keyspace, String> {
-    let mut wanted = Keyspace { level, shards, replicas, max_staleness_ms: None, reads: None, ..like };
+    let mut wanted =
+        Keyspace { level, shards, replicas, max_staleness_ms: None, reads: None, ..like };
     if level.has_leader() != source.level.has_leader() {
         let durability = Durability::Disk;
         wanted = Keyspace {
@@ -143,7 +181,9 @@ fn laid_out(
 fn altered(was: &Keyspace, to: Alteration) -> Keyspace {
     Keyspace {
         level: to.level.unwrap_or(was.level),
-        max_staleness_ms: to.max_staleness_ms.or(was.max_staleness_ms.filter(|_| to.level.is_none())),
+        max_staleness_ms: to
+            .max_staleness_ms
+            .or(was.max_staleness_ms.filter(|_| to.level.is_none())),
         durability: to.durability.unwrap_or(was.durability),
         writes: to.writes.or(was.writes),
         reads: to.reads.or(was.reads.filter(|_| to.level.is_none())),

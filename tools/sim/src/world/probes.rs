@@ -18,15 +18,21 @@ const PROBE_KEYS: u64 = 10_000;
 const ACROSS_KEYS: u64 = 8;
 
 impl World {
-    /// Sends a write and a read to each serving keyspace at `node`, and returns their ids, which begin with `next`.
-    /// Skips leaderless keyspaces for which too few nodes are `healed`.
-    pub(super) fn probe(&mut self, node: NodeId, healed: &[NodeId], next: &mut RequestId) -> Vec<RequestId> {
+    /// Sends a write and a read to each serving keyspace at `node`, and returns their ids, which
+    /// begin with `next`. Skips leaderless keyspaces for which too few nodes are `healed`.
+    pub(super) fn probe(
+        &mut self,
+        node: NodeId,
+        healed: &[NodeId],
+        next: &mut RequestId,
+    ) -> Vec<RequestId> {
         let first = *next;
         let put = PutRequest { key: format!("probe/{node}").into(), ..PutRequest::default() };
         self.kv(node).write(first, quorate_kv::Command::Put(put).into(), PROBE_TIMEOUT);
         self.kv(node).read(first + 1, PROBE_TIMEOUT, Duration::ZERO);
         *next += 2;
-        for keyspace in Keyspace::ALL.into_iter().filter(|keyspace| *keyspace != Keyspace::Default) {
+        for keyspace in Keyspace::ALL.into_iter().filter(|keyspace| *keyspace != Keyspace::Default)
+        {
             let Some(declared) = self.env.checks.catalog().serving(keyspace.name()).cloned() else {
                 continue;
             };
@@ -35,9 +41,12 @@ impl World {
                     continue;
                 }
                 let is_last = first < FIRST_LINK_PROBE;
-                for (request, call) in
-                    (*next..).zip(for_shard(keyspace, group.number(), is_last, declared.shard_set()))
-                {
+                for (request, call) in (*next..).zip(for_shard(
+                    keyspace,
+                    group.number(),
+                    is_last,
+                    declared.shard_set(),
+                )) {
                     self.redis().request(node, request, call);
                 }
                 *next += 2;
@@ -47,7 +56,8 @@ impl World {
     }
 }
 
-/// A write to several shards with leaders, if there are any. Its keys are its own, so it waits for no locks.
+/// A write to several shards with leaders, if there are any. Its keys are its own, so it waits for
+/// no locks.
 #[must_use]
 pub fn across_shards(id: RequestId, keyspaces: &Keyspaces) -> Option<RedisCall> {
     keyspaces.declarations.get(Keyspace::Redis.name()).filter(|declared| declared.is_sharded())?;
@@ -56,7 +66,8 @@ pub fn across_shards(id: RequestId, keyspaces: &Keyspaces) -> Option<RedisCall> 
     Some(call(Keyspace::Redis, request([["MSET"].into_iter().chain(pairs).collect()])))
 }
 
-/// The requests for a shard. In the end, no client waits for elements of queues, so new elements must stay there.
+/// The requests for a shard. In the end, no client waits for elements of queues, so new elements
+/// must stay there.
 fn for_shard(keyspace: Keyspace, shard: usize, is_last: bool, shards: ShardSet) -> [RedisCall; 2] {
     let is_here = |key: &&str| shards.owner(bucket(key.as_bytes())) == shard;
     let others = (0..PROBE_KEYS).map(|number| format!("probe/{number}"));
@@ -91,9 +102,14 @@ fn request<'a>(commands: impl IntoIterator<Item = Vec<&'a str>>) -> Request {
     Request::Commands(commands.into_iter().map(command).collect())
 }
 
-/// Whether enough replicas of a shard are in `healed`. A sharded keyspace needs all of them, because a node can still
-/// send requests to one that is down.
-fn can_serve(declared: &declaration::Keyspace, group: GroupId, healed: &[NodeId], env: &Environment) -> bool {
+/// Whether enough replicas of a shard are in `healed`. A sharded keyspace needs all of them,
+/// because a node can still send requests to one that is down.
+fn can_serve(
+    declared: &declaration::Keyspace,
+    group: GroupId,
+    healed: &[NodeId],
+    env: &Environment,
+) -> bool {
     let Some(placement) = env.checks.members().replicas.get(&group) else {
         return false;
     };

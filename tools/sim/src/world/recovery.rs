@@ -1,7 +1,8 @@
-//! The loss of several nodes, and the operator who runs `quorate member recover`. That starts a job.
+//! The loss of several nodes, and the operator who runs `quorate member recover`. That starts a
+//! job.
 //!
-//! The nodes are lost at a moment at which each shard has a survivor with all committed entries. So a right recovery
-//! loses nothing, and all checks stay in force.
+//! The nodes are lost at a moment at which each shard has a survivor with all committed entries. So
+//! a right recovery loses nothing, and all checks stay in force.
 
 use super::event::Event;
 use super::{MS, World};
@@ -38,7 +39,9 @@ impl World {
                 return;
             }
             self.note_repairs();
-            if !self.healing.has_harm() && self.env.checks.groups().all(|group| self.survives(group, &lost)) {
+            if !self.healing.has_harm()
+                && self.env.checks.groups().all(|group| self.survives(group, &lost))
+            {
                 lost.iter().for_each(|id| self.crash(*id, true));
                 self.recovery.off = lost;
                 self.recovery.has_begun = true;
@@ -46,8 +49,8 @@ impl World {
             return self.env.timeline.schedule(MS, Event::Recover);
         }
 
-        // A job can create shards after the loss. Nobody can know that these are empty, so the operator must say it.
-        // The checks still report each committed entry that is lost.
+        // A job can create shards after the loss. Nobody can know that these are empty, so the
+        // operator must say it. The checks still report each committed entry that is lost.
         let allows_empty = self.env.scenario.has_faults_and_copies();
         let task = Task::Recover { lost, allows_empty };
         let job = self.env.checks.members().jobs.values().find(|job| job.task == task);
@@ -76,7 +79,8 @@ impl World {
     /// Whether a node that is not lost has all committed entries of a group on disk.
     fn survives(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> bool {
         let raft = |id: NodeId| Some(self.hosts.running(id)?.group(group)?.raft());
-        let Some(all) = self.hosts.ids().into_iter().map(raft).collect::<Option<Vec<&Raft>>>() else {
+        let Some(all) = self.hosts.ids().into_iter().map(raft).collect::<Option<Vec<&Raft>>>()
+        else {
             return false;
         };
         let Some(leader) = self.hosts.leader_of(group).and_then(raft) else {
@@ -92,7 +96,9 @@ impl World {
         };
         let has_all = |raft: &&Raft| {
             let is_durable = raft.durable_index() >= leader.commit() && !raft.lacks_data();
-            !lost.contains(&raft.id()) && is_durable && raft.term_at(leader.commit()) == Some(leader.term())
+            !lost.contains(&raft.id())
+                && is_durable
+                && raft.term_at(leader.commit()) == Some(leader.term())
         };
         all.iter().all(|raft| raft.term() <= leader.term()) && all.iter().any(has_all)
     }

@@ -1,8 +1,9 @@
-//! Redis requests between clients and nodes. As in the driver, a router gets each request. Its requests to shards go
-//! directly to the state machine, or to the executor if the keyspace has no leader.
+//! Redis requests between clients and nodes. As in the driver, a router gets each request. Its
+//! requests to shards go directly to the state machine, or to the executor if the keyspace has no
+//! leader.
 //!
-//! Also as in the driver, a keyspace that is deleted on this node refuses requests, and acknowledges no more writes.
-//! What a fence refuses is repeated, in the keyspace that serves then.
+//! Also as in the driver, a keyspace that is deleted on this node refuses requests, and
+//! acknowledges no more writes. What a fence refuses is repeated, in the keyspace that serves then.
 
 use super::backup::BackupReader;
 use super::environment::Environment;
@@ -21,7 +22,8 @@ use quorate_node::declaration::Keyspace;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};
 use quorate_redis_data::{Response as Replies, SESSION_LOST, ShardRequest};
 use quorate_router::{
-    self as router, BackupStep, CallId, Effect, Retry, RoutedResponse, Router, Routing, Session, ShardCall,
+    self as router, BackupStep, CallId, Effect, Retry, RoutedResponse, Router, Routing, Session,
+    ShardCall,
 };
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Time};
 use std::collections::{BTreeMap, VecDeque};
@@ -53,24 +55,28 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     pub fn request(&mut self, node: NodeId, request: RequestId, call: RedisCall) {
-        // The history of the clients is about one keyspace. Probes also use one that was created after its deletion.
+        // The history of the clients is about one keyspace. Probes also use one that was created
+        // after its deletion.
         let lineage = if request < FIRST_PROBE {
             self.env.keyspaces.lineage(call.keyspace)
         } else {
             self.env.checks.catalog().serving(call.keyspace.name()).map(Keyspace::lineage)
         };
         let is_hosted = |running: &Running| {
-            running
-                .catalog
-                .declarations()
-                .hosted()
-                .any(|keyspace| Some(keyspace.lineage()) == lineage && running.has_opened(keyspace.id))
+            running.catalog.declarations().hosted().any(|keyspace| {
+                Some(keyspace.lineage()) == lineage && running.has_opened(keyspace.id)
+            })
         };
-        let Some(lineage) = lineage.filter(|_| self.hosts.running(node).is_some_and(is_hosted)) else {
+        let Some(lineage) = lineage.filter(|_| self.hosts.running(node).is_some_and(is_hosted))
+        else {
             return self.requests.respond(request, Response::Gone { sent: false }, self.env);
         };
         let Some(declared) = self.serving(node, lineage) else {
-            return self.requests.respond(request, Response::Failed(RequestFailure::NoKeyspace), self.env);
+            return self.requests.respond(
+                request,
+                Response::Failed(RequestFailure::NoKeyspace),
+                self.env,
+            );
         };
         let routing = routing(node, &declared, &call);
         let local = self.hosts[&node].clock.local(self.env.now());
@@ -98,7 +104,9 @@ impl<'a> RedisFrontEnd<'a> {
 
     /// The pause after a refusal by a fence is over.
     pub fn on_retry(&mut self, request: RequestId) {
-        let Some(&Repeated { node, .. }) = self.requests.routers.repeated.get(&request) else { return };
+        let Some(&Repeated { node, .. }) = self.requests.routers.repeated.get(&request) else {
+            return;
+        };
         if self.requests.routers.is_running(request) {
             // The last router still releases what it holds in other shards.
             return self.schedule_retry(node, request);
@@ -114,7 +122,10 @@ impl<'a> RedisFrontEnd<'a> {
                 return self.finish(request, Ok(response));
             }
         }
-        let call = RedisCall { work: RedisWork::Execute(repeated.retry.request()), ..repeated.call.clone() };
+        let call = RedisCall {
+            work: RedisWork::Execute(repeated.retry.request()),
+            ..repeated.call.clone()
+        };
         self.requests.routers.repeated.insert(request, repeated);
         let routing = routing(node, &declared, &call);
         self.attempt(node, request, call, &declared, routing);
@@ -143,12 +154,15 @@ impl<'a> RedisFrontEnd<'a> {
         let has_leader = declared.level.has_leader();
         let first_position =
             if declared.lineage() == id { 0 } else { u64::from(id.0) * POSITIONS_PER_KEYSPACE };
-        let seen = seen.0.checked_sub(first_position).filter(|index| *index < POSITIONS_PER_KEYSPACE);
+        let seen =
+            seen.0.checked_sub(first_position).filter(|index| *index < POSITIONS_PER_KEYSPACE);
         let seen = LogIndex(seen.unwrap_or(0));
         let client = Requests::client(request, &self.env.scenario);
-        let updates =
-            client.filter(|_| !has_leader).and_then(|client| self.sessions.token(client, id, self.env));
-        let connection = client.and_then(|client| self.requests.routers.connections.get(&(client, node, id)));
+        let updates = client
+            .filter(|_| !has_leader)
+            .and_then(|client| self.sessions.token(client, id, self.env));
+        let connection =
+            client.and_then(|client| self.requests.routers.connections.get(&(client, node, id)));
         let connection = connection.cloned().unwrap_or_default();
         let positions = connection.positions.clone();
         let router = Router::new(
@@ -219,14 +233,19 @@ impl<'a> RedisFrontEnd<'a> {
         // The checks ignore canceled requests.
         if let Some((node, group)) = self.requests.remove(id) {
             let mut plain = response.clone();
-            let shown = plain.as_mut().ok().and_then(|response| Sessions::take_shown(&mut response.body));
+            let shown =
+                plain.as_mut().ok().and_then(|response| Sessions::take_shown(&mut response.body));
             if let Some(((request, _), (routed, shown))) = call.zip(routed.as_mut().zip(shown)) {
-                let client = Requests::client(request, &self.env.scenario).expect("only clients have tokens");
+                let client = Requests::client(request, &self.env.scenario)
+                    .expect("only clients have tokens");
                 self.sessions.check_responder((client, group), node, self.hosts, self.env);
                 routed.shown.insert(group, shown);
             }
-            if let (Some((_, call)), Some(Routed { connection: Some(connection), .. }), Ok(response)) =
-                (call, &mut routed, &response)
+            if let (
+                Some((_, call)),
+                Some(Routed { connection: Some(connection), .. }),
+                Ok(response),
+            ) = (call, &mut routed, &response)
             {
                 let newest = |shard| self.env.oracle(shard).newest_redis_index();
                 connection.on_response(call, group, &response.body, response.seen, newest);
@@ -236,7 +255,9 @@ impl<'a> RedisFrontEnd<'a> {
         }
         if let Some(((request, call), routed)) = call.zip(routed) {
             let input = match response {
-                Ok(RedisResponse { body, seen, .. }) => router::Input::Response { call, body, seen },
+                Ok(RedisResponse { body, seen, .. }) => {
+                    router::Input::Response { call, body, seen }
+                }
                 Err(failure) => router::Input::Failed { call, failure },
             };
             self.step(request, routed, input);
@@ -281,9 +302,16 @@ impl<'a> RedisFrontEnd<'a> {
             }
         }
         let host = &self.hosts[&routed.node];
-        let at = routed.router.next_deadline().map(|deadline| host.clock.when(deadline).max(Time(now.0 + 1)));
+        let at = routed
+            .router
+            .next_deadline()
+            .map(|deadline| host.clock.when(deadline).max(Time(now.0 + 1)));
         if let Some(at) = at.filter(|at| routed.timer.set(*at)) {
-            self.env.timeline.schedule_local_at(host.incarnation(), at, Local::RouterTick { request, at });
+            self.env.timeline.schedule_local_at(
+                host.incarnation(),
+                at,
+                Local::RouterTick { request, at },
+            );
         }
         if !routed.router.is_idle() {
             self.requests.routers.insert(request, routed);
@@ -318,8 +346,15 @@ impl<'a> RedisFrontEnd<'a> {
     }
 
     /// Returns the outcome for the client, unless another attempt follows.
-    fn repeat_if_fenced(&mut self, request: RequestId, routed: &Routed, outcome: Outcome) -> Option<Outcome> {
-        let Some(repeated) = self.requests.routers.repeated.get_mut(&request) else { return Some(outcome) };
+    fn repeat_if_fenced(
+        &mut self,
+        request: RequestId,
+        routed: &Routed,
+        outcome: Outcome,
+    ) -> Option<Outcome> {
+        let Some(repeated) = self.requests.routers.repeated.get_mut(&request) else {
+            return Some(outcome);
+        };
         let local = self.hosts[&routed.node].clock.local(self.env.now());
         if let Some(outcome) = repeated.retry.on_outcome(outcome) {
             return Some(outcome);
@@ -335,11 +370,13 @@ impl<'a> RedisFrontEnd<'a> {
         let Routed { id, node, is_write, is_after_delete, is_after_switch, .. } = *routed;
         let what = if is_write { "acknowledges a write to" } else { "serves a read of" };
         if self.env.checks.catalog().is_closed(id, node) && (is_write || is_after_delete) {
-            let description = format!("Node {node} {what} keyspace {id}, although its deletion is complete.");
+            let description =
+                format!("Node {node} {what} keyspace {id}, although its deletion is complete.");
             self.env.report_violation(Invariant::Catalog, description);
         } else if is_after_switch {
-            let description =
-                format!("Node {node} {what} keyspace {id}, although a conversion had replaced it before.");
+            let description = format!(
+                "Node {node} {what} keyspace {id}, although a conversion had replaced it before."
+            );
             self.env.report_violation(Invariant::Jobs, description);
         }
     }
@@ -362,7 +399,10 @@ impl<'a> RedisFrontEnd<'a> {
         let group = routed.id.shard(shard);
         let now = self.env.now();
         self.env.checks.on_routed(now, node, group);
-        routed.connection.iter_mut().for_each(|connection| connection.on_request(routed.id, id, &body));
+        routed
+            .connection
+            .iter_mut()
+            .for_each(|connection| connection.on_request(routed.id, id, &body));
         let id = self.requests.routers.add_call(request, id);
         self.requests.add(id, node, group, !body.is_read());
         let due = due(now, routed.timeout);
@@ -376,7 +416,8 @@ impl<'a> RedisFrontEnd<'a> {
             return self.send_to_replica(node, group, id, request, due);
         }
         // Blocking commands have their own timeout.
-        let is_due = request.body.waiting().is_none() && !self.hosts[&node].up().machine(group).has_failed();
+        let is_due =
+            request.body.waiting().is_none() && !self.hosts[&node].up().machine(group).has_failed();
         let oracle = self.env.oracle(group);
         oracle.on_redis_request(
             now,
@@ -391,7 +432,11 @@ impl<'a> RedisFrontEnd<'a> {
             routed.max_staleness,
             is_due.then_some(due),
         );
-        self.hosts[&node].send_to_redis(group, ToMachine::Execute { requests: vec![request] }, self.env);
+        self.hosts[&node].send_to_redis(
+            group,
+            ToMachine::Execute { requests: vec![request] },
+            self.env,
+        );
     }
 
     fn send_to_replica(
@@ -405,8 +450,11 @@ impl<'a> RedisFrontEnd<'a> {
         let now = self.env.now();
         let is_paused = self.hosts.is_paused(node);
         let oracle = self.env.checks.leaderless_shard(group).expect("every shard has one");
-        let plain =
-            if let ShardRequest::Session { request, .. } = &request.body { request } else { &request.body };
+        let plain = if let ShardRequest::Session { request, .. } = &request.body {
+            request
+        } else {
+            &request.body
+        };
         oracle.on_request(now, node, id, plain, due);
         if is_paused {
             oracle.on_paused(node);
@@ -416,7 +464,11 @@ impl<'a> RedisFrontEnd<'a> {
         }
         let delay = self.env.timeline.decide(Topic::Round, node).below(REQUEST_MAX_NS);
         let input = Input::Redis { group, requests: vec![request], quorum: Quorum::default() };
-        self.env.timeline.schedule_local(self.hosts[&node].incarnation(), delay, Local::Report(input));
+        self.env.timeline.schedule_local(
+            self.hosts[&node].incarnation(),
+            delay,
+            Local::Report(input),
+        );
     }
 
     fn cancel_call(&mut self, request: RequestId, call: CallId) {
@@ -425,13 +477,18 @@ impl<'a> RedisFrontEnd<'a> {
         self.requests.on_canceled(self.env.now());
         self.env.oracle(group).on_redis_cancel(id);
         if self.hosts[&node].up().has_opened(group) {
-            self.hosts[&node].send_to_redis(group, ToMachine::Cancel { origin: Origin::Here(id) }, self.env);
+            self.hosts[&node].send_to_redis(
+                group,
+                ToMachine::Cancel { origin: Origin::Here(id) },
+                self.env,
+            );
         }
     }
 }
 
 fn routing(node: NodeId, declared: &Keyspace, call: &RedisCall) -> Arc<Routing> {
-    let mut routing = Routing::new(declared.shard_map(), call.timeout.unwrap_or(PROBE_TIMEOUT), node.0, None);
+    let mut routing =
+        Routing::new(declared.shard_map(), call.timeout.unwrap_or(PROBE_TIMEOUT), node.0, None);
     // Simulated values are small, so some nodes take all of them for large.
     if node.0.is_multiple_of(2) {
         routing.copied_max_bytes = 0;

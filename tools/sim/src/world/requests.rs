@@ -51,7 +51,8 @@ pub struct Requests {
     /// The responses to those requests for a broken link that have failed.
     failed: BTreeMap<RequestId, String>,
     pub routers: Routers,
-    /// Requests of clients. They are handled after the current event, because the effects of a node come first.
+    /// Requests of clients. They are handled after the current event, because the effects of a node
+    /// come first.
     queued: VecDeque<ClientRequest>,
     /// Whether clients have received responses, so that their next action may have changed.
     have_responses: bool,
@@ -142,8 +143,8 @@ impl Requests {
         request
     }
 
-    /// Stops the clients: they start no new calls, and disconnect if a response may never come. Returns whether any
-    /// client has disconnected.
+    /// Stops the clients: they start no new calls, and disconnect if a response may never come.
+    /// Returns whether any client has disconnected.
     pub fn stop_clients(&mut self, env: &mut Environment) -> bool {
         self.is_over = true;
         let mut requests = Vec::new();
@@ -192,8 +193,12 @@ impl Requests {
 
     /// Ends the requests that are pending at `node`, with an unknown outcome.
     pub fn abort_at(&mut self, node: NodeId, env: &mut Environment) {
-        let gone: Vec<RequestId> =
-            self.waiting.iter().filter(|(_, waiting)| waiting.node == node).map(|(id, _)| *id).collect();
+        let gone: Vec<RequestId> = self
+            .waiting
+            .iter()
+            .filter(|(_, waiting)| waiting.node == node)
+            .map(|(id, _)| *id)
+            .collect();
         self.routers.abort_at(node);
         for request in gone {
             self.waiting.remove(&request);
@@ -203,7 +208,8 @@ impl Requests {
 
     pub fn respond(&mut self, request: RequestId, response: Response, env: &mut Environment) {
         if request >= FIRST_PROPOSAL {
-            let is_accepted = matches!(response, Response::Written(result) if result.outcome.is_ok());
+            let is_accepted =
+                matches!(response, Response::Written(result) if result.outcome.is_ok());
             return self.accepted.extend(is_accepted.then_some(request));
         }
         let has_result =
@@ -216,7 +222,8 @@ impl Requests {
                 self.on_probe_response(reply, env);
             }
             if !has_result {
-                let description = format!("after healing, a final request gets no result: {response:?}");
+                let description =
+                    format!("after healing, a final request gets no result: {response:?}");
                 env.report_violation(Invariant::Liveness, description);
             }
             return;
@@ -227,8 +234,8 @@ impl Requests {
         self.queued.extend(requests);
     }
 
-    /// Checks the response to a last request. If a client has just disconnected, the leader may not know it yet. Then
-    /// it takes an element for this client, which is put back later.
+    /// Checks the response to a last request. If a client has just disconnected, the leader may not
+    /// know it yet. Then it takes an element for this client, which is put back later.
     fn on_probe_response(&self, response: &RoutedResponse, env: &mut Environment) {
         let healed = Time::from_millis(env.scenario.faulty_ms + env.scenario.healing_ms);
         if healed.since(self.canceled_at) < CANCELLATION_MAX {

@@ -1,4 +1,5 @@
-//! The bucket of a continuous backup. Restores moments from it, and compares them with the logs that the nodes applied.
+//! The bucket of a continuous backup. Restores moments from it, and compares them with the logs
+//! that the nodes applied.
 
 use super::environment::Environment;
 use super::event::Event;
@@ -7,8 +8,8 @@ use super::wall_clocks::true_unix_ms;
 use crate::scenario::{Bounds, FaultKind};
 use crate::violation::Invariant;
 use quorate_archive::{
-    ArchivedKeyspace, Archiver, Confirmed, Manifest, ObjectError, Policy, ReadError, Reader, Restored,
-    Source, Window,
+    ArchivedKeyspace, Archiver, Confirmed, Manifest, ObjectError, Policy, ReadError, Reader,
+    Restored, Source, Window,
 };
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::declaration::{DATABASES_MAX, Data};
@@ -62,20 +63,35 @@ pub fn clock_error_ms(env: &Environment) -> Option<i64> {
     let is_of_clock = |kind: &FaultKind| {
         matches!(
             kind,
-            FaultKind::ClockJump { .. } | FaultKind::ClockDrift { .. } | FaultKind::ClockStrobe { .. }
+            FaultKind::ClockJump { .. }
+                | FaultKind::ClockDrift { .. }
+                | FaultKind::ClockStrobe { .. }
         )
     };
-    let skew_ms =
-        scenario.redis.iter().flat_map(|redis| &redis.skews_ms).map(|skew| skew.abs()).max().unwrap_or(0);
-    let drift_ppm = scenario.settings.clocks.iter().map(|clock| clock.drift_ppm.abs()).max().unwrap_or(0);
-    let is_steady =
-        scenario.leaderless.is_empty() && !scenario.faults.iter().any(|fault| is_of_clock(&fault.kind));
+    let skew_ms = scenario
+        .redis
+        .iter()
+        .flat_map(|redis| &redis.skews_ms)
+        .map(|skew| skew.abs())
+        .max()
+        .unwrap_or(0);
+    let drift_ppm =
+        scenario.settings.clocks.iter().map(|clock| clock.drift_ppm.abs()).max().unwrap_or(0);
+    let is_steady = scenario.leaderless.is_empty()
+        && !scenario.faults.iter().any(|fault| is_of_clock(&fault.kind));
     is_steady.then_some(2 * (skew_ms + drift_ppm * scenario.faulty_ms as i64 / 1_000_000) + 3)
 }
 
 impl Source for Backups {
-    fn read(&self, names: Vec<String>) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
-        Box::new(names.into_iter().map(|name| self.objects.get(&name).cloned().ok_or(ObjectError::Missing)))
+    fn read(
+        &self,
+        names: Vec<String>,
+    ) -> Box<dyn Iterator<Item = Result<Bytes, ObjectError>> + '_> {
+        Box::new(
+            names
+                .into_iter()
+                .map(|name| self.objects.get(&name).cloned().ok_or(ObjectError::Missing)),
+        )
     }
 
     fn tables(&self, _: Data) -> Result<Box<dyn Tables>, TableError> {
@@ -90,7 +106,9 @@ impl Source for Backups {
 impl Backups {
     pub fn manifest(&self) -> Manifest {
         let mut merged = Manifest::default();
-        for (_, content) in self.objects.iter().take_while(|(name, _)| name.starts_with("manifests/")) {
+        for (_, content) in
+            self.objects.iter().take_while(|(name, _)| name.starts_with("manifests/"))
+        {
             merged.merge(decode_whole(content.clone()).expect("the bucket alters nothing"));
         }
         merged
@@ -123,8 +141,10 @@ impl Backups {
             last.since(*first) >= CATCH_UP && env.now().since(*last) < Duration::from_secs(1)
         };
         for ((group, _), (first, _)) in self.confirmed.iter().filter(|(_, times)| is_due(times)) {
-            let until_ms =
-                manifest.shards.get(group).and_then(|history| Some(history.windows().last()?.until_ms));
+            let until_ms = manifest
+                .shards
+                .get(group)
+                .and_then(|history| Some(history.windows().last()?.until_ms));
             // While clients write, a short log can be gone before each round.
             let has_log = env.scenario.settings.bounds.log_retention_kib >= Bounds::AMPLE_LOG_KIB
                 || env.applied[group].last().is_some_and(|(at, _)| at <= first);
@@ -142,18 +162,24 @@ impl Backups {
         env: &Environment,
         rng: &mut Rng,
     ) -> Result<(), String> {
-        let (Some(oldest), error_ms) = (keyspace.windows.first(), clock_error_ms(env)) else { return Ok(()) };
+        let (Some(oldest), error_ms) = (keyspace.windows.first(), clock_error_ms(env)) else {
+            return Ok(());
+        };
         let kept_ms = true_unix_ms(env.now()) - policy(env).keep_ms + error_ms.unwrap_or(0);
-        let before =
-            self.windows.insert(keyspace.declaration.id, keyspace.windows.clone()).unwrap_or_default();
+        let before = self
+            .windows
+            .insert(keyspace.declaration.id, keyspace.windows.clone())
+            .unwrap_or_default();
         let kept = before.iter().find(|window| window.until_ms >= kept_ms);
-        if error_ms.is_some() && kept.is_some_and(|kept| oldest.from_ms > kept.from_ms.max(kept_ms)) {
+        if error_ms.is_some() && kept.is_some_and(|kept| oldest.from_ms > kept.from_ms.max(kept_ms))
+        {
             return Err("moments have expired too early".to_owned());
         }
-        let reader =
-            Reader::new(&*self, manifest, &keyspace.declaration).map_err(|error| error.to_string())?;
+        let reader = Reader::new(&*self, manifest, &keyspace.declaration)
+            .map_err(|error| error.to_string())?;
         let logs = Log::of_keyspace(&keyspace.declaration, env);
-        // Most of the time, nothing happens. So the moments are those of entries, and the ends of windows.
+        // Most of the time, nothing happens. So the moments are those of entries, and the ends of
+        // windows.
         let times = logs
             .values()
             .flat_map(|log| log.entries)
@@ -169,14 +195,19 @@ impl Backups {
         for _ in 0..MOMENTS.min(moments.len()) {
             let at_ms = moments[rng.below(moments.len() as u64) as usize];
             let is_at_start = |error_ms| {
-                keyspace.windows.iter().any(|window| (0..=error_ms).contains(&(at_ms - window.from_ms)))
+                keyspace
+                    .windows
+                    .iter()
+                    .any(|window| (0..=error_ms).contains(&(at_ms - window.from_ms)))
             };
             match reader.shards_at(at_ms).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
                 Ok(shards) => check_moment(at_ms, error_ms, shards, &logs),
                 Err(ReadError::TooEarly) if error_ms.is_none_or(is_at_start) => Ok(()),
                 Err(error) => Err(format!("fails: {error}")),
             }
-            .map_err(|text| format!("the restore to {} ms {text}", at_ms - true_unix_ms(Time(0))))?;
+            .map_err(|text| {
+                format!("the restore to {} ms {text}", at_ms - true_unix_ms(Time(0)))
+            })?;
         }
         Ok(())
     }
@@ -216,8 +247,10 @@ impl Log<'_> {
         keyspace: &quorate_node::declaration::Keyspace,
         env: &'a Environment,
     ) -> BTreeMap<usize, Log<'a>> {
-        let first =
-            keyspace.shard_set().iter().map(|shard| (shard, (LogIndex(0), Dataset::new(DATABASES_MAX))));
+        let first = keyspace
+            .shard_set()
+            .iter()
+            .map(|shard| (shard, (LogIndex(0), Dataset::new(DATABASES_MAX))));
         let mut left: FirstStates = first.collect();
         let mut logs = BTreeMap::new();
         while let Some((shard, (first, dataset))) = left.pop_first() {
@@ -270,7 +303,8 @@ fn check_moment(
     shards: Vec<(usize, LogIndex, Restored)>,
     logs: &BTreeMap<usize, Log<'_>>,
 ) -> Result<(), String> {
-    let cut: BTreeMap<usize, LogIndex> = shards.iter().map(|(shard, index, _)| (*shard, *index)).collect();
+    let cut: BTreeMap<usize, LogIndex> =
+        shards.iter().map(|(shard, index, _)| (*shard, *index)).collect();
     let mut decided = BTreeSet::new();
     for (shard, upto, data) in shards {
         let log = &logs[&shard];
@@ -279,13 +313,19 @@ fn check_moment(
         {
             return Err(format!("has the keys of shard {child} twice, or not at all"));
         }
-        let is_wrong = |(applied_at, entry): &&(Time, Entry)| match (error_ms, entry.index <= upto) {
+        let is_wrong = |(applied_at, entry): &&(Time, Entry)| match (error_ms, entry.index <= upto)
+        {
             (None, _) => false,
-            (Some(error_ms), true) => stamp_ms(entry).is_some_and(|made_ms| made_ms > at_ms + error_ms),
+            (Some(error_ms), true) => {
+                stamp_ms(entry).is_some_and(|made_ms| made_ms > at_ms + error_ms)
+            }
             (Some(error_ms), false) => true_unix_ms(*applied_at) < at_ms - error_ms,
         };
         if let Some((_, entry)) = log.entries.iter().find(is_wrong) {
-            return Err(format!("stops shard {shard} at {upto}, on the wrong side of entry {}", entry.index));
+            return Err(format!(
+                "stops shard {shard} at {upto}, on the wrong side of entry {}",
+                entry.index
+            ));
         }
         let Restored::Redis { mut dataset, .. } = data else { continue };
         if log.hashes.get(&upto).is_some_and(|hash| *hash != dataset.state_hash()) {
@@ -293,11 +333,16 @@ fn check_moment(
         }
         let prepared: BTreeSet<TransactionId> = dataset.prepared_transactions().collect();
         dataset.finish_all(&mut decided);
-        for (id, (index, _)) in
-            logs.values().flat_map(|log| &log.decided).filter(|(_, (_, shards))| shards.contains(&shard))
+        for (id, (index, _)) in logs
+            .values()
+            .flat_map(|log| &log.decided)
+            .filter(|(_, (_, shards))| shards.contains(&shard))
         {
-            let has_it =
-                if prepared.contains(id) { decided.contains(id) } else { log.prepared_until[id] < upto };
+            let has_it = if prepared.contains(id) {
+                decided.contains(id)
+            } else {
+                log.prepared_until[id] < upto
+            };
             if has_it != (Some(index) <= cut.get(&id.coordinator)) {
                 return Err(format!(
                     "has half of a transaction of the shards {shard} and {}",

@@ -17,17 +17,19 @@ pub(super) const FIRST_SHARD: RequestId = 1 << 42;
 /// The router for the request of a client.
 pub(super) struct Routed {
     pub router: Router,
-    /// Unlike in the driver, each router begins with the shards in the catalog. So more requests assume old ranges.
+    /// Unlike in the driver, each router begins with the shards in the catalog. So more requests
+    /// assume old ranges.
     pub routing: Arc<Routing>,
     pub node: NodeId,
     /// The id of the keyspace.
     pub id: GroupId,
     pub has_leader: bool,
-    /// Clients add this to the log indexes of the keyspace. So they see higher ones after a conversion.
+    /// Clients add this to the log indexes of the keyspace. So they see higher ones after a
+    /// conversion.
     pub first_position: u64,
     pub is_write: bool,
-    /// The failure of further requests to shards, if the keyspace has stopped serving on the node since the request
-    /// began.
+    /// The failure of further requests to shards, if the keyspace has stopped serving on the node
+    /// since the request began.
     pub retired: Option<RequestFailure>,
     /// Whether the deletion of the keyspace was complete when the request began.
     pub is_after_delete: bool,
@@ -90,7 +92,8 @@ impl Routers {
         self.calls.iter().find(|(_, other)| **other == (request, call)).map(|(id, _)| *id)
     }
 
-    /// Removes a request to a shard. Returns the request of its client, and the router's name for it.
+    /// Removes a request to a shard. Returns the request of its client, and the router's name for
+    /// it.
     pub fn remove_call(&mut self, id: RequestId) -> Option<(RequestId, CallId)> {
         self.calls.remove(&id)
     }
@@ -107,7 +110,8 @@ impl Routers {
                 let is_fenced = declarations
                     .hosted()
                     .any(|hidden| hidden.id == routed.id && hidden.gate.stage.is_closed());
-                let failure = if is_fenced { RequestFailure::Fenced } else { RequestFailure::NoKeyspace };
+                let failure =
+                    if is_fenced { RequestFailure::Fenced } else { RequestFailure::NoKeyspace };
                 routed.retired.get_or_insert(failure);
             }
         }
@@ -115,7 +119,9 @@ impl Routers {
 
     /// A keyspace has another declaration at `node`.
     pub fn declare(&self, node: NodeId, keyspace: &quorate_node::declaration::Keyspace) {
-        for routed in self.running.values().filter(|routed| (routed.node, routed.id) == (node, keyspace.id)) {
+        for routed in
+            self.running.values().filter(|routed| (routed.node, routed.id) == (node, keyspace.id))
+        {
             routed.routing.declare(keyspace.shard_map(), keyspace.shard_set());
         }
     }

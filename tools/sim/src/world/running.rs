@@ -115,7 +115,12 @@ impl Running {
     }
 
     /// Starts the state machine of a group that the node is about to get.
-    pub fn add_machine(&mut self, group: GroupId, machine: Machine, env: &Environment) -> &MachineWorker {
+    pub fn add_machine(
+        &mut self,
+        group: GroupId,
+        machine: Machine,
+        env: &Environment,
+    ) -> &MachineWorker {
         let mut worker = MachineWorker::new(self.owner, group, machine, env);
         self.caches.iter().for_each(|caches| worker.set_interest(caches.interest()));
         self.machines.entry(group).or_insert(worker)
@@ -129,7 +134,8 @@ impl Running {
     /// Removes the messages that have waited for shards that are open now.
     pub fn take_early_messages(&mut self) -> Vec<(GroupId, Input)> {
         let Running { early_messages, machines, replica_tables, .. } = self;
-        early_messages.take(|shard| machines.contains_key(&shard) || replica_tables.contains_key(&shard))
+        early_messages
+            .take(|shard| machines.contains_key(&shard) || replica_tables.contains_key(&shard))
     }
 
     /// Stops a shard. Its requests get no response.
@@ -191,7 +197,11 @@ impl Running {
         }
         for (group, worker) in &mut self.machines {
             if let Some(at) = due(worker.next_deadline(), &mut worker.timer) {
-                timeline.schedule_local_at(self.owner, at, Local::MachineTick { group: *group, at });
+                timeline.schedule_local_at(
+                    self.owner,
+                    at,
+                    Local::MachineTick { group: *group, at },
+                );
             }
         }
     }
@@ -203,7 +213,8 @@ impl Running {
         self.schedule_ticks(clock, timeline);
     }
 
-    /// Handles the timer of the node, or of the state machine of `group`. Returns whether a tick is due.
+    /// Handles the timer of the node, or of the state machine of `group`. Returns whether a tick is
+    /// due.
     pub fn on_timer(
         &mut self,
         group: Option<GroupId>,
@@ -213,10 +224,13 @@ impl Running {
     ) -> bool {
         let deadline = match group {
             None if self.timer.expire(at) => self.lanes.next_deadline(),
-            Some(group) if self.machine(group).timer.expire(at) => self.machine(group).next_deadline(),
+            Some(group) if self.machine(group).timer.expire(at) => {
+                self.machine(group).next_deadline()
+            }
             _ => return false,
         };
-        // The deadline may have moved. As in the driver, a tick is only for deadlines that have passed.
+        // The deadline may have moved. As in the driver, a tick is only for deadlines that have
+        // passed.
         let is_due = deadline.is_some_and(|deadline| deadline <= clock.local(timeline.now()));
         if !is_due {
             self.schedule_ticks(clock, timeline);

@@ -1,5 +1,6 @@
-//! Session tokens of leaderless keyspaces. Clients keep the tokens that routers return. Separately, this module records
-//! what replicas have shown to each client, and checks that none of it is missing later.
+//! Session tokens of leaderless keyspaces. Clients keep the tokens that routers return. Separately,
+//! this module records what replicas have shown to each client, and checks that none of it is
+//! missing later.
 
 use super::environment::Environment;
 use super::hosts::Hosts;
@@ -15,7 +16,8 @@ use std::collections::BTreeMap;
 /// The weakest durability of a shard whose clients use session tokens. `None` if they do not.
 fn durability_seen(group: GroupId, env: &Environment) -> Option<Durability> {
     let mut with_tokens = env.scenario.leaderless.iter().filter(|settings| settings.session_tokens);
-    let settings = with_tokens.find(|settings| env.keyspaces.shards(settings.keyspace()).contains(&group))?;
+    let settings =
+        with_tokens.find(|settings| env.keyspaces.shards(settings.keyspace()).contains(&group))?;
     Some(if env.scenario.may_be_in_memory(settings.keyspace()) {
         Durability::Memory
     } else {
@@ -39,9 +41,11 @@ impl Sessions {
     /// Called before any node handles an input.
     pub fn on_input(&mut self, input: &Input) {
         self.responder = match input {
-            Input::Peer { from, message: PeerMessage::Redis(RedisMessage::Response { .. }), .. } => {
-                Some(*from)
-            }
+            Input::Peer {
+                from,
+                message: PeerMessage::Redis(RedisMessage::Response { .. }),
+                ..
+            } => Some(*from),
             _ => None,
         };
     }
@@ -79,18 +83,26 @@ impl Sessions {
         Some(shown)
     }
 
-    /// Checks that the responding node, which can be a different one than `node`, has everything that the client has
-    /// seen before.
-    pub fn check_responder(&self, session: Session, node: NodeId, hosts: &Hosts, env: &mut Environment) {
+    /// Checks that the responding node, which can be a different one than `node`, has everything
+    /// that the client has seen before.
+    pub fn check_responder(
+        &self,
+        session: Session,
+        node: NodeId,
+        hosts: &Hosts,
+        env: &mut Environment,
+    ) {
         let (client, group) = session;
         let seen = self.seen.get(&session).cloned().unwrap_or_default();
         // The other node may have crashed since it responded.
-        let is_here = self.responder.is_none() || durability_seen(group, env) == Some(Durability::Disk);
+        let is_here =
+            self.responder.is_none() || durability_seen(group, env) == Some(Durability::Disk);
         if env.members_change() || !is_here {
             return;
         }
         let node = self.responder.unwrap_or(node);
-        let core = hosts.running(node).and_then(|running| running.replica(group)).map(Replica::core);
+        let core =
+            hosts.running(node).and_then(|running| running.replica(group)).map(Replica::core);
         if let Some(core) = core.filter(|core| !core.covers(&seen)) {
             let version = core.version();
             let description = format!(
@@ -100,8 +112,8 @@ impl Sessions {
         }
     }
 
-    /// Checks that no session refers to lost data: if no node is lost, all replicas have everything that any session
-    /// has seen.
+    /// Checks that no session refers to lost data: if no node is lost, all replicas have everything
+    /// that any session has seen.
     pub fn check(&self, core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
         if env.members_change() || core.len() < hosts.len() {
             return;
@@ -110,11 +122,15 @@ impl Sessions {
         let is_durable = |group: GroupId| durability_seen(group, env) == Some(Durability::Disk);
         let lacking = self.seen.iter().filter(|((_, group), _)| is_durable(*group)).find_map(
             |((client, group), seen)| {
-                let replicas = nodes().filter_map(|(id, node)| Some((id, node.replica(*group)?.core())));
+                let replicas =
+                    nodes().filter_map(|(id, node)| Some((id, node.replica(*group)?.core())));
                 let lacks = |core: &Leaderless| core.has_data() && !core.covers(seen);
-                let (node, core) = replicas.filter(|(_, core)| lacks(core)).min_by_key(|(node, _)| *node)?;
+                let (node, core) =
+                    replicas.filter(|(_, core)| lacks(core)).min_by_key(|(node, _)| *node)?;
                 let version = core.version();
-                Some(format!("in the end, node {node} has {version}, but client {client} has seen {seen}"))
+                Some(format!(
+                    "in the end, node {node} has {version}, but client {client} has seen {seen}"
+                ))
             },
         );
         if let Some(description) = lacking {

@@ -1,4 +1,5 @@
-//! Simulated time: the events that are scheduled, the random decisions that delay them, and the trace of past events.
+//! Simulated time: the events that are scheduled, the random decisions that delay them, and the
+//! trace of past events.
 //!
 //! **Invariant:** events happen in order of time, then in order of scheduling.
 
@@ -28,7 +29,8 @@ impl Timeline {
         self.now
     }
 
-    /// Advances to the next event and returns it, if it is due by `until`. Otherwise advances to `until`.
+    /// Advances to the next event and returns it, if it is due by `until`. Otherwise advances to
+    /// `until`.
     pub fn advance(&mut self, until: Time) -> Option<Event> {
         let Some((at, event)) = self.queue.take(until) else {
             self.now = until;
@@ -121,9 +123,12 @@ mod tests {
     #[test]
     fn decisions_are_counted_by_host_and_topic() {
         let mut timeline = Timeline::new(Noise(1), 2, Trace::new(false));
-        for (topic, id, number) in
-            [(Topic::Tick, 1, 1), (Topic::Tick, 2, 1), (Topic::LocalRead, 1, 1), (Topic::Tick, 1, 2)]
-        {
+        for (topic, id, number) in [
+            (Topic::Tick, 1, 1),
+            (Topic::Tick, 2, 1),
+            (Topic::LocalRead, 1, 1),
+            (Topic::Tick, 1, 2),
+        ] {
             assert_eq!(
                 timeline.decide(topic, NodeId(id)).next_u64(),
                 Noise(1).of(topic, id, number).next_u64()

@@ -9,7 +9,8 @@ use quorate_redis_data::pubsub;
 use quorate_types::NodeId;
 
 impl World {
-    /// Gives a node that has started its clients that cache, if the scenario has any. It has no shards yet.
+    /// Gives a node that has started its clients that cache, if the scenario has any. It has no
+    /// shards yet.
     pub(super) fn start_caches(&mut self, id: NodeId) {
         if !self.env.scenario.redis.as_ref().is_some_and(|redis| redis.tracking) {
             return;
@@ -45,14 +46,27 @@ impl World {
     }
 
     /// Handles the result of a read of a client that caches.
-    pub(super) fn on_cache_read(&mut self, id: NodeId, sequence: u64, response: Option<&RedisResponse>) {
-        self.host(id).up().caches.iter_mut().for_each(|caches| caches.on_response(sequence, response));
+    pub(super) fn on_cache_read(
+        &mut self,
+        id: NodeId,
+        sequence: u64,
+        response: Option<&RedisResponse>,
+    ) {
+        self.host(id)
+            .up()
+            .caches
+            .iter_mut()
+            .for_each(|caches| caches.on_response(sequence, response));
     }
 
     pub(super) fn on_pubsub(&mut self, id: NodeId, from: NodeId, message: pubsub::PeerMessage) {
         let local = self.hosts[&id].clock.local(self.env.now());
-        let messages =
-            self.host(id).up().caches.as_mut().map(|caches| caches.on_message(local, from, message));
+        let messages = self
+            .host(id)
+            .up()
+            .caches
+            .as_mut()
+            .map(|caches| caches.on_message(local, from, message));
         self.send_pubsub(id, messages.unwrap_or_default());
     }
 

@@ -1,7 +1,8 @@
-//! The command that sends the data of an undo. As in production, [`plan_feed`] and [`Delivery`] decide.
+//! The command that sends the data of an undo. As in production, [`plan_feed`] and [`Delivery`]
+//! decide.
 //!
-//! Each request goes to another node. Its calls can stall like those of a controller, and arrive after the command has
-//! given the attempt up.
+//! Each request goes to another node. Its calls can stall like those of a controller, and arrive
+//! after the command has given the attempt up.
 
 use super::noise::Topic;
 use super::{Event, MS, World};
@@ -64,15 +65,19 @@ fn backup(change: usize) -> Dataset {
     dataset
 }
 
-/// Each effect is a page, as for large values. So a page that arrived twice would lengthen the list.
+/// Each effect is a page, as for large values. So a page that arrived twice would lengthen the
+/// list.
 fn feeds(mut backup: Dataset) -> VecDeque<Feed> {
     let mut export = LocalExport::begin(&mut backup);
     let mut pages = Vec::new();
     for pass in [Pass::Copy, Pass::Compare] {
         while let Some(mut values) = export.read(&mut backup, pass).expect("it does not change") {
             let effects = std::mem::take(&mut values.effects);
-            pages
-                .extend(effects.into_iter().map(|effect| Values { effects: vec![effect], ..values.clone() }));
+            pages.extend(
+                effects
+                    .into_iter()
+                    .map(|effect| Values { effects: vec![effect], ..values.clone() }),
+            );
             pages.push(values);
         }
     }
@@ -105,8 +110,10 @@ fn key_feeds(job: JobId) -> VecDeque<Feed> {
 pub(super) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task {
     let mode = if is_missing { MergeMode::Missing } else { MergeMode::Undo };
     let leased = LEASED.into_iter().filter(|_| keyspace.id == DEFAULT_GROUP);
-    let selection =
-        Selection { prefixes: leased.chain([RESTORED]).map(Bytes::from).collect(), excluded: Vec::new() };
+    let selection = Selection {
+        prefixes: leased.chain([RESTORED]).map(Bytes::from).collect(),
+        excluded: Vec::new(),
+    };
     Task::Load(Box::new(Load {
         source: String::new(),
         token: change as u64,
@@ -122,7 +129,9 @@ pub(super) fn task(change: usize, keyspace: &Keyspace, is_missing: bool) -> Task
 impl Undos {
     /// Takes the result of a call of a delivery. Returns any other input.
     pub fn take_input(&mut self, now: Time, input: Input) -> Option<Input> {
-        let Input::Done { call: CallId(call @ FIRST_CALL..), outcome } = input else { return Some(input) };
+        let Input::Done { call: CallId(call @ FIRST_CALL..), outcome } = input else {
+            return Some(input);
+        };
         let mut pages = self.attempts.values_mut().flat_map(|attempt| &mut attempt.page);
         let page = pages.find(|page| page.first_call == call - call % CALLS_MAX)?;
         page.delivery.on_done(now, CallId(call % CALLS_MAX), outcome);
@@ -145,15 +154,16 @@ impl World {
         let needs_data = |(id, job): (JobId, &Job)| {
             let Task::Load(load) = &job.task else { return None };
             let is_sealed = load.sealed.as_ref().is_some_and(|sealed| sealed.epoch == job.epoch);
-            let hidden = job
-                .hidden
-                .filter(|_| load.token == change as u64 && job.phase == Phase::Loading && !is_sealed)?;
+            let hidden = job.hidden.filter(|_| {
+                load.token == change as u64 && job.phase == Phase::Loading && !is_sealed
+            })?;
             Some((id, job.epoch, hidden, load.into.clone()?))
         };
         let waiting = self.env.checks.members().running_jobs().find_map(needs_data);
-        self.env
-            .timeline
-            .schedule(if waiting.is_some() { STEP_NS } else { WAIT_NS }, Event::FeedUndo { change });
+        self.env.timeline.schedule(
+            if waiting.is_some() { STEP_NS } else { WAIT_NS },
+            Event::FeedUndo { change },
+        );
         let Some((id, epoch, hidden, (into, merge))) = waiting else { return };
         let known = self.undos.attempts.remove(&hidden);
         let new = || Attempt {
@@ -183,7 +193,9 @@ impl World {
                 .redis_dataset()
                 .into_iter()
                 .flat_map(|dataset| dataset.keys(0, UnixMs(0)));
-            keys.extend(all.filter(|key| key.starts_with(RESTORED.as_bytes())).map(Bytes::copy_from_slice));
+            keys.extend(
+                all.filter(|key| key.starts_with(RESTORED.as_bytes())).map(Bytes::copy_from_slice),
+            );
         }
         keys
     }
@@ -200,7 +212,8 @@ impl World {
         if !self.can_feed(node) {
             return;
         }
-        let request = FeedRequest { token: attempt.change as u64, epoch, feed: attempt.feeds[0].clone() };
+        let request =
+            FeedRequest { token: attempt.change as u64, epoch, feed: attempt.feeds[0].clone() };
         match self.with_cluster(node, |cluster| plan_feed(cluster, id, request)) {
             Ok(FeedPlan::Deliver(delivery)) => {
                 self.undos.deliveries += 1;
@@ -209,7 +222,10 @@ impl World {
             }
             Ok(FeedPlan::Change(change)) => {
                 attempt.next_proposal_at = now + PROPOSAL_PAUSE;
-                self.schedule_effects(node, vec![Effect::Propose { command: change.into(), notice: None }]);
+                self.schedule_effects(
+                    node,
+                    vec![Effect::Propose { command: change.into(), notice: None }],
+                );
             }
             // This node has old metadata, or a full disk. It has done nothing.
             Ok(FeedPlan::Nothing | FeedPlan::Report(_)) | Err(_) => {}
@@ -230,7 +246,9 @@ impl World {
             Err(stop) => attempt.feeds = [Feed::Stop(stop)].into(),
             Ok(false) => {
                 for effect in &mut effects {
-                    let Effect::Call { call, .. } = effect else { unreachable!("a delivery only calls") };
+                    let Effect::Call { call, .. } = effect else {
+                        unreachable!("a delivery only calls")
+                    };
                     call.0 += page.first_call;
                 }
                 self.schedule_effects(page.node, effects);

@@ -1,7 +1,8 @@
-//! The wall clocks of the hosts. The members of a cluster with leaderless keyspaces compare them, as in the driver.
+//! The wall clocks of the hosts. The members of a cluster with leaderless keyspaces compare them,
+//! as in the driver.
 //!
-//! Leaders use the clock of their own node. Leaderless replicas use the time that most clocks show, so some of them can
-//! be very wrong.
+//! Leaders use the clock of their own node. Leaderless replicas use the time that most clocks show,
+//! so some of them can be very wrong.
 
 use super::MS;
 use super::environment::Environment;

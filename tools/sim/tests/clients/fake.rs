@@ -5,7 +5,8 @@ use quorate_kv::{Command, CompareTarget, Envelope, Kv, Operation as Op, View};
 use quorate_node::WriteResult;
 use quorate_sim::client::{Clients, RequestId, RequestKind, Response, StreamEvent};
 use quorate_sim::scenario::{
-    ApiCall, Bounds, ClockSettings, DiskSettings, FORMAT, NetworkSettings, Operation, Scenario, Settings,
+    ApiCall, Bounds, ClockSettings, DiskSettings, FORMAT, NetworkSettings, Operation, Scenario,
+    Settings,
 };
 use quorate_sim::trace::{CallOutcome, EventKind, Trace};
 use quorate_table::MemoryTables;
@@ -268,7 +269,12 @@ impl World {
         }
     }
 
-    fn do_due(&mut self, due: Due, clients: &mut Clients, out: &mut Vec<quorate_sim::client::ClientRequest>) {
+    fn do_due(
+        &mut self,
+        due: Due,
+        clients: &mut Clients,
+        out: &mut Vec<quorate_sim::client::ClientRequest>,
+    ) {
         match due {
             Due::Request(requests, node) => self.on_request(requests, node),
             Due::Late(envelope) => {
@@ -278,8 +284,11 @@ impl World {
                 clients.on_response(self.now, request, response, &mut self.trace, out);
             }
             Due::Stream(stream, response) => {
-                let client =
-                    self.streams.iter().find(|(_, open)| **open == stream).map(|(client, _)| *client);
+                let client = self
+                    .streams
+                    .iter()
+                    .find(|(_, open)| **open == stream)
+                    .map(|(client, _)| *client);
                 let Some(client) = client else { return };
                 if let StreamEvent::Message(message) = &response {
                     self.heard.push((client, format!("{message:?}")));
@@ -307,7 +316,9 @@ impl World {
         let view = self.kv.view();
         self.hub.step(self.now, &*view, input, &mut out).expect("tables in memory never fail");
         while self.hub.next_deadline().is_some_and(|at| at <= self.now) {
-            self.hub.step(self.now, &*view, HubInput::Tick, &mut out).expect("tables in memory never fail");
+            self.hub
+                .step(self.now, &*view, HubInput::Tick, &mut out)
+                .expect("tables in memory never fail");
         }
         for (stream, message) in out {
             self.after(100, Due::Stream(stream, StreamEvent::Message(message)));
@@ -372,19 +383,30 @@ impl World {
                     0 => drop(self.write(&envelope)),
                     1 => self.after(20_000, Due::Late(envelope)),
                     2 => {}
-                    3 => return self.after(back_us, Due::Response(request, Response::Gone { sent: false })),
+                    3 => {
+                        return self.after(
+                            back_us,
+                            Due::Response(request, Response::Gone { sent: false }),
+                        );
+                    }
                     _ => {
                         let response = Response::Failed(RequestFailure::NoLeader);
                         return self.after(back_us, Due::Response(request, response));
                     }
                 }
                 let sent = Response::Gone { sent: true };
-                let response =
-                    if self.rng.chance(1, 2) { sent } else { Response::Failed(RequestFailure::TimedOut) };
+                let response = if self.rng.chance(1, 2) {
+                    sent
+                } else {
+                    Response::Failed(RequestFailure::TimedOut)
+                };
                 self.after(back_us, Due::Response(request, response));
             }
             RequestKind::Read { request, .. } if in_doubt => {
-                self.after(back_us, Due::Response(request, Response::Failed(RequestFailure::TimedOut)));
+                self.after(
+                    back_us,
+                    Due::Response(request, Response::Failed(RequestFailure::TimedOut)),
+                );
             }
             RequestKind::Read { request, .. } => {
                 let view = match self.old.len() {
@@ -399,7 +421,9 @@ impl World {
                 // The applied state can be old and differs between nodes.
                 let lag = self.rng.below(4) as usize;
                 let view = match self.old.len() {
-                    _ if self.manners.flaw == Flaw::Diverged && node == NodeId(2) => self.other.view(),
+                    _ if self.manners.flaw == Flaw::Diverged && node == NodeId(2) => {
+                        self.other.view()
+                    }
                     len if len > lag && lag > 0 => self.old[len - lag].clone(),
                     _ => self.kv.view(),
                 };

@@ -1,4 +1,5 @@
-//! Tests clients against a fake cluster: the results of calls, and what the checker finds in their histories.
+//! Tests clients against a fake cluster: the results of calls, and what the checker finds in their
+//! histories.
 
 mod fake;
 
@@ -84,7 +85,11 @@ fn every_call_returns_its_result() {
         (ApiCall::GetLocal { key: 1 }, Done, "7"),
         (ApiCall::Delete { key: 1, end: 2 }, Done, "done"),
         (ApiCall::Get { key: 1 }, Done, "done"),
-        (transact(&[1, 2], &[(1, 10), (1, 11)]), Done, "[[:r 1 []] [:r 2 []] [:append 1 10] [:append 1 11]]"),
+        (
+            transact(&[1, 2], &[(1, 10), (1, 11)]),
+            Done,
+            "[[:r 1 []] [:r 2 []] [:append 1 10] [:append 1 11]]",
+        ),
         (transact(&[1], &[(2, 12)]), Done, "[[:r 1 [10 11]] [:append 2 12]]"),
         (transact(&[2], &[]), Done, "[[:r 2 [12]]]"),
         (ApiCall::Increment { counter: 1 }, Done, "1"),
@@ -110,7 +115,9 @@ fn every_call_returns_its_result() {
     let (world, histories) = run(by_one(table.iter().map(|(call, ..)| call.clone())), GOOD, 1);
     let ends = world.ends();
     assert_eq!(ends.len(), table.len());
-    for ((operation, outcome, description), (call, wanted, wanted_description)) in ends.iter().zip(&table) {
+    for ((operation, outcome, description), (call, wanted, wanted_description)) in
+        ends.iter().zip(&table)
+    {
         assert_eq!(
             (outcome, description.as_str()),
             (wanted, *wanted_description),
@@ -148,7 +155,9 @@ fn a_watch_resumes_at_another_node_without_gaps() {
     }
     let (world, _) = run(operations, Manners { breaks_ms: 40, ..GOOD }, 3);
     let created = world.requests.iter().filter_map(|(_, node, request)| match request {
-        RequestKind::Watch { request: WatchRequest::Create(spec), .. } => Some((node.0, spec.start_revision)),
+        RequestKind::Watch { request: WatchRequest::Create(spec), .. } => {
+            Some((node.0, spec.start_revision))
+        }
         _ => None,
     });
     let created: Vec<(u64, i64)> = created.collect();
@@ -158,7 +167,8 @@ fn a_watch_resumes_at_another_node_without_gaps() {
     // Each value arrived once, on whichever stream.
     for value in 1..100 {
         let text = format!("value: b\"{value}\"");
-        let times = world.heard.iter().map(|(_, heard)| heard.matches(&text).count()).sum::<usize>();
+        let times =
+            world.heard.iter().map(|(_, heard)| heard.matches(&text).count()).sum::<usize>();
         assert_eq!(times, 1, "{value}");
     }
 }
@@ -168,13 +178,14 @@ fn timeouts_do_not_depend_on_other_operations() {
     let operations = random(5, 60, 4);
     let waits = |operations: &[Operation]| -> Vec<Duration> {
         let (world, _) = run(operations.to_vec(), GOOD, 5);
-        let puts =
-            world.requests.iter().filter_map(|(_, _, request)| match request {
-                RequestKind::Write {
-                    timeout, envelope: Envelope { command: Command::Put(put), .. }, ..
-                } if put.key.starts_with(b"register") => Some((put.value.clone(), *timeout)),
-                _ => None,
-            });
+        let puts = world.requests.iter().filter_map(|(_, _, request)| match request {
+            RequestKind::Write {
+                timeout,
+                envelope: Envelope { command: Command::Put(put), .. },
+                ..
+            } if put.key.starts_with(b"register") => Some((put.value.clone(), *timeout)),
+            _ => None,
+        });
         let mut puts: Vec<_> = puts.collect();
         puts.sort();
         puts.into_iter().map(|(_, timeout)| timeout).collect()
@@ -195,7 +206,8 @@ fn unknown_results_cause_no_false_alarms() {
         let doubt = [0, 5, 30][seed as usize % 3];
         let manners = Manners { doubt, breaks_ms: 15 + seed % 50, ..GOOD };
         let (world, histories) = run(random(seed, 60, 5), manners, seed);
-        unknown += world.ends().iter().filter(|(_, outcome, _)| *outcome == CallOutcome::Unknown).count();
+        unknown +=
+            world.ends().iter().filter(|(_, outcome, _)| *outcome == CallOutcome::Unknown).count();
         assert_eq!(world.ends().len(), 60, "every call ends");
         assert_eq!(judge(&histories), Judged::default(), "seed {seed}");
     }
@@ -212,10 +224,15 @@ fn clients_with_numbered_writes_learn_the_results() {
             let (world, histories) = run(random(seed, 60, 5), manners, seed);
             assert_eq!(world.ends().len(), 60, "every call ends");
             assert_eq!(judge(&histories), Judged::default(), "seed {seed}");
-            *count += world.ends().iter().filter(|(_, outcome, _)| *outcome == CallOutcome::Unknown).count();
+            *count += world
+                .ends()
+                .iter()
+                .filter(|(_, outcome, _)| *outcome == CallOutcome::Unknown)
+                .count();
         }
     }
-    // The remaining ones: an error from a later attempt says nothing about earlier ones, and watches have no numbers.
+    // The remaining ones: an error from a later attempt says nothing about earlier ones, and
+    // watches have no numbers.
     assert_coverage!(unknown[0] > 500 && 10 * unknown[1] < unknown[0], "{unknown:?}");
 }
 
@@ -226,7 +243,8 @@ fn the_history_shows_writes_that_were_applied_twice() {
     assert!((0..10).filter_map(judged).count() >= 5);
 }
 
-/// Checks that at least 3 of 10 runs detect the bug, with a short explanation that starts with `guarantee`.
+/// Checks that at least 3 of 10 runs detect the bug, with a short explanation that starts with
+/// `guarantee`.
 fn found(flaw: Flaw, guarantee: &str) {
     let manners = Manners { flaw, doubt: 3, ..GOOD };
     let judged = |seed| judge(&run(random(seed, 100, 5), manners, seed).1).violation;

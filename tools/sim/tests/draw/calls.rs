@@ -33,19 +33,29 @@ fn calls_of(workload: Workload, keyspace: Keyspace) -> BTreeSet<&'static str> {
 #[test]
 fn every_workload_occurs_alone_and_with_others() {
     let names = |scenario: &Scenario| -> BTreeSet<String> {
-        let name = |call: &ApiCall| serde_json::to_value(call).unwrap()["call"].as_str().unwrap().to_owned();
+        let name = |call: &ApiCall| {
+            serde_json::to_value(call).unwrap()["call"].as_str().unwrap().to_owned()
+        };
         scenario.operations.iter().map(|operation| name(&operation.call)).collect()
     };
     for keyspace in [Keyspace::Default, Keyspace::Redis] {
         let redis = Some(keyspace == Keyspace::Redis);
         let etcd_clients = Some(false);
-        let options = DrawOptions { redis, etcd_clients, leaderless: Some(false), ..DrawOptions::with([]) };
+        let options =
+            DrawOptions { redis, etcd_clients, leaderless: Some(false), ..DrawOptions::with([]) };
         let all: Vec<_> = (0..150).map(|seed| names(&draw(seed, &options))).collect();
-        for workload in Workload::ALL.into_iter().filter(|workload| workload.is_understood(keyspace)) {
+        for workload in
+            Workload::ALL.into_iter().filter(|workload| workload.is_understood(keyspace))
+        {
             let own: BTreeSet<String> =
                 calls_of(workload, keyspace).into_iter().map(ToString::to_string).collect();
-            let alone = DrawOptions { workloads: [workload].into(), new_members: Some(0), ..options.clone() };
-            let met: BTreeSet<String> = (0..10).flat_map(|seed| names(&draw(seed, &alone))).collect();
+            let alone = DrawOptions {
+                workloads: [workload].into(),
+                new_members: Some(0),
+                ..options.clone()
+            };
+            let met: BTreeSet<String> =
+                (0..10).flat_map(|seed| names(&draw(seed, &alone))).collect();
             assert_eq!(met, own, "{workload:?}");
             assert!(all.contains(&own), "{workload:?} is never alone");
             let is_mixed = |names: &BTreeSet<String>| own.is_subset(names) && *names != own;
@@ -60,14 +70,18 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
     let mut right = 0;
     let mut from_memory = 0;
     for seed in seeds(200) {
-        let scenario =
-            draw(seed, &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::with([]) });
+        let scenario = draw(
+            seed,
+            &DrawOptions { redis: Some(true), new_members: Some(0), ..DrawOptions::with([]) },
+        );
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let redis = scenario.redis.as_ref().expect("the options include it");
         levels.insert(redis.level);
         right += u32::from(redis.skews_ms.is_empty());
-        let plain =
-            draw(seed, &DrawOptions { redis: Some(false), new_members: Some(0), ..DrawOptions::with([]) });
+        let plain = draw(
+            seed,
+            &DrawOptions { redis: Some(false), new_members: Some(0), ..DrawOptions::with([]) },
+        );
         assert_eq!(scenario.settings.bounds, plain.settings.bounds);
         let mut faults = plain.faults;
         from_memory += u32::from(redis.durability == Durability::Memory);
@@ -81,28 +95,34 @@ fn redis_keyspaces_differ_and_leave_the_rest_of_a_seed_unchanged() {
         }
         assert_eq!(scenario.faults, faults);
     }
-    let comes =
-        |seed| draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::with([]) }).new_members > 0;
+    let comes = |seed| {
+        draw(seed, &DrawOptions { redis: Some(true), ..DrawOptions::with([]) }).new_members > 0
+    };
     assert!((0..200).any(comes), "clusters with Redis data also have membership changes");
     assert_coverage!(levels.len() == 2);
     assert_distribution!((30..120).contains(&from_memory), "{from_memory}");
     assert_distribution!((20..150).contains(&right), "{right}");
     // A workload that only one type of keyspace supports determines that type.
     let of = |workload| {
-        draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::with([]) }).redis.is_some()
+        draw(1, &DrawOptions { workloads: [workload].into(), ..DrawOptions::with([]) })
+            .redis
+            .is_some()
     };
     assert_eq!([Workload::Queues, Workload::Locks].map(of), [true, false]);
 }
 
 #[test]
 fn values_elements_and_leases_are_unique_and_conditions_use_earlier_values() {
-    let of_each_keyspace = |scenario: Scenario| Keyspace::ALL.map(|keyspace| (scenario.clone(), keyspace));
+    let of_each_keyspace =
+        |scenario: Scenario| Keyspace::ALL.map(|keyspace| (scenario.clone(), keyspace));
     for (scenario, keyspace) in scenarios().flat_map(of_each_keyspace) {
         let mut values = BTreeSet::new();
         let mut elements = BTreeSet::new();
         let mut leases = BTreeSet::new();
-        for operation in
-            scenario.operations.iter().filter(|operation| scenario.keyspace_of(operation.client) == keyspace)
+        for operation in scenario
+            .operations
+            .iter()
+            .filter(|operation| scenario.keyspace_of(operation.client) == keyspace)
         {
             let is_new = match &operation.call {
                 ApiCall::Put { value, .. } | ApiCall::PutFor { value, .. } => {
@@ -147,7 +167,11 @@ fn removed_members_never_return_and_at_least_one_stays() {
         changing += 1;
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let lost = scenario.faults.iter().filter(|fault| fault.kind.harms_disk()).count() as u64;
-        assert!(lost <= 1 && scenario.core.len() as u64 + lost == scenario.hosts(), "{}", scenario.note);
+        assert!(
+            lost <= 1 && scenario.core.len() as u64 + lost == scenario.hosts(),
+            "{}",
+            scenario.note
+        );
         lost_disks += lost;
         let changes = |is_it: fn(&ApiCall) -> Option<u64>| -> BTreeSet<u64> {
             scenario.operations.iter().filter_map(|operation| is_it(&operation.call)).collect()
@@ -157,7 +181,11 @@ fn removed_members_never_return_and_at_least_one_stays() {
             _ => None,
         });
         let removed =
-            changes(|call| if let ApiCall::RemoveMember { member } = call { Some(*member) } else { None });
+            changes(
+                |call| {
+                    if let ApiCall::RemoveMember { member } = call { Some(*member) } else { None }
+                },
+            );
         assert!(added.iter().all(|id| *id > scenario.nodes), "{}", scenario.note);
         assert!((1..=scenario.hosts()).any(|id| !removed.contains(&id)), "{}", scenario.note);
         removals += removed.len();
@@ -173,7 +201,8 @@ fn most_members_are_replaced_at_once_during_faults() {
     let mut in_step = 0;
     let mut parted = 0;
     for seed in seeds(300) {
-        let options = DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::with([]) };
+        let options =
+            DrawOptions { new_members: Some(2), exchange: Some(true), ..DrawOptions::with([]) };
         let scenario = draw(seed, &DrawOptions { learners: Some(false), ..options.clone() });
         assert_eq!(scenario.validate(), Ok(()), "{}", scenario.note);
         let mut first: BTreeMap<u64, u64> = BTreeMap::new();
@@ -184,20 +213,31 @@ fn most_members_are_replaced_at_once_during_faults() {
         }
         let new_members = 2;
         let initial_members = first.len() as u64 - 2;
-        assert!(first.contains_key(&scenario.hosts()) && initial_members >= scenario.nodes.div_ceil(2));
+        assert!(
+            first.contains_key(&scenario.hosts()) && initial_members >= scenario.nodes.div_ceil(2)
+        );
         let begins_us = *first.values().min().unwrap();
         let ends_us = *first.values().max().unwrap();
-        assert!(ends_us - begins_us <= 1_000 * (initial_members + new_members), "{}", scenario.note);
+        assert!(
+            ends_us - begins_us <= 1_000 * (initial_members + new_members),
+            "{}",
+            scenario.note
+        );
         let near = |fault: &&Fault| (begins_us..begins_us + 500_000).contains(&fault.at_us);
         gathered += scenario.faults.iter().filter(near).count();
         all += scenario.faults.len();
         for fault in &scenario.faults {
             in_step += usize::from(fault.kind.target() == Some(Target::ChangingLeader));
-            parted += usize::from(matches!(fault.kind, FaultKind::Partition { shape: Shape::Halves, .. }));
+            parted += usize::from(matches!(
+                fault.kind,
+                FaultKind::Partition { shape: Shape::Halves, .. }
+            ));
         }
         let others = |scenario: &Scenario| {
-            let others =
-                scenario.operations.iter().filter(|operation| operation.call.changed_member().is_none());
+            let others = scenario
+                .operations
+                .iter()
+                .filter(|operation| operation.call.changed_member().is_none());
             others.map(|operation| (operation.at_us, operation.call.clone())).collect::<Vec<_>>()
         };
         let one_by_one = draw(seed, &DrawOptions { exchange: Some(false), ..options });
@@ -251,12 +291,22 @@ fn numbered_writes_leave_the_rest_of_a_seed_unchanged() {
     for seed in seeds(1_000) {
         let scenario = draw(seed, &super::swarm());
         let mut plain = draw(seed, &DrawOptions { numbered: Some(false), ..DrawOptions::with([]) });
-        assert_eq!((plain.numbered.len(), plain.settings.sessions_max), (0, 10_000), "{}", plain.note);
+        assert_eq!(
+            (plain.numbered.len(), plain.settings.sessions_max),
+            (0, 10_000),
+            "{}",
+            plain.note
+        );
         numbering += u32::from(!scenario.numbered.is_empty());
         with_few += u32::from(scenario.settings.sessions_max < 10);
-        let clients: BTreeSet<u64> = scenario.operations.iter().map(|operation| operation.client).collect();
+        let clients: BTreeSet<u64> =
+            scenario.operations.iter().map(|operation| operation.client).collect();
         all_of_them += u32::from(!clients.is_empty() && clients.len() == scenario.numbered.len());
-        assert!(scenario.numbered.iter().all(|client| clients.contains(client)), "{}", scenario.note);
+        assert!(
+            scenario.numbered.iter().all(|client| clients.contains(client)),
+            "{}",
+            scenario.note
+        );
         plain.numbered.clone_from(&scenario.numbered);
         plain.settings.sessions_max = scenario.settings.sessions_max;
         assert_eq!(scenario, plain);

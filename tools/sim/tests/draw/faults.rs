@@ -51,9 +51,12 @@ fn every_kind_of_fault_shape_and_target_occurs() {
                 *at.entry(fault.at_us).or_default() += 1;
                 at
             });
-        at_once += u64::from(scenario.nodes > 1 && crashed.values().any(|n| *n == scenario.nodes as usize));
+        at_once += u64::from(
+            scenario.nodes > 1 && crashed.values().any(|n| *n == scenario.nodes as usize),
+        );
     }
-    // Seven shapes of cuts, three directions of isolation, three kinds of wiped data, and sixteen others.
+    // Seven shapes of cuts, three directions of isolation, three kinds of wiped data, and sixteen
+    // others.
     assert_eq!(kinds.len(), 7 + 3 + 3 + 16, "{kinds:?}");
     assert!(leader > 100 && beyond > 100 && at_once > 5, "{leader} {beyond} {at_once}");
 }
@@ -77,7 +80,9 @@ fn only_disks_outside_the_core_are_damaged() {
         let mut harmed = BTreeSet::new();
         for fault in &scenario.faults {
             if FaultClass::of(&fault.kind).harms_disks() {
-                let Some(Target::Node(id)) = fault.kind.target() else { panic!("seed {seed}: {fault:?}") };
+                let Some(Target::Node(id)) = fault.kind.target() else {
+                    panic!("seed {seed}: {fault:?}")
+                };
                 harmed.insert(id);
             }
         }
@@ -86,7 +91,10 @@ fn only_disks_outside_the_core_are_damaged() {
         whole += u64::from(core.len() as u64 == scenario.hosts());
         bare += u64::from(harmed.is_empty() && scenario.nodes > 1 && core.len() as u64 == quorum);
     }
-    assert_coverage!(harmed_runs > 200 && bare > 100 && whole > 500, "{harmed_runs} {bare} {whole}");
+    assert_coverage!(
+        harmed_runs > 200 && bare > 100 && whole > 500,
+        "{harmed_runs} {bare} {whole}"
+    );
 }
 
 #[test]
@@ -113,7 +121,9 @@ fn clocks_comply_with_lease_reads_and_never_go_below_zero() {
             assert!(back_ms < least, "{}", scenario.note);
             continue;
         };
-        assert!(scenario.faults.iter().all(|fault| matches!(fault.kind, FaultKind::ClockDrift { .. })));
+        assert!(
+            scenario.faults.iter().all(|fault| matches!(fault.kind, FaultKind::ClockDrift { .. }))
+        );
         for (id, clock) in (1..).zip(&settings.clocks) {
             let all = clock.drift_ppm.abs() + drift_ppm.get(&id).copied().unwrap_or(0);
             assert!(2 * all <= i64::from(trusted), "{}: {all} of {trusted}", scenario.note);
@@ -121,14 +131,20 @@ fn clocks_comply_with_lease_reads_and_never_go_below_zero() {
     }
 }
 
-/// The nodes that each node sees, including itself, and whether all links are cut in both directions.
+/// The nodes that each node sees, including itself, and whether all links are cut in both
+/// directions.
 fn seen(ids: &[u64], blocked: &[Link]) -> (Vec<BTreeSet<u64>>, bool) {
-    let is_active = |to: &u64| ids.iter().copied().filter(|from| !blocked.contains(&(*from, *to))).collect();
+    let is_active =
+        |to: &u64| ids.iter().copied().filter(|from| !blocked.contains(&(*from, *to))).collect();
     (ids.iter().map(is_active).collect(), blocked.iter().all(|(a, b)| blocked.contains(&(*b, *a))))
 }
 
 /// Draws the shape many times for each number of nodes, starting with `least`.
-fn check_shape(shape: Shape, least: u64, holds: impl Fn(&[u64], &[Link], &[BTreeSet<u64>], bool) -> bool) {
+fn check_shape(
+    shape: Shape,
+    least: u64,
+    holds: impl Fn(&[u64], &[Link], &[BTreeSet<u64>], bool) -> bool,
+) {
     for nodes in least..=9 {
         let ids: Vec<u64> = (1..=nodes).collect();
         for seed in seeds(20) {
@@ -165,17 +181,26 @@ fn partitions_match_their_names() {
     });
     check_shape(Shape::OneNode, 2, |ids, _, seen, both_ways| both_ways && two_sides(ids, seen, 1));
     check_shape(Shape::MajoritiesRing, 3, |ids, _, seen, _| {
-        let own = |(id, seen): (&u64, &BTreeSet<u64>)| seen.contains(id) && seen.len() == ids.len() / 2 + 1;
+        let own = |(id, seen): (&u64, &BTreeSet<u64>)| {
+            seen.contains(id) && seen.len() == ids.len() / 2 + 1
+        };
         ids.iter().zip(seen).all(own) && seen.iter().collect::<BTreeSet<_>>().len() == ids.len()
     });
     check_shape(Shape::Bridge, 3, |ids, _, seen, both_ways| {
-        let bridges: Vec<u64> =
-            ids.iter().zip(seen).filter(|(_, seen)| seen.len() == ids.len()).map(|(id, _)| *id).collect();
+        let bridges: Vec<u64> = ids
+            .iter()
+            .zip(seen)
+            .filter(|(_, seen)| seen.len() == ids.len())
+            .map(|(id, _)| *id)
+            .collect();
         let [bridge] = bridges[..] else { return false };
-        let without = |seen: &BTreeSet<u64>| seen.iter().copied().filter(|id| *id != bridge).collect();
+        let without =
+            |seen: &BTreeSet<u64>| seen.iter().copied().filter(|id| *id != bridge).collect();
         let sides: BTreeSet<BTreeSet<u64>> =
             seen.iter().filter(|seen| seen.len() < ids.len()).map(without).collect();
-        both_ways && sides.len() == 2 && sides.iter().map(BTreeSet::len).sum::<usize>() == ids.len() - 1
+        both_ways
+            && sides.len() == 2
+            && sides.iter().map(BTreeSet::len).sum::<usize>() == ids.len() - 1
     });
     check_shape(Shape::OneWay, 2, |ids, blocked, _, _| {
         // The nodes are either senders or receivers, and all links between them are cut.

@@ -1,4 +1,5 @@
-//! Tests the scenarios that seeds give: everything occurs, the fault budget holds, and options are respected.
+//! Tests the scenarios that seeds give: everything occurs, the fault budget holds, and options are
+//! respected.
 
 mod calls;
 mod faults;
@@ -16,7 +17,8 @@ use std::time::Duration;
 /// Enough for every rare choice to occur.
 const SEEDS: u64 = 500;
 
-/// Without the seeds with one broken link. These have fixed settings, and `tests/links.rs` tests them.
+/// Without the seeds with one broken link. These have fixed settings, and `tests/links.rs` tests
+/// them.
 fn swarm() -> DrawOptions {
     DrawOptions { broken_link: Some(false), ..DrawOptions::with([]) }
 }
@@ -82,52 +84,75 @@ fn every_configuration_is_valid_and_fits_its_network_and_disk() {
         let settings = &scenario.settings;
         assert_eq!(config(&scenario).validate(), Ok(()), "{}", scenario.note);
         let network = &settings.network;
-        let far = network.regions.iter().max().unwrap_or(&0) - network.regions.iter().min().unwrap_or(&0);
+        let far =
+            network.regions.iter().max().unwrap_or(&0) - network.regions.iter().min().unwrap_or(&0);
         let slowest_us = network.base_us + network.jitter_us + network.region_us * far * 3 / 2;
         assert!(4 * slowest_us < 1_000 * settings.election_min_ms, "{}", scenario.note);
-        assert!([0, scenario.hosts() as usize].contains(&network.regions.len()), "{}", scenario.note);
+        assert!(
+            [0, scenario.hosts() as usize].contains(&network.regions.len()),
+            "{}",
+            scenario.note
+        );
         assert!(settings.disk.sync_max_us <= 250 * settings.disk_stall_ms, "{}", scenario.note);
         assert!(
-            (8..=128).contains(&settings.disk.segment_kib) && (1..=16).contains(&settings.disk.max_batch)
+            (8..=128).contains(&settings.disk.segment_kib)
+                && (1..=16).contains(&settings.disk.max_batch)
         );
         assert!(settings.snapshot_chunk_bytes >= 100 && settings.watch_window_bytes >= 512);
         let first = settings.first_index;
-        assert!(first == 0 || (CHECKPOINT_INTERVAL - 60..CHECKPOINT_INTERVAL).contains(&first), "{first}");
-        assert!(scenario.noise < 1 << 63 && scenario.healing_ms >= 6_000 && scenario.faulty_ms >= 1_500);
+        assert!(
+            first == 0 || (CHECKPOINT_INTERVAL - 60..CHECKPOINT_INTERVAL).contains(&first),
+            "{first}"
+        );
+        assert!(
+            scenario.noise < 1 << 63 && scenario.healing_ms >= 6_000 && scenario.faulty_ms >= 1_500
+        );
         *sizes.entry(scenario.nodes).or_insert(0) += 1;
         checkpoints += u64::from(first > 0);
         leases += u64::from(settings.lease_reads_ppm.is_some());
     }
     assert_eq!(sizes.keys().copied().collect::<Vec<_>>(), [1, 3, 5, 7]);
     assert!(sizes[&3] > SEEDS / 2 && sizes[&5] > SEEDS / 6 && sizes[&1] < SEEDS / 10, "{sizes:?}");
-    assert!((SEEDS / 3..SEEDS * 2 / 3).contains(&checkpoints) && (SEEDS / 5..SEEDS / 2).contains(&leases));
+    assert!(
+        (SEEDS / 3..SEEDS * 2 / 3).contains(&checkpoints)
+            && (SEEDS / 5..SEEDS / 2).contains(&leases)
+    );
 }
 
 #[test]
 fn faults_and_operations_are_sorted_and_refer_to_existing_nodes() {
-    let in_order =
-        |times: Vec<u64>, faulty_us| times.is_sorted() && times.iter().all(|at_us| *at_us < faulty_us);
+    let in_order = |times: Vec<u64>, faulty_us| {
+        times.is_sorted() && times.iter().all(|at_us| *at_us < faulty_us)
+    };
     for scenario in scenarios() {
         let nodes = 1..=scenario.hosts();
         let faulty_us = 1_000 * scenario.faulty_ms;
         assert!(in_order(scenario.faults.iter().map(|fault| fault.at_us).collect(), faulty_us));
-        assert!(in_order(scenario.operations.iter().map(|operation| operation.at_us).collect(), faulty_us));
+        assert!(in_order(
+            scenario.operations.iter().map(|operation| operation.at_us).collect(),
+            faulty_us
+        ));
         assert!(scenario.operations.iter().all(|operation| nodes.contains(&operation.node)));
         let is_client = |client: u64| match scenario.new_members {
             _ if client > 200 => scenario.keyspace_of(client) != Keyspace::Redis,
             0 => (1..=8).contains(&client),
             // With an exchange, each change has its own operator.
             new_members => {
-                (1..=8).contains(&client) || (101..=102 + scenario.nodes + new_members).contains(&client)
+                (1..=8).contains(&client)
+                    || (101..=102 + scenario.nodes + new_members).contains(&client)
             }
         };
         assert!(scenario.operations.iter().all(|operation| is_client(operation.client)));
         let count = scenario.operations.len();
-        let most =
-            if scenario.etcd_clients.is_empty() && scenario.leaderless.is_empty() { 400 } else { 1_600 };
+        let most = if scenario.etcd_clients.is_empty() && scenario.leaderless.is_empty() {
+            400
+        } else {
+            1_600
+        };
         assert!((25..=most).contains(&count), "{}: {count} operations", scenario.note);
         for Fault { kind, .. } in &scenario.faults {
-            let heir = if let FaultKind::Transfer { to } = kind { Some(Target::Node(*to)) } else { None };
+            let heir =
+                if let FaultKind::Transfer { to } = kind { Some(Target::Node(*to)) } else { None };
             if let Some(Target::Node(id)) = kind.target().or(heir) {
                 assert!(nodes.contains(&id), "{}: {kind:?}", scenario.note);
             }
@@ -151,11 +176,16 @@ fn options_restrict_what_is_drawn() {
                 expected,
                 "{class:?} of {nodes}"
             );
-            assert!(drawn.iter().all(|scenario| (scenario.nodes, scenario.faulty_ms) == (nodes, 700)));
+            assert!(
+                drawn.iter().all(|scenario| (scenario.nodes, scenario.faulty_ms) == (nodes, 700))
+            );
         }
     }
-    let nothing =
-        DrawOptions { faults: BTreeSet::new(), workloads: BTreeSet::new(), ..DrawOptions::with([]) };
+    let nothing = DrawOptions {
+        faults: BTreeSet::new(),
+        workloads: BTreeSet::new(),
+        ..DrawOptions::with([])
+    };
     for scenario in (0..50).map(|seed| draw(seed, &nothing)) {
         assert!(scenario.faults.is_empty() && scenario.operations.is_empty());
         let network = &scenario.settings.network;

@@ -73,7 +73,8 @@ fn a_response_must_be_correct_and_durable_on_a_quorum() {
 
 #[test]
 fn a_destroyed_entry_counts_only_while_its_node_knows_of_the_loss() {
-    // Node 2 starts with an empty log, once for each of `losses`: the last term that it knows to be lost.
+    // Node 2 starts with an empty log, once for each of `losses`: the last term that it knows to be
+    // lost.
     let run = |is_synced: bool, losses: &'static [u64]| {
         move |oracle: &mut Oracle| {
             for id in (1..=3).map(NodeId) {
@@ -85,7 +86,11 @@ fn a_destroyed_entry_counts_only_while_its_node_knows_of_the_loss() {
             oracle.on_harmed(Time(0), TWO);
             for term in losses {
                 oracle.on_crashed(Time(0), TWO);
-                start(oracle, TWO, &node_with_loss(TWO, 3, &[], (1, 0), Loss::of_terms(Term(*term), true)));
+                start(
+                    oracle,
+                    TWO,
+                    &node_with_loss(TWO, 3, &[], (1, 0), Loss::of_terms(Term(*term), true)),
+                );
             }
             let response = write_and_apply(oracle);
             oracle.on_write_response(Time(1), ONE, 7, &response);

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// A node that was elected at 1 s as the only member of its group. Its state machine has applied the same entries as
-/// the oracle.
+/// A node that was elected at 1 s as the only member of its group. Its state machine has applied
+/// the same entries as the oracle.
 fn lead(oracle: &mut Oracle) -> (Node, Kv) {
     let mut node = node_in(ONE, 1, &[], 0, 0);
     let mut kv = empty();
@@ -18,16 +18,24 @@ fn lead(oracle: &mut Oracle) -> (Node, Kv) {
                     oracle.on_persisted(Time(S), ONE, &log);
                     inputs.push(Input::Persisted { group, write });
                 }
-                Effect::Became { role, term, .. } => oracle.on_became(Time(S), ONE, role, term, &node),
+                Effect::Became { role, term, .. } => {
+                    oracle.on_became(Time(S), ONE, role, term, &node)
+                }
                 Effect::Apply { group, entries } => {
-                    let last = entries.last().map(|entry| (entry.index, entry.term)).expect("entries");
+                    let last =
+                        entries.last().map(|entry| (entry.index, entry.term)).expect("entries");
                     for entry in &entries {
                         oracle.on_apply(Time(S), ONE, entry);
                         kv.apply(entry.index, entry.term, None).expect("memory");
                     }
                     let (index, term) = last;
-                    let applied =
-                        Input::Applied { group, index, term, responded: vec![], clock_offset_ns: 0 };
+                    let applied = Input::Applied {
+                        group,
+                        index,
+                        term,
+                        responded: vec![],
+                        clock_offset_ns: 0,
+                    };
                     inputs.push(applied);
                     oracle.on_published(Time(S), ONE, &kv.commit().expect("memory").view);
                 }
@@ -50,11 +58,16 @@ fn a_healed_core_must_have_a_leader_one_state_and_no_pending_requests() {
     };
     let broken = Some(Invariant::Liveness);
     check(None, run(|_, _| (), 9 * S));
-    check(broken, |oracle| oracle.on_end(Time(S), Time(0), &[(ONE, &node(ONE, &[]), &empty().view())]));
+    check(broken, |oracle| {
+        oracle.on_end(Time(S), Time(0), &[(ONE, &node(ONE, &[]), &empty().view())])
+    });
     // A read without a response.
     check(
         broken,
-        run(|oracle, _| oracle.on_read_request(Time(S), ONE, 8, Duration::ZERO, Time(2 * S)), 9 * S),
+        run(
+            |oracle, _| oracle.on_read_request(Time(S), ONE, 8, Duration::ZERO, Time(2 * S)),
+            9 * S,
+        ),
     );
     // The tables are older or different.
     let another = |oracle: &mut Oracle, _: &mut Kv| oracle.on_apply(Time(S), ONE, &no_op(2, 1));

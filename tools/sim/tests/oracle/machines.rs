@@ -34,7 +34,11 @@ fn a_lease_must_not_expire_early() {
     let run = |renewed_at: u64, ends_at: u64| {
         move |oracle: &mut Oracle| {
             let renew = Command::LeaseRenew { ids: vec![id] };
-            oracle.on_request(Time(0), &numbered(1, Command::LeaseGrant { id, ttl_s: 10 }), Time(S));
+            oracle.on_request(
+                Time(0),
+                &numbered(1, Command::LeaseGrant { id, ttl_s: 10 }),
+                Time(S),
+            );
             oracle.on_apply(Time(1), ONE, &request(1, 1, Command::LeaseGrant { id, ttl_s: 10 }));
             oracle.on_request(Time(renewed_at), &numbered(2, renew.clone()), Time(renewed_at + S));
             oracle.on_apply(Time(renewed_at + S), ONE, &request(2, 2, renew));

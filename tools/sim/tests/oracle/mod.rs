@@ -1,4 +1,5 @@
-//! Tests that the oracle detects each violation and causes no false alarms. Each module covers one kind of observation.
+//! Tests that the oracle detects each violation and causes no false alarms. Each module covers one
+//! kind of observation.
 
 mod disks;
 mod end;
@@ -8,17 +9,21 @@ mod requests;
 mod watches;
 
 use quorate_consensus::raft::{
-    Body, Config, Configuration, Entry, HardState, LogWrite, Loss, Message, Payload, ProposalId, Raft,
-    Restored, Role, SnapshotMeta,
+    Body, Config, Configuration, Entry, HardState, LogWrite, Loss, Message, Payload, ProposalId,
+    Raft, Restored, Role, SnapshotMeta,
 };
-use quorate_kv::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec};
+use quorate_kv::watch::{
+    HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec,
+};
 use quorate_kv::{Applied, Command, Envelope, KeyRange, Kv, Outcome, PutRequest, SessionWrite};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Effect, Group, Input, Node, PeerMessage, Shard, WriteResult};
 use quorate_sim::Invariant;
 use quorate_sim::oracle::Oracle;
 use quorate_table::MemoryTables;
-use quorate_types::{LeaseId, LogIndex, NodeId, RequestFailure, Revision, Rng, SessionId, Term, Time};
+use quorate_types::{
+    LeaseId, LogIndex, NodeId, RequestFailure, Revision, Rng, SessionId, Term, Time,
+};
 use std::time::Duration;
 
 const S: u64 = 1_000_000_000;
@@ -51,7 +56,13 @@ fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> Node
     node_with_loss(id, voters, terms, (term, vote), Loss::default())
 }
 
-fn node_with_loss(id: NodeId, voters: u64, terms: &[u64], (term, vote): (u64, u64), loss: Loss) -> Node {
+fn node_with_loss(
+    id: NodeId,
+    voters: u64,
+    terms: &[u64],
+    (term, vote): (u64, u64),
+    loss: Loss,
+) -> Node {
     let configuration = Configuration::of_voters((1..=voters).map(NodeId).collect());
     let restored = Restored {
         hard_state: HardState { term: Term(term), vote: (vote > 0).then_some(NodeId(vote)) },
@@ -76,7 +87,8 @@ fn node(id: NodeId, terms: &[u64]) -> Node {
 
 /// The leader, node 3, sends entries after the log index and term in `previous`.
 fn append(node: &mut Node, term: u64, index: u64, previous: u64, terms: &[u64], commit: u64) {
-    let entries = (index + 1..).zip(terms.iter().copied()).map(|(index, term)| no_op(index, term)).collect();
+    let entries =
+        (index + 1..).zip(terms.iter().copied()).map(|(index, term)| no_op(index, term)).collect();
     let previous_index = LogIndex(index);
     let previous_term = Term(previous);
     let body = Body::Append { previous_index, previous_term, entries, commit: LogIndex(commit) };

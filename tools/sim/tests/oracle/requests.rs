@@ -57,7 +57,13 @@ fn a_read_must_respect_its_maximum_staleness() {
     let run = |max_staleness_ns: u64| {
         move |oracle: &mut Oracle| {
             write_and_apply(oracle);
-            oracle.on_read_request(Time(S), TWO, 8, Duration::from_nanos(max_staleness_ns), Time(2 * S));
+            oracle.on_read_request(
+                Time(S),
+                TWO,
+                8,
+                Duration::from_nanos(max_staleness_ns),
+                Time(2 * S),
+            );
             oracle.on_read(Time(S), 8, &empty().view());
         }
     };
@@ -114,8 +120,8 @@ fn a_repeated_number_has_no_effect() {
     });
 }
 
-/// A lease that is renewed once, although the renewal is repeated. If the second one counted, an expiry based on the
-/// first one would be too early.
+/// A lease that is renewed once, although the renewal is repeated. If the second one counted, an
+/// expiry based on the first one would be too early.
 #[test]
 fn a_repeated_renewal_has_no_effect() {
     let id = LeaseId(5);
@@ -141,12 +147,16 @@ fn a_number_applied_twice_or_with_different_responses_is_detected() {
     let run = |bug, writes: &'static [(u64, u64)]| {
         move |oracle: &mut Oracle| {
             inject(Some(bug));
-            let write = |(sequence, acknowledged): &(u64, u64)| (*sequence, *acknowledged, put("k", "v"));
+            let write =
+                |(sequence, acknowledged): &(u64, u64)| (*sequence, *acknowledged, put("k", "v"));
             write_in_session(oracle, &writes.iter().map(write).collect::<Vec<_>>());
             inject(None);
         }
     };
     check(Some(Invariant::ExactlyOnce), run(bugs::NUMBERED_WRITE_REPEATED, &[(1, 0), (1, 0)]));
     check(Some(Invariant::ExactlyOnce), run(bugs::LATE_WRITE_REPEATED, &[(1, 0), (2, 1), (1, 0)]));
-    check(Some(Invariant::TrueResponses), run(bugs::REPEATED_WRITE_NEW_REVISION, &[(1, 0), (2, 0), (1, 0)]));
+    check(
+        Some(Invariant::TrueResponses),
+        run(bugs::REPEATED_WRITE_NEW_REVISION, &[(1, 0), (2, 0), (1, 0)]),
+    );
 }

@@ -12,7 +12,8 @@ fn watch(oracle: &mut Oracle) -> Vec<WatchMessage> {
     hub.step(Time(0), &*kv.view(), HubInput::Open { stream }, &mut out).expect("memory");
     for request in [WatchRequest::Create(spec), WatchRequest::Progress] {
         oracle.on_watch_request(Time(0), ONE, 4, &request);
-        hub.step(Time(0), &*kv.view(), HubInput::Request { stream, request }, &mut out).expect("memory");
+        hub.step(Time(0), &*kv.view(), HubInput::Request { stream, request }, &mut out)
+            .expect("memory");
     }
     for (index, key) in (1..).zip(["a", "b", "ab", "a"]) {
         oracle.on_request(Time(0), &numbered(index, put(key, "v")), Time(S));
@@ -22,7 +23,8 @@ fn watch(oracle: &mut Oracle) -> Vec<WatchMessage> {
         let envelope = Envelope::decode(bytes).expect("memory");
         kv.apply(entry.index, entry.term, Some(&envelope)).expect("memory");
         let events = kv.commit().expect("memory").events;
-        hub.step(Time(0), &*kv.view(), HubInput::Applied { events: &events }, &mut out).expect("memory");
+        hub.step(Time(0), &*kv.view(), HubInput::Applied { events: &events }, &mut out)
+            .expect("memory");
     }
     out.into_iter().map(|(_, message)| message).collect()
 }
@@ -38,7 +40,8 @@ fn a_watcher_must_get_every_event_once_and_in_order() {
             extra.iter().for_each(|message| oracle.on_watch_message(Time(1), 4, message));
         }
     };
-    let progress = |revision| Some(WatchMessage::Progress { id: None, revision: Revision(revision) });
+    let progress =
+        |revision| Some(WatchMessage::Progress { id: None, revision: Revision(revision) });
     let compacted = WatchMessage::Compacted { id: 0, compact_revision: Revision(5) };
     let broken = Some(Invariant::Watches);
     check(None, run(&[0, 1, 2, 3, 4], None));

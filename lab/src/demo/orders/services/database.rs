@@ -1,4 +1,5 @@
-//! The books of a service in PostgreSQL. Each effect is in one transaction with the row that makes it happen once.
+//! The books of a service in PostgreSQL. Each effect is in one transaction with the row that makes
+//! it happen once.
 
 use super::{Books, Role};
 use quorate_command::failure::Failure;
@@ -14,8 +15,8 @@ use tokio_postgres::types::{ToSql, Type};
 
 /// For each of the services. A database usually allows 100 connections in all.
 const CONNECTIONS_MAX: usize = 12;
-/// How long a request waits for a connection. If it waited longer, its caller would give up while the database works
-/// for it.
+/// How long a request waits for a connection. If it waited longer, its caller would give up while
+/// the database works for it.
 const TIMEOUT: Duration = Duration::from_secs(1);
 const EFFECTS: &str = "CREATE TABLE effect (customer_order text NOT NULL, operation text NOT NULL);
     CREATE INDEX ON effect (customer_order)";
@@ -55,7 +56,8 @@ impl Database {
         operation: &str,
         refusals: &str,
     ) -> ((u16, Value), bool) {
-        let operation = if operation == "action" { Operation::Action } else { Operation::Compensation };
+        let operation =
+            if operation == "action" { Operation::Action } else { Operation::Compensation };
         let handled = self.handle(role, order, run, operation, refusals).await;
         handled.unwrap_or_else(|error| ((503, json!({ "title": error.to_string() })), false))
     }
@@ -69,14 +71,15 @@ impl Database {
         refusals: &str,
     ) -> Result<((u16, Value), bool), DatabaseError> {
         let mut client = in_time(TIMEOUT, self.pool.client()).await?;
-        let attempt = match begin_operation(&mut client, order, run, "step", operation, refusals).await? {
-            Begun::Run(attempt) => attempt,
-            Begun::Repeated(response) => {
-                let body = serde_json::from_str(&response.body).unwrap_or_default();
-                return Ok(((response.status, body), true));
-            }
-            Begun::InProgress | Begun::Mismatch => return Ok(((409, json!({})), true)),
-        };
+        let attempt =
+            match begin_operation(&mut client, order, run, "step", operation, refusals).await? {
+                Begun::Run(attempt) => attempt,
+                Begun::Repeated(response) => {
+                    let body = serde_json::from_str(&response.body).unwrap_or_default();
+                    return Ok(((response.status, body), true));
+                }
+                Begun::InProgress | Begun::Mismatch => return Ok(((409, json!({})), true)),
+            };
         let refusal = (operation == Operation::Action).then(|| role.refusal(order)).flatten();
         let (status, body) = match refusal {
             Some(refusal) => refusal,
@@ -95,7 +98,9 @@ impl Database {
     pub(super) async fn books(&self, counted: Books) -> Result<Books, Failure> {
         let client = self.pool.client().await.map_err(|error| Failure::new(error.to_string()))?;
         let mut effects = [BTreeMap::new(), BTreeMap::new()];
-        for (operation, effects) in [Operation::Action, Operation::Compensation].iter().zip(&mut effects) {
+        for (operation, effects) in
+            [Operation::Action, Operation::Compensation].iter().zip(&mut effects)
+        {
             let rows = client.query(COUNT, &[&operation.name()]).await.map_err(DatabaseError::from);
             let rows = rows.map_err(|error| Failure::new(error.to_string()))?;
             effects.extend(rows.iter().map(|row| (row.get(0), row.get::<_, i64>(1) as u32)));

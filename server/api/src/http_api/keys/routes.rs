@@ -18,12 +18,19 @@ pub(crate) enum Action {
     DeleteSiblings,
 }
 
-const KEYSPACE: Parameter = Parameter::path("keyspace", "redis", "The name of a keyspace with Redis data");
+const KEYSPACE: Parameter =
+    Parameter::path("keyspace", "redis", "The name of a keyspace with Redis data");
 const KEY: Parameter = Parameter::path("key", "greeting", "The key; it can contain slashes");
-const READS: Parameter =
-    Parameter::query("reads", Values::Between(1, 255), "How many nodes a read needs, without a leader");
-const WRITES: Parameter =
-    Parameter::query("writes", Values::Between(1, 255), "How many nodes a write needs, without a leader");
+const READS: Parameter = Parameter::query(
+    "reads",
+    Values::Between(1, 255),
+    "How many nodes a read needs, without a leader",
+);
+const WRITES: Parameter = Parameter::query(
+    "writes",
+    Values::Between(1, 255),
+    "How many nodes a write needs, without a leader",
+);
 const CONTEXT: Parameter =
     Parameter::header("quorate-context", Values::Text, "The `context` of an earlier read");
 const PARAMETERS: &[Parameter] = &[KEYSPACE, KEY, DATABASE, READS, WRITES, SESSION, STALENESS];

@@ -154,14 +154,20 @@ fn object(fields: impl IntoIterator<Item = (String, Value)>) -> Value {
 }
 
 fn items(reply: Reply) -> Vec<Value> {
-    if let Reply::Array(items) = reply { items.into_iter().map(value).collect() } else { Vec::new() }
+    if let Reply::Array(items) = reply {
+        items.into_iter().map(value).collect()
+    } else {
+        Vec::new()
+    }
 }
 
 fn value(reply: Reply) -> Value {
     match reply {
         Reply::Integer(number) => number.into(),
         Reply::Double(number) => double(number),
-        Reply::Bulk(text) | Reply::Status(text) => String::from_utf8_lossy(&text).into_owned().into(),
+        Reply::Bulk(text) | Reply::Status(text) => {
+            String::from_utf8_lossy(&text).into_owned().into()
+        }
         Reply::Map(pairs) => {
             let name = |reply| value(reply).as_str().unwrap_or_default().to_owned();
             object(pairs.into_iter().map(|(key, field)| (name(key), value(field))))

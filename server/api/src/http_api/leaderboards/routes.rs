@@ -23,8 +23,11 @@ pub(crate) enum Action {
 
 const NAME: Parameter = Parameter::path("leaderboard", "weekly", "The name of the leaderboard");
 const PLAYER: Parameter = Parameter::path("player", "ann", "The name of the player");
-const SEASON: Parameter =
-    Parameter::query("season", Values::Between(-1000, 0), "0 is the current season, -1 the last one");
+const SEASON: Parameter = Parameter::query(
+    "season",
+    Values::Between(-1000, 0),
+    "0 is the current season, -1 the last one",
+);
 
 const BOARD: &str = "/v1/leaderboards/{leaderboard}";
 const OF_PLAYER: &str = "/v1/leaderboards/{leaderboard}/players/{player?}";
@@ -39,7 +42,10 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
             Action::CreateLeaderboard,
             Operation::new("PUT", BOARD, "Create a leaderboard")
                 .parameters(&[NAME, DATABASE, SESSION])
-                .optional_body(json_of::<LeaderboardRules>(), r#"{"merge": "max", "season": "week"}"#)
+                .optional_body(
+                    json_of::<LeaderboardRules>(),
+                    r#"{"merge": "max", "season": "week"}"#,
+                )
                 .responses(&[(200, json_of::<Done>())]),
         ),
         (
@@ -78,17 +84,21 @@ pub(crate) const ROUTES: Routes<Action> = Routes {
         ),
         (
             Action::EstimateRank,
-            Operation::new("GET", "/v1/leaderboards/{leaderboard}/estimate", "Estimate the rank of a score")
-                .parameters(&[
-                    NAME,
-                    Parameter::query("score", Values::Number, "The score").required("1000"),
-                    SEASON,
-                    DATABASE,
-                    SESSION,
-                    STALENESS,
-                ])
-                .responses(&[(200, json_of::<Estimate>())])
-                .errors(NO_BOARD),
+            Operation::new(
+                "GET",
+                "/v1/leaderboards/{leaderboard}/estimate",
+                "Estimate the rank of a score",
+            )
+            .parameters(&[
+                NAME,
+                Parameter::query("score", Values::Number, "The score").required("1000"),
+                SEASON,
+                DATABASE,
+                SESSION,
+                STALENESS,
+            ])
+            .responses(&[(200, json_of::<Estimate>())])
+            .errors(NO_BOARD),
         ),
         (
             Action::GetRank,

@@ -93,7 +93,8 @@ async fn no_method_serves_nobody_but_logging_in_and_health() {
     auth.user_get(by(&guarded.ann, pb::AuthUserGetRequest { name: "ann".into() })).await.unwrap();
     auth.role_get(by(&guarded.ann, pb::AuthRoleGetRequest { role: "ab".into() })).await.unwrap();
     care.snapshot(by(&guarded.root, pb::SnapshotRequest {})).await.unwrap();
-    let status = auth.auth_status(by(&guarded.root, pb::AuthStatusRequest {})).await.unwrap().into_inner();
+    let status =
+        auth.auth_status(by(&guarded.root, pb::AuthStatusRequest {})).await.unwrap().into_inner();
     assert!(status.enabled && status.auth_revision > 1);
     guarded.close().await;
 }
@@ -109,7 +110,11 @@ async fn keys_are_read_and_written_by_permission() {
     assert_eq!(kv.range(by(&guarded.ann, span("c"))).await.unwrap().into_inner().count, 1);
     for end in ["d", "\0"] {
         check(kv.range(by(&guarded.ann, span(end))).await, Code::PermissionDenied, DENIED);
-        check(kv.range_stream(by(&guarded.ann, span(end))).await.map(drop), Code::PermissionDenied, DENIED);
+        check(
+            kv.range_stream(by(&guarded.ann, span(end))).await.map(drop),
+            Code::PermissionDenied,
+            DENIED,
+        );
     }
     let op = |request| pb::RequestOp { request: Some(request) };
     let branch = |request| pb::TxnRequest { failure: vec![op(request)], ..Default::default() };
@@ -132,7 +137,11 @@ async fn leases_show_and_lose_their_keys_by_permission() {
     kv.put(by(&guarded.root, pb::PutRequest { lease: 7, ..put("z", "1") })).await.unwrap();
     let show = |keys| pb::LeaseTimeToLiveRequest { id: 7, keys };
     leases.lease_time_to_live(by(&guarded.ann, show(false))).await.unwrap();
-    check(leases.lease_time_to_live(by(&guarded.ann, show(true))).await, Code::PermissionDenied, DENIED);
+    check(
+        leases.lease_time_to_live(by(&guarded.ann, show(true))).await,
+        Code::PermissionDenied,
+        DENIED,
+    );
     let revoke = || pb::LeaseRevokeRequest { id: 7 };
     check(leases.lease_revoke(by(&guarded.ann, revoke())).await, Code::PermissionDenied, DENIED);
     let one = tokio_stream::iter([pb::LeaseKeepAliveRequest { id: 7 }]);
@@ -211,9 +220,17 @@ async fn rule_changes_have_etcds_error_texts() {
     let enable = || pb::AuthEnableRequest {};
     refused(client.auth_enable(enable()).await.map(drop), before, "root user does not exist");
     client.user_add(user("root", "rootpw")).await.unwrap();
-    refused(client.auth_enable(enable()).await.map(drop), before, "root user does not have root role");
+    refused(
+        client.auth_enable(enable()).await.map(drop),
+        before,
+        "root user does not have root role",
+    );
     refused(client.user_add(user("root", "x")).await.map(drop), before, "user name already exists");
-    refused(client.user_add(user("", "x")).await.map(drop), Code::InvalidArgument, "user name is empty");
+    refused(
+        client.user_add(user("", "x")).await.map(drop),
+        Code::InvalidArgument,
+        "user name is empty",
+    );
     let role = |name: &str| pb::AuthRoleAddRequest { name: name.into() };
     refused(client.role_add(role("")).await.map(drop), Code::InvalidArgument, "role name is empty");
     client.role_add(role("r")).await.unwrap();
@@ -224,8 +241,11 @@ async fn rule_changes_have_etcds_error_texts() {
         Code::InvalidArgument,
         "permission not given",
     );
-    let revoke =
-        pb::AuthRoleRevokePermissionRequest { role: "r".into(), key: "a".into(), ..Default::default() };
+    let revoke = pb::AuthRoleRevokePermissionRequest {
+        role: "r".into(),
+        key: "a".into(),
+        ..Default::default()
+    };
     refused(
         client.role_revoke_permission(revoke).await.map(drop),
         before,
@@ -252,9 +272,11 @@ async fn rule_changes_have_etcds_error_texts() {
 
 #[tokio::test]
 async fn other_keyspaces_are_roots() {
-    let guarded = Guarded::with("[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n", TTL).await;
+    let guarded =
+        Guarded::with("[[keyspace]]\nname = \"orders\"\nlevel = \"linearizable\"\n", TTL).await;
     let mut kv = guarded.kv().await;
-    let there = |token: &str| with(by(token, put("a", "1")).into_inner(), "quorate-keyspace", "orders");
+    let there =
+        |token: &str| with(by(token, put("a", "1")).into_inner(), "quorate-keyspace", "orders");
     check(kv.put(there("")).await, Code::InvalidArgument, NOBODY);
     let with_token = |token: &str| {
         let mut request = there("");
@@ -272,7 +294,8 @@ async fn a_client_of_any_keyspace_logs_in_and_saves_a_backup() {
     let redis = "[[keyspace]]\nname = \"games\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
     let guarded = Guarded::with(redis, TTL).await;
     let login = pb::AuthenticateRequest { name: "root".into(), password: "rootpw".into() };
-    let response = guarded.auth().await.authenticate(with(login, "quorate-keyspace", "games")).await;
+    let response =
+        guarded.auth().await.authenticate(with(login, "quorate-keyspace", "games")).await;
     let token = response.unwrap().into_inner().token;
     let mut care = pb::maintenance_client::MaintenanceClient::new(guarded.front.channel().await);
     let mut request = with(pb::SnapshotRequest {}, "quorate-keyspace", "games");
@@ -321,13 +344,19 @@ async fn an_unauthenticated_client_is_refused_before_the_body_arrives() {
         "POST /v1/idempotency/orders",
     ] {
         let mut socket = TcpStream::connect(guarded.front.address).await.unwrap();
-        let head = format!("{line} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n{{");
+        let head =
+            format!("{line} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\n{{");
         socket.write_all(head.as_bytes()).await.unwrap();
         let mut status = [0; 12];
         socket.read_exact(&mut status).await.unwrap();
-        assert!([b"HTTP/1.1 401", b"HTTP/1.1 400"].contains(&&status), "{line}: {}", status.escape_ascii());
+        assert!(
+            [b"HTTP/1.1 401", b"HTTP/1.1 400"].contains(&&status),
+            "{line}: {}",
+            status.escape_ascii()
+        );
         // A client that sends its whole request first sees the error, too.
-        let refused = send(guarded.front.address, line, "Authorization: x\r\n", &"a".repeat(8 << 20)).await;
+        let refused =
+            send(guarded.front.address, line, "Authorization: x\r\n", &"a".repeat(8 << 20)).await;
         assert_eq!(refused.status, 401, "{line}");
     }
     guarded.close().await;
@@ -351,7 +380,9 @@ async fn only_root_sees_the_names_of_busy_keys() {
         load.spawn(async move { while kv.range(by(&root, read.clone())).await.is_ok() {} });
     }
     let busiest = r#""busiest_key":{"#;
-    for (path, sign) in [("/v1/status", busiest), ("/v1/statuses", busiest), ("/v1/health", "hot-key")] {
+    for (path, sign) in
+        [("/v1/status", busiest), ("/v1/statuses", busiest), ("/v1/health", "hot-key")]
+    {
         loop {
             let of_root = page(&guarded.root, path).await;
             let of_ann = page(&guarded.ann, path).await;
@@ -371,17 +402,22 @@ async fn only_root_sees_the_names_of_busy_keys() {
 async fn a_watch_ends_with_its_user_but_not_with_other_changes() {
     let guarded = Guarded::start().await;
     let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    let requests =
-        tokio_stream::iter([pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }]);
+    let requests = tokio_stream::iter([pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    }]);
     let mut client = pb::watch_client::WatchClient::new(guarded.front.channel().await);
     let mut responses = client.watch(by(&guarded.ann, requests)).await.unwrap().into_inner();
     assert!(responses.message().await.unwrap().unwrap().created);
     let mut auth = guarded.auth().await;
     let mut kv = guarded.kv().await;
-    auth.role_add(by(&guarded.root, pb::AuthRoleAddRequest { name: "other".into() })).await.unwrap();
+    auth.role_add(by(&guarded.root, pb::AuthRoleAddRequest { name: "other".into() }))
+        .await
+        .unwrap();
     kv.put(by(&guarded.root, put("a", "1"))).await.unwrap();
     assert_eq!(responses.message().await.unwrap().unwrap().events.len(), 1);
-    auth.user_delete(by(&guarded.root, pb::AuthUserDeleteRequest { name: "ann".into() })).await.unwrap();
+    auth.user_delete(by(&guarded.root, pb::AuthUserDeleteRequest { name: "ann".into() }))
+        .await
+        .unwrap();
     kv.put(by(&guarded.root, put("a", "2"))).await.unwrap();
     assert_eq!(responses.message().await.unwrap_err().code(), Code::Unavailable);
     guarded.close().await;
@@ -391,19 +427,24 @@ async fn a_watch_ends_with_its_user_but_not_with_other_changes() {
 async fn idle_streams_end_when_their_permission_is_revoked() {
     let guarded = Guarded::start().await;
     let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
-    let requests =
-        tokio_stream::iter([pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }]);
+    let requests = tokio_stream::iter([pb::WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    }]);
     let mut watches = pb::watch_client::WatchClient::new(guarded.front.channel().await);
     let mut events = watches.watch(by(&guarded.ann, requests)).await.unwrap().into_inner();
     assert!(events.message().await.unwrap().unwrap().created);
     guarded.kv().await.put(by(&guarded.ann, put("b/1", "leader"))).await.unwrap();
     let mut elections = ElectionClient::new(guarded.front.channel().await);
-    let mut leaders =
-        elections.observe(by(&guarded.ann, LeaderRequest { name: "b".into() })).await.unwrap().into_inner();
+    let mut leaders = elections
+        .observe(by(&guarded.ann, LeaderRequest { name: "b".into() }))
+        .await
+        .unwrap()
+        .into_inner();
     assert!(leaders.message().await.unwrap().is_some());
     let revoke = pb::AuthUserRevokeRoleRequest { name: "ann".into(), role: "ab".into() };
     guarded.auth().await.user_revoke_role(by(&guarded.root, revoke)).await.unwrap();
-    let ends = async { [events.message().await.unwrap_err(), leaders.message().await.unwrap_err()] };
+    let ends =
+        async { [events.message().await.unwrap_err(), leaders.message().await.unwrap_err()] };
     for status in tokio::time::timeout(TTL, ends).await.unwrap() {
         assert!(status.message().contains("permission"), "{status}");
     }

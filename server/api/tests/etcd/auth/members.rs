@@ -25,14 +25,20 @@ async fn what_is_revoked_by_one_member_is_refused_by_all_at_once() {
     }
     for round in 0..5 {
         if round > 0 {
-            // A follower may not have the change yet when the write arrives. Then it returns an error, and the write is
-            // retried.
-            client.role_grant_permission(by(&root, grant("ab", Type::Readwrite, "a", "c"))).await.unwrap();
+            // A follower may not have the change yet when the write arrives. Then it returns an
+            // error, and the write is retried.
+            client
+                .role_grant_permission(by(&root, grant("ab", Type::Readwrite, "a", "c")))
+                .await
+                .unwrap();
         }
         for kv in &mut members {
             kv.range(by(&ann, get("a"))).await.unwrap();
             let mut written = kv.put(by(&ann, put("a", "1"))).await;
-            while written.as_ref().is_err_and(|status| status.message().ends_with("auth store is old")) {
+            while written
+                .as_ref()
+                .is_err_and(|status| status.message().ends_with("auth store is old"))
+            {
                 written = kv.put(by(&ann, put("a", "1"))).await;
             }
             written.unwrap();
@@ -66,8 +72,10 @@ async fn a_login_without_a_majority_shows_only_the_state_of_the_cluster() {
     check(kv.range(local("z")).await, Code::PermissionDenied, DENIED);
     // The second one is `root:rootpw`.
     for credentials in [&root, "Basic cm9vdDpyb290cHc="] {
-        let refused =
-            kv.range(by(credentials, pb::RangeRequest { serializable: true, ..get("a") })).await.unwrap_err();
+        let refused = kv
+            .range(by(credentials, pb::RangeRequest { serializable: true, ..get("a") }))
+            .await
+            .unwrap_err();
         assert_eq!(refused.code(), Code::Unavailable, "{refused}");
     }
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(front.channel().await);
@@ -81,7 +89,8 @@ async fn a_login_without_a_majority_shows_only_the_state_of_the_cluster() {
         ("/v1/locks", 401),
         ("/v1/slow-requests", 401),
     ] {
-        let response = crate::json_api::send(front.address, &format!("GET {path}"), &header, "").await;
+        let response =
+            crate::json_api::send(front.address, &format!("GET {path}"), &header, "").await;
         assert_eq!(response.status, status, "{path}: {}", response.body);
     }
     // Another node may know a newer password, so the client should try it.

@@ -37,7 +37,8 @@ async fn auth(front: &Front) -> AuthClient {
 
 fn grant(role: &str, kind: Type, key: &str, range_end: &str) -> pb::AuthRoleGrantPermissionRequest {
     let range_end = range_end.as_bytes().to_vec().into();
-    let perm = Permission { perm_type: kind.into(), key: key.as_bytes().to_vec().into(), range_end };
+    let perm =
+        Permission { perm_type: kind.into(), key: key.as_bytes().to_vec().into(), range_end };
     pb::AuthRoleGrantPermissionRequest { name: role.into(), perm: Some(perm) }
 }
 
@@ -49,13 +50,17 @@ fn user_role(user: &str, role: &str) -> pb::AuthUserGrantRoleRequest {
     pb::AuthUserGrantRoleRequest { user: user.into(), role: role.into() }
 }
 
-/// Enables access control. `ann` may read and write from `a` up to `c`, and the certificate's `someone` may read `a`.
+/// Enables access control. `ann` may read and write from `a` up to `c`, and the certificate's
+/// `someone` may read `a`.
 async fn guard(client: &mut AuthClient) {
     client.user_add(user("root", "rootpw")).await.unwrap();
     client.user_grant_role(user_role("root", "root")).await.unwrap();
     client.user_add(user("ann", "annpw")).await.unwrap();
     let by_certificate = Some(UserAddOptions { no_password: true });
-    client.user_add(pb::AuthUserAddRequest { options: by_certificate, ..user("someone", "") }).await.unwrap();
+    client
+        .user_add(pb::AuthUserAddRequest { options: by_certificate, ..user("someone", "") })
+        .await
+        .unwrap();
     for role in ["ab", "a"] {
         client.role_add(pb::AuthRoleAddRequest { name: role.into() }).await.unwrap();
     }

@@ -26,7 +26,8 @@ async fn administration_needs_root_and_watching_needs_read_permission() {
     session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
     assert!(session.user() == Some("ann") && !session.may_administer());
     session.execute(Request::Watch(vec![(0, "a".into())])).await.unwrap();
-    let refused = session.execute(Request::Watch(vec![(0, "a".into()), (0, "z".into())])).await.unwrap_err();
+    let refused =
+        session.execute(Request::Watch(vec![(0, "a".into()), (0, "z".into())])).await.unwrap_err();
     assert_eq!(refused, CommandFailure::KeyNotPermitted);
     session.authenticate(&"root".into(), &"rootpw".into()).await.unwrap();
     assert!(session.may_administer());
@@ -53,12 +54,16 @@ async fn a_user_lists_and_compares_only_keys_with_a_permitted_prefix() {
         r#"["EVAL","return redis.call('keys','*')",0]"#,
         r#"{"compare":[],"success":[["SCAN",0]]}"#,
     ] {
-        let listed = crate::json_api::send(guarded.front.address, line, &header, body).await.body.to_string();
+        let listed = crate::json_api::send(guarded.front.address, line, &header, body)
+            .await
+            .body
+            .to_string();
         assert!(listed.contains("a1") && !listed.contains("z1"), "{body}: {listed}");
     }
     for (read, written, status) in [("a", "b", 200), ("z", "b", 403), ("a", "z", 403)] {
         let compare = format!(r#"[{{"command":["GET","{read}"],"result":null}}]"#);
-        check(&format!(r#"{{"compare":{compare},"success":[["SET","{written}",1]]}}"#), status).await;
+        check(&format!(r#"{{"compare":{compare},"success":[["SET","{written}",1]]}}"#), status)
+            .await;
     }
     guarded.close().await;
 }
@@ -105,11 +110,18 @@ async fn permission_for_one_key_does_not_allow_a_leaderboard_there() {
     let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let certificate_name = Some("someone".to_owned());
-    let mut session =
-        redis.session(&Client { id: 1, address: quorate_tls::ClientAddress::Tcp(address), certificate_name });
+    let mut session = redis.session(&Client {
+        id: 1,
+        address: quorate_tls::ClientAddress::Tcp(address),
+        certificate_name,
+    });
     let send_request = |line: &str| {
         let word = |word: &str| {
-            if word == "RULES" { quorate_redis_data::RULES_FIELD.into() } else { word.to_owned().into() }
+            if word == "RULES" {
+                quorate_redis_data::RULES_FIELD.into()
+            } else {
+                word.to_owned().into()
+            }
         };
         Request::Commands(vec![Command::parse(line.split(' ').map(word).collect(), 0).unwrap()])
     };
@@ -117,7 +129,11 @@ async fn permission_for_one_key_does_not_allow_a_leaderboard_there() {
     // The rules are in a hash, which a backup's loader writes.
     for line in ["LB.CREATE a", "HSET a field 1 RULES weekly", "HSETNX a RULES weekly"] {
         let refused = session.execute(send_request(line)).await.unwrap();
-        assert_eq!(refused, Response::Replies(vec![CommandFailure::KeyNotPermitted.reply()]), "{line}");
+        assert_eq!(
+            refused,
+            Response::Replies(vec![CommandFailure::KeyNotPermitted.reply()]),
+            "{line}"
+        );
     }
     session.authenticate(&"ann".into(), &"annpw".into()).await.unwrap();
     assert_eq!(session.execute(create()).await.unwrap(), Response::Replies(vec![Reply::OK]));
@@ -138,17 +154,23 @@ async fn sorting_by_other_keys_needs_permission_to_read_all() {
     let mut check = async |user: &'static str, password: &'static str, line: &str, expect| {
         session.authenticate(&user.into(), &password.into()).await.unwrap();
         let args = line.split(' ').map(|arg| arg.to_owned().into()).collect();
-        let replies =
-            session.execute(Request::Commands(vec![Command::parse(args, 0).unwrap()])).await.unwrap();
+        let replies = session
+            .execute(Request::Commands(vec![Command::parse(args, 0).unwrap()]))
+            .await
+            .unwrap();
         assert_eq!(replies, Response::Replies(vec![expect]), "{user}: {line}");
     };
     let refused = || CommandFailure::KeyNotPermitted.reply();
-    let array = |texts: &[&'static str]| Reply::Array(texts.iter().map(|text| Reply::text(text)).collect());
+    let array =
+        |texts: &[&'static str]| Reply::Array(texts.iter().map(|text| Reply::text(text)).collect());
     check("root", "rootpw", "SET z secret", Reply::OK).await;
     check("ann", "annpw", "RPUSH a z", Reply::Integer(1)).await;
-    for line in
-        ["SORT a BY nosort GET *", "SORT_RO a GET # GET *", "SORT a ALPHA BY *", "SORT a GET * STORE b"]
-    {
+    for line in [
+        "SORT a BY nosort GET *",
+        "SORT_RO a GET # GET *",
+        "SORT a ALPHA BY *",
+        "SORT a GET * STORE b",
+    ] {
         check("ann", "annpw", line, refused()).await;
     }
     check("ann", "annpw", "SORT a BY nosort GET #", array(&["z"])).await;
@@ -184,7 +206,11 @@ impl Line {
 
     /// Returns when this many clients wait.
     async fn until_waiting(&mut self, count: usize) {
-        while !self.send_request("INFO clients").await.contains(&format!("blocked_clients:{count}\r\n")) {}
+        while !self
+            .send_request("INFO clients")
+            .await
+            .contains(&format!("blocked_clients:{count}\r\n"))
+        {}
     }
 }
 
@@ -226,7 +252,8 @@ async fn a_blocked_client_gets_nothing_once_the_permission_or_the_user_is_gone()
     guarded.close().await;
 }
 
-/// Messages about changed keys arrive in order. So if the first one is about the last change, there was no other.
+/// Messages about changed keys arrive in order. So if the first one is about the last change, there
+/// was no other.
 #[tokio::test]
 async fn a_user_learns_nothing_about_keys_and_channels_that_it_may_not_read() {
     const FLUSH: &str = ">2\r\n$10\r\ninvalidate\r\n_\r\n";
@@ -281,8 +308,8 @@ async fn rules_of_acl_restrict_commands_scripts_and_logins() {
     let guarded = Guarded::with(REDIS, TTL).await;
     let redis = RedisStore::new(guarded.node.handle(), 4);
     let address = quorate_tls::ClientAddress::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 1)));
-    let [mut root, mut app] =
-        [1, 2].map(|id| redis.session(&Client { id, address: address.clone(), certificate_name: None }));
+    let [mut root, mut app] = [1, 2]
+        .map(|id| redis.session(&Client { id, address: address.clone(), certificate_name: None }));
     let words = |line: &'static str| line.split(' ').map(Into::into).collect::<Vec<_>>();
     root.authenticate(&"root".into(), &"rootpw".into()).await.unwrap();
     assert_eq!(
@@ -312,8 +339,10 @@ async fn rules_of_acl_restrict_commands_scripts_and_logins() {
         ("RENAME app:top app:old", true),
         ("RENAME app:1 one", true),
     ] {
-        let response =
-            app.execute(Request::Commands(vec![Command::parse(words(line), 0).unwrap()])).await.unwrap();
+        let response = app
+            .execute(Request::Commands(vec![Command::parse(words(line), 0).unwrap()]))
+            .await
+            .unwrap();
         assert!(
             format!("{response:?}").contains(if is_permitted { "OK" } else { "NOPERM" }),
             "{line}: {response:?}"

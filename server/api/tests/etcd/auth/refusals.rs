@@ -19,7 +19,10 @@ const KEYSPACES: &str = r#"
 async fn http(front: &Front, line: &str, headers: &str, body: &str) -> (u16, String) {
     let mut socket = TcpStream::connect(front.address).await.unwrap();
     let head = format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}", body.len());
-    socket.write_all(format!("{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").as_bytes()).await.unwrap();
+    socket
+        .write_all(format!("{line} HTTP/1.1\r\n{head}\r\n{headers}\r\n{body}").as_bytes())
+        .await
+        .unwrap();
     let mut text = String::new();
     socket.read_to_string(&mut text).await.unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap();
@@ -59,13 +62,21 @@ async fn an_unauthenticated_client_gets_the_same_response_whatever_exists() {
         for token in ["", "Authorization: wrong\r\n"] {
             let mut responses = Vec::new();
             for name in ["missing", "orders", "carts", "default"] {
-                let headers =
-                    format!("{token}quorate-keyspace: {name}\r\nquorate-consistency: linearizable\r\n");
-                responses.push(http(&guarded.front, &line.replace("NAME", name), &headers, "").await);
+                let headers = format!(
+                    "{token}quorate-keyspace: {name}\r\nquorate-consistency: linearizable\r\n"
+                );
+                responses
+                    .push(http(&guarded.front, &line.replace("NAME", name), &headers, "").await);
             }
             let (status, text) = &responses[0];
-            assert!(matches!(status, 400 | 401) && !text.contains("carts"), "{line}: {status} {text}");
-            assert!(responses.iter().all(|response| *response == responses[0]), "{line}: {responses:?}");
+            assert!(
+                matches!(status, 400 | 401) && !text.contains("carts"),
+                "{line}: {status} {text}"
+            );
+            assert!(
+                responses.iter().all(|response| *response == responses[0]),
+                "{line}: {responses:?}"
+            );
         }
     }
     let (status, text) = http(&guarded.front, "GET /v1/keyspaces/missing/keys/a", &root, "").await;
@@ -76,7 +87,8 @@ async fn an_unauthenticated_client_gets_the_same_response_whatever_exists() {
 #[tokio::test]
 async fn only_root_changes_keyspaces() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
-    let [root, ann] = [&guarded.root, &guarded.ann].map(|token| format!("Authorization: {token}\r\n"));
+    let [root, ann] =
+        [&guarded.root, &guarded.ann].map(|token| format!("Authorization: {token}\r\n"));
     // These are `ann:annpw`, `root:wrong` and `root:rootpw`.
     let [by_ann, by_guess, by_root] = ["YW5uOmFubnB3", "cm9vdDp3cm9uZw==", "cm9vdDpyb290cHc="]
         .map(|login| format!("Authorization: Basic {login}\r\n"));
@@ -103,11 +115,12 @@ async fn only_root_changes_keyspaces() {
 async fn a_user_without_rights_cannot_tell_which_limits_exist() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
     let root = format!("Authorization: {}\r\n", guarded.root);
-    let rules =
-        r#"{"descriptors": [{"key": "user", "rate_limit": {"unit": "day", "requests_per_unit": 5}}]}"#;
+    let rules = r#"{"descriptors": [{"key": "user", "rate_limit": {"unit": "day", "requests_per_unit": 5}}]}"#;
     assert_eq!(http(&guarded.front, "PUT /v1/limits/carts", &root, rules).await.0, 200);
     let user = format!("Authorization: {}\r\n", guarded.ann);
-    for (path, for_root) in [("carts/user=ann", 200), ("carts/other=ann", 200), ("missing/user=ann", 404)] {
+    for (path, for_root) in
+        [("carts/user=ann", 200), ("carts/other=ann", 200), ("missing/user=ann", 404)]
+    {
         let line = format!("POST /v1/limits/{path}");
         assert_eq!(http(&guarded.front, &line, &root, "").await.0, for_root, "{path}");
         assert_eq!(http(&guarded.front, &line, &user, "").await.0, 403, "{path}");
@@ -124,7 +137,11 @@ async fn a_service_needs_only_the_keys_of_its_own_scope() {
     let ann = format!("Authorization: {}\r\nIdempotency-Key: k\r\n", guarded.ann);
     for (scope, expect) in [("blog", 200), ("shop", 403), ("blog2", 403), ("blog%2Fx", 403)] {
         let line = format!("POST /v1/idempotency/{scope}");
-        assert_eq!(http(&guarded.front, &line, &ann, r#"{"fingerprint": "f"}"#).await.0, expect, "{scope}");
+        assert_eq!(
+            http(&guarded.front, &line, &ann, r#"{"fingerprint": "f"}"#).await.0,
+            expect,
+            "{scope}"
+        );
     }
     guarded.close().await;
 }
@@ -137,17 +154,21 @@ async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
         guarded.auth().await.role_grant_permission(permission).await.unwrap();
     }
     let sagas = Some(start_sagas(guarded.node.handle(), Vec::new(), None).unwrap());
-    let front = serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
+    let front =
+        serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
     let mut client = auth(&front).await;
-    let mut headers =
-        async |name| format!("Authorization: {}\r\nIdempotency-Key: k\r\n", log_in(&mut client, name).await);
+    let mut headers = async |name| {
+        format!("Authorization: {}\r\nIdempotency-Key: k\r\n", log_in(&mut client, name).await)
+    };
     let root = headers("root").await;
     let ann = headers("ann").await;
-    let definition = r#"{"saga": {"name": "o"}, "step": [{"name": "a", "kind": "wait", "signal": true}]}"#;
+    let definition =
+        r#"{"saga": {"name": "o"}, "step": [{"name": "a", "kind": "wait", "signal": true}]}"#;
     let secret = r#"{"card": "secret"}"#;
     assert_eq!(http(&front, "PUT /v1/sagas/definitions/o", &root, definition).await.0, 200);
     assert_eq!(http(&front, "POST /v1/sagas/o?id=s1", &root, secret).await.0, 202);
-    let (_, begun) = http(&front, "POST /v1/idempotency/shop", &root, r#"{"fingerprint": "f"}"#).await;
+    let (_, begun) =
+        http(&front, "POST /v1/idempotency/shop", &root, r#"{"fingerprint": "f"}"#).await;
     let mut finish: serde_json::Value = serde_json::from_str(&begun).unwrap();
     finish["response"] = serde_json::json!({ "status": 200, "body": "secret" });
     assert_eq!(http(&front, "PUT /v1/idempotency/shop", &root, &finish.to_string()).await.0, 200);
@@ -184,19 +205,27 @@ async fn a_user_who_may_only_write_gets_no_content_of_a_record() {
 async fn each_right_for_sagas_is_separate_and_belongs_to_a_definition() {
     let guarded = Guarded::start().await;
     let sagas = Some(start_sagas(guarded.node.handle(), Vec::new(), None).unwrap());
-    let front = serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
+    let front =
+        serve_with(guarded.node.handle().clone(), ServerOptions { sagas, ..options(TTL) }).await;
     let mut client = auth(&front).await;
-    let mut headers = async |name| format!("Authorization: {}\r\n", log_in(&mut client, name).await);
+    let mut headers =
+        async |name| format!("Authorization: {}\r\n", log_in(&mut client, name).await);
     let root = headers("root").await;
     let ann = headers("ann").await;
-    let definition =
-        |name| format!("[saga]\nname = '{name}'\n[[step]]\nname = 'a'\nkind = 'wait'\nsignal = true");
+    let definition = |name| {
+        format!("[saga]\nname = '{name}'\n[[step]]\nname = 'a'\nkind = 'wait'\nsignal = true")
+    };
     for name in ["own", "other"] {
         assert_eq!(
-            http(&front, &format!("PUT /v1/sagas/definitions/{name}"), &root, &definition(name)).await.0,
+            http(&front, &format!("PUT /v1/sagas/definitions/{name}"), &root, &definition(name))
+                .await
+                .0,
             200
         );
-        assert_eq!(http(&front, &format!("POST /v1/sagas/{name}?id={name}-1"), &root, "").await.0, 202);
+        assert_eq!(
+            http(&front, &format!("POST /v1/sagas/{name}?id={name}-1"), &root, "").await.0,
+            202
+        );
     }
     let rights = [
         (Type::Write, "sagas/rights/start/own", "POST /v1/sagas/NAME"),
@@ -247,8 +276,11 @@ async fn each_right_for_sagas_is_separate_and_belongs_to_a_definition() {
 async fn a_password_has_the_rights_of_a_token_on_every_api() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
     // These are `ann:annpw`, `root:rootpw` and `root:wrong`.
-    let users =
-        [(&*guarded.ann, "YW5uOmFubnB3"), (&guarded.root, "cm9vdDpyb290cHc="), ("wrong", "cm9vdDp3cm9uZw==")];
+    let users = [
+        (&*guarded.ann, "YW5uOmFubnB3"),
+        (&guarded.root, "cm9vdDpyb290cHc="),
+        ("wrong", "cm9vdDp3cm9uZw=="),
+    ];
     for (line, body) in [
         ("GET /v1/keyspaces", ""),
         ("GET /v1/keyspaces/default/keys/a", ""),
@@ -259,9 +291,11 @@ async fn a_password_has_the_rights_of_a_token_on_every_api() {
         ("POST /v3/auth/user/list", "{}"),
     ] {
         for (token, login) in users {
-            let by_token = http(&guarded.front, line, &format!("Authorization: {token}\r\n"), body).await;
+            let by_token =
+                http(&guarded.front, line, &format!("Authorization: {token}\r\n"), body).await;
             let by_password =
-                http(&guarded.front, line, &format!("Authorization: Basic {login}\r\n"), body).await;
+                http(&guarded.front, line, &format!("Authorization: Basic {login}\r\n"), body)
+                    .await;
             assert_eq!(by_password.0, by_token.0, "{line} {login}: {}", by_password.1);
             assert_eq!(by_password.0 == 401, token == "wrong", "{line} {login}");
         }

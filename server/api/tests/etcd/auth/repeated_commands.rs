@@ -66,7 +66,10 @@ async fn a_repetition_gets_the_first_response() {
     for _ in 0..2 {
         let line = "POST /v1/keyspaces/carts/commands";
         let body = r#"["INCRBY", "a", 7]"#;
-        assert_eq!(send(guarded.front.address, line, &headers(root, "one"), body).await.json()["result"], 7);
+        assert_eq!(
+            send(guarded.front.address, line, &headers(root, "one"), body).await.json()["result"],
+            7
+        );
     }
     let at_once = (0..20).map(|_| run(&guarded, ann, "at once", r#"["INCR", "a"]"#));
     for response in futures_util::future::join_all(at_once).await {
@@ -87,8 +90,10 @@ async fn a_repetition_gets_the_first_response() {
 #[tokio::test]
 async fn a_request_that_wrote_nothing_leaves_its_key_free() {
     let guarded = Guarded::with(KEYSPACES, TTL).await;
-    let failing = r#"{"compare": [{"command": ["GET", "a"], "result": "x"}], "success": [["INCR", "a"]]}"#;
-    for (body, status) in [(r#"["INCR", "z"]"#, 403), (r#"[["INCR", "z"]]"#, 200), (failing, 412), ("?", 400)]
+    let failing =
+        r#"{"compare": [{"command": ["GET", "a"], "result": "x"}], "success": [["INCR", "a"]]}"#;
+    for (body, status) in
+        [(r#"["INCR", "z"]"#, 403), (r#"[["INCR", "z"]]"#, 200), (failing, 412), ("?", 400)]
     {
         assert_eq!(run(&guarded, &guarded.ann, "k", body).await.status, status, "{body}");
     }

@@ -39,7 +39,11 @@ async fn a_token_runs_out_and_dies_with_its_password() {
     guarded.close().await;
 
     let guarded = Guarded::with("", Duration::ZERO).await;
-    check(guarded.kv().await.range(by(&guarded.ann, get("a"))).await, Code::Unauthenticated, INVALID);
+    check(
+        guarded.kv().await.range(by(&guarded.ann, get("a"))).await,
+        Code::Unauthenticated,
+        INVALID,
+    );
     guarded.close().await;
 }
 
@@ -102,7 +106,14 @@ async fn a_certificate_names_a_user_where_one_is_demanded() {
     let someone = client("someone", None);
     someone.get("a").await.unwrap();
     assert!(someone.put("a", "1").await.unwrap_err().to_string().contains("permission denied"));
-    assert!(client("stranger", None).get("a").await.unwrap_err().to_string().contains("permission denied"));
+    assert!(
+        client("stranger", None)
+            .get("a")
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("permission denied")
+    );
     let ann = User { name: "ann".into(), password: "annpw".into() };
     client("stranger", Some(ann)).put("a", "1").await.unwrap();
     let log_in = pb::AuthenticateRequest { name: "someone".into(), password: String::new() };

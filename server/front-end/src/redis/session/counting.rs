@@ -55,7 +55,9 @@ impl RedisSession {
             Ok(Response::Watching(_)) => self.count_successes(labels),
             Err(failure) => {
                 let error = failure.to_string();
-                labels.iter().for_each(|label| self.count_error(*label, blame::of_failure(*failure), &error));
+                labels.iter().for_each(|label| {
+                    self.count_error(*label, blame::of_failure(*failure), &error)
+                });
             }
         }
         let is_late = |took: &Duration| *took >= self.store.handle.meters().clients.slow_call();
@@ -82,11 +84,16 @@ impl RedisSession {
     }
 
     fn count_successes(&self, labels: &[Label]) {
-        for same in labels
-            .chunk_by(|one, other| std::ptr::eq(one.command, other.command) && one.database == other.database)
-        {
+        for same in labels.chunk_by(|one, other| {
+            std::ptr::eq(one.command, other.command) && one.database == other.database
+        }) {
             let keyspace = self.keyspace(same[0].database);
-            if keyspace.count_successes(same[0].command, same[0].is_read, same.len(), self.outline.took) {
+            if keyspace.count_successes(
+                same[0].command,
+                same[0].is_read,
+                same.len(),
+                self.outline.took,
+            ) {
                 self.add_sample(keyspace, same.len());
             }
         }
@@ -96,8 +103,12 @@ impl RedisSession {
         let keyspace = self.keyspace(label.database);
         let cause = match cause {
             // A client can demand more nodes than there are.
-            RefusalCause::TooFewReplicas if self.quorum != Quorum::default() => RefusalCause::Client,
-            RefusalCause::Memory if keyspace.declaration().hard_quota().is_some() => RefusalCause::Quota,
+            RefusalCause::TooFewReplicas if self.quorum != Quorum::default() => {
+                RefusalCause::Client
+            }
+            RefusalCause::Memory if keyspace.declaration().hard_quota().is_some() => {
+                RefusalCause::Quota
+            }
             cause => cause,
         };
         keyspace.count_errors(label.command, cause, 1, error);
@@ -106,7 +117,11 @@ impl RedisSession {
     #[cold]
     fn add_sample(&self, keyspace: &Keyspace, requests: usize) {
         let requester = self.access.principal.requester(&self.address, keyspace);
-        self.store.handle.meters().clients.add_requests(requester, requests as u64 * CLIENT_SAMPLED_ONE_IN);
+        self.store
+            .handle
+            .meters()
+            .clients
+            .add_requests(requester, requests as u64 * CLIENT_SAMPLED_ONE_IN);
     }
 
     #[cold]
@@ -129,7 +144,8 @@ impl RedisSession {
             executed: outline.executed,
             len_bytes: outline.len_bytes,
         };
-        let requester = self.access.principal.requester(&self.address, self.keyspace(label.database));
+        let requester =
+            self.access.principal.requester(&self.address, self.keyspace(label.database));
         slow_log::record(&self.store.handle, requester, &ended);
     }
 }

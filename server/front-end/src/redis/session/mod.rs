@@ -24,7 +24,9 @@ use quorate_node::RefusalCause;
 use quorate_node::declaration::{DATABASES_MAX, Data, Level};
 use quorate_redis_data::pubsub::{Message, Notifications, Topic};
 use quorate_redis_data::{Command, Request, ResourceLimit, Response, Rights, Watched};
-use quorate_redis_server::{Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session};
+use quorate_redis_server::{
+    Address, AuthFailure, Client, CommandFailure, Homes, Login, Quorum, Session,
+};
 use quorate_resp::Reply;
 use quorate_tls::ClientAddress;
 use quorate_types::{Bytes, GroupId};
@@ -63,10 +65,13 @@ pub struct RedisSession {
 
 impl RedisSession {
     pub(super) fn new(store: Arc<Inner>, client: &Client) -> RedisSession {
-        let identity =
-            client.certificate_name.as_ref().map(|name| Identity::of(store.rules.local_view().auth(), name));
-        let proof =
-            identity.filter(|identity| identity.since.is_some()).map_or(Proof::None, Proof::Signature);
+        let identity = client
+            .certificate_name
+            .as_ref()
+            .map(|name| Identity::of(store.rules.local_view().auth(), name));
+        let proof = identity
+            .filter(|identity| identity.since.is_some())
+            .map_or(Proof::None, Proof::Signature);
         RedisSession {
             client: client.id,
             address: Some(client.address.clone()),
@@ -108,14 +113,21 @@ impl RedisSession {
 
     /// Whether `check` holds for the user's rights in the keyspace with this id or lineage.
     fn has_rights(&self, id: GroupId, check: impl FnOnce(&Rights) -> bool) -> bool {
-        let index =
-            self.databases.declared.iter().position(|keyspace| keyspace.id == id || keyspace.lineage() == id);
+        let index = self
+            .databases
+            .declared
+            .iter()
+            .position(|keyspace| keyspace.id == id || keyspace.lineage() == id);
         self.access.has(&self.databases, index.unwrap_or(usize::MAX), check)
     }
 
     fn audit_event(&self, action: &str, database: u16, targets: Vec<String>) -> AuditEvent {
         let keyspace = self.databases.get(database).map(|keyspace| keyspace.name().to_owned());
-        AuditEvent { keyspace, targets, ..self.access.principal.audit_event(&action.to_uppercase()) }
+        AuditEvent {
+            keyspace,
+            targets,
+            ..self.access.principal.audit_event(&action.to_uppercase())
+        }
     }
 
     fn command_event(&self, command: &Command) -> AuditEvent {
@@ -128,7 +140,10 @@ impl RedisSession {
         let setting = keyspace.declaration().audit;
         let pending = |(position, command)| {
             let kind = audit::of_command(command, setting)?;
-            Some((position, audit::Pending::new(&self.store.handle, kind, self.command_event(command))))
+            Some((
+                position,
+                audit::Pending::new(&self.store.handle, kind, self.command_event(command)),
+            ))
         };
         request.commands().iter().enumerate().filter_map(pending).collect()
     }
@@ -139,17 +154,23 @@ impl RedisSession {
         keyspace_index: usize,
         requests: usize,
     ) -> Result<GroupId, CommandFailure> {
-        let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
-        let Err(quota) = keyspace.admit(&mut self.permits, requests) else { return Ok(keyspace.id()) };
+        let keyspace =
+            self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
+        let Err(quota) = keyspace.admit(&mut self.permits, requests) else {
+            return Ok(keyspace.id());
+        };
         Box::pin(keyspace.pace_refusal(requests)).await;
         Err(CommandFailure::OverQuota(quota))
     }
 
-    /// What the session has seen of a database, if its keyspace has no leader and other nodes may lack any of it.
+    /// What the session has seen of a database, if its keyspace has no leader and other nodes may
+    /// lack any of it.
     pub fn seen_updates(&self, database: u16) -> Seen {
         let keyspace_index = self.databases.index(database);
-        self.seen
-            .of_leaderless(keyspace_index, self.databases.get(database).map(Keyspace::id).unwrap_or_default())
+        self.seen.of_leaderless(
+            keyspace_index,
+            self.databases.get(database).map(Keyspace::id).unwrap_or_default(),
+        )
     }
 
     /// The session continues another one, which has seen this.
@@ -173,7 +194,8 @@ impl RedisSession {
         self.seen.rearrange(&before.keyspaces, &self.databases.keyspaces);
     }
 
-    /// Whether `request` uses a database that has no keyspace here. The catalog of this node may be too old.
+    /// Whether `request` uses a database that has no keyspace here. The catalog of this node may be
+    /// too old.
     fn needs_catalog(&self, request: &Request) -> bool {
         request.commands().iter().any(|command| self.databases.get(command.database()).is_none())
     }
@@ -196,8 +218,8 @@ impl RedisSession {
         let has_quota = declared.hard_quota().is_some()
             || declared.quota_requests_per_s.is_some()
             || !self.permits.contains(declared.id);
-        let is_restricted =
-            self.store.handle.disk_is_low() || self.store.handle.pubsub().pause_left(false).is_some();
+        let is_restricted = self.store.handle.disk_is_low()
+            || self.store.handle.pubsub().pause_left(false).is_some();
         let has_rights = self.access.is_enabled();
         let is_plain = |command: &Command| {
             let is_permitted = || {
@@ -206,7 +228,8 @@ impl RedisSession {
                     && self.access.permit(&self.databases, command).is_ok()
             };
             let is_unrecorded = command.spec().is_read()
-                || audit::of_command(command, declared.audit).is_none() && command.other_database().is_none();
+                || audit::of_command(command, declared.audit).is_none()
+                    && command.other_database().is_none();
             self.databases.index(command.database()) == index
                 && command.first_key().is_some()
                 && is_unrecorded
@@ -215,7 +238,8 @@ impl RedisSession {
         (!has_quota && !is_restricted && commands.iter().all(is_plain)).then_some(index)
     }
 
-    /// Executes a blocking command. If its permission ends meanwhile, it ends, and puts back what it has taken.
+    /// Executes a blocking command. If its permission ends meanwhile, it ends, and puts back what
+    /// it has taken.
     async fn wait_while_permitted(&mut self, request: Request) -> Result<Response, CommandFailure> {
         self.follow_catalog();
         let command = request.commands()[0].clone();
@@ -234,7 +258,9 @@ impl RedisSession {
                 }
             }
         };
-        let Err(refusal) = self.access.permit(&self.databases, &command) else { return Ok(response) };
+        let Err(refusal) = self.access.permit(&self.databases, &command) else {
+            return Ok(response);
+        };
         if let Some(requeue) = Request::requeue(command, response) {
             self.execute_any(requeue).await?;
         }
@@ -245,10 +271,13 @@ impl RedisSession {
         if let Request::Commands(commands) | Request::Transaction { commands, .. } = &mut request
             && self.store.handle.disk_is_low()
         {
-            commands.iter_mut().for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
+            commands
+                .iter_mut()
+                .for_each(|command| command.note_resource_limit(ResourceLimit::Disk));
         }
         if let Request::Requeue { command, .. } = &request {
-            // This needs no permission: the user may have lost it, and must not keep what was taken.
+            // This needs no permission: the user may have lost it, and must not keep what was
+            // taken.
             return self.send(self.databases.index(command.database()), request).await;
         }
         while let Some(left) = self.store.handle.pubsub().pause_left(request.is_read()) {
@@ -262,7 +291,8 @@ impl RedisSession {
             Request::Commands(commands) => self.execute_commands(commands).await,
             Request::Watch(keys) => {
                 self.may_watch(keys.iter().map(|(database, key)| (*database, key)))?;
-                let keyspace_index = keys.first().map_or(0, |(database, _)| self.databases.index(*database));
+                let keyspace_index =
+                    keys.first().map_or(0, |(database, _)| self.databases.index(*database));
                 self.execute_in(keyspace_index, Request::Watch(keys)).await
             }
             Request::Transaction { watched, commands, is_strict } => {
@@ -273,7 +303,8 @@ impl RedisSession {
         }
     }
 
-    /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys from the replies.
+    /// Executes permitted commands in one keyspace, within its quotas. Records them, and hides keys
+    /// from the replies.
     async fn execute_in(
         &mut self,
         keyspace_index: usize,
@@ -281,7 +312,8 @@ impl RedisSession {
     ) -> Result<Response, CommandFailure> {
         let id = self.check_quotas(keyspace_index, request.commands().len().max(1)).await?;
         let keyspace = &self.databases.keyspaces[keyspace_index];
-        let rights = self.access.is_enabled().then(|| self.access.rights(&self.databases, keyspace_index));
+        let rights =
+            self.access.is_enabled().then(|| self.access.rights(&self.databases, keyspace_index));
         let mut listing = Vec::new();
         let mut scripts = Vec::new();
         if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
@@ -300,7 +332,8 @@ impl RedisSession {
             bind(watched, id);
         }
         let is_transaction = matches!(request, Request::Transaction { .. });
-        let audited = if request.is_read() { Vec::new() } else { self.begin_audit(keyspace, &request) };
+        let audited =
+            if request.is_read() { Vec::new() } else { self.begin_audit(keyspace, &request) };
         let mut response = self.send(keyspace_index, request).await;
         let replies = match &mut response {
             Ok(Response::Watching(watched)) => {
@@ -309,9 +342,9 @@ impl RedisSession {
             }
             Ok(Response::Replies(replies)) => replies,
             Err(failure) => {
-                audited
-                    .into_iter()
-                    .for_each(|(_, pending)| pending.end(Some(audit::outcome_of(&failure.reply()))));
+                audited.into_iter().for_each(|(_, pending)| {
+                    pending.end(Some(audit::outcome_of(&failure.reply())))
+                });
                 return response;
             }
         };
@@ -324,11 +357,14 @@ impl RedisSession {
             _ if is_transaction => &mut [][..],
             replies => replies,
         };
-        audited
-            .into_iter()
-            .for_each(|(position, pending)| pending.end(replies.get(position).map(audit::outcome_of)));
+        audited.into_iter().for_each(|(position, pending)| {
+            pending.end(replies.get(position).map(audit::outcome_of))
+        });
         for position in listing {
-            rights.iter().zip(replies.get_mut(position)).for_each(|(rights, reply)| rights.filter(reply));
+            rights
+                .iter()
+                .zip(replies.get_mut(position))
+                .for_each(|(rights, reply)| rights.filter(reply));
         }
         for (position, script) in scripts {
             if let Some(reply @ Reply::Error(text)) = replies.get(position)
@@ -341,14 +377,20 @@ impl RedisSession {
     }
 
     fn audit_refusal(&self, command: &Command, reply: &Reply) {
-        let event = || AuditEvent { outcome: audit::outcome_of(reply), ..self.command_event(command) };
+        let event =
+            || AuditEvent { outcome: audit::outcome_of(reply), ..self.command_event(command) };
         self.store.handle.audit().record(AuditKind::Refusal, event);
     }
 
     /// Executes a request in one keyspace, which shows at least what the session has seen there.
-    async fn send(&mut self, keyspace_index: usize, request: Request) -> Result<Response, CommandFailure> {
+    async fn send(
+        &mut self,
+        keyspace_index: usize,
+        request: Request,
+    ) -> Result<Response, CommandFailure> {
         let pending = self.pending.take().map(|(_, pending)| pending);
-        let keyspace = self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
+        let keyspace =
+            self.databases.keyspaces.get(keyspace_index).ok_or(RequestFailure::NoKeyspace)?;
         let level = self.databases.declared[keyspace_index].level;
         let is_read = request.is_read();
         let may_be_ahead = self.seen.may_be_ahead(keyspace_index, level, is_read);
@@ -369,23 +411,29 @@ impl RedisSession {
             quorum: quorate_node::Quorum { reads, writes },
             unblocked,
             only_shards,
-            // A token has no positions of shards. Only a linearizable read certainly shows what its session has seen.
-            max_staleness: max_staleness.filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
+            // A token has no positions of shards. Only a linearizable read certainly shows what its
+            // session has seen.
+            max_staleness: max_staleness
+                .filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
             ..self.seen.options(keyspace_index, level)
         };
         let response = if may_wait {
             let response = Box::pin(keyspace.execute_redis(request, options));
             Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await
         } else {
-            let runs_script = !level.has_leader() && request.commands().iter().any(Command::runs_script);
+            let runs_script =
+                !level.has_leader() && request.commands().iter().any(Command::runs_script);
             let (response, took) = match pending {
                 Some(pending) => keyspace.finish_redis(pending, request, &mut options).await,
                 None => keyspace.execute_redis_timed(request, &mut options).await,
             };
             *self.outline.took.get_or_insert_default() += took;
             // A replica without a leader does not measure its commands.
-            self.outline.executed +=
-                if !level.has_leader() && (is_read || runs_script) { took } else { options.executed };
+            self.outline.executed += if !level.has_leader() && (is_read || runs_script) {
+                took
+            } else {
+                options.executed
+            };
             response
         };
         let RoutedResponse { mut body, seen, failures, .. } = response.map_err(explain)?;
@@ -409,7 +457,8 @@ impl RedisSession {
         Ok(())
     }
 
-    /// Like [`RedisSession::check`], but records a refusal. The command must also need only one keyspace.
+    /// Like [`RedisSession::check`], but records a refusal. The command must also need only one
+    /// keyspace.
     ///
     /// # Errors
     /// The error reply.
@@ -425,16 +474,23 @@ impl RedisSession {
     }
 
     /// Checks whether the user may learn that these keys have changed.
-    fn may_watch<'a>(&self, mut keys: impl Iterator<Item = (u16, &'a Bytes)>) -> Result<(), CommandFailure> {
+    fn may_watch<'a>(
+        &self,
+        mut keys: impl Iterator<Item = (u16, &'a Bytes)>,
+    ) -> Result<(), CommandFailure> {
         let may_read = |(database, key): (u16, &Bytes)| {
-            self.access.has(&self.databases, self.databases.index(database), |rights| rights.may_read(key))
+            self.access
+                .has(&self.databases, self.databases.index(database), |rights| rights.may_read(key))
         };
         keys.all(may_read).then_some(()).ok_or(CommandFailure::KeyNotPermitted)
     }
 
     fn check_other_database(&self, command: &Command) -> Result<(), Reply> {
         let keyspace_index = |number| {
-            Some(self.databases.index(u16::try_from(number).ok().filter(|number| *number < DATABASES_MAX)?))
+            Some(
+                self.databases
+                    .index(u16::try_from(number).ok().filter(|number| *number < DATABASES_MAX)?),
+            )
         };
         let here = self.databases.index(command.database());
         match command.other_database().and_then(keyspace_index) {
@@ -452,9 +508,12 @@ impl RedisSession {
             && self.check_other_database(command).is_ok()
     }
 
-    /// Executes commands in order, with one request for successive commands of a keyspace. Commands without permission
-    /// are rejected, and the others are executed.
-    async fn execute_commands(&mut self, commands: Vec<Command>) -> Result<Response, CommandFailure> {
+    /// Executes commands in order, with one request for successive commands of a keyspace. Commands
+    /// without permission are rejected, and the others are executed.
+    async fn execute_commands(
+        &mut self,
+        commands: Vec<Command>,
+    ) -> Result<Response, CommandFailure> {
         let keyspace_index = self.databases.index(commands.first().map_or(0, Command::database));
         if commands.iter().all(|command| self.is_for(keyspace_index, command)) {
             return self.execute_in(keyspace_index, Request::Commands(commands)).await;
@@ -464,7 +523,9 @@ impl RedisSession {
         let mut rest = commands.into_iter().peekable();
         let mut reply_budget = None::<ReplyBudget>;
         while let Some(first) = rest.next() {
-            if let Some(refusal) = self.admit(&first).err().or_else(|| reply_budget.as_ref()?.refusal()) {
+            if let Some(refusal) =
+                self.admit(&first).err().or_else(|| reply_budget.as_ref()?.refusal())
+            {
                 replies.push(refusal);
                 continue;
             }
@@ -509,7 +570,8 @@ impl RedisSession {
         if let Some(refusal) = commands.iter().find_map(|command| self.admit(command).err()) {
             return Ok(Response::Replies(vec![refusal]));
         }
-        let databases = watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
+        let databases =
+            watched.iter().map(|key| key.database).chain(commands.iter().map(Command::database));
         let mut keyspace_indexes = databases.map(|database| self.databases.index(database));
         let keyspace_index = keyspace_indexes.next().unwrap_or(self.databases.index(0));
         if keyspace_indexes.any(|other| other != keyspace_index) {
@@ -520,13 +582,15 @@ impl RedisSession {
     }
 }
 
-/// Adds the quota to an error that names only `maxmemory`, as in Redis. Clients recognize its beginning.
+/// Adds the quota to an error that names only `maxmemory`, as in Redis. Clients recognize its
+/// beginning.
 fn name_quota(reply: &mut Reply, quota_bytes: u64) {
     if let Reply::Error(text) = reply
         && text.ends_with(ResourceLimit::Memory.reason().as_bytes())
     {
-        let advice =
-            format!(" The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes");
+        let advice = format!(
+            " The keyspace has a quota of {quota_bytes} bytes: delete keys, or raise quota_bytes"
+        );
         *text = [&text[..], advice.as_bytes()].concat().into();
     }
 }
@@ -546,8 +610,9 @@ impl Session for RedisSession {
     }
 
     fn may_run(&self, database: u16, name: &str) -> bool {
-        self.access
-            .has(&self.databases, self.databases.index(database), |rights| rights.may_run(name.as_bytes()))
+        self.access.has(&self.databases, self.databases.index(database), |rights| {
+            rights.may_run(name.as_bytes())
+        })
     }
 
     async fn manage_users(&mut self, database: u16, arguments: &[Bytes]) -> Reply {
@@ -624,7 +689,12 @@ impl Session for RedisSession {
         }
         let admitted = self.check_quotas(self.databases.index(database), 1).await;
         if let Err(failure) = admitted {
-            self.keyspace(database).count_errors("publish", RefusalCause::Quota, 1, &failure.to_string());
+            self.keyspace(database).count_errors(
+                "publish",
+                RefusalCause::Quota,
+                1,
+                &failure.to_string(),
+            );
         }
         admitted.map(|_| id)
     }
@@ -633,9 +703,8 @@ impl Session for RedisSession {
         let is_denial = |text: &Bytes| text.starts_with(b"NOPERM") || text.starts_with(b"NOAUTH");
         let kind = match name {
             _ if matches!(reply, Some(Reply::Error(text)) if is_denial(text)) => AuditKind::Refusal,
-            "client|pause" | "client|unpause" | "config|set" | "monitor" | "acl|setuser" | "acl|deluser" => {
-                AuditKind::Change
-            }
+            "client|pause" | "client|unpause" | "config|set" | "monitor" | "acl|setuser"
+            | "acl|deluser" => AuditKind::Change,
             "client|kill" | "sync" => AuditKind::Keyspace,
             _ => return,
         };
@@ -646,7 +715,8 @@ impl Session for RedisSession {
                 "acl|setuser" => position == 0,
                 _ => name == "acl|deluser",
             };
-            let targets = arguments.iter().skip(2).enumerate().filter(|(position, _)| is_target(*position));
+            let targets =
+                arguments.iter().skip(2).enumerate().filter(|(position, _)| is_target(*position));
             let event = self.audit_event(
                 &name.replace('|', " "),
                 database,
@@ -686,11 +756,14 @@ impl Session for RedisSession {
             return false;
         };
         // A refused attempt would count for the quota.
-        declared.level.has_leader() && !declared.is_sharded() && declared.quota_requests_per_s.is_none()
+        declared.level.has_leader()
+            && !declared.is_sharded()
+            && declared.quota_requests_per_s.is_none()
     }
 
     fn argument_bytes(&self, database: u16) -> usize {
-        // These are measured: for the update and its rows, and for the parts and locks of a transaction.
+        // These are measured: for the update and its rows, and for the parts and locks of a
+        // transaction.
         match self.databases.declared.get(self.databases.index(database)) {
             Some(declared) if !declared.level.has_leader() => 512,
             Some(declared) if declared.is_sharded() => 256,
@@ -713,22 +786,32 @@ impl Session for RedisSession {
         let (Ok(name), Ok(password)) = (str::from_utf8(user), str::from_utf8(password)) else {
             return Err(AuthFailure::Wrong);
         };
-        let claim =
-            Claim { user: name, address: self.access.principal.address, attempts: &self.login_attempts };
-        let principal =
-            Principal::by_password(&self.store.passwords, auth, claim, password.to_owned(), PASSWORD_TIMEOUT)
-                .await;
-        let principal =
-            principal.map_err(|_| AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))?;
+        let claim = Claim {
+            user: name,
+            address: self.access.principal.address,
+            attempts: &self.login_attempts,
+        };
+        let principal = Principal::by_password(
+            &self.store.passwords,
+            auth,
+            claim,
+            password.to_owned(),
+            PASSWORD_TIMEOUT,
+        )
+        .await;
+        let principal = principal
+            .map_err(|_| AuthFailure::CommandFailure(RequestFailure::Overloaded.into()))?;
         let Some(user) = principal.user(auth) else {
-            let event = AuditEvent { outcome: "WRONGPASS".to_owned(), ..principal.audit_event("AUTH") };
+            let event =
+                AuditEvent { outcome: "WRONGPASS".to_owned(), ..principal.audit_event("AUTH") };
             tracing::info!(user = event.user, "login failed: wrong password");
             self.store.handle.audit().record(AuditKind::Refusal, || event);
             return Err(AuthFailure::Wrong);
         };
         let homes = Homes::new(user.homes.clone());
         // Idle connections of a tenant count, too.
-        if let Some(home) = self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
+        if let Some(home) =
+            self.store.databases(&homes).keyspaces.first().filter(|_| !homes.is_empty())
             && let Err(quota) = home.admit(&mut self.permits, 0)
         {
             home.count_errors("auth", RefusalCause::Quota, 1, &quota.to_string());
@@ -740,13 +823,19 @@ impl Session for RedisSession {
         Ok(())
     }
 
-    async fn wait_for_replicas(&mut self, database: u16, copies: usize, timeout: Option<Duration>) -> usize {
+    async fn wait_for_replicas(
+        &mut self,
+        database: u16,
+        copies: usize,
+        timeout: Option<Duration>,
+    ) -> usize {
         let keyspace_index = self.databases.index(database);
         let until = timeout.map(|timeout| Instant::now() + timeout);
         loop {
             let left = until.map(|until| until.saturating_duration_since(Instant::now()));
             let Some(keyspace) = self.databases.keyspaces.get(keyspace_index) else { return 0 };
-            let copied = keyspace.wait_for_replicas(self.seen.position(keyspace_index), copies, left).await;
+            let copied =
+                keyspace.wait_for_replicas(self.seen.position(keyspace_index), copies, left).await;
             let is_over = left.is_some_and(|left| left.is_zero()) || keyspace.level().has_leader();
             match copied {
                 Ok(copied) if copied >= copies || is_over => return copied,
@@ -780,7 +869,11 @@ impl Session for RedisSession {
     fn begin(&mut self, now: Instant, request: &mut Request) -> Option<(Response, Duration)> {
         self.follow_catalog();
         let index = self.plain_keyspace(request)?;
-        match self.databases.keyspaces[index].begin_redis(now, request, self.seen.session_position(index)) {
+        match self.databases.keyspaces[index].begin_redis(
+            now,
+            request,
+            self.seen.session_position(index),
+        ) {
             Ok((response, took)) => {
                 self.count_inline(index, request, &response, took);
                 return Some((response, took));
@@ -794,7 +887,9 @@ impl Session for RedisSession {
         self.outline.begin(&request);
         let response = match &self.pending {
             Some((keyspace_index, _)) => self.send(*keyspace_index, request).await,
-            None if request.waiting().is_some() => Box::pin(self.wait_while_permitted(request)).await,
+            None if request.waiting().is_some() => {
+                Box::pin(self.wait_while_permitted(request)).await
+            }
             None => self.execute_any(request).await,
         };
         self.count(response.as_ref());
@@ -802,7 +897,8 @@ impl Session for RedisSession {
     }
 }
 
-/// Converts a failure to the client's error. `may_be_ahead`: the node may lack what the session has seen.
+/// Converts a failure to the client's error. `may_be_ahead`: the node may lack what the session has
+/// seen.
 fn explain(
     failure: RequestFailure,
     keyspace: &Keyspace,
@@ -825,8 +921,8 @@ fn explain(
     }
 }
 
-/// Converts between the versions of a keyspace and those that the connection keeps. So they match no version in another
-/// keyspace, and `EXEC` fails after an undo or a conversion.
+/// Converts between the versions of a keyspace and those that the connection keeps. So they match
+/// no version in another keyspace, and `EXEC` fails after an undo or a conversion.
 fn bind(watched: &mut [Watched], keyspace: GroupId) {
     watched.iter_mut().for_each(|watched| watched.epoch ^= u64::from(keyspace.0) << 32);
 }

@@ -1,4 +1,5 @@
-//! `CONFIG SET notify-keyspace-events` for one keyspace. Frameworks for sessions send it when they start.
+//! `CONFIG SET notify-keyspace-events` for one keyspace. Frameworks for sessions send it when they
+//! start.
 
 use super::RedisSession;
 use quorate_node::declaration::{Change, ChangeRefusal, Declarations, Events, Keyspace};
@@ -8,7 +9,8 @@ use quorate_resp::Reply;
 use quorate_types::{GroupId, Lock};
 use std::time::{Duration, Instant};
 
-/// Each change of the catalog costs all nodes a write. So a node makes one for a keyspace in this time.
+/// Each change of the catalog costs all nodes a write. So a node makes one for a keyspace in this
+/// time.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A client waits for this many intervals.
 const TURNS_MAX: usize = 10;
@@ -22,15 +24,18 @@ impl RedisSession {
     ) -> Result<(), Reply> {
         for _ in 0..TURNS_MAX {
             self.follow_catalog();
-            let keyspace = self.databases.get(database).filter(|_| self.has_own_notifications(database));
-            let keyspace = keyspace
-                .ok_or_else(|| CommandFailure::CommandNotPermitted { command: "config|set" }.reply())?;
+            let keyspace =
+                self.databases.get(database).filter(|_| self.has_own_notifications(database));
+            let keyspace = keyspace.ok_or_else(|| {
+                CommandFailure::CommandNotPermitted { command: "config|set" }.reply()
+            })?;
             if keyspace.declaration().notifications() == Some(wanted) {
                 return Ok(());
             }
             let id = keyspace.id();
             if self.take_turn(id) {
-                let changed = self.store.handle.change_keyspace(|all| altered(all, id, wanted)).await;
+                let changed =
+                    self.store.handle.change_keyspace(|all| altered(all, id, wanted)).await;
                 return changed
                     .map(drop)
                     .map_err(|error| Reply::error(format!("ERR CONFIG SET failed: {error}")));
@@ -49,7 +54,13 @@ impl RedisSession {
     }
 }
 
-fn altered(all: &Declarations, id: GroupId, wanted: Notifications) -> Result<Change, ChangeRefusal> {
+fn altered(
+    all: &Declarations,
+    id: GroupId,
+    wanted: Notifications,
+) -> Result<Change, ChangeRefusal> {
     let was = all.iter().find(|keyspace| keyspace.id == id).ok_or(ChangeRefusal::Overtaken)?;
-    Ok(Change::Alter { keyspace: Keyspace { notify_keyspace_events: Some(Events(wanted)), ..was.clone() } })
+    Ok(Change::Alter {
+        keyspace: Keyspace { notify_keyspace_events: Some(Events(wanted)), ..was.clone() },
+    })
 }

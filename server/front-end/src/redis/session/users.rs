@@ -9,7 +9,8 @@ use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::sync::atomic::AtomicU64;
 
-/// How often a change is derived again, because another one came first. Cluster clients send it to all nodes at once.
+/// How often a change is derived again, because another one came first. Cluster clients send it to
+/// all nodes at once.
 const ATTEMPTS_MAX: usize = 16;
 const NAME_LEN_MAX_BYTES: usize = 256;
 
@@ -27,7 +28,9 @@ fn refused(rule: &str, why: &str) -> Reply {
 fn pattern((first, end): &KeySpan) -> String {
     let start = first.escape_ascii();
     let is_prefix = |end: &[u8]| match (first.split_last(), end.split_last()) {
-        (Some((last, head)), Some((next, other))) => head == other && last.checked_add(1) == Some(*next),
+        (Some((last, head)), Some((next, other))) => {
+            head == other && last.checked_add(1) == Some(*next)
+        }
         _ => false,
     };
     match end {
@@ -39,16 +42,24 @@ fn pattern((first, end): &KeySpan) -> String {
 }
 
 impl RedisSession {
-    pub(super) async fn execute_acl(&mut self, database: u16, arguments: &[Bytes]) -> Result<Reply, Reply> {
-        let words = arguments.iter().map(|word| str::from_utf8(word)).collect::<Result<Vec<_>, _>>();
-        let words = words.map_err(|_| Reply::error("ERR names, passwords and patterns must be UTF-8"))?;
+    pub(super) async fn execute_acl(
+        &mut self,
+        database: u16,
+        arguments: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        let words =
+            arguments.iter().map(|word| str::from_utf8(word)).collect::<Result<Vec<_>, _>>();
+        let words =
+            words.map_err(|_| Reply::error("ERR names, passwords and patterns must be UTF-8"))?;
         let auth = self.newest_users().await?;
         let anybody = (!auth.is_enabled() && auth.user(ANYBODY).is_none()).then_some(ANYBODY);
         let names = anybody.into_iter().chain(auth.users().map(|(name, _)| name));
         Ok(match (&words[0].to_ascii_lowercase()[..], &words[1..]) {
             ("setuser", [name, rules @ ..]) => self.set_user(name, rules).await?,
             ("deluser", names) => self.delete_users(names).await?,
-            ("getuser", [name]) if auth.user(name).is_none() && anybody != Some(name) => Reply::Null,
+            ("getuser", [name]) if auth.user(name).is_none() && anybody != Some(name) => {
+                Reply::Null
+            }
             ("getuser", [name]) => self.describe(&auth, database, auth.user(name)),
             ("users", _) => Reply::Array(names.map(bulk).collect()),
             _ => Reply::Array(names.map(|name| self.line(&auth, database, name)).collect()),
@@ -60,21 +71,30 @@ impl RedisSession {
         Ok(view.map_err(|failure| CommandFailure::from(failure).reply())?.auth().clone())
     }
 
-    /// The rules of a user, with the keys that its roles have in its home, or else in this database.
+    /// The rules of a user, with the keys that its roles have in its home, or else in this
+    /// database.
     fn shown(&self, auth: &Auth, database: u16, user: Option<&User>) -> Acl {
         let Some(user) = user else { return Acl::of("~* &*") };
         let mut acl = Acl::of(&user.acl);
         let of_homes = self.store.databases(&user.homes.clone().into());
-        let (databases, database) =
-            if user.homes.is_empty() { (&self.databases, database) } else { (&of_homes, of_homes.first()) };
-        let spans = databases.get(database).map(|keyspace| auth.spans(user, databases.scope(keyspace)));
+        let (databases, database) = if user.homes.is_empty() {
+            (&self.databases, database)
+        } else {
+            (&of_homes, of_homes.first())
+        };
+        let spans =
+            databases.get(database).map(|keyspace| auth.spans(user, databases.scope(keyspace)));
         let [read, write] = spans.unwrap_or_default();
         let marker = |span| if write.contains(span) { "~" } else { "%R~" };
         acl.keys.extend(read.iter().map(|span| format!("{}{}", marker(span), pattern(span))));
         acl.keys.extend(
-            write.iter().filter(|span| !read.contains(span)).map(|span| format!("%W~{}", pattern(span))),
+            write
+                .iter()
+                .filter(|span| !read.contains(span))
+                .map(|span| format!("%W~{}", pattern(span))),
         );
-        let like_keys = acl.keys.iter().filter_map(|rule| Some(format!("&{}", rule.split_once('~')?.1)));
+        let like_keys =
+            acl.keys.iter().filter_map(|rule| Some(format!("&{}", rule.split_once('~')?.1)));
         acl.channels.get_or_insert(like_keys.collect());
         acl
     }
@@ -88,8 +108,9 @@ impl RedisSession {
 
     fn describe(&self, auth: &Auth, database: u16, user: Option<&User>) -> Reply {
         let acl = self.shown(auth, database, user);
-        let flags =
-            [if acl.is_off { "off" } else { "on" }].into_iter().chain(user.is_none().then_some("nopass"));
+        let flags = [if acl.is_off { "off" } else { "on" }]
+            .into_iter()
+            .chain(user.is_none().then_some("nopass"));
         let hidden = user.and_then(|user| user.password_hash.as_ref()).map(|_| bulk("(bcrypt)"));
         let fields = [
             ("flags", Reply::Set(flags.map(bulk).collect())),
@@ -104,12 +125,15 @@ impl RedisSession {
 
     /// Returns whether the change was made. If not, the users have changed meanwhile.
     async fn change_users(&mut self, auth: &Auth, change: AuthCommand) -> Result<bool, Reply> {
-        let envelope = Envelope { by: self.access.principal.by(auth), ..Command::Auth(change).into() };
+        let envelope =
+            Envelope { by: self.access.principal.by(auth), ..Command::Auth(change).into() };
         let response = self.store.rules.execute(envelope, RequestOptions::default()).await;
         match response.map_err(|failure| CommandFailure::from(failure).reply())?.outcome {
             Ok(_) => Ok(true),
             Err(Refusal::AuthRevisionOld | Refusal::UserNotFound) => Ok(false),
-            Err(refusal) => Err(Reply::error(format!("ERR {}", crate::error::refusal(refusal).message()))),
+            Err(refusal) => {
+                Err(Reply::error(format!("ERR {}", crate::error::refusal(refusal).message())))
+            }
         }
     }
 
@@ -125,14 +149,18 @@ impl RedisSession {
                 return Ok(Reply::Integer(deleted));
             };
             deleted += i64::from(
-                self.change_users(&auth, AuthCommand::UserDelete { name: (*name).to_owned() }).await?,
+                self.change_users(&auth, AuthCommand::UserDelete { name: (*name).to_owned() })
+                    .await?,
             );
         }
         Err(Reply::error("TRYAGAIN others are changing the users, so not all were deleted"))
     }
 
     async fn set_user(&mut self, name: &str, rules: &[&str]) -> Result<Reply, Reply> {
-        if name.is_empty() || name.len() > NAME_LEN_MAX_BYTES || name.contains(|letter: char| letter <= ' ') {
+        if name.is_empty()
+            || name.len() > NAME_LEN_MAX_BYTES
+            || name.contains(|letter: char| letter <= ' ')
+        {
             return Err(Reply::error(
                 "ERR a user name has 1 to 256 bytes, without spaces or control characters",
             ));
@@ -153,7 +181,12 @@ impl RedisSession {
     }
 
     /// The change that applies rules to a user.
-    async fn derive(&mut self, auth: &Auth, name: &str, rules: &[&str]) -> Result<AuthCommand, Reply> {
+    async fn derive(
+        &mut self,
+        auth: &Auth,
+        name: &str,
+        rules: &[&str],
+    ) -> Result<AuthCommand, Reply> {
         let user = auth.user(name);
         if user.is_some_and(User::is_root) {
             return Err(Reply::error(
@@ -175,7 +208,10 @@ impl RedisSession {
                 ("reset", _) => (acl, password_hash) = (Acl::nothing(), None),
                 ("resetpass", _) => password_hash = None,
                 ("nopass", _) | (_, ("#" | "!", _)) | (">", _) => {
-                    return Err(refused(rule, "a user logs in with a >password, or with a certificate"));
+                    return Err(refused(
+                        rule,
+                        "a user logs in with a >password, or with a certificate",
+                    ));
                 }
                 (_, (">", password)) if password_hash.is_none() => {
                     password_hash = Some(self.hash(name, password, old_hash.clone()).await?);
@@ -201,7 +237,12 @@ impl RedisSession {
     }
 
     /// The same password keeps its hash, so that its clients stay logged in.
-    async fn hash(&mut self, name: &str, password: &str, old_hash: Option<Bytes>) -> Result<Bytes, Reply> {
+    async fn hash(
+        &mut self,
+        name: &str,
+        password: &str,
+        old_hash: Option<Bytes>,
+    ) -> Result<Bytes, Reply> {
         if let Some(old_hash) = old_hash
             && self.is_password(name, password, Some(old_hash.clone())).await?
         {
@@ -215,9 +256,16 @@ impl RedisSession {
         hash.map_err(|status| refused(">", status.message()))
     }
 
-    async fn is_password(&mut self, user: &str, password: &str, hash: Option<Bytes>) -> Result<bool, Reply> {
-        let claim = Claim { user, address: self.access.principal.address, attempts: &AtomicU64::new(0) };
-        let matches = self.store.passwords.matches(claim, password.to_owned(), hash, PASSWORD_TIMEOUT).await;
+    async fn is_password(
+        &mut self,
+        user: &str,
+        password: &str,
+        hash: Option<Bytes>,
+    ) -> Result<bool, Reply> {
+        let claim =
+            Claim { user, address: self.access.principal.address, attempts: &AtomicU64::new(0) };
+        let matches =
+            self.store.passwords.matches(claim, password.to_owned(), hash, PASSWORD_TIMEOUT).await;
         matches.map_err(|status| refused(">", status.message()))
     }
 }

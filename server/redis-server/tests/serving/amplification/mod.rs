@@ -1,7 +1,8 @@
 //! Searches for short requests that need much more memory or work than their budget allows.
 //!
-//! The requests come from the table of commands, so a new command is included. The budget is scaled down, and the data
-//! with it. The search counts allocated bytes and the stored elements that a request reads, never time.
+//! The requests come from the table of commands, so a new command is included. The budget is scaled
+//! down, and the data with it. The search counts allocated bytes and the stored elements that a
+//! request reads, never time.
 
 mod requests;
 
@@ -27,7 +28,8 @@ const UNCHARGED: Cost = Cost { allocated_bytes: 96 << 10, reads: 300, steps: 0, 
 /// The number of elements in a key with many, and the size of an element in a key with long ones.
 const MANY: usize = 2_000;
 const LONG_LEN_BYTES: usize = 128 << 10;
-/// How many requests are tried for each command, and how often a transaction or a script repeats one.
+/// How many requests are tried for each command, and how often a transaction or a script repeats
+/// one.
 const TRIES: u64 = 80;
 const REPEATS: usize = 200;
 const NOW: UnixMs = UnixMs(1_800_000_000_000);
@@ -40,7 +42,8 @@ struct Cost {
     reads: u64,
     /// The steps that the request has charged.
     steps: u64,
-    /// The size of the data that it has removed. Removing is always allowed, and copies it at most once.
+    /// The size of the data that it has removed. Removing is always allowed, and copies it at most
+    /// once.
     removed_bytes: u64,
 }
 
@@ -59,7 +62,9 @@ fn content() -> Vec<Command> {
         format!("setrange text:long {LONG_LEN_BYTES} x"),
     ];
     all.push(format!("set text:1 {}", "a".repeat(LONG_LEN_BYTES)));
-    for (size, count, filler) in [("many", MANY, String::new()), ("long", 2, "a".repeat(LONG_LEN_BYTES))] {
+    for (size, count, filler) in
+        [("many", MANY, String::new()), ("long", 2, "a".repeat(LONG_LEN_BYTES))]
+    {
         all.push(format!("lb.create board:{size} season 60 keep 1000"));
         all.push(format!("xgroup create stream:{size} g 0 mkstream"));
         let members: Vec<String> = (0..count).map(|number| format!("{filler}{number}")).collect();
@@ -116,8 +121,10 @@ impl Search {
         };
         content().iter().for_each(|command| drop(run(command)));
         let digest = run(&command(vec!["script".into(), "load".into(), SCRIPT.into()]));
-        let dumps =
-            keys_of(&KINDS[..7]).into_iter().map(|key| run(&command(vec!["dump".into(), key]))).collect();
+        let dumps = keys_of(&KINDS[..7])
+            .into_iter()
+            .map(|key| run(&command(vec!["dump".into(), key])))
+            .collect();
         let long = Bytes::from(vec![b'a'; 2 << 10]);
         let all_keys = [keys_of(&KINDS), vec!["missing".into(), long.clone()]].concat();
         dataset.set_request_limit(LIMIT);
@@ -161,7 +168,8 @@ impl Search {
         let reads = elements_read();
         let steps = dataset.steps();
         let mut evaluated = None;
-        let allocated_bytes = allocation_counter::measure(|| evaluated = Some(request(dataset))).bytes_max;
+        let allocated_bytes =
+            allocation_counter::measure(|| evaluated = Some(request(dataset))).bytes_max;
         let removed_bytes = len_bytes.saturating_sub(dataset.memory_bytes());
         let cost = Cost {
             allocated_bytes,
@@ -177,7 +185,8 @@ impl Search {
         (reply, cost)
     }
 
-    /// Notes a request that has used more than `memory_bytes`, or has read more than it has charged.
+    /// Notes a request that has used more than `memory_bytes`, or has read more than it has
+    /// charged.
     fn check(&mut self, how: &str, command: &Command, cost: Cost, memory_bytes: u64) {
         let own_bytes = command.arguments().iter().map(Bytes::len).sum::<usize>() as u64;
         let allowed_bytes = ALLOCATED_PER_USED * (memory_bytes + own_bytes + cost.removed_bytes);
@@ -195,16 +204,25 @@ impl Search {
             let (reply, cost) = self.measure(|dataset| dataset.evaluate(NOW, 1, &command));
             // A step stands for 32 bytes.
             let charged_bytes = (32 * cost.steps).min(LIMIT.memory_bytes as u64);
-            // A string that grows doubles its capacity now and then, and an interpreter has its own limit.
+            // A string that grows doubles its capacity now and then, and an interpreter has its own
+            // limit.
             let is_other = matches!(spec.group, Group::String | Group::Bitmap | Group::Script);
-            self.check("alone", &command, cost, charged_bytes + u64::from(is_other) * LONG_LEN_BYTES as u64);
-            let own_steps = command.arguments().iter().map(|arg| 500 + arg.len() as u64).sum::<u64>();
+            self.check(
+                "alone",
+                &command,
+                cost,
+                charged_bytes + u64::from(is_other) * LONG_LEN_BYTES as u64,
+            );
+            let own_steps =
+                command.arguments().iter().map(|arg| 500 + arg.len() as u64).sum::<u64>();
             let own_steps = own_steps + cost.removed_bytes / 10;
-            if cost.steps > LIMIT.steps + own_steps || !spec.may_be_costly() && cost.steps > 20 * own_steps {
+            if cost.steps > LIMIT.steps + own_steps
+                || !spec.may_be_costly() && cost.steps > 20 * own_steps
+            {
                 self.found.push(format!("too many steps: {}: {cost:?}", shown(&command)));
             }
-            let rank =
-                (cost.allocated_bytes / 32 + cost.reads + cost.steps) / command.arguments().len() as u64;
+            let rank = (cost.allocated_bytes / 32 + cost.reads + cost.steps)
+                / command.arguments().len() as u64;
             if !reply.is_error() && costliest.as_ref().is_none_or(|(highest, _)| rank > *highest) {
                 costliest = Some((rank, command));
             }
@@ -213,7 +231,8 @@ impl Search {
     }
 
     fn in_transaction(&mut self, command: &Command) {
-        let transaction = Transaction { watched: Vec::new(), commands: vec![command.clone(); REPEATS] };
+        let transaction =
+            Transaction { watched: Vec::new(), commands: vec![command.clone(); REPEATS] };
         let (_, cost) = self.measure(|dataset| dataset.evaluate_transaction(NOW, 1, &transaction));
         self.check("in MULTI", command, cost, LIMIT.memory_bytes as u64);
         if cost.steps > 2 * LIMIT.steps {
@@ -224,8 +243,10 @@ impl Search {
     /// A script has its own limit for work, and frees the replies that it does not keep.
     fn in_script(&mut self, repeated: &Command) {
         let script = "for _ = 1, 20 do redis.pcall(unpack(ARGV)) collectgarbage() end";
-        let script =
-            command([vec!["eval".into(), script.into(), "0".into()], repeated.arguments().to_vec()].concat());
+        let script = command(
+            [vec!["eval".into(), script.into(), "0".into()], repeated.arguments().to_vec()]
+                .concat(),
+        );
         let (_, cost) = self.measure(|dataset| dataset.evaluate(NOW, 1, &script));
         self.check("in a script", repeated, cost, LIMIT.memory_bytes as u64);
     }
@@ -246,7 +267,10 @@ fn no_command_exceeds_its_budget_alone_in_a_transaction_or_in_a_script() {
     let mut search = Search::new();
     for spec in sample(commands()) {
         let Some(costliest) = search.alone(spec) else {
-            search.found.push(format!("no request for {} is valid: add values for its arguments", spec.name));
+            search.found.push(format!(
+                "no request for {} is valid: add values for its arguments",
+                spec.name
+            ));
             continue;
         };
         search.in_transaction(&costliest);
@@ -258,12 +282,20 @@ fn no_command_exceeds_its_budget_alone_in_a_transaction_or_in_a_script() {
 #[test]
 fn no_command_exceeds_its_budget_without_a_leader() {
     let mut search = Search::new();
-    let accepts =
-        |command: &Command| quorate_crdt::refusal(command, quorate_crdt::Terms::of("causal")).is_none();
+    let accepts = |command: &Command| {
+        quorate_crdt::refusal(command, quorate_crdt::Terms::of("causal")).is_none()
+    };
     let dot = |sequence| Dot { replica: ReplicaId { node: NodeId(1), incarnation: 1 }, sequence };
     let mut data = MergedData::new(2, "causal");
     let tables = quorate_table::MemoryTables::new();
-    data.evaluate(&tables, dot(1), NOW.0, 1, &Vec::from_iter(content().into_iter().filter(accepts))).unwrap();
+    data.evaluate(
+        &tables,
+        dot(1),
+        NOW.0,
+        1,
+        &Vec::from_iter(content().into_iter().filter(accepts)),
+    )
+    .unwrap();
     data.set_request_limit(LIMIT);
     for spec in sample(commands()) {
         let all = search.commands(spec).into_iter().filter(accepts);
@@ -311,8 +343,10 @@ fn work_on_long_strings_is_charged() {
         "lmove list:long list:long left right",
         "keys *1*2*3*4*x",
     ] {
-        let transaction = Transaction { watched: Vec::new(), commands: vec![command(args(text)); REPEATS] };
-        let (reply, _) = search.measure(|dataset| dataset.evaluate_transaction(NOW, 1, &transaction));
+        let transaction =
+            Transaction { watched: Vec::new(), commands: vec![command(args(text)); REPEATS] };
+        let (reply, _) =
+            search.measure(|dataset| dataset.evaluate_transaction(NOW, 1, &transaction));
         assert!(is_refusal(&reply), "{text}");
     }
 }
@@ -322,9 +356,13 @@ fn no_command_of_the_server_has_a_much_longer_reply_than_request() {
     let server = Server::open();
     let mut args = Search::new().args;
     args.keys.0 = keys_of(&["text"]);
-    let is_own = |name: &&str| quorate_redis_data::find(name.split('|').next().unwrap().as_bytes()).is_none();
+    let is_own = |name: &&str| {
+        quorate_redis_data::find(name.split('|').next().unwrap().as_bytes()).is_none()
+    };
     // These wait, or let other clients wait.
-    for name in requests::names().filter(is_own).filter(|name| !["wait", "client|pause"].contains(name)) {
+    for name in
+        requests::names().filter(is_own).filter(|name| !["wait", "client|pause"].contains(name))
+    {
         let longest = requests(name, &args, 16).max_by_key(Vec::len).unwrap();
         let last = longest.last().cloned().filter(|_| longest.len() > 100);
         let arguments = longest.into_iter().chain(last.into_iter().cycle().take(2_000));

@@ -30,7 +30,8 @@ const SUBCOMMANDS: [(&str, &str); 6] = [
 pub const SCRIPT: &str = "return #ARGV";
 pub const LIBRARY: &str = "#!lua name=all\n\
     redis.register_function{function_name='f', callback=function(k, a) return #a end, flags={'no-writes'}}";
-const INTEGERS: &str = "0 0 1 1 2 -1 -1 1000 100000 -1048576 33554431 4294967295 9223372036854775807";
+const INTEGERS: &str =
+    "0 0 1 1 2 -1 -1 1000 100000 -1048576 33554431 4294967295 9223372036854775807";
 
 /// An argument of a command's syntax.
 struct Argument<'a> {
@@ -54,26 +55,39 @@ fn parse<'a>(text: &mut &'a str) -> Vec<Argument<'a>> {
             *text = &text[1..];
         }
         *text = text.trim_start();
-        let (head, marks) =
-            head.split_at(head.trim_end_matches(['?', '*', '+']).len() + usize::from(head.ends_with("=*")));
+        let (head, marks) = head.split_at(
+            head.trim_end_matches(['?', '*', '+']).len() + usize::from(head.ends_with("=*")),
+        );
         let head = head.split('@').next().unwrap();
-        let (head, arg) = head.split_once('=').map_or((head, None), |(head, arg)| (head, Some(arg)));
+        let (head, arg) =
+            head.split_once('=').map_or((head, None), |(head, arg)| (head, Some(arg)));
         let (name, kind) = head.split_once(':').unwrap_or((head, "word"));
-        all.push(Argument { name, kind: kind.split(['#', '~']).next().unwrap(), arg, marks, parts });
+        all.push(Argument {
+            name,
+            kind: kind.split(['#', '~']).next().unwrap(),
+            arg,
+            marks,
+            parts,
+        });
     }
     all
 }
 
 /// The names of all commands and subcommands in the manual.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    MANUAL.lines().filter(|line| !line.starts_with([' ', '#'])).filter_map(|line| line.split(' ').next())
+    MANUAL
+        .lines()
+        .filter(|line| !line.starts_with([' ', '#']))
+        .filter_map(|line| line.split(' ').next())
 }
 
 fn syntax(name: &str) -> Vec<Argument<'static>> {
     let entry = MANUAL.lines().skip_while(|line| line.split(' ').next() != Some(name)).skip(1);
-    let own =
-        entry.take_while(|line| line.starts_with(' ')).find_map(|line| line.strip_prefix("  arguments "));
-    let other = SUBCOMMANDS.iter().find(|(container, _)| *container == name).map(|(_, syntax)| *syntax);
+    let own = entry
+        .take_while(|line| line.starts_with(' '))
+        .find_map(|line| line.strip_prefix("  arguments "));
+    let other =
+        SUBCOMMANDS.iter().find(|(container, _)| *container == name).map(|(_, syntax)| *syntax);
     parse(&mut other.or(own).unwrap_or_default())
 }
 
@@ -95,7 +109,11 @@ struct Builder<'a> {
 }
 
 /// Different requests for a command. The same seed gives the same ones.
-pub fn requests<'a>(name: &'a str, args: &'a Args, count: u64) -> impl Iterator<Item = Vec<Bytes>> + 'a {
+pub fn requests<'a>(
+    name: &'a str,
+    args: &'a Args,
+    count: u64,
+) -> impl Iterator<Item = Vec<Bytes>> + 'a {
     let syntax = syntax(name);
     (0..count).map(move |seed| {
         let out = name.split('|').map(|arg| Bytes::from(arg.to_owned())).collect();

@@ -65,7 +65,8 @@ fn recorded<T>(message: T) -> Request<T> {
 async fn send_request(node: &Running) {
     let (listener, address) = listen().await;
     let (stop, stopped) = oneshot::channel::<()>();
-    let options = ServerOptions { shutdown_grace: Duration::from_millis(500), ..ServerOptions::default() };
+    let options =
+        ServerOptions { shutdown_grace: Duration::from_millis(500), ..ServerOptions::default() };
     let stopped = async { drop(stopped.await) };
     let front = tokio::spawn(serve(listener, node.handle().clone(), options, stopped));
     let channel = Channel::from_shared(format!("http://{address}")).expect("a URL").connect().await;
@@ -73,7 +74,9 @@ async fn send_request(node: &Running) {
     let put = || pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
     kv.put(put()).await.expect("written");
     kv.put(recorded(put())).await.expect("written");
-    kv.range(recorded(pb::RangeRequest { key: "k".into(), ..Default::default() })).await.expect("read");
+    kv.range(recorded(pb::RangeRequest { key: "k".into(), ..Default::default() }))
+        .await
+        .expect("read");
     drop((kv, stop));
     front.await.expect("no panic").expect("served");
 }
@@ -84,8 +87,11 @@ async fn one_trace_has_spans_of_all_members() {
     let (listener, address) = listen().await;
     let collecting = collector.collect(listener);
     let (sender, spans) = SpanSender::channel();
-    let options =
-        ExportOptions { endpoint: address, tls: TlsOptions::default(), service_name: "store".to_owned() };
+    let options = ExportOptions {
+        endpoint: address,
+        tls: TlsOptions::default(),
+        service_name: "store".to_owned(),
+    };
     let exporting = export(&options, &sender, spans).expect("an address");
 
     let nodes = start_members(&sender);
@@ -117,7 +123,11 @@ fn judge(all: &[(String, Span)], contacted: &str, leader: &str) {
         all.iter().map(|spanned| (hex(&spanned.1.span_id), spanned)).collect();
     assert_eq!(by_id.len(), all.len(), "no id stands twice");
     for (member, span) in all {
-        assert_eq!(hex(&span.trace_id), TRACEPARENT[3..35], "only what the client wants is recorded");
+        assert_eq!(
+            hex(&span.trace_id),
+            TRACEPARENT[3..35],
+            "only what the client wants is recorded"
+        );
         let parent = hex(&span.parent_span_id);
         assert!(
             parent == CLIENT_SPAN || by_id.contains_key(&parent),
@@ -142,7 +152,8 @@ fn judge(all: &[(String, Span)], contacted: &str, leader: &str) {
         assert_eq!((member, &parent), (contacted, &write), "{name}");
     }
     let of_all = |name: &str| {
-        let members: BTreeSet<&str> = named(name).iter().map(|(member, _)| member.as_str()).collect();
+        let members: BTreeSet<&str> =
+            named(name).iter().map(|(member, _)| member.as_str()).collect();
         assert_eq!((members.len(), named(name).len()), (3, 3), "{name} on every member, once");
     };
     ["replicate", "log write", "log sync", "apply"].into_iter().for_each(of_all);
@@ -153,11 +164,15 @@ fn judge(all: &[(String, Span)], contacted: &str, leader: &str) {
         let expect = if member == leader { "leader" } else { "follower" };
         assert_eq!(role, Some(Value::StringValue(expect.to_owned())), "{member}");
     }
-    for (name, above) in [("apply", "write"), ("log write", "replicate"), ("log sync", "log write")] {
+    for (name, above) in [("apply", "write"), ("log write", "replicate"), ("log sync", "log write")]
+    {
         for (member, span) in named(name) {
             let (of_parent, parent) = by_id[&hex(&span.parent_span_id)];
             assert_eq!(parent.name, above);
-            assert!(of_parent == member || above == "write", "{name} of {member} stands below its own");
+            assert!(
+                of_parent == member || above == "write",
+                "{name} of {member} stands below its own"
+            );
         }
     }
     let (member, read, _) = only("etcdserverpb.KV/Range");

@@ -25,8 +25,10 @@ impl TraceService for Collector {
         let mut all = self.0.lock().expect("nobody panics inside");
         for of_member in request.into_inner().resource_spans {
             let attributes = of_member.resource.expect("a member").attributes;
-            let member = attributes.into_iter().find(|attribute| attribute.key == "service.instance.id");
-            let Some(Value::StringValue(member)) = member.and_then(|member| member.value?.value) else {
+            let member =
+                attributes.into_iter().find(|attribute| attribute.key == "service.instance.id");
+            let Some(Value::StringValue(member)) = member.and_then(|member| member.value?.value)
+            else {
                 return Err(Status::invalid_argument("spans without a member"));
             };
             let spans = of_member.scope_spans.into_iter().flat_map(|scope| scope.spans);
@@ -47,8 +49,9 @@ impl Collector {
     /// Receives spans on `listener` until the task is aborted.
     pub fn collect(&self, listener: TcpListener) -> JoinHandle<()> {
         let service = TraceServiceServer::new(self.clone());
-        let serving =
-            Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener));
+        let serving = Server::builder()
+            .add_service(service)
+            .serve_with_incoming(TcpListenerStream::new(listener));
         tokio::spawn(async move { serving.await.expect("the listener is good") })
     }
 

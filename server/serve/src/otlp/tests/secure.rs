@@ -29,13 +29,17 @@ async fn spans_leave_by_tls_with_a_certificate() {
     let dir = tempfile::tempdir().unwrap();
     let authority = Authority::new(dir.path(), "ca");
     let own = authority.issue("collector", &CertificateOptions::default());
-    let accept =
-        TlsOptions { identity: Some(own), trusted_ca: Some(authority.file.clone()), ..TlsOptions::default() };
+    let accept = TlsOptions {
+        identity: Some(own),
+        trusted_ca: Some(authority.file.clone()),
+        ..TlsOptions::default()
+    };
     let collector = Collector::default();
     let (plain, plain_address) = listen().await;
     let (secure, address) = listen().await;
     let collecting = collector.collect(plain);
-    let unwrapping = tokio::spawn(unwrap_all(secure, Acceptor::new(&accept, HTTP_2).unwrap(), plain_address));
+    let unwrapping =
+        tokio::spawn(unwrap_all(secure, Acceptor::new(&accept, HTTP_2).unwrap(), plain_address));
 
     let (sender, spans) = SpanSender::channel();
     let tls = TlsOptions {
@@ -43,8 +47,11 @@ async fn spans_leave_by_tls_with_a_certificate() {
         trusted_ca: Some(authority.file.clone()),
         ..TlsOptions::default()
     };
-    let options =
-        ExportOptions { endpoint: format!("https://{address}"), tls, service_name: "store".to_owned() };
+    let options = ExportOptions {
+        endpoint: format!("https://{address}"),
+        tls,
+        service_name: "store".to_owned(),
+    };
     let exporting = export(&options, &sender, spans).unwrap();
     let tracer = Tracer::new("n1", 0, 1, sender.clone());
     let (context, _) = tracer.begin(Some(TRACEPARENT)).unwrap();

@@ -1,7 +1,9 @@
-//! A service that can carry out 200 requests a second, and 2,000 sagas that need it at once, driven by three nodes.
+//! A service that can carry out 200 requests a second, and 2,000 sagas that need it at once, driven
+//! by three nodes.
 //!
-//! A node that calls the service without regard to its speed gets most responses too late, and retries. Then the
-//! service repeats work instead of doing it. The same service can also fail for certain orders.
+//! A node that calls the service without regard to its speed gets most responses too late, and
+//! retries. Then the service repeats work instead of doing it. The same service can also fail for
+//! certain orders.
 
 use super::{Coordinator, Effect, Input, ServiceCall};
 use crate::bugs;
@@ -119,7 +121,11 @@ impl World {
     fn define(&mut self, text: &str) {
         for node in 0..NODES {
             let definition = Definition::parse(text).expect("valid");
-            self.after(Duration::ZERO, node, Input::Definition(StoredDefinition::new(definition, 1)));
+            self.after(
+                Duration::ZERO,
+                node,
+                Input::Definition(StoredDefinition::new(definition, 1)),
+            );
         }
     }
 
@@ -142,15 +148,28 @@ impl World {
         World::new(Time::default()..Time::default())
     }
 
-    /// Starts `count` sagas from the time `first` on. The service always fails for the payment of a bad one.
-    fn order(&mut self, first: Duration, interval: Duration, count: u64, is_bad: impl Fn(u64) -> bool) {
+    /// Starts `count` sagas from the time `first` on. The service always fails for the payment of a
+    /// bad one.
+    fn order(
+        &mut self,
+        first: Duration,
+        interval: Duration,
+        count: u64,
+        is_bad: impl Fn(u64) -> bool,
+    ) {
         for number in 0..count {
             let request = self.sequence;
             let kind = if is_bad(number) { "bad" } else { "good" };
             self.good_sagas += usize::from(!is_bad(number));
             let id = Some(format!("{kind}{request}"));
             let definition = "payment".to_owned();
-            let input = Input::Start { request, id, definition, input: json!({}), origin: Origin::default() };
+            let input = Input::Start {
+                request,
+                id,
+                definition,
+                input: json!({}),
+                origin: Origin::default(),
+            };
             self.after(first + interval * number as u32, number as usize % NODES, input);
         }
     }
@@ -187,8 +206,10 @@ impl World {
 
         let now_ms = self.now.0 / 1_000_000;
         for node in 0..NODES {
-            let turns = Turns { own: node as i64 + 1, drivers: (1..).take(NODES).collect(), now_ms };
-            let due = finish(sweep::due(&self.record_store, &turns, &self.nodes[node].room(self.now)));
+            let turns =
+                Turns { own: node as i64 + 1, drivers: (1..).take(NODES).collect(), now_ms };
+            let due =
+                finish(sweep::due(&self.record_store, &turns, &self.nodes[node].room(self.now)));
             self.searches[node].on_searched(due.expect("the store works"), now_ms);
             self.take_found(node);
         }
@@ -198,7 +219,8 @@ impl World {
         while self.nodes[node].has_capacity()
             && let Some(entry) = self.searches[node].next_read(|id| self.nodes[node].drives(id))
         {
-            let listed = finish(sweep::listed(&self.record_store, &entry)).expect("the store works");
+            let listed =
+                finish(sweep::listed(&self.record_store, &entry)).expect("the store works");
             if let Some((saga, revision)) = listed {
                 self.step(node, Input::Orphan { saga, revision });
             }
@@ -264,9 +286,15 @@ impl World {
     /// The latency and the result of a request that the service gets now.
     fn serve(&mut self, call: &ServiceCall) -> (Duration, CallResult) {
         if call.definition == "mail" && self.now < self.mail_down_until {
-            return (Duration::from_millis(1), CallResult::Unreached("connection refused".to_owned()));
+            return (
+                Duration::from_millis(1),
+                CallResult::Unreached("connection refused".to_owned()),
+            );
         } else if call.definition == "mail" {
-            return (WORK, CallResult::Response { status: 200, retry_after: None, body: Json::Null });
+            return (
+                WORK,
+                CallResult::Response { status: 200, retry_after: None, body: Json::Null },
+            );
         }
 
         let timeout = call.timeout;
@@ -277,20 +305,24 @@ impl World {
             return (timeout, CallResult::Lost("timeout".to_owned()));
         }
         if is_bad || self.outage.contains(&self.now) {
-            let response = CallResult::Response { status: 500, retry_after: None, body: Json::Null };
+            let response =
+                CallResult::Response { status: 500, retry_after: None, body: Json::Null };
             return (Duration::from_millis(1), response);
         }
         self.busy_until = self.busy_until.max(self.now) + WORK;
         match self.busy_until.since(self.now) {
             late if late > timeout => (timeout, CallResult::Lost("timeout".to_owned())),
-            pause => (pause, CallResult::Response { status: 200, retry_after: None, body: Json::Null }),
+            pause => {
+                (pause, CallResult::Response { status: 200, retry_after: None, body: Json::Null })
+            }
         }
     }
 
     /// The longest time in which no saga ended.
     fn longest_pause(&self, from: Time) -> Duration {
         let ended = self.ended.iter().map(|(time, _)| time).filter(|time| **time >= from);
-        let pauses = ended.scan(from, |last, time| Some(time.since(std::mem::replace(last, *time))));
+        let pauses =
+            ended.scan(from, |last, time| Some(time.since(std::mem::replace(last, *time))));
         pauses.max().unwrap_or_default()
     }
 }
@@ -336,7 +368,11 @@ fn check_good_orders_beside_bad_ones(hangs: bool) {
         let world = run(|number| number % 10 == 0);
         assert!(world.latency(99) <= 2 * usual, "{:?} instead of {usual:?}", world.latency(99));
         // Ten attempts until the pauses are longest, and then about one in 45 s.
-        assert!(world.bad_requests <= 25 * count / 10, "{} requests for bad orders", world.bad_requests);
+        assert!(
+            world.bad_requests <= 25 * count / 10,
+            "{} requests for bad orders",
+            world.bad_requests
+        );
     }
 }
 
@@ -344,7 +380,8 @@ fn check_good_orders_beside_bad_ones(hangs: bool) {
 #[ignore = "slow"]
 fn bad_orders_do_not_delay_good_ones() {
     check_good_orders_beside_bad_ones(false);
-    let with_bug = bugs::RETRY_IS_FIRST_ATTEMPT.inject_into(|| check_good_orders_beside_bad_ones(false));
+    let with_bug =
+        bugs::RETRY_IS_FIRST_ATTEMPT.inject_into(|| check_good_orders_beside_bad_ones(false));
     assert!(with_bug.is_err(), "the check finds a breaker that counts each retry");
 }
 
@@ -362,8 +399,13 @@ fn good_orders_end_soon_after_many_bad_ones_at_once() {
         world.order(Duration::ZERO, Duration::from_millis(250), 400, |_| false);
         world.order(Duration::from_secs(10), Duration::from_micros(500), bad_orders, |_| true);
         world.run();
-        // For up to 3 s, nearly all first attempts fail, as in an outage. The breaker pauses for 1, 2 and 4 s.
-        assert!(world.latency(100) < Duration::from_secs(15), "{bad_orders}: {:?}", world.latency(100));
+        // For up to 3 s, nearly all first attempts fail, as in an outage. The breaker pauses for 1,
+        // 2 and 4 s.
+        assert!(
+            world.latency(100) < Duration::from_secs(15),
+            "{bad_orders}: {:?}",
+            world.latency(100)
+        );
     }
 }
 
@@ -400,15 +442,25 @@ fn a_service_that_is_down_is_spared_even_if_orders_are_rare() {
 #[test]
 fn a_backlog_behind_a_dead_service_delays_only_itself_and_costs_little() {
     let mails = 2_000 + scaled(18_000);
-    let mut world = World { mail_down_until: START + Duration::from_secs(300), ..World::without_outage() };
+    let mut world =
+        World { mail_down_until: START + Duration::from_secs(300), ..World::without_outage() };
     world.define(MAIL);
     world.start("mail", mails, &json!({}));
     world.order(Duration::ZERO, Duration::from_secs(1), 200, |_| false);
     world.run();
 
-    assert!(world.by_definition["payment"].1 < Duration::from_millis(100), "{:?}", world.by_definition);
-    assert!(world.driven_max <= crate::coordinator::backlog::DRIVEN_MAX + 100, "{}", world.driven_max);
-    // Five writes put a mail into its queue. The probes and the orders need the same for any number of mails.
+    assert!(
+        world.by_definition["payment"].1 < Duration::from_millis(100),
+        "{:?}",
+        world.by_definition
+    );
+    assert!(
+        world.driven_max <= crate::coordinator::backlog::DRIVEN_MAX + 100,
+        "{}",
+        world.driven_max
+    );
+    // Five writes put a mail into its queue. The probes and the orders need the same for any number
+    // of mails.
     assert!(world.writes_while_down < 5 * mails as usize + 20_000, "{}", world.writes_while_down);
     assert!(world.by_definition["mail"].0.since(world.mail_down_until) < Duration::from_secs(70));
 }
@@ -420,8 +472,16 @@ fn the_queue_of_a_slow_service_continues_in_the_store() {
     world.start("payment", 18_000, &json!({}));
     world.run();
 
-    assert!(world.driven_max <= 2 * crate::coordinator::backlog::DRIVEN_MAX, "{}", world.driven_max);
-    assert!(world.now.since(START) < Duration::from_secs(200), "the service needs 180 s: {:?}", world.now);
+    assert!(
+        world.driven_max <= 2 * crate::coordinator::backlog::DRIVEN_MAX,
+        "{}",
+        world.driven_max
+    );
+    assert!(
+        world.now.since(START) < Duration::from_secs(200),
+        "the service needs 180 s: {:?}",
+        world.now
+    );
 }
 
 #[test]

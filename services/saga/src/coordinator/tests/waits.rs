@@ -51,7 +51,8 @@ fn the_time_of_a_timer_can_come_from_the_input() {
 #[test]
 fn a_deadline_ends_a_wait_and_a_pause_stops_both() {
     let record_store = MemoryRecordStore::default();
-    let mut node = trip(&record_store, "deadline_ms = 5000", &["name = 'a'; kind = 'wait'; signal = true"]);
+    let mut node =
+        trip(&record_store, "deadline_ms = 5000", &["name = 'a'; kind = 'wait'; signal = true"]);
     node.start(json!({}));
     assert_eq!(waiting(&node), Some(Waiting { until_ms: Some(6_000) }));
     assert_eq!(node.order(Order::Pause), None);
@@ -93,9 +94,13 @@ fn a_call_is_repeated_until_an_event_answers_it() {
         Some("hotel: no reply came in time")
     );
     assert!(node.coordinator.is_idle() && record_store.entry("sagas/stuck/t").is_some());
-    let Order::Reply(reply) = event("kafka://k/hotel", "Booked") else { unreachable!("an event is a reply") };
+    let Order::Reply(reply) = event("kafka://k/hotel", "Booked") else {
+        unreachable!("an event is a reply")
+    };
     let for_earlier_run = Order::Reply(Reply { run: Some("1-1".to_owned()), ..reply });
-    for other in [event("kafka://k/other", "Booked"), event("kafka://k/hotel", "Cleaned"), for_earlier_run] {
+    for other in
+        [event("kafka://k/other", "Booked"), event("kafka://k/hotel", "Cleaned"), for_earlier_run]
+    {
         assert_eq!(node.order(other), Some(Refusal::NoSignal(NoSignal::Unknown)));
     }
     for _ in 0..2 {
@@ -106,8 +111,10 @@ fn a_call_is_repeated_until_an_event_answers_it() {
         );
     }
     node.respond(202);
-    let refused =
-        || Order::Signal { step: "flight".to_owned(), signal: Signal::Refused("no seat".to_owned()) };
+    let refused = || Order::Signal {
+        step: "flight".to_owned(),
+        signal: Signal::Refused("no seat".to_owned()),
+    };
     assert_eq!(node.order(refused()), None);
     assert_eq!(node.last_step(), "kafka://k/cancel");
     node.respond(200);
@@ -133,8 +140,10 @@ fn an_early_signal_does_not_replace_the_call() {
     let record_store = MemoryRecordStore::default();
     let mut node = trip(&record_store, "", &BY_EVENTS);
     node.start(json!({}));
-    let signals = [Signal::Done(json!(1)), Signal::Done(json!(2)), Signal::Refused("no".to_owned())];
-    let refusals = signals.map(|signal| node.order(Order::Signal { step: "flight".to_owned(), signal }));
+    let signals =
+        [Signal::Done(json!(1)), Signal::Done(json!(2)), Signal::Refused("no".to_owned())];
+    let refusals =
+        signals.map(|signal| node.order(Order::Signal { step: "flight".to_owned(), signal }));
     assert_eq!(refusals, [None, None, Some(NoSignal::TooLate.into())]);
     assert_eq!(
         node.order(event("kafka://k/hotel", "Booked")),
@@ -150,7 +159,8 @@ fn an_early_signal_does_not_replace_the_call() {
 fn no_saga_starts_with_a_definition_that_was_deleted_meanwhile() {
     let record_store = MemoryRecordStore::default();
     let mut node = trip(&record_store, "", &BY_EVENTS);
-    let write = Write::Put { key: definition_key("trip", 2), value: "deleted ".into(), lease: None };
+    let write =
+        Write::Put { key: definition_key("trip", 2), value: "deleted ".into(), lease: None };
     record_store.apply(Commit { conditions: Vec::new(), writes: vec![write] });
     node.start(json!({}));
     assert_eq!((node.record("t"), node.refusal), (None, Some(Refusal::UnknownDefinition)));
@@ -168,7 +178,11 @@ fn a_compensation_has_its_own_body_with_the_result_of_its_step() {
     // Without the room, the step could not be undone.
     node.respond(200);
     node.pass(5_000);
-    node.respond_with(CallResult::Response { status: 200, retry_after: None, body: json!({ "room": 7 }) });
+    node.respond_with(CallResult::Response {
+        status: 200,
+        retry_after: None,
+        body: json!({ "room": 7 }),
+    });
     node.respond(402);
     let bodies: Vec<Json> = node.calls.into_iter().filter_map(|call| call.body).collect();
     assert_eq!(bodies, [json!([1]), json!([1]), json!({}), json!([7])]);
@@ -198,11 +212,17 @@ fn a_step_runs_only_if_its_condition_holds() {
             node.step(Input::Responded { saga: "t".to_owned(), call: call.number, response });
             responded += 1;
         }
-        let paths: Vec<&str> = node.calls.iter().map(|call| &call.url["http://a".len()..]).collect();
+        let paths: Vec<&str> =
+            node.calls.iter().map(|call| &call.url["http://a".len()..]).collect();
         assert_eq!((paths.join(" ").as_str(), node.status()), (expect, status));
     };
     check(json!({ "amount": 0 }), "low", "/check", Status::Completed);
-    check(json!({ "amount": 0, "gift": true, "paper": "red" }), "low", "/check /red", Status::Completed);
+    check(
+        json!({ "amount": 0, "gift": true, "paper": "red" }),
+        "low",
+        "/check /red",
+        Status::Completed,
+    );
     check(json!({ "amount": 5 }), "low", "/check /pay", Status::Compensated);
     check(json!({}), "high", "/check /hold /pay /free", Status::Compensated);
 
@@ -273,7 +293,8 @@ fn an_operator_decides_no_condition_by_accident() {
     assert!(matches!(node.order(edit(json!({ "gift": true }))), Some(Refusal::NoValue(_))));
     assert_eq!(node.order(edit(json!({ "gift": false }))), None);
 
-    let done = |result| Order::Done { step: "check".to_owned(), reason: "by hand".to_owned(), result };
+    let done =
+        |result| Order::Done { step: "check".to_owned(), reason: "by hand".to_owned(), result };
     assert!(matches!(node.order(done(Json::Null)), Some(Refusal::NoValue(_))));
     assert_eq!(node.order(done(json!({ "risk": "low" }))), None);
     assert_eq!(node.last_step(), "http://a/charge");
@@ -293,9 +314,11 @@ fn an_early_refusal_counts_although_its_step_would_be_skipped() {
 #[test]
 fn a_condition_compares_numbers_and_refuses_other_values() {
     let steps = ["name = 'review'; kind = 'wait'; signal = true; when = { input.amount = '>100' }"];
-    for (amount, expect) in
-        [(json!(500), Some(Status::Running)), (json!(100), Some(Status::Completed)), (json!("1,000"), None)]
-    {
+    for (amount, expect) in [
+        (json!(500), Some(Status::Running)),
+        (json!(100), Some(Status::Completed)),
+        (json!("1,000"), None),
+    ] {
         let record_store = MemoryRecordStore::default();
         let mut node = trip(&record_store, "", &steps);
         node.start(Json::Object([("amount".to_owned(), amount)].into()));
@@ -350,7 +373,8 @@ fn a_step_for_the_failure_is_called_last_and_only_then() {
             node.respond(*response);
         }
 
-        let paths: Vec<&str> = node.calls.iter().map(|call| &call.url["http://a".len()..]).collect();
+        let paths: Vec<&str> =
+            node.calls.iter().map(|call| &call.url["http://a".len()..]).collect();
         assert_eq!((paths.join(" ").as_str(), node.status()), (expect, status));
         node.calls.pop().and_then(|call| call.body)
     };

@@ -1,8 +1,8 @@
 //! The routes of sagas and choreographies.
 
 use super::bodies::{
-    CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList, DoneBody, EditBody,
-    NotDoneBody, OrderBody, SagaDetails, SagaList, StartedSaga,
+    CancelBody, ChangedSaga, ChangedSagas, Defined, DefinitionInfo, DefinitionList, DoneBody,
+    EditBody, NotDoneBody, OrderBody, SagaDetails, SagaList, StartedSaga,
 };
 use crate::driver::choreographies::{EventAdded, InstanceInfo, InstanceList, Named};
 use crate::driver::sagas::Deleted;
@@ -45,7 +45,8 @@ const SERVICE: &str = "/v1/sagas/services/{name}";
 /// OpenAPI allows only one name for this parameter, although it is a definition or an id.
 const SAGA: &str = "/v1/sagas/{name}";
 
-const NAME: Parameter = Parameter::path("name", "order", "The name of a definition or a choreography");
+const NAME: Parameter =
+    Parameter::path("name", "order", "The name of a definition or a choreography");
 const SERVICE_NAME: Parameter = Parameter::path("name", "payment", "The name of a service");
 const ID: Parameter = Parameter::path("id", "order-7", "The id of a saga");
 const VERSION: Parameter = Parameter::query("version", Values::u32_from(1), "Only this version");
@@ -74,11 +75,14 @@ const fn selection(other: Parameter) -> [Parameter; 10] {
     ]
 }
 
-const LIST: [Parameter; 10] = selection(Parameter::query("count", Values::Flag, "Count the sagas instead"));
+const LIST: [Parameter; 10] =
+    selection(Parameter::query("count", Values::Flag, "Count the sagas instead"));
 const CHANGE: [Parameter; 10] = selection(
     Parameter::query(
         "operation",
-        Values::OneOf(&["pause", "resume", "retry", "upgrade", "edit", "done", "not-done", "cancel"]),
+        Values::OneOf(&[
+            "pause", "resume", "retry", "upgrade", "edit", "done", "not-done", "cancel",
+        ]),
         "What to do with each saga",
     )
     .required("retry"),

@@ -6,10 +6,13 @@ use crate::driver::search::Search;
 use crate::driver::{definitions, restores, sweep};
 use crate::index::{Turns, id_of};
 use crate::{
-    Coordinator, Effect, Input, Json, Order, Origin, Refusal, Saga, driver_key, ended_key, running_key,
+    Coordinator, Effect, Input, Json, Order, Origin, Refusal, Saga, driver_key, ended_key,
+    running_key,
 };
 use quorate_idempotency::LEASE_KEYS_MAX;
-use quorate_record_store::{Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write};
+use quorate_record_store::{
+    Commit, Committed, Entry, Freshness, RecordStore, RecordStoreError, Write,
+};
 use quorate_types::{Bytes, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -51,7 +54,8 @@ pub(crate) enum Request {
     Refresh(oneshot::Sender<()>),
 }
 
-/// The id of a saga, and why the request was refused, if it was. An error means that nothing was changed.
+/// The id of a saga, and why the request was refused, if it was. An error means that nothing was
+/// changed.
 pub(crate) type Saved = Result<(String, Option<Refusal>), RecordStoreError>;
 
 /// The reply channels of a request.
@@ -67,7 +71,8 @@ enum Event {
     Input(Input),
     /// Whether the lease still exists.
     Renewed(bool),
-    /// The entries of the sagas that do not wait, if this round has swept them, and the drivers after that.
+    /// The entries of the sagas that do not wait, if this round has swept them, and the drivers
+    /// after that.
     Maintained(Option<Vec<Entry>>, Result<Vec<i64>, RecordStoreError>),
     Due(sweep::Due),
     Census(Option<sweep::Census>),
@@ -109,8 +114,8 @@ struct Driver {
     idle_rounds: u32,
     is_renewing: bool,
     is_maintenance_running: bool,
-    /// While the definitions are being read, the callers that wait for the next read. One read at a time limits memory
-    /// use.
+    /// While the definitions are being read, the callers that wait for the next read. One read at a
+    /// time limits memory use.
     refreshing: Option<Vec<oneshot::Sender<()>>>,
     /// When to replace the leases for ended sagas.
     retention_due: Instant,
@@ -145,7 +150,8 @@ impl Clock {
 }
 
 impl Engine {
-    /// Runs until nobody can send requests anymore. After a panic, it forgets its sagas and begins again.
+    /// Runs until nobody can send requests anymore. After a panic, it forgets its sagas and begins
+    /// again.
     pub(crate) fn run(mut self, runtime: &Runtime) {
         while catch_unwind(AssertUnwindSafe(|| runtime.block_on(self.serve()))).is_err() {
             self.crashes.on_panic();
@@ -162,7 +168,9 @@ impl Engine {
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot register as a driver of sagas yet");
-                    if let Some(Request::Start { pending, .. } | Request::Operate { pending, .. }) = first {
+                    if let Some(Request::Start { pending, .. } | Request::Operate { pending, .. }) =
+                        first
+                    {
                         // The client may have left.
                         let _ = pending.saved.send(Err(error));
                     }
@@ -172,7 +180,8 @@ impl Engine {
         }
     }
 
-    /// Waits for a request, or until there are sagas that may need a driver. Returns `None` at the end.
+    /// Waits for a request, or until there are sagas that may need a driver. Returns `None` at the
+    /// end.
     async fn wait_for_work(&mut self) -> Option<Option<Request>> {
         // Reads must not delay the next check: a client may poll a saga that needs a driver.
         let mut check_at = Instant::now() + MAINTENANCE;
@@ -212,14 +221,21 @@ impl Engine {
         self.sagas.caller.services.list().await?;
 
         let lease = self.sagas.record_store.lease(LEASE).await?;
-        let write = Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
+        let write =
+            Write::Put { key: driver_key(&self.node), value: Bytes::new(), lease: Some(lease) };
         let commit = Commit { conditions: Vec::new(), writes: vec![write] };
         let Committed::At(epoch) = self.sagas.record_store.commit(commit).await? else {
-            return Err(RecordStoreError::Refused("a commit without conditions was rejected".to_owned()));
+            return Err(RecordStoreError::Refused(
+                "a commit without conditions was rejected".to_owned(),
+            ));
         };
         let mut driver = Driver {
             sagas: self.sagas.clone(),
-            coordinator: Coordinator::new(self.node.clone(), epoch, getrandom::u64().unwrap_or_default()),
+            coordinator: Coordinator::new(
+                self.node.clone(),
+                epoch,
+                getrandom::u64().unwrap_or_default(),
+            ),
             clock: Clock::new(),
             epoch,
             lease,
@@ -240,7 +256,10 @@ impl Engine {
         };
         driver.coordinator.set_store(self.store.clone().unwrap_or_default());
         driver.coordinator.set_recorder(self.crashes.clone());
-        driver.learn(&definitions::read(&*self.sagas.record_store, Freshness::Linearizable).await?.0, true);
+        driver.learn(
+            &definitions::read(&*self.sagas.record_store, Freshness::Linearizable).await?.0,
+            true,
+        );
         for time in driver.coordinator.retention() {
             let lease = self.sagas.record_store.lease(time + RETENTION_SLACK).await?;
             driver.step(Input::Retention { time, lease });
@@ -253,7 +272,8 @@ impl Engine {
         let mut rounds = interval(MAINTENANCE);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let deadline = driver.coordinator.next_deadline().map(|deadline| driver.clock.instant(deadline));
+            let deadline =
+                driver.coordinator.next_deadline().map(|deadline| driver.clock.instant(deadline));
             let search_at = driver.search.next_at();
             tokio::select! {
                 request = self.requests.recv() => match request {
@@ -318,7 +338,11 @@ impl Driver {
     }
 
     fn turns(&self) -> Turns {
-        Turns { own: self.epoch, drivers: self.drivers.clone(), now_ms: self.clock.now().0 / 1_000_000 }
+        Turns {
+            own: self.epoch,
+            drivers: self.drivers.clone(),
+            now_ms: self.clock.now().0 / 1_000_000,
+        }
     }
 
     fn search_due(&mut self) {
@@ -370,7 +394,8 @@ impl Driver {
             match effect {
                 Effect::Commit(commit) => {
                     let record_store = self.sagas.record_store.clone();
-                    self.tasks.spawn(async move { Event::Input(save(&*record_store, commit).await) });
+                    self.tasks
+                        .spawn(async move { Event::Input(save(&*record_store, commit).await) });
                 }
                 Effect::Call(call) => {
                     self.sagas.counters.calls.fetch_add(1, Ordering::Relaxed);
@@ -425,7 +450,10 @@ impl Driver {
             Event::Definitions(definitions, waiting) => {
                 let before = self.coordinator.retention();
                 definitions.iter().for_each(|entries| self.learn(entries, !waiting.is_empty()));
-                self.coordinator.retention().difference(&before).for_each(|time| self.renew_retention(*time));
+                self.coordinator
+                    .retention()
+                    .difference(&before)
+                    .for_each(|time| self.renew_retention(*time));
                 for done in waiting {
                     // The caller may have stopped waiting.
                     let _ = done.send(());
@@ -455,27 +483,35 @@ impl Driver {
                 match found {
                     Ok(Some((saga, revision))) => self.step(Input::Orphan { saga, revision }),
                     Ok(None) => {}
-                    Err(error) => tracing::debug!(key = entry.key, %error, "cannot take a saga yet"),
+                    Err(error) => {
+                        tracing::debug!(key = entry.key, %error, "cannot take a saga yet")
+                    }
                 }
                 self.search.on_read(&entry, self.coordinator.drives(id_of(&entry)));
             }
         }
     }
 
-    /// Parses the definitions that have changed. Unless `is_newest`, the entries can be older than what it knows.
+    /// Parses the definitions that have changed. Unless `is_newest`, the entries can be older than
+    /// what it knows.
     fn learn(&mut self, entries: &[Entry], is_newest: bool) {
-        let keys: BTreeSet<&String> =
-            entries.iter().filter(|entry| !definitions::is_removed(entry)).map(|entry| &entry.key).collect();
+        let keys: BTreeSet<&String> = entries
+            .iter()
+            .filter(|entry| !definitions::is_removed(entry))
+            .map(|entry| &entry.key)
+            .collect();
         let is_gone = |(key, (_, is_deleted)): &(&String, &(i64, bool))| {
             !keys.contains(key) && (is_newest || *is_deleted)
         };
-        for key in self.known.iter().filter(is_gone).map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        for key in self.known.iter().filter(is_gone).map(|(key, _)| key.clone()).collect::<Vec<_>>()
+        {
             self.known.remove(&key);
             self.step(Input::DefinitionRemoved { key });
         }
         for entry in entries {
             if self.known.get(&entry.key).is_none_or(|(revision, _)| *revision < entry.revision) {
-                self.known.insert(entry.key.clone(), (entry.revision, definitions::is_deleted(entry)));
+                self.known
+                    .insert(entry.key.clone(), (entry.revision, definitions::is_deleted(entry)));
                 let removed = || Input::DefinitionRemoved { key: entry.key.clone() };
                 self.step(definitions::parse(entry).map_or_else(removed, Input::Definition));
             }
@@ -484,11 +520,13 @@ impl Driver {
 
     fn renew_retention(&mut self, time: Duration) {
         let record_store = self.sagas.record_store.clone();
-        self.tasks
-            .spawn(async move { Event::Retention(time, record_store.lease(time + RETENTION_SLACK).await) });
+        self.tasks.spawn(async move {
+            Event::Retention(time, record_store.lease(time + RETENTION_SLACK).await)
+        });
     }
 
-    /// Must follow a census at once. Otherwise, a saga that was taken from the store meanwhile would count twice.
+    /// Must follow a census at once. Otherwise, a saga that was taken from the store meanwhile
+    /// would count twice.
     fn count(&mut self) {
         let late = self.coordinator.count_late(self.clock.now()) + self.search.late();
         let (driven, unlisted) = self.coordinator.counts();
@@ -516,11 +554,14 @@ impl Driver {
             self.retention_due = Instant::now() + RETENTION_RENEWAL;
             self.coordinator.retention().into_iter().for_each(|time| self.renew_retention(time));
         }
-        // Nothing else is in this task, so nothing delays it. After an error, the next round tries again.
+        // Nothing else is in this task, so nothing delays it. After an error, the next round tries
+        // again.
         if !std::mem::replace(&mut self.is_renewing, true) {
             let record_store = self.sagas.record_store.clone();
             let lease = self.lease;
-            self.tasks.spawn(async move { Event::Renewed(record_store.renew(lease).await.unwrap_or(true)) });
+            self.tasks.spawn(async move {
+                Event::Renewed(record_store.renew(lease).await.unwrap_or(true))
+            });
         }
         if self.refreshing.is_none() {
             self.refresh(Vec::new());
@@ -529,14 +570,17 @@ impl Driver {
             let record_store = self.sagas.record_store.clone();
             let is_sweep = self.search.begin_round();
             self.tasks.spawn(async move {
-                let entries = if is_sweep { sweep::driven(&*record_store).await.ok() } else { None };
+                let entries =
+                    if is_sweep { sweep::driven(&*record_store).await.ok() } else { None };
                 Event::Maintained(entries, sweep::drivers(&*record_store).await)
             });
         }
         if self.search.begin_census() {
             let record_store = self.sagas.record_store.clone();
             let turns = self.turns();
-            self.tasks.spawn(async move { Event::Census(sweep::census(&*record_store, &turns).await.ok()) });
+            self.tasks.spawn(async move {
+                Event::Census(sweep::census(&*record_store, &turns).await.ok())
+            });
         }
         self.idle_rounds > IDLE_ROUNDS_MAX
     }
@@ -597,10 +641,10 @@ mod tests {
     use std::sync::Arc;
     use tokio::time::Instant;
 
-    const PING: &str =
-        "[saga]\nname = \"ping\"\n[[step]]\nname = \"ping\"\nkind = \"pivot\"\ncall = \"http://a/\"";
+    const PING: &str = "[saga]\nname = \"ping\"\n[[step]]\nname = \"ping\"\nkind = \"pivot\"\ncall = \"http://a/\"";
 
-    /// Otherwise, the record of the next saga would expire too early, and its start could run it again.
+    /// Otherwise, the record of the next saga would expire too early, and its start could run it
+    /// again.
     #[tokio::test]
     async fn leases_for_ended_sagas_are_replaced_while_none_is_running() {
         let record_store = Arc::new(MemoryRecordStore::default());

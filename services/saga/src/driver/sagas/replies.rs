@@ -1,7 +1,7 @@
 //! Reads the replies for steps from Kafka topics and Redis streams.
 //!
-//! **Invariant.** The position in a partition is saved after the sagas have got its events. So each event arrives at
-//! least once, and a saga recognizes one that comes again.
+//! **Invariant.** The position in a partition is saved after the sagas have got its events. So each
+//! event arrives at least once, and a saga recognizes one that comes again.
 
 use super::{SagaError, Sagas};
 use crate::driver::brokers::address;
@@ -45,7 +45,10 @@ fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
         false => message.header(name).map(|value| String::from_utf8_lossy(value).into_owned()),
     };
     let key = || message.key.as_ref().map(|key| String::from_utf8_lossy(key).into_owned());
-    let id = field(SAGA_ID).or_else(|| field("aggregateid")).or_else(key).filter(|id| is_valid_id(id))?;
+    let id = field(SAGA_ID)
+        .or_else(|| field("aggregateid"))
+        .or_else(key)
+        .filter(|id| is_valid_id(id))?;
     let run = field(SAGA_RUN);
     let step = field(SAGA_STEP);
     // A call that shares the topic with its replies answers nothing.
@@ -57,14 +60,25 @@ fn delivery(url: &str, message: &Message) -> Option<(String, Delivery)> {
     }
     let kind = field("type").unwrap_or_default();
     let traceparent = field(TRACEPARENT);
-    let payload =
-        if is_entry { Json::of_message(field("payload").unwrap_or_default().as_bytes()) } else { value };
-    Some((id, Delivery { reply: Reply { url: url.to_owned(), run, step, kind, payload }, traceparent }))
+    let payload = if is_entry {
+        Json::of_message(field("payload").unwrap_or_default().as_bytes())
+    } else {
+        value
+    };
+    Some((
+        id,
+        Delivery { reply: Reply { url: url.to_owned(), run, step, kind, payload }, traceparent },
+    ))
 }
 
 impl Sagas {
-    /// Gives the events of a topic or stream to their sagas. It never ends. These definitions use the URL.
-    pub(crate) async fn read_replies(self, url: String, definitions: BTreeSet<String>) -> Infallible {
+    /// Gives the events of a topic or stream to their sagas. It never ends. These definitions use
+    /// the URL.
+    pub(crate) async fn read_replies(
+        self,
+        url: String,
+        definitions: BTreeSet<String>,
+    ) -> Infallible {
         let mut logged_at: Option<Instant> = None;
         loop {
             if let Err(error) = self.read_partitions(&url, &definitions).await {
@@ -79,7 +93,11 @@ impl Sagas {
     }
 
     /// Ends when the credentials or the URL of the service have changed.
-    async fn read_partitions(&self, url: &str, definitions: &BTreeSet<String>) -> Result<(), Failure> {
+    async fn read_partitions(
+        &self,
+        url: &str,
+        definitions: &BTreeSet<String>,
+    ) -> Result<(), Failure> {
         // A definition that may not use the host must not stop the replies for one that may.
         let admit = || {
             let admitted = definitions.iter().map(|definition| self.caller.admit(definition, url));
@@ -89,7 +107,9 @@ impl Sagas {
         let (server, stream) = address(&resolved, &credentials);
         let source = Source::new(&server, stream.as_deref(), &credentials.tls)?;
         let mut readers = JoinSet::new();
-        while admit().map(|(now, current)| now == resolved && Arc::ptr_eq(&credentials, &current))? {
+        while admit()
+            .map(|(now, current)| now == resolved && Arc::ptr_eq(&credentials, &current))?
+        {
             for partition in source.partitions(readers.len()).await? {
                 readers.spawn(self.clone().read_partition(url.to_owned(), partition));
             }
@@ -141,7 +161,8 @@ impl Sagas {
         Ok(position)
     }
 
-    /// An error means that the events must come again. Those that the saga will never accept are skipped.
+    /// An error means that the events must come again. Those that the saga will never accept are
+    /// skipped.
     async fn deliver(self, id: String, deliveries: Vec<Delivery>) -> Result<(), SagaError> {
         for Delivery { reply, traceparent } in deliveries {
             let traced = self.caller.tracer.as_ref().zip(traceparent);
@@ -149,11 +170,14 @@ impl Sagas {
                 tracer.open("saga reply", SpanKind::Consumer, Some(parent.as_bytes()))
             });
             span.iter_mut().for_each(|span| span.set_text("saga.id", &id));
-            // The reader may have the login of another definition, which must not show events to this one.
+            // The reader may have the login of another definition, which must not show events to
+            // this one.
             let url = reply.url.clone();
             let may_read = |saga: &Saga| self.caller.admit(&saga.definition, &url).is_ok();
             match self.operate_if(&id, &may_read, &Order::Reply(reply)).await {
-                Ok(_) | Err(SagaError::Refused(Refusal::Ended | Refusal::NoSignal(NoSignal::Unknown))) => {}
+                Ok(_)
+                | Err(SagaError::Refused(Refusal::Ended | Refusal::NoSignal(NoSignal::Unknown))) => {
+                }
                 Err(SagaError::Refused(refusal))
                     if !matches!(refusal, Refusal::Busy | Refusal::Overloaded) =>
                 {

@@ -1,17 +1,21 @@
 //! Saves and deletes definitions.
 //!
-//! **Problem.** A version can only be deleted if no saga uses it, and another node can start one at any moment.
-//! **Idea.** The version is marked first. That changes its revision, on which each start depends. Then no further saga
-//! can use it, and the records say whether one still does.
+//! **Problem.** A version can only be deleted if no saga uses it, and another node can start one at
+//! any moment.
+//! **Idea.** The version is marked first. That changes its revision, on which each start depends.
+//! Then no further saga can use it, and the records say whether one still does.
 //!
-//! **Invariant.** The key of the highest version stays, so a name and a number never stand for two definitions.
+//! **Invariant.** The key of the highest version stays, so a name and a number never stand for two
+//! definitions.
 
 use super::{SagaError, Sagas};
 use crate::driver::definitions::{DELETED, PAGE_LEN, is_deleted, is_removed, name_of, parse, read};
 use crate::keys::VERSION_MAX;
 use crate::{Definition, RUNNING, Refusal, StoredDefinition, definition_key};
 use quorate_http::parsed_len_bytes;
-use quorate_record_store::{Commit, Committed, Condition, Entry, Freshness, RecordStoreError, Write};
+use quorate_record_store::{
+    Commit, Committed, Condition, Entry, Freshness, RecordStoreError, Write,
+};
 use quorate_types::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -32,20 +36,23 @@ pub struct Deleted {
 
 /// The entries of one name with their versions, the oldest first.
 fn versions_of(entries: Vec<Entry>, name: &str) -> Vec<(u32, Entry)> {
-    let own = |entry: Entry| Some((name_of(&entry.key).filter(|(other, _)| *other == name)?.1, entry));
+    let own =
+        |entry: Entry| Some((name_of(&entry.key).filter(|(other, _)| *other == name)?.1, entry));
     entries.into_iter().filter_map(own).collect()
 }
 
 impl Sagas {
-    /// Saves a definition, and returns its version. If the newest version is the same, nothing changes. Running sagas
-    /// keep the version that they were started with.
+    /// Saves a definition, and returns its version. If the newest version is the same, nothing
+    /// changes. Running sagas keep the version that they were started with.
     ///
     /// # Errors
     /// [`SagaError`].
     pub async fn define(&self, definition: &Definition) -> Result<u32, SagaError> {
-        let value = Bytes::from(serde_json::to_vec(definition).expect("a definition is plain data"));
+        let value =
+            Bytes::from(serde_json::to_vec(definition).expect("a definition is plain data"));
         for _ in 0..DEFINE_ATTEMPTS {
-            let (entries, left_len_bytes) = read(&*self.record_store, Freshness::Linearizable).await?;
+            let (entries, left_len_bytes) =
+                read(&*self.record_store, Freshness::Linearizable).await?;
             let version = match versions_of(entries, definition.name()).pop() {
                 Some((newest, entry)) if entry.value == value => return Ok(newest),
                 newest => newest.map_or(1, |(newest, _)| newest.saturating_add(1)),
@@ -56,7 +63,9 @@ impl Sagas {
             let key = definition_key(definition.name(), version);
             let conditions = vec![Condition { key: key.clone(), revision: 0 }];
             let writes = vec![Write::Put { key, value: value.clone(), lease: None }];
-            if let Committed::At(_) = self.record_store.commit(Commit { conditions, writes }).await? {
+            if let Committed::At(_) =
+                self.record_store.commit(Commit { conditions, writes }).await?
+            {
                 self.refresh().await;
                 return Ok(version);
             }
@@ -73,15 +82,18 @@ impl Sagas {
         Ok(versions_of(entries, name).iter().filter_map(|(_, entry)| parse(entry)).collect())
     }
 
-    /// Deletes one version of a definition, or all. No further saga starts with them, and running ones continue. It
-    /// reads the records of all sagas that have not ended.
+    /// Deletes one version of a definition, or all. No further saga starts with them, and running
+    /// ones continue. It reads the records of all sagas that have not ended.
     ///
     /// # Errors
     /// [`SagaError`]. Some versions may be deleted then; the request can be repeated.
     pub async fn delete(&self, name: &str, only: Option<u32>) -> Result<Deleted, SagaError> {
-        let mut versions = versions_of(read(&*self.record_store, Freshness::Linearizable).await?.0, name);
+        let mut versions =
+            versions_of(read(&*self.record_store, Freshness::Linearizable).await?.0, name);
         let highest = versions.last().map(|(version, _)| *version);
-        versions.retain(|(version, entry)| only.is_none_or(|only| only == *version) && !is_removed(entry));
+        versions.retain(|(version, entry)| {
+            only.is_none_or(|only| only == *version) && !is_removed(entry)
+        });
         if versions.is_empty() {
             return Err(Refusal::UnknownDefinition.into());
         }
@@ -126,10 +138,13 @@ impl Sagas {
         let mut used = BTreeSet::new();
         let mut after = String::new();
         loop {
-            let page = self.record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Linearizable).await?;
+            let page =
+                self.record_store.scan(RUNNING, &after, PAGE_LEN, Freshness::Linearizable).await?;
             let Some(last) = page.last() else { return Ok(used) };
             after.clone_from(&last.key);
-            let heads = page.iter().filter_map(|entry| serde_json::from_slice::<Head<'_>>(&entry.value).ok());
+            let heads = page
+                .iter()
+                .filter_map(|entry| serde_json::from_slice::<Head<'_>>(&entry.value).ok());
             used.extend(heads.filter(|head| head.definition == name).map(|head| head.version));
             tokio::task::yield_now().await;
         }

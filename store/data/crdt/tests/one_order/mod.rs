@@ -1,4 +1,5 @@
-//! Compares merged data with a single store that executes all commands in the order of their timestamps.
+//! Compares merged data with a single store that executes all commands in the order of their
+//! timestamps.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
@@ -12,8 +13,8 @@ use std::collections::BTreeMap;
 enum Nature {
     /// The result depends on the arguments only.
     Write,
-    /// It adds to what its replica saw. It survives a concurrent write only if that write is older and the share began
-    /// later.
+    /// It adds to what its replica saw. It survives a concurrent write only if that write is older
+    /// and the share began later.
     Increment(Group),
     /// It removes what its replica saw in a range.
     Range,
@@ -55,21 +56,25 @@ pub fn compare(sent: &[Sent], merged: &Dataset) {
     let mut expect = contents(&dataset, i64::MIN);
     let mut shown = contents(merged, i64::MIN);
     for (at, one) in sent.iter().enumerate() {
-        let is_concurrent = |other: &&Sent| !one.past.contains(other.dot) && !other.past.contains(one.dot);
+        let is_concurrent =
+            |other: &&Sent| !one.past.contains(other.dot) && !other.past.contains(one.dot);
         for other in sent[at + 1..].iter().filter(is_concurrent) {
             for (database, key, is_explained) in meetings(one, other) {
                 let all = expect.keys().chain(shown.keys()).cloned().collect::<Vec<_>>();
                 // The scores of a leaderboard are under `name@season`.
-                let is_at = |at: &Bytes, key: &Bytes| at.split(|byte| *byte == b'@').next() == Some(&key[..]);
-                let meant =
-                    |at: &(u16, Bytes)| at.0 == database && key.as_ref().is_none_or(|key| is_at(&at.1, key));
+                let is_at = |at: &Bytes, key: &Bytes| {
+                    at.split(|byte| *byte == b'@').next() == Some(&key[..])
+                };
+                let meant = |at: &(u16, Bytes)| {
+                    at.0 == database && key.as_ref().is_none_or(|key| is_at(&at.1, key))
+                };
                 for at in all.into_iter().filter(meant) {
                     for contents in [&mut expect, &mut shown] {
                         if !is_explained {
                             contents.remove(&at);
                         } else if let Some((expires_at_ms, _)) = contents.get_mut(&at) {
-                            // Whether a write created the key, and so started without a time to live, depends on what
-                            // its replica saw.
+                            // Whether a write created the key, and so started without a time to
+                            // live, depends on what its replica saw.
                             *expires_at_ms = None;
                         }
                     }
@@ -77,7 +82,8 @@ pub fn compare(sent: &[Sent], merged: &Dataset) {
             }
         }
     }
-    let described = || order.iter().map(|sent| format!("{} {}", sent.dot, described(&sent.commands)));
+    let described =
+        || order.iter().map(|sent| format!("{} {}", sent.dot, described(&sent.commands)));
     assert_eq!(shown, expect, "in the order of timestamps: {:#?}", described().collect::<Vec<_>>());
 }
 
@@ -120,7 +126,9 @@ fn fractional(command: &Command) -> Command {
 /// Writes replace values of other types instead of failing.
 fn evaluate(dataset: &mut Dataset, command: &Command) {
     let now = UnixMs(0);
-    let Outcome::Reply(reply) = dataset.evaluate(now, 0, command).outcome else { panic!("nothing waits") };
+    let Outcome::Reply(reply) = dataset.evaluate(now, 0, command).outcome else {
+        panic!("nothing waits")
+    };
     let removes = matches!(command.spec().name, "srem" | "hdel" | "zrem" | "getex" | "hgetex")
         || Nature::of(command) == Nature::Range;
     if format!("{reply:?}").contains("WRONGTYPE") && !removes {

@@ -1,4 +1,5 @@
-//! Three replicas that clients write to. The network delays, repeats and reorders updates, but delivers causes first.
+//! Three replicas that clients write to. The network delays, repeats and reorders updates, but
+//! delivers causes first.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
@@ -37,7 +38,8 @@ struct PeerStatus {
 struct Replica {
     id: ReplicaId,
     data: MergedData,
-    /// The same replica, but it never releases a register. It must give the same replies and show the same data.
+    /// The same replica, but it never releases a register. It must give the same replies and show
+    /// the same data.
     cached: Option<MergedData>,
     cache_max_bytes: usize,
     seen: VersionVector,
@@ -96,27 +98,37 @@ pub fn evict_all(
 }
 
 /// What clients see: the time to live and the content of each key.
-pub fn contents(dataset: &Dataset, now_ms: i64) -> BTreeMap<(u16, Bytes), (Option<i64>, Vec<String>)> {
+pub fn contents(
+    dataset: &Dataset,
+    now_ms: i64,
+) -> BTreeMap<(u16, Bytes), (Option<i64>, Vec<String>)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let content = |value: Value<'_>| {
         let mut content: Vec<String> = match value {
             Value::String(value) => vec![text(value.bytes())],
-            Value::Hash(hash) => hash.iter().map(|(name, value)| text(&name) + "=" + &text(&value)).collect(),
-            Value::Set(set) => set.iter().map(|member| text(&member)).collect(),
-            Value::SortedSet(set) => {
-                set.iter().map(|(member, score)| format!("{}:{:?}", text(member), score.get())).collect()
+            Value::Hash(hash) => {
+                hash.iter().map(|(name, value)| text(&name) + "=" + &text(&value)).collect()
             }
+            Value::Set(set) => set.iter().map(|member| text(&member)).collect(),
+            Value::SortedSet(set) => set
+                .iter()
+                .map(|(member, score)| format!("{}:{:?}", text(member), score.get()))
+                .collect(),
             Value::List(_) | Value::Stream(_) => panic!("there are no lists or streams"),
         };
         content.sort();
         content.push(value.kind().to_owned());
         content
     };
-    let entries = (0..DATABASES)
-        .flat_map(|database| dataset.entries(database, UnixMs(now_ms)).map(move |held| (database, held)));
+    let entries = (0..DATABASES).flat_map(|database| {
+        dataset.entries(database, UnixMs(now_ms)).map(move |held| (database, held))
+    });
     entries
         .map(|(database, held)| {
-            ((database, Bytes::copy_from_slice(held.key)), (held.expires_at_ms, content(held.value)))
+            (
+                (database, Bytes::copy_from_slice(held.key)),
+                (held.expires_at_ms, content(held.value)),
+            )
         })
         .collect()
 }
@@ -146,7 +158,16 @@ impl World {
         let prefix = if rng.chance(1, 16) { "k".repeat(1_100) } else { String::new() };
         let saves_often = rng.chance(1, 2);
         let keys_expire = rng.chance(1, 3);
-        World { replicas, sent: Vec::new(), now_ms: START_MS, keys_expire, prefix, saves_often, trace, rng }
+        World {
+            replicas,
+            sent: Vec::new(),
+            now_ms: START_MS,
+            keys_expire,
+            prefix,
+            saves_often,
+            trace,
+            rng,
+        }
     }
 
     fn say(&self, what: impl FnOnce() -> String) {
@@ -208,8 +229,9 @@ impl World {
         // No single order explains these, and such runs are not compared with one.
         let terms = Terms { has_local_conditions: self.keys_expire, ..Terms::of("causal") };
         cached.iter_mut().chain([&mut replica.data]).for_each(|data| data.set_terms(terms));
-        let expect =
-            cached.as_mut().map(|cached| cached.evaluate(&no_rows, dot, now_ms, seed, &commands).unwrap());
+        let expect = cached
+            .as_mut()
+            .map(|cached| cached.evaluate(&no_rows, dot, now_ms, seed, &commands).unwrap());
         self.make(at, |data, tables, dot| {
             let evaluated = data.evaluate(tables, dot, now_ms, seed, &commands).unwrap();
             assert!(
@@ -230,13 +252,19 @@ impl World {
     fn make(
         &mut self,
         at: usize,
-        work: impl FnOnce(&mut MergedData, &MemoryTables, Dot) -> Option<(quorate_crdt::Update, Vec<Command>)>,
+        work: impl FnOnce(
+            &mut MergedData,
+            &MemoryTables,
+            Dot,
+        ) -> Option<(quorate_crdt::Update, Vec<Command>)>,
     ) {
         let replica = &mut self.replicas[at];
         let dot = replica.next_dot();
         let past = replica.seen.clone();
         if let Some((update, commands)) = work(&mut replica.data, &replica.tables, dot) {
-            replica.in_cached(|cached, tables| cached.merge(tables, dot, update.time, &update.body).unwrap());
+            replica.in_cached(|cached, tables| {
+                cached.merge(tables, dot, update.time, &update.body).unwrap()
+            });
             replica.seen.raise(dot.replica, dot.sequence);
             replica.log.push(self.sent.len());
             self.sent.push(Sent { dot, time: update.time, body: update.body, past, commands });
@@ -276,12 +304,15 @@ impl World {
         self.replicas[at].peer_status[other] = PeerStatus { seen, now_ms };
     }
 
-    /// The updates that all replicas have and the time that all clocks have passed, as far as this replica knows.
-    /// `None` if it lacks an update that another one had.
+    /// The updates that all replicas have and the time that all clocks have passed, as far as this
+    /// replica knows. `None` if it lacks an update that another one had.
     fn common(&self, at: usize) -> Option<PeerStatus> {
         let replica = &self.replicas[at];
-        let mut common = PeerStatus { seen: replica.seen.clone(), now_ms: self.now_ms + replica.ahead_ms };
-        for (other, peer_status) in replica.peer_status.iter().enumerate().filter(|(other, _)| *other != at) {
+        let mut common =
+            PeerStatus { seen: replica.seen.clone(), now_ms: self.now_ms + replica.ahead_ms };
+        for (other, peer_status) in
+            replica.peer_status.iter().enumerate().filter(|(other, _)| *other != at)
+        {
             if !replica.seen.includes(&peer_status.seen) {
                 return None;
             }
@@ -303,9 +334,14 @@ impl World {
     fn delete_expired(&mut self, at: usize) {
         if let Some(common) = self.common(at) {
             let now_ms = self.now_ms + self.replicas[at].ahead_ms;
-            self.say(|| format!("{} at {now_ms}: deletes what expired before {}", at + 1, common.now_ms));
+            self.say(|| {
+                format!("{} at {now_ms}: deletes what expired before {}", at + 1, common.now_ms)
+            });
             self.make(at, |data, tables, dot| {
-                Some((data.delete_expired(tables, dot, now_ms, common.now_ms, 2).unwrap()?, Vec::new()))
+                Some((
+                    data.delete_expired(tables, dot, now_ms, common.now_ms, 2).unwrap()?,
+                    Vec::new(),
+                ))
             });
         }
     }
@@ -325,7 +361,8 @@ impl World {
         self.say(|| format!("{} restarts", at + 1));
         let replica = &mut self.replicas[at];
         replica.data =
-            MergedData::open(&replica.tables, DATABASES, "causal", quorate_redis_data::HashSeed(7)).unwrap();
+            MergedData::open(&replica.tables, DATABASES, "causal", quorate_redis_data::HashSeed(7))
+                .unwrap();
         replica.data.set_cache_limit(replica.cache_max_bytes);
         for sent in &replica.log[replica.saved.1..] {
             let Sent { dot, time, body, .. } = &self.sent[*sent];
@@ -358,7 +395,10 @@ impl World {
         self.now_ms += 2 * LONG_MS;
         let now_ms = self.now_ms;
         self.make(0, |data, tables, dot| {
-            Some((data.delete_expired(tables, dot, now_ms, now_ms, usize::MAX).unwrap()?, Vec::new()))
+            Some((
+                data.delete_expired(tables, dot, now_ms, now_ms, usize::MAX).unwrap()?,
+                Vec::new(),
+            ))
         });
         self.deliver_all();
         for replica in &mut self.replicas {
@@ -369,7 +409,11 @@ impl World {
         for at in 0..3 {
             self.save(at);
             let data = &self.replicas[at].data;
-            assert_eq!(data.memory_bytes(), data.dataset().memory_bytes(), "no merge state is in memory");
+            assert_eq!(
+                data.memory_bytes(),
+                data.dataset().memory_bytes(),
+                "no merge state is in memory"
+            );
         }
         self.restart(0);
         self.compare("all tombstones are forgotten");
@@ -382,7 +426,9 @@ impl World {
 
     fn deliver_all(&mut self) {
         for at in 0..3 {
-            while (0..self.sent.len()).any(|sent| !self.replicas[at].seen.contains(self.sent[sent].dot)) {
+            while (0..self.sent.len())
+                .any(|sent| !self.replicas[at].seen.contains(self.sent[sent].dot))
+            {
                 self.deliver(at);
             }
         }
@@ -409,7 +455,10 @@ impl World {
             data.merge(&no_rows, *dot, *time, body).unwrap();
         }
         data.check_invariants(&no_rows);
-        assert_eq!(contents(data.dataset(), i64::MIN), contents(self.replicas[0].data.dataset(), i64::MIN));
+        assert_eq!(
+            contents(data.dataset(), i64::MIN),
+            contents(self.replicas[0].data.dataset(), i64::MIN)
+        );
     }
 }
 

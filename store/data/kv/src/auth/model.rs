@@ -15,8 +15,8 @@ pub enum Access {
     Read,
     Write,
     ReadWrite,
-    /// Reading and writing, compaction and backups. Only for all keys of a named keyspace, and not for `default`, whose
-    /// backups contain the users.
+    /// Reading and writing, compaction and backups. Only for all keys of a named keyspace, and not
+    /// for `default`, whose backups contain the users.
     Owner,
 }
 
@@ -73,8 +73,8 @@ pub struct Role {
 pub struct User {
     /// The hash of the password. `None`: the user logs in only with a client certificate.
     pub password_hash: Option<Bytes>,
-    /// The access revision at which the user was created, or got this password or these homes. Tokens that were signed
-    /// for an earlier revision are invalid.
+    /// The access revision at which the user was created, or got this password or these homes.
+    /// Tokens that were signed for an earlier revision are invalid.
     pub since: u64,
     pub roles: BTreeSet<String>,
     /// The names of the keyspaces that the user gets without selecting one. Empty: the shared ones.
@@ -110,7 +110,10 @@ impl User {
 
 impl fmt::Debug for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("User").field("since", &self.since).field("roles", &self.roles).finish_non_exhaustive()
+        f.debug_struct("User")
+            .field("since", &self.since)
+            .field("roles", &self.roles)
+            .finish_non_exhaustive()
     }
 }
 
@@ -126,14 +129,23 @@ pub struct Auth {
 
 impl Default for Auth {
     fn default() -> Self {
-        Auth { enabled: false, revision: 1, secret: Bytes::new(), users: OrdMap::new(), roles: OrdMap::new() }
+        Auth {
+            enabled: false,
+            revision: 1,
+            secret: Bytes::new(),
+            users: OrdMap::new(),
+            roles: OrdMap::new(),
+        }
     }
 }
 
 impl fmt::Debug for Auth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut shown = f.debug_struct("Auth");
-        shown.field("enabled", &self.enabled).field("revision", &self.revision).finish_non_exhaustive()
+        shown
+            .field("enabled", &self.enabled)
+            .field("revision", &self.revision)
+            .finish_non_exhaustive()
     }
 }
 
@@ -177,10 +189,12 @@ impl Auth {
     }
 }
 
-/// A change of the access rules. Each effective change increases their revision, except [`AuthCommand::Enable`].
+/// A change of the access rules. Each effective change increases their revision, except
+/// [`AuthCommand::Enable`].
 #[derive(Clone, PartialEq, Eq)]
 pub enum AuthCommand {
-    /// Enables access control. If it is already enabled, this only sets a secret if there is none, as after a restore.
+    /// Enables access control. If it is already enabled, this only sets a secret if there is none,
+    /// as after a restore.
     Enable {
         /// Signs tokens from now on. Random; the proposer creates it.
         secret: Bytes,
@@ -238,7 +252,8 @@ pub enum AuthCommand {
         name: String,
         password_hash: Option<Bytes>,
         acl: String,
-        /// The revision of the access rules that these are derived from. With another one, the command is rejected.
+        /// The revision of the access rules that these are derived from. With another one, the
+        /// command is rejected.
         revision: u64,
     },
 }
@@ -259,7 +274,9 @@ impl fmt::Debug for AuthCommand {
             AuthCommand::RoleAdd { name } => ("RoleAdd", name.as_str()),
             AuthCommand::RoleDelete { name } => ("RoleDelete", name.as_str()),
             AuthCommand::RoleGrantPermission { role, .. } => ("RoleGrantPermission", role.as_str()),
-            AuthCommand::RoleRevokePermission { role, .. } => ("RoleRevokePermission", role.as_str()),
+            AuthCommand::RoleRevokePermission { role, .. } => {
+                ("RoleRevokePermission", role.as_str())
+            }
         };
         f.debug_tuple(what).field(&whom).finish()
     }
@@ -271,7 +288,8 @@ pub enum By {
     /// A user who was authenticated by a front end.
     User {
         name: String,
-        /// The revision of the access rules that the front end knew. If it has changed since, the command is rejected.
+        /// The revision of the access rules that the front end knew. If it has changed since, the
+        /// command is rejected.
         auth_revision: u64,
     },
     /// A node, or the program that embeds it. It has all permissions.

@@ -1,7 +1,7 @@
 //! Decides whether a user has the required permissions.
 //!
-//! A request can need thousands of permissions, and a user can have thousands. So the user's ranges are sorted and
-//! merged once for a request, and the keys of each lease are checked once.
+//! A request can need thousands of permissions, and a user can have thousands. So the user's ranges
+//! are sorted and merged once for a request, and the keys of each lease are checked once.
 
 use super::need::Need;
 use crate::auth::{Access, Auth, By, Permission, Scope, User};
@@ -33,12 +33,12 @@ impl Right {
 }
 
 impl Auth {
-    /// Whether `by` has the permissions for all of `needs` in a keyspace. Without a user, only if access control is
-    /// disabled.
+    /// Whether `by` has the permissions for all of `needs` in a keyspace. Without a user, only if
+    /// access control is disabled.
     ///
     /// # Errors
-    /// [`Refusal::UserNameEmpty`] without a user, [`Refusal::AuthRevisionOld`], [`Refusal::PermissionDenied`], or an
-    /// error of `lease_keys`.
+    /// [`Refusal::UserNameEmpty`] without a user, [`Refusal::AuthRevisionOld`],
+    /// [`Refusal::PermissionDenied`], or an error of `lease_keys`.
     pub(crate) fn decide<E: From<Refusal>>(
         &self,
         by: Option<&By>,
@@ -62,12 +62,16 @@ impl Auth {
         if is_old {
             return Err(Refusal::AuthRevisionOld.into());
         }
-        let user =
-            self.users.get(name).filter(|user| !user.is_disabled()).ok_or(Refusal::PermissionDenied)?;
+        let user = self
+            .users
+            .get(name)
+            .filter(|user| !user.is_disabled())
+            .ok_or(Refusal::PermissionDenied)?;
         if user.is_root() {
             return Ok(());
         }
-        let [read, write] = [Right::Read, Right::Write].map(|right| Granted::new(self, user, scope, right));
+        let [read, write] =
+            [Right::Read, Right::Write].map(|right| Granted::new(self, user, scope, right));
         let mut leases = BTreeSet::new();
         let mut all_keys = |id, granted: &Granted<'_>| {
             let is_new = leases.insert((id, granted.right == Right::Write));
@@ -89,10 +93,12 @@ impl Auth {
                 Need::WriteLease(id) => all_keys(*id, &write)?,
                 Need::User(other) => name == *other,
                 Need::Role(role) => user.roles.contains(*role),
-                Need::Admitted => user.has_home(scope) || self.permissions(user, scope).next().is_some(),
-                Need::Owner => {
-                    self.permissions(user, scope).any(|permission| permission.access == Access::Owner)
+                Need::Admitted => {
+                    user.has_home(scope) || self.permissions(user, scope).next().is_some()
                 }
+                Need::Owner => self
+                    .permissions(user, scope)
+                    .any(|permission| permission.access == Access::Owner),
                 Need::Root => false,
             };
             if !has {
@@ -102,8 +108,8 @@ impl Auth {
         Ok(())
     }
 
-    /// The keys of a keyspace that `user` may read, and those that it may write. Each list is sorted, and its spans
-    /// neither overlap nor touch.
+    /// The keys of a keyspace that `user` may read, and those that it may write. Each list is
+    /// sorted, and its spans neither overlap nor touch.
     #[must_use]
     pub fn spans(&self, user: &User, scope: Scope<'_>) -> [Vec<KeySpan>; 2] {
         [Right::Read, Right::Write].map(|right| match user.is_root() {
@@ -113,12 +119,23 @@ impl Auth {
     }
 
     /// The permissions of `user` that apply to a keyspace.
-    fn permissions<'a>(&'a self, user: &'a User, scope: Scope<'a>) -> impl Iterator<Item = &'a Permission> {
+    fn permissions<'a>(
+        &'a self,
+        user: &'a User,
+        scope: Scope<'a>,
+    ) -> impl Iterator<Item = &'a Permission> {
         let is_home = user.has_home(scope);
-        let all =
-            user.roles.iter().filter_map(|role| self.roles.get(role)).flat_map(|role| &role.permissions);
+        let all = user
+            .roles
+            .iter()
+            .filter_map(|role| self.roles.get(role))
+            .flat_map(|role| &role.permissions);
         all.filter(move |permission| {
-            if permission.keyspace.is_empty() { is_home } else { permission.keyspace == scope.keyspace }
+            if permission.keyspace.is_empty() {
+                is_home
+            } else {
+                permission.keyspace == scope.keyspace
+            }
         })
     }
 }
@@ -144,7 +161,9 @@ impl<'a> Granted<'a> {
 
     fn ranges(&self) -> impl Iterator<Item = &'a KeyRange> {
         let permissions = self.auth.permissions(self.user, self.scope);
-        permissions.filter(|permission| self.right.is_in(permission)).map(|permission| &permission.range)
+        permissions
+            .filter(|permission| self.right.is_in(permission))
+            .map(|permission| &permission.range)
     }
 
     fn merged(&self) -> Vec<KeySpan> {
@@ -179,7 +198,8 @@ impl<'a> Granted<'a> {
     /// Whether the permissions together cover all of `range`.
     fn has(&self, range: &KeyRange) -> bool {
         if range.is_one_key() || range.is_empty() {
-            // A range that ends before it starts contains no key. The user still needs a permission for its start.
+            // A range that ends before it starts contains no key. The user still needs a permission
+            // for its start.
             return self.has_key(&range.key);
         }
         let covers = |end: &Bytes| !range.is_open() && *end >= range.end;

@@ -48,7 +48,8 @@ pub fn needs(command: &Command) -> Vec<Need<'_>> {
     needs
 }
 
-/// The permissions that a transaction needs. Includes all conditions and both branches, also of nested transactions.
+/// The permissions that a transaction needs. Includes all conditions and both branches, also of
+/// nested transactions.
 #[must_use]
 pub fn txn_needs(txn: &TxnRequest) -> Vec<Need<'_>> {
     let mut needs = vec![Need::Anybody];

@@ -1,23 +1,24 @@
 //! Sessions, in which a repeated write is executed only once.
 //!
-//! **Problem:** a client that gets no response does not know whether its write was executed. If it sends the write
-//! again, the write may be executed twice.
+//! **Problem:** a client that gets no response does not know whether its write was executed. If it
+//! sends the write again, the write may be executed twice.
 //!
-//! **Idea:** the client numbers its writes within a session, and the state machine stores the responses. A repeated
-//! number gets the stored response and changes nothing. The client also reports the number up to which it has all
-//! responses, and those are deleted.
+//! **Idea:** the client numbers its writes within a session, and the state machine stores the
+//! responses. A repeated number gets the stored response and changes nothing. The client also
+//! reports the number up to which it has all responses, and those are deleted.
 //!
-//! **Invariant:** for each session and number, at most one write is executed. A write is rejected if its session no
-//! longer exists or if the response to its number was deleted.
+//! **Invariant:** for each session and number, at most one write is executed. A write is rejected
+//! if its session no longer exists or if the response to its number was deleted.
 //!
-//! Limits: [`KvOptions::sessions_max`](crate::KvOptions) sessions, where a new one replaces the one that was idle for
-//! the longest time; [`WINDOW`] numbers after the acknowledged one; [`KEPT_LEN_MAX_BYTES`] of responses in a session.
-//! Larger responses are not stored, and a repeated write then gets [`Outcome::DoneBefore`].
+//! Limits: [`KvOptions::sessions_max`](crate::KvOptions) sessions, where a new one replaces the one
+//! that was idle for the longest time; [`WINDOW`] numbers after the acknowledged one;
+//! [`KEPT_LEN_MAX_BYTES`] of responses in a session. Larger responses are not stored, and a
+//! repeated write then gets [`Outcome::DoneBefore`].
 //!
 //! Rejections are not stored. A rejected write has changed nothing, so it can be tried again.
 //!
-//! Source: Raft dissertation §6.3. The id of a session is the index of the entry that opened it, so ids are never
-//! reused.
+//! Source: Raft dissertation §6.3. The id of a session is the index of the entry that opened it, so
+//! ids are never reused.
 
 mod response;
 
@@ -36,10 +37,11 @@ use std::ops::Bound;
 pub const WINDOW: u64 = 256;
 /// Maximum size of the responses that a session stores.
 pub const KEPT_LEN_MAX_BYTES: u64 = 256 << 10;
-/// A response that costs more is not built for a session. The cost of a pair is above its encoded size.
+/// A response that costs more is not built for a session. The cost of a pair is above its encoded
+/// size.
 pub(crate) const KEPT_COST_MAX_BYTES: u64 = 4 * KEPT_LEN_MAX_BYTES;
-/// The time of the last use is updated at most once per this much log time, because idle times are measured in
-/// hours.
+/// The time of the last use is updated at most once per this much log time, because idle times are
+/// measured in hours.
 const USE_GRAIN_NS: u64 = 60 * 1_000_000_000;
 
 /// What happens to a numbered write.
@@ -50,8 +52,8 @@ pub(crate) enum Admission {
     New(Session),
 }
 
-/// Checks a numbered write. The session of another user counts as missing, so that nobody can read its responses by
-/// guessing a number.
+/// Checks a numbered write. The session of another user counts as missing, so that nobody can read
+/// its responses by guessing a number.
 pub(crate) fn admit(
     store: &Store,
     write: SessionWrite,
@@ -82,8 +84,14 @@ pub(crate) fn admit(
 }
 
 impl SessionIndex {
-    /// Opens a session that only `user` can use, one of at most `max`. An empty name means an anonymous client.
-    pub(crate) fn begin(&mut self, store: &mut Store, user: &str, max: usize) -> Result<Outcome, ReadError> {
+    /// Opens a session that only `user` can use, one of at most `max`. An empty name means an
+    /// anonymous client.
+    pub(crate) fn begin(
+        &mut self,
+        store: &mut Store,
+        user: &str,
+        max: usize,
+    ) -> Result<Outcome, ReadError> {
         if self.len() >= max
             && let Some(idle) = self.most_idle()
         {
@@ -154,8 +162,11 @@ fn drop_responses(store: &mut Store, id: SessionId, upto: u64) -> Result<u64, Ta
     let from = session_rows::response_key(id, 0);
     let to = session_rows::response_key(id, upto);
     let keys = (Bound::Included(&from[..]), Bound::Included(&to[..]));
-    let rows: Vec<_> =
-        store.rows.read().range(row::SESSIONS, keys, Direction::Forward).collect::<Result<_, _>>()?;
+    let rows: Vec<_> = store
+        .rows
+        .read()
+        .range(row::SESSIONS, keys, Direction::Forward)
+        .collect::<Result<_, _>>()?;
     let mut len_bytes = 0;
     for (key, value) in rows {
         len_bytes += value.len() as u64;

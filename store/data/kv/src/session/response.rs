@@ -36,9 +36,12 @@ mod tests {
 
     #[test]
     fn responses_round_trip_and_truncated_ones_are_rejected() {
-        let nested =
-            TxnResponse { succeeded: false, responses: vec![OperationResponse::Put { prev_kv: None }] };
-        let range = RangeResponse { kvs: vec![pair(None), pair(Some(LeaseId(-7)))], more: true, count: 9 };
+        let nested = TxnResponse {
+            succeeded: false,
+            responses: vec![OperationResponse::Put { prev_kv: None }],
+        };
+        let range =
+            RangeResponse { kvs: vec![pair(None), pair(Some(LeaseId(-7)))], more: true, count: 9 };
         let responses = vec![
             OperationResponse::Range(range),
             OperationResponse::Delete { deleted: 1, prev_kvs: vec![pair(None)] },

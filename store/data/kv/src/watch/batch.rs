@@ -1,7 +1,8 @@
 //! Events that many messages share.
 //!
-//! One event can go to thousands of watchers. So the events are stored once, in an immutable [`EventBatch`]. A message
-//! has a counted reference to a part of it. Another watcher then needs no copy and no allocation.
+//! One event can go to thousands of watchers. So the events are stored once, in an immutable
+//! [`EventBatch`]. A message has a counted reference to a part of it. Another watcher then needs no
+//! copy and no allocation.
 
 use crate::event::{Event, EventKind};
 use crate::request::KeyValue;
@@ -103,7 +104,8 @@ impl EventList {
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         if self.len() == self.batch.events.len() {
-            return self.batch.len_bytes + if self.with_prev_kv { self.batch.prev_len_bytes } else { 0 };
+            return self.batch.len_bytes
+                + if self.with_prev_kv { self.batch.prev_len_bytes } else { 0 };
         }
         self.events().iter().map(|event| self.one_len_bytes(event)).sum()
     }
@@ -120,7 +122,8 @@ impl EventList {
             len_bytes += self.one_len_bytes(event);
             len_bytes <= limit_len_bytes
         });
-        let taken = u32::try_from(taken.count()).expect("the list has fewer than 2^32 events").max(1);
+        let taken =
+            u32::try_from(taken.count()).expect("the list has fewer than 2^32 events").max(1);
         let front = EventList { end: self.start + taken, ..self.clone() };
         self.start = front.end;
         front
@@ -190,7 +193,11 @@ impl<'a> Selector<'a> {
     }
 
     /// The events at `positions` (ascending) that pass `filter`.
-    pub(super) fn select(&mut self, positions: impl Iterator<Item = u32>, filter: Filter) -> Arc<EventBatch> {
+    pub(super) fn select(
+        &mut self,
+        positions: impl Iterator<Item = u32>,
+        filter: Filter,
+    ) -> Arc<EventBatch> {
         let events = self.events;
         self.picks.clear();
         self.picks.extend(positions.filter(|p| filter.passes(&events[*p as usize])));

@@ -24,15 +24,16 @@ use std::time::Duration;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct HubOptions {
-    /// Time without events after which a watcher gets a progress report, if it requested them. A random delay of up to
-    /// a tenth is added. Not zero.
+    /// Time without events after which a watcher gets a progress report, if it requested them. A
+    /// random delay of up to a tenth is added. Not zero.
     pub progress_interval: Duration,
     /// Larger messages are split for watchers that allow it. A single event is never split.
     pub fragment_len_bytes: usize,
     /// Maximum size of the unread messages in one stream. Not zero.
     pub window_len_bytes: usize,
-    /// If the unread events of all streams reach this size, only streams without unread events get more. At twice this
-    /// size, no stream does. Events that several streams share count once. Not zero.
+    /// If the unread events of all streams reach this size, only streams without unread events get
+    /// more. At twice this size, no stream does. Events that several streams share count once. Not
+    /// zero.
     pub unread_len_bytes: usize,
     pub watchers_max: usize,
 }
@@ -55,7 +56,8 @@ pub enum HubInput<'a> {
     Open { stream: StreamId },
     /// A client sent a request. Ignored if the stream is closed.
     Request { stream: StreamId, request: WatchRequest },
-    /// The front end has written messages with this total [`WatchMessage::len_bytes`]. Ignored if the stream is closed.
+    /// The front end has written messages with this total [`WatchMessage::len_bytes`]. Ignored if
+    /// the stream is closed.
     Consumed { stream: StreamId, len_bytes: usize },
     /// The client has disconnected and gets no more messages.
     Close { stream: StreamId },
@@ -131,12 +133,13 @@ impl WatchHub {
         }
     }
 
-    /// Processes one input and appends the messages to `out`. `view` is the newest one, and never older than in an
-    /// earlier step. The messages to a stream must be written in the order of `out`.
+    /// Processes one input and appends the messages to `out`. `view` is the newest one, and never
+    /// older than in an earlier step. The messages to a stream must be written in the order of
+    /// `out`.
     ///
     /// # Errors
-    /// [`HistoryError`] if a tick could not read the history. The messages in `out` are still valid. The affected
-    /// watchers keep their positions, and a later tick tries again.
+    /// [`HistoryError`] if a tick could not read the history. The messages in `out` are still
+    /// valid. The affected watchers keep their positions, and a later tick tries again.
     ///
     /// # Panics
     /// If the driver breaks the rules above, or consumes more than was sent.
@@ -199,12 +202,14 @@ impl WatchHub {
         self.streams.len()
     }
 
-    /// Handles revisions in the view that no input reported. Ends the watchers whose next revision was compacted.
+    /// Handles revisions in the view that no input reported. Ends the watchers whose next revision
+    /// was compacted.
     fn follow(&mut self, view: &dyn History, out: &mut Vec<(StreamId, WatchMessage)>) {
         if view.revision() > self.revision {
             self.fall_behind(view.revision());
         }
-        while let Some((_, slot)) = self.lagging.first().copied().filter(|(next, _)| *next < view.compacted())
+        while let Some((_, slot)) =
+            self.lagging.first().copied().filter(|(next, _)| *next < view.compacted())
         {
             self.end_compacted(slot, view.compacted(), out);
         }
@@ -230,7 +235,11 @@ impl WatchHub {
         compact_revision: Revision,
         out: &mut Vec<(StreamId, WatchMessage)>,
     ) {
-        assert_eq!(self.watchers[slot].phase, Phase::Lagging, "a synced watcher does not need the history");
+        assert_eq!(
+            self.watchers[slot].phase,
+            Phase::Lagging,
+            "a synced watcher does not need the history"
+        );
         coverage_points::WATCH_COMPACTED.reach();
         let ended = self.end(slot);
         self.respond(ended.stream, WatchMessage::Compacted { id: ended.id, compact_revision }, out);

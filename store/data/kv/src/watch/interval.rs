@@ -1,14 +1,16 @@
 //! Finds the key ranges that contain a key.
 //!
-//! This is an interval tree: a search tree by (from, to) in which each node has the largest end in its subtree. So a
-//! search skips ranges that end too early or start too late. The tree is balanced as a treap, with random priorities.
-//! With n ranges, an insertion, a removal or a lookup costs O(log n) expected. A search costs O(log n), and up to O(log
-//! n) more per hit, but only O(1) if the hits are neighbors.
+//! This is an interval tree: a search tree by (from, to) in which each node has the largest end in
+//! its subtree. So a search skips ranges that end too early or start too late. The tree is balanced
+//! as a treap, with random priorities. With n ranges, an insertion, a removal or a lookup costs
+//! O(log n) expected. A search costs O(log n), and up to O(log n) more per hit, but only O(1) if
+//! the hits are neighbors.
 //!
-//! **Invariant:** the nodes are in order by (from, to), without duplicates. No child has a higher priority than its
-//! parent. `max_to` is the largest `to` in the subtree.
+//! **Invariant:** the nodes are in order by (from, to), without duplicates. No child has a higher
+//! priority than its parent. `max_to` is the largest `to` in the subtree.
 //!
-//! **Source:** Cormen et al., "Introduction to Algorithms", §14.3; Seidel, Aragon: "Randomized search trees" (1996).
+//! **Source:** Cormen et al., "Introduction to Algorithms", §14.3; Seidel, Aragon: "Randomized
+//! search trees" (1996).
 
 use super::slab::{GroupSlot, Slab, Slot, slot};
 use quorate_types::{Bytes, Rng};
@@ -80,7 +82,8 @@ impl IntervalTree {
         let priority = self.rng.next_u64();
         let (left, right) = self.split(self.root, &span);
         let max_to = span.1.clone();
-        let node = self.nodes.insert(Node { span, group, max_to, priority, left: None, right: None });
+        let node =
+            self.nodes.insert(Node { span, group, max_to, priority, left: None, right: None });
         let left = self.merge(left, Some(node));
         self.root = self.merge(left, right);
     }
@@ -158,7 +161,8 @@ impl IntervalTree {
 
     fn refresh(&mut self, slot: NodeSlot) {
         let node = &self.nodes[slot];
-        let below = [node.left, node.right].into_iter().flatten().map(|child| &self.nodes[child].max_to);
+        let below =
+            [node.left, node.right].into_iter().flatten().map(|child| &self.nodes[child].max_to);
         let max_to = below.fold(&node.span.1, Ord::max).clone();
         self.nodes[slot].max_to = max_to;
     }
@@ -195,7 +199,9 @@ mod tests {
         let length = if rng.chance(1, 2) { 3 } else { 100 };
         let to = match rng.chance(1, 10) {
             true => RangeEnd::Unbounded,
-            false => RangeEnd::Key(Bytes::from(vec![from.saturating_add(1 + rng.below(length) as u8)])),
+            false => {
+                RangeEnd::Key(Bytes::from(vec![from.saturating_add(1 + rng.below(length) as u8)]))
+            }
         };
         (Bytes::from(vec![from]), to)
     }
@@ -219,7 +225,8 @@ mod tests {
             for byte in 0..=u8::MAX {
                 let mut hits = Vec::new();
                 tree.search(&[byte], &mut |group| hits.push(group.position()));
-                let expect = list.iter().filter(|((from, to), _)| from[0] <= byte && to.is_beyond(&[byte]));
+                let expect =
+                    list.iter().filter(|((from, to), _)| from[0] <= byte && to.is_beyond(&[byte]));
                 assert_eq!(
                     hits,
                     expect.map(|(_, group)| *group).collect::<Vec<_>>(),

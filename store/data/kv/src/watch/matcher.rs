@@ -1,9 +1,11 @@
 //! Finds the synced watchers for the key of an event.
 //!
-//! Watchers with the same range form a group, and their events are selected and copied only once. A map contains the
-//! groups of single keys, and an [`IntervalTree`] those of ranges. An event costs O(log groups) plus its hits.
+//! Watchers with the same range form a group, and their events are selected and copied only once. A
+//! map contains the groups of single keys, and an [`IntervalTree`] those of ranges. An event costs
+//! O(log groups) plus its hits.
 //!
-//! **Invariant:** a group has at least one member, and the recorded place of each member is correct.
+//! **Invariant:** a group has at least one member, and the recorded place of each member is
+//! correct.
 
 use super::interval::{IntervalTree, RangeEnd, Span};
 use super::slab::{GroupSlot, Slab, WatcherSlot};
@@ -62,7 +64,8 @@ impl Matcher {
         group
     }
 
-    /// Removes the watcher at `position`. Returns the watcher that has moved there, if there is one.
+    /// Removes the watcher at `position`. Returns the watcher that has moved there, if there is
+    /// one.
     #[must_use]
     pub(super) fn remove(&mut self, position: WatcherPosition) -> Option<WatcherSlot> {
         let group = &mut self.groups[position.group];
@@ -94,7 +97,9 @@ impl Matcher {
     pub(super) fn iter(&self) -> impl Iterator<Item = (WatcherSlot, WatcherPosition, &KeyRange)> {
         self.groups.iter().flat_map(|(group, entry)| {
             let numbered = entry.members.iter().enumerate();
-            numbered.map(move |(member, watcher)| (*watcher, WatcherPosition { group, member }, &entry.range))
+            numbered.map(move |(member, watcher)| {
+                (*watcher, WatcherPosition { group, member }, &entry.range)
+            })
         })
     }
 

@@ -4,7 +4,8 @@ use super::batch::EventList;
 use crate::request::{KeyRange, Refusal};
 use quorate_types::Revision;
 
-/// The size of a message without events in the window of its stream. So at most window / this messages are unread.
+/// The size of a message without events in the window of its stream. So at most window / this
+/// messages are unread.
 pub const MESSAGE_LEN_BYTES: usize = 128;
 
 /// A stream of requests and messages of one client. The driver chooses the id and never reuses it.
@@ -16,25 +17,27 @@ pub struct StreamId(pub u64);
 pub enum WatchRequest {
     /// Creates a watcher. The response is [`WatchMessage::Created`] or [`WatchMessage::Refused`].
     Create(WatchSpec),
-    /// The front end has rejected a watcher. The hub sends [`WatchMessage::Refused`] in the correct order among the
-    /// other responses.
+    /// The front end has rejected a watcher. The hub sends [`WatchMessage::Refused`] in the correct
+    /// order among the other responses.
     Refuse(WatchRefusal),
-    /// Ends a watcher. The response is [`WatchMessage::Canceled`], or nothing if there is no watcher with this id.
+    /// Ends a watcher. The response is [`WatchMessage::Canceled`], or nothing if there is no
+    /// watcher with this id.
     Cancel { id: i64 },
-    /// Requests the progress of the whole stream. The response is one [`WatchMessage::Progress`] without an id, as soon
-    /// as all watchers of the stream are synced. Further requests until then are combined with this one.
+    /// Requests the progress of the whole stream. The response is one [`WatchMessage::Progress`]
+    /// without an id, as soon as all watchers of the stream are synced. Further requests until then
+    /// are combined with this one.
     Progress,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct WatchSpec {
-    /// The id of the watcher in its stream. For `None` or 0, the hub uses the lowest one that it has not assigned yet,
-    /// from 0.
+    /// The id of the watcher in its stream. For `None` or 0, the hub uses the lowest one that it
+    /// has not assigned yet, from 0.
     pub id: Option<i64>,
     /// The keys to watch. An empty first key means the lowest possible one.
     pub range: KeyRange,
-    /// The first revision to send; 0 means the next one. Before a future revision, the watcher gets neither events nor
-    /// progress.
+    /// The first revision to send; 0 means the next one. Before a future revision, the watcher gets
+    /// neither events nor progress.
     pub start_revision: i64,
     /// Adds the pairs before the change, if the history contains them.
     pub prev_kv: bool,
@@ -59,8 +62,8 @@ pub enum WatchMessage {
     /// Changes of the watcher's keys.
     Events {
         id: i64,
-        /// With this message, all events of the watcher up to this revision were sent. For fragments, this is true
-        /// after the last one.
+        /// With this message, all events of the watcher up to this revision were sent. For
+        /// fragments, this is true after the last one.
         revision: Revision,
         /// In order, and never empty.
         events: EventList,
@@ -100,8 +103,8 @@ pub enum WatchRefusal {
     Compacted,
     /// The stream already has [`STREAM_WATCHERS_MAX`](super::STREAM_WATCHERS_MAX) watchers.
     StreamFull,
-    /// The hub already has [`HubOptions::watchers_max`](super::HubOptions::watchers_max) watchers, or their
-    /// keys are too long.
+    /// The hub already has [`HubOptions::watchers_max`](super::HubOptions::watchers_max) watchers,
+    /// or their keys are too long.
     HubFull,
     /// The client has too many watchers. The front end detects this.
     ClientFull,
@@ -113,13 +116,15 @@ pub enum StreamEnd {
     /// There are already [`STREAMS_MAX`](super::STREAMS_MAX) streams.
     TooManyStreams,
     /// The client sent more requests although more than
-    /// [`STREAM_RESPONSES_LEN_BYTES`](super::STREAM_RESPONSES_LEN_BYTES) beyond its window were unread.
+    /// [`STREAM_RESPONSES_LEN_BYTES`](super::STREAM_RESPONSES_LEN_BYTES) beyond its window were
+    /// unread.
     Overrun,
 }
 
 impl WatchMessage {
-    /// The size of the message in the window of its stream, until [`HubInput::Consumed`](super::HubInput::Consumed)
-    /// releases it. At most slightly more than its protobuf encoding.
+    /// The size of the message in the window of its stream, until
+    /// [`HubInput::Consumed`](super::HubInput::Consumed) releases it. At most slightly more than
+    /// its protobuf encoding.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
         match self {

@@ -1,9 +1,10 @@
 //! Entries at fixed positions, identified by a small number.
 //!
-//! Watchers, streams and groups refer to each other. A slot needs only four bytes and one array access.
+//! Watchers, streams and groups refer to each other. A slot needs only four bytes and one array
+//! access.
 //!
-//! **Invariant:** a slot is reused only after its entry was removed. Before that, all references to the entry must be
-//! removed.
+//! **Invariant:** a slot is reused only after its entry was removed. Before that, all references to
+//! the entry must be removed.
 
 use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};
@@ -43,7 +44,8 @@ macro_rules! slot {
 }
 pub(super) use slot;
 
-/// A [`slab::Slab`] with typed slots of four bytes. It reuses the slot that was freed last, so it is deterministic.
+/// A [`slab::Slab`] with typed slots of four bytes. It reuses the slot that was freed last, so it
+/// is deterministic.
 #[derive(Debug)]
 pub(super) struct Slab<S, T>(slab::Slab<T>, PhantomData<S>);
 

@@ -1,19 +1,19 @@
 //! A stream of one client: its watchers, and the window that limits its unread messages.
 //!
-//! Every message takes up space in the window until the front end has written it. Events are sent only while the window
-//! is open. It closes when it is full, and opens again when half of it is free. So a slow reader gets a few large
-//! messages and not many small ones.
+//! Every message takes up space in the window until the front end has written it. Events are sent
+//! only while the window is open. It closes when it is full, and opens again when half of it is
+//! free. So a slow reader gets a few large messages and not many small ones.
 
 use super::message::StreamId;
 use super::slab::WatcherSlot;
 use super::unread::Held;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum size of the unread messages in a stream, before its watchers start lagging. It can be exceeded by one
-/// message, because a revision is never split to fit.
+/// Maximum size of the unread messages in a stream, before its watchers start lagging. It can be
+/// exceeded by one message, because a revision is never split to fit.
 pub const STREAM_WINDOW_LEN_BYTES: usize = 4 << 20;
-/// Maximum size of unread responses beyond the window. A client that sends more requests without reading is
-/// disconnected.
+/// Maximum size of unread responses beyond the window. A client that sends more requests without
+/// reading is disconnected.
 pub const STREAM_RESPONSES_LEN_BYTES: usize = 16 << 20;
 
 /// Counts the bytes that were sent but not consumed.
@@ -54,7 +54,10 @@ impl Window {
     }
 
     pub(super) fn give_back(&mut self, len_bytes: usize) {
-        assert!(len_bytes <= self.unread_len_bytes, "a stream consumes only messages that were sent");
+        assert!(
+            len_bytes <= self.unread_len_bytes,
+            "a stream consumes only messages that were sent"
+        );
         self.unread_len_bytes -= len_bytes;
         self.responses_len_bytes = self.responses_len_bytes.min(self.unread_len_bytes);
         self.full &= self.unread_len_bytes > self.limit_len_bytes / 2;

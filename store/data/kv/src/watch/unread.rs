@@ -1,10 +1,12 @@
 //! Counts the memory for events that clients have not read.
 //!
-//! **Problem:** each stream has a window, but thousands of streams whose clients do not read can still fill the memory.
+//! **Problem:** each stream has a window, but thousands of streams whose clients do not read can
+//! still fill the memory.
 //!
-//! **Idea:** streams with the same events share them. All events that were read or applied together are a *run*. It
-//! counts once, until its last stream has consumed it. If too much is unread, only streams without unread events get
-//! more, so clients that read are not affected. At twice the limit, no stream gets more.
+//! **Idea:** streams with the same events share them. All events that were read or applied together
+//! are a *run*. It counts once, until its last stream has consumed it. If too much is unread, only
+//! streams without unread events get more, so clients that read are not affected. At twice the
+//! limit, no stream gets more.
 //!
 //! **Invariant:** a run counts exactly as long as a stream uses it.
 
@@ -22,7 +24,8 @@ struct Run {
     len_bytes: usize,
     /// The size of all messages with events of this run.
     sent_len_bytes: usize,
-    /// How many more events can be copied for watchers with different ranges before the copies count.
+    /// How many more events can be copied for watchers with different ranges before the copies
+    /// count.
     free_copies: usize,
     /// The size of the further copies. They share their keys and values.
     copied_len_bytes: usize,
@@ -68,9 +71,16 @@ impl Unread {
 
     /// Starts a run. [`Unread::end`] must follow.
     pub(super) fn begin(&mut self, events: &[Event]) -> RunSlot {
-        let len_bytes = events.iter().map(|event| event_len_bytes(event) + prev_len_bytes(event)).sum();
+        let len_bytes =
+            events.iter().map(|event| event_len_bytes(event) + prev_len_bytes(event)).sum();
         let free_copies = events.len();
-        self.runs.insert(Run { len_bytes, sent_len_bytes: 0, free_copies, copied_len_bytes: 0, holders: 1 })
+        self.runs.insert(Run {
+            len_bytes,
+            sent_len_bytes: 0,
+            free_copies,
+            copied_len_bytes: 0,
+            holders: 1,
+        })
     }
 
     /// Counts events of a run that were copied for a watcher.

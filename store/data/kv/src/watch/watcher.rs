@@ -32,8 +32,8 @@ pub(super) struct Watcher {
     pub(super) filter: Filter,
     pub(super) prev_kv: bool,
     pub(super) fragment: bool,
-    /// Earlier events must not be sent: they are before the start or were already sent. Not updated while the watcher
-    /// is synced.
+    /// Earlier events must not be sent: they are before the start or were already sent. Not updated
+    /// while the watcher is synced.
     pub(super) next: Revision,
     pub(super) phase: Phase,
     pub(super) progress: Option<ProgressTimer>,

@@ -2,8 +2,8 @@
 
 use super::{abc, apply, delete, do_put, empty, grant, one, put, range, read};
 use quorate_kv::{
-    ALARMS_MAX, Alarm, AlarmCommand, AlarmKind, Command, KeyRange, Kv, Operation, Outcome, Quota, RaisedBy,
-    Refusal, TxnRequest, deleted_len_bytes, growth_len_bytes, verify,
+    ALARMS_MAX, Alarm, AlarmCommand, AlarmKind, Command, KeyRange, Kv, Operation, Outcome, Quota,
+    RaisedBy, Refusal, TxnRequest, deleted_len_bytes, growth_len_bytes, verify,
 };
 use quorate_types::{LeaseId, NodeId, Revision};
 
@@ -37,7 +37,10 @@ fn txn(operations: Vec<Operation>) -> Command {
 fn without_space_only_growing_commands_are_rejected() {
     let mut kv = abc();
     grant(&mut kv, 1, 10).unwrap();
-    assert_eq!(raise(&mut kv, AlarmKind::NoSpace, RaisedBy::Operator), alarms(&[AlarmKind::NoSpace]));
+    assert_eq!(
+        raise(&mut kv, AlarmKind::NoSpace, RaisedBy::Operator),
+        alarms(&[AlarmKind::NoSpace])
+    );
     assert_eq!(do_put(&mut kv, "d", "4"), Err(Refusal::NoSpace));
     assert_eq!(grant(&mut kv, 2, 10), Err(Refusal::NoSpace));
     let one_of_two = txn(vec![Operation::Delete(delete(one("a"))), Operation::Put(put("d", "4"))]);
@@ -61,11 +64,16 @@ fn the_size_of_a_delete_is_known_before_its_execution() {
     let mut kv = abc();
     let view = kv.commit().unwrap().view;
     let all = || Command::Delete(delete(KeyRange::prefix(b"")));
-    let one_of_two = || txn(vec![Operation::Delete(delete(one("a"))), Operation::Put(put("d", "4"))]);
+    let one_of_two =
+        || txn(vec![Operation::Delete(delete(one("a"))), Operation::Put(put("d", "4"))]);
     for (command, limit_len_bytes, expect) in
         [(all(), 5, None), (all(), 6, Some(6)), (one_of_two(), 1, None), (one_of_two(), 9, Some(2))]
     {
-        assert_eq!(deleted_len_bytes(&view, &command, limit_len_bytes).unwrap(), expect, "{command:?}");
+        assert_eq!(
+            deleted_len_bytes(&view, &command, limit_len_bytes).unwrap(),
+            expect,
+            "{command:?}"
+        );
     }
 }
 
@@ -125,14 +133,19 @@ fn the_number_of_alarms_is_limited() {
 
 #[test]
 fn the_growth_of_each_command() {
-    let check = |command: &Command, expect: u64| assert_eq!(growth_len_bytes(command), expect, "{command:?}");
+    let check = |command: &Command, expect: u64| {
+        assert_eq!(growth_len_bytes(command), expect, "{command:?}")
+    };
     let put = |value: &str| Operation::Put(put("key", value));
     check(&Command::Put(super::put("key", "value")), 264);
     check(&Command::LeaseGrant { id: LeaseId(1), ttl_s: 1 }, 64);
     check(&Command::Delete(delete(one("key"))), 0);
     check(&Command::Compact { revision: Revision(1) }, 0);
-    let nested =
-        TxnRequest { success: vec![put("")], failure: vec![put("1"), put("2")], ..Default::default() };
+    let nested = TxnRequest {
+        success: vec![put("")],
+        failure: vec![put("1"), put("2")],
+        ..Default::default()
+    };
     check(&Command::Txn(nested.clone()), 520);
     check(&txn(vec![put("12345"), Operation::Txn(nested)]), 784);
 }
@@ -146,8 +159,10 @@ fn a_quota_limits_the_data_and_its_history() {
         let admitted = quota.admit(&view, &command).is_ok();
         (admitted, quota.alarm_after_refusal(&view, ME).is_some(), quota.due_command(&view, ME))
     };
-    let raised =
-        Command::Alarm(AlarmCommand::Raise { alarm: alarm(AlarmKind::NoSpace), by: RaisedBy::System });
+    let raised = Command::Alarm(AlarmCommand::Raise {
+        alarm: alarm(AlarmKind::NoSpace),
+        by: RaisedBy::System,
+    });
     let mut kv = empty();
     assert_eq!(admit(&mut kv, 1742), (true, false, None));
     assert_eq!(admit(&mut kv, 1743), (false, false, None), "a smaller write would fit");
@@ -181,7 +196,8 @@ fn writes_that_were_admitted_together_do_not_exceed_the_quota_together() {
     let mut kv = empty();
     for _ in 0..20 {
         let ceiling = quota.ceiling(&kv.commit().unwrap().view);
-        let write = quorate_kv::Envelope { ceiling, ..Command::Put(put("k", &"v".repeat(1000))).into() };
+        let write =
+            quorate_kv::Envelope { ceiling, ..Command::Put(put("k", &"v".repeat(1000))).into() };
         assert_eq!(quorate_kv::Envelope::decode(write.encode()).unwrap(), write);
         for _ in 0..30 {
             let (index, term) = kv.applied();

@@ -136,7 +136,8 @@ fn changes_increase_the_revision() {
     let at = auth_revision(&mut kv);
     change(&mut kv, grant_role("u", "r")).unwrap();
     assert_eq!(auth_revision(&mut kv), at, "the user already had the role");
-    let password = |user| AuthCommand::UserChangePassword { name: name(user), password_hash: bytes("new") };
+    let password =
+        |user| AuthCommand::UserChangePassword { name: name(user), password_hash: bytes("new") };
     change(&mut kv, password("u")).unwrap();
     change(&mut kv, AuthCommand::UserAdd { name: name("cert"), password_hash: None }).unwrap();
     change(&mut kv, password("cert")).unwrap();
@@ -147,13 +148,20 @@ fn changes_increase_the_revision() {
     assert_eq!(auth.revision(), at + 5);
     let user = auth.user("u").unwrap();
     assert_eq!((user.password_hash.as_deref(), user.since), (Some(&b"new"[..]), at + 1));
-    assert_eq!(auth.user("cert").unwrap().password_hash, None, "a user without a password still has none");
+    assert_eq!(
+        auth.user("cert").unwrap().password_hash,
+        None,
+        "a user without a password still has none"
+    );
     let permissions: Vec<_> =
         auth.role("r").unwrap().permissions.iter().map(|p| (p.access, p.range.clone())).collect();
     assert_eq!(permissions, [(Access::Write, one("a")), (Access::Read, span("a", "c"))]);
     change(&mut kv, AuthCommand::RoleDelete { name: name("r") }).unwrap();
     let view = kv.commit().unwrap().view;
-    assert!(view.auth().user("u").unwrap().roles.is_empty(), "a deleted role is removed from all users");
+    assert!(
+        view.auth().user("u").unwrap().roles.is_empty(),
+        "a deleted role is removed from all users"
+    );
     verify(&view).unwrap();
 }
 
@@ -207,7 +215,10 @@ fn permissions_are_checked_when_a_write_is_applied() {
     let mut kv = guarded();
     run_as(&mut kv, "u", Command::Put(put("a", "1"))).unwrap();
     assert_eq!(run_as(&mut kv, "u", Command::Put(put("c", "1"))), Err(Refusal::PermissionDenied));
-    assert_eq!(run_as(&mut kv, "u", Command::Delete(delete(span("a", "d")))), Err(Refusal::PermissionDenied));
+    assert_eq!(
+        run_as(&mut kv, "u", Command::Delete(delete(span("a", "d")))),
+        Err(Refusal::PermissionDenied)
+    );
     let let_in = auth_revision(&mut kv);
     change(&mut kv, forbid("r", span("a", "c"))).unwrap();
     let by = Some(By::User { name: name("u"), auth_revision: let_in });
@@ -242,7 +253,9 @@ fn access_to_a_lease_depends_on_its_keys() {
 #[test]
 fn a_session_belongs_to_one_user() {
     let mut kv = guarded();
-    let Ok(Outcome::SessionOpened { id }) = run_as(&mut kv, "u", Command::SessionOpen) else { panic!() };
+    let Ok(Outcome::SessionOpened { id }) = run_as(&mut kv, "u", Command::SessionOpen) else {
+        panic!()
+    };
     let numbered = |session: SessionId| {
         let session = Some(SessionWrite { session, sequence: 1, acknowledged: 0 });
         Envelope { session, ..Command::Put(put("a", "1")).into() }
@@ -250,8 +263,15 @@ fn a_session_belongs_to_one_user() {
     let first = run_as(&mut kv, "u", numbered(id));
     assert_eq!(first, Ok(Outcome::Put { prev_kv: None }));
     assert_eq!(run_as(&mut kv, "root", numbered(id)), Err(Refusal::SessionNotFound));
-    assert_eq!(run_as(&mut kv, "root", Command::SessionClose { id }), Err(Refusal::SessionNotFound));
-    assert_eq!(run_as(&mut kv, "u", numbered(id)), first, "a repeated write gets the same response");
+    assert_eq!(
+        run_as(&mut kv, "root", Command::SessionClose { id }),
+        Err(Refusal::SessionNotFound)
+    );
+    assert_eq!(
+        run_as(&mut kv, "u", numbered(id)),
+        first,
+        "a repeated write gets the same response"
+    );
     assert_eq!(kv.revision(), Revision(2));
 }
 
@@ -280,6 +300,7 @@ fn snapshots_contain_users_and_roles() {
 
 #[test]
 fn debug_output_contains_no_hashes_and_secrets() {
-    let shown = format!("{:?} {:?} {:?}", user_add("u"), enable(), guarded().commit().unwrap().view.auth());
+    let shown =
+        format!("{:?} {:?} {:?}", user_add("u"), enable(), guarded().commit().unwrap().view.auth());
     assert!(!shown.contains("hash") && !shown.contains("secret"), "{shown}");
 }

@@ -3,8 +3,8 @@
 use super::{SECOND_NS, delete, one, put, range, span};
 use crate::support::{apply, apply_at, bytes, empty};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, Cost, Envelope, Kv, Operation, Outcome, PutRequest,
-    RangeRequest, ReadError, Refusal, TxnRequest,
+    Command, Compare, CompareResult, CompareTarget, Cost, Envelope, Kv, Operation, Outcome,
+    PutRequest, RangeRequest, ReadError, Refusal, TxnRequest,
 };
 use quorate_types::{Bytes, LeaseId};
 
@@ -18,8 +18,11 @@ fn filled(keys: usize) -> Kv {
     for number in 0..keys {
         let key = bytes(&format!("k{number}"));
         let value = value.clone();
-        apply(&mut kv, Command::Put(PutRequest { key, value, lease: Some(LEASE), ..PutRequest::default() }))
-            .unwrap();
+        apply(
+            &mut kv,
+            Command::Put(PutRequest { key, value, lease: Some(LEASE), ..PutRequest::default() }),
+        )
+        .unwrap();
         kv.commit().unwrap();
     }
     kv
@@ -35,9 +38,13 @@ fn a_transaction_that_repeats_too_much_changes_nothing() {
     let mut kv = filled(8);
     let all = span("k", "l");
     let before = kv.state_hash();
-    let exists =
-        Compare { range: all.clone(), result: CompareResult::Greater, target: CompareTarget::Version(0) };
-    let conditions = Operation::Txn(TxnRequest { compare: vec![exists; 63], ..TxnRequest::default() });
+    let exists = Compare {
+        range: all.clone(),
+        result: CompareResult::Greater,
+        target: CompareTarget::Version(0),
+    };
+    let conditions =
+        Operation::Txn(TxnRequest { compare: vec![exists; 63], ..TxnRequest::default() });
     let keys = RangeRequest { keys_only: true, ..range(all.clone()) };
     let old_count = RangeRequest { count_only: true, revision: 3, ..range(span("x", "y")) };
     for command in [
@@ -95,7 +102,10 @@ fn a_replica_that_nobody_waits_for_decides_the_same_without_a_response() {
     ] {
         let (index, term) = other.applied();
         assert_eq!(
-            other.apply_for(false, index.next(), term, Some(&command.clone().into())).unwrap().outcome,
+            other
+                .apply_for(false, index.next(), term, Some(&command.clone().into()))
+                .unwrap()
+                .outcome,
             expected
         );
         assert_eq!(apply(&mut awaited, command).is_ok(), expected.is_ok());

@@ -6,7 +6,8 @@ use quorate_table::{Engine, MemoryEngine};
 
 #[test]
 fn a_fence_refuses_the_writes_of_older_catalogs_also_after_a_restart() {
-    let write = |catalog_version| Envelope { catalog_version, ..Command::Put(put("a", "1")).into() };
+    let write =
+        |catalog_version| Envelope { catalog_version, ..Command::Put(put("a", "1")).into() };
     let engine = MemoryEngine::new();
     let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
     assert!(apply(&mut kv, write(None)).is_ok());

@@ -40,9 +40,13 @@ fn a_revoke_deletes_the_keys_in_order_at_one_revision() {
     }
     kv.commit().unwrap();
     assert_eq!(apply(&mut kv, Command::LeaseRevoke { id: LeaseId(1) }), Ok(Outcome::LeaseRevoked));
-    assert_eq!(apply(&mut kv, Command::LeaseRevoke { id: LeaseId(1) }), Err(Refusal::LeaseNotFound));
+    assert_eq!(
+        apply(&mut kv, Command::LeaseRevoke { id: LeaseId(1) }),
+        Err(Refusal::LeaseNotFound)
+    );
     let events = kv.commit().unwrap().events;
-    let seen: Vec<_> = events.iter().map(|event| (event.key().clone(), event.revision().0)).collect();
+    let seen: Vec<_> =
+        events.iter().map(|event| (event.key().clone(), event.revision().0)).collect();
     assert_eq!(seen, [(bytes("a"), 5), (bytes("b"), 5), (bytes("c"), 5)]);
     grant(&mut kv, 2, 10).unwrap();
     apply(&mut kv, Command::LeaseRevoke { id: LeaseId(2) }).unwrap();
@@ -57,7 +61,10 @@ fn a_renewal_restarts_the_time_to_live() {
     let renewed = apply_at(&mut kv, 105 * SECOND_NS, Command::LeaseRenew { ids });
     assert_eq!(renewed.outcome, Ok(Outcome::LeaseRenewed { ttls_s: vec![Some(10), None] }));
     let view = kv.commit().unwrap().view;
-    assert_eq!(view.lease(LeaseId(1), false, 107 * SECOND_NS + 1).unwrap().unwrap().remaining_ttl_s, 7);
+    assert_eq!(
+        view.lease(LeaseId(1), false, 107 * SECOND_NS + 1).unwrap().unwrap().remaining_ttl_s,
+        7
+    );
     assert_eq!(view.lease(LeaseId(1), false, 200 * SECOND_NS).unwrap().unwrap().remaining_ttl_s, 0);
     assert_eq!(view.next_lease_expiry(), Some(115 * SECOND_NS));
     assert_eq!(view.due_leases(115 * SECOND_NS - 1, 10), []);
@@ -100,7 +107,8 @@ fn each_expired_lease_creates_its_own_revision() {
     let leases = vec![(LeaseId(1), 0), (LeaseId(2), 0)];
     apply(&mut kv, Command::LeaseExpire { leases, term: 0 }).unwrap();
     let events = kv.commit().unwrap().events;
-    let seen: Vec<_> = events.iter().map(|event| (event.key().clone(), event.revision().0)).collect();
+    let seen: Vec<_> =
+        events.iter().map(|event| (event.key().clone(), event.revision().0)).collect();
     assert_eq!(seen, [(bytes("b"), 5), (bytes("a"), 6)]);
 }
 

@@ -25,7 +25,9 @@ fn the_list_is_part_of_the_hash_and_survives_a_restart() {
     let mut other = of_three();
     assert_eq!(kv.state_hash(), other.state_hash());
     let remove = Command::Members(MemberCommand::Remove { id: NodeId(1) });
-    let Ok(Outcome::Members(list)) = apply(&mut kv, remove.clone()) else { panic!("1 is a member") };
+    let Ok(Outcome::Members(list)) = apply(&mut kv, remove.clone()) else {
+        panic!("1 is a member")
+    };
     assert_ne!(kv.state_hash(), other.state_hash());
     assert!(apply(&mut other, remove.clone()).is_ok());
     assert_eq!(kv.state_hash(), other.state_hash());

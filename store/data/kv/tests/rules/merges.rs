@@ -16,7 +16,10 @@ fn begin(mode: MergeMode) -> MergeStep {
 /// An empty value deletes its key.
 fn write(changes: &[(&str, &str)]) -> MergeStep {
     MergeStep::Write(
-        changes.iter().map(|(key, value)| (bytes(key), (!value.is_empty()).then(|| bytes(value)))).collect(),
+        changes
+            .iter()
+            .map(|(key, value)| (bytes(key), (!value.is_empty()).then(|| bytes(value))))
+            .collect(),
     )
 }
 
@@ -41,7 +44,10 @@ fn an_undo_skips_keys_with_a_lease_and_does_nothing_after_its_end() {
         (values(&mut kv), kv.revision()),
         (["old", "", "lock", "old"].map(String::from), before.next())
     );
-    assert_eq!(kv.view().merge_state().unwrap().changes, KeyChanges { created: 1, changed: 1, deleted: 1 });
+    assert_eq!(
+        kv.view().merge_state().unwrap().changes,
+        KeyChanges { created: 1, changed: 1, deleted: 1 }
+    );
     do_put(&mut kv, "a", "new").unwrap();
     for (job, late) in [
         (7, begin(MergeMode::Undo)),
@@ -65,10 +71,17 @@ fn an_undo_holds_its_keys_also_after_a_restart() {
     kv.commit().unwrap();
     let mut kv = Kv::open(engine.open("kv").unwrap()).unwrap();
     grant(&mut kv, 5, 60).unwrap();
-    let inner = TxnRequest { success: vec![Operation::Put(put("m/a", ""))], ..TxnRequest::default() };
+    let inner =
+        TxnRequest { success: vec![Operation::Put(put("m/a", ""))], ..TxnRequest::default() };
     for (command, is_held) in [
         (Command::Put(put("m/a", "")), true),
-        (Command::Txn(TxnRequest { success: vec![Operation::Txn(inner)], ..TxnRequest::default() }), true),
+        (
+            Command::Txn(TxnRequest {
+                success: vec![Operation::Txn(inner)],
+                ..TxnRequest::default()
+            }),
+            true,
+        ),
         (Command::Put(put("m/free/a", "")), false),
         (Command::Put(put("n", "")), false),
         (Command::Put(leased("m/lock", 5)), false),
@@ -80,7 +93,11 @@ fn an_undo_holds_its_keys_also_after_a_restart() {
         (Command::Delete(delete(span("m/free/", "\0"))), true),
         (Command::LeaseRevoke { id: LeaseId(5) }, false),
     ] {
-        assert_eq!(apply(&mut kv, command.clone()).err(), is_held.then_some(Refusal::Held), "{command:?}");
+        assert_eq!(
+            apply(&mut kv, command.clone()).err(),
+            is_held.then_some(Refusal::Held),
+            "{command:?}"
+        );
     }
 }
 
@@ -105,8 +122,9 @@ fn an_import_needs_an_empty_store_and_starts_its_leases_at_its_end() {
 
     let mut kv = empty();
     let lease = || MergeStep::Copy(Copied { leases: vec![(LeaseId(5), 10)], ..Copied::default() });
-    let remaining_s =
-        |kv: &mut Kv| kv.commit().unwrap().view.lease(LeaseId(5), false, 0).unwrap().unwrap().remaining_ttl_s;
+    let remaining_s = |kv: &mut Kv| {
+        kv.commit().unwrap().view.lease(LeaseId(5), false, 0).unwrap().unwrap().remaining_ttl_s
+    };
     step(&mut kv, 1, begin(MergeMode::Import));
     step(&mut kv, 1, lease());
     assert_eq!(grant(&mut kv, 6, 60), Err(Refusal::Held));
@@ -121,7 +139,8 @@ fn only_the_first_write_after_a_restore_raises_the_revision_to_the_clock() {
     let mut kv = abc();
     kv.await_revision_floor();
     for unix_ms in [5, 9] {
-        apply(&mut kv, Envelope { unix_ms: Some(unix_ms), ..Command::Put(put("a", "")).into() }).unwrap();
+        apply(&mut kv, Envelope { unix_ms: Some(unix_ms), ..Command::Put(put("a", "")).into() })
+            .unwrap();
     }
     let view = kv.commit().unwrap().view;
     assert_eq!(

@@ -1,4 +1,5 @@
-//! A test for each rule of etcd's key-value API. This file tests writes, the others the remaining requests.
+//! A test for each rule of etcd's key-value API. This file tests writes, the others the remaining
+//! requests.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
@@ -16,9 +17,10 @@ mod transactions;
 
 use crate::support::{apply, apply_at, bytes, empty};
 use quorate_kv::{
-    Command, Compare, CompareResult, CompareTarget, DeleteRequest, Event, EventKind, History, HistoryError,
-    KeyRange, KeyValue, Kv, Operation, OperationResponse, Outcome, PutRequest, RangeRequest, RangeResponse,
-    ReadError, Refusal, SortOrder, SortTarget, TxnRequest, TxnResponse,
+    Command, Compare, CompareResult, CompareTarget, DeleteRequest, Event, EventKind, History,
+    HistoryError, KeyRange, KeyValue, Kv, Operation, OperationResponse, Outcome, PutRequest,
+    RangeRequest, RangeResponse, ReadError, Refusal, SortOrder, SortTarget, TxnRequest,
+    TxnResponse,
 };
 use quorate_types::{Bytes, LeaseId, Revision, Term};
 
@@ -170,7 +172,8 @@ fn ignore_value_and_ignore_lease_keep_the_old_fields() {
 #[test]
 fn deletes_return_the_old_pairs_and_create_a_revision_only_for_existing_keys() {
     let mut kv = abc();
-    let Ok(Outcome::Delete { deleted, prev_kvs }) = apply(&mut kv, Command::Delete(delete(span("a", "c"))))
+    let Ok(Outcome::Delete { deleted, prev_kvs }) =
+        apply(&mut kv, Command::Delete(delete(span("a", "c"))))
     else {
         panic!()
     };

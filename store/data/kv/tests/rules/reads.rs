@@ -61,7 +61,11 @@ fn sort_orders() {
     }
     let mut check = |sort_order, sort_target, limit, expect: &[&str]| {
         let request = RangeRequest { sort_order, sort_target, limit, ..range(span("a", "\0")) };
-        assert_eq!(keys(&read(&mut kv, &request).unwrap()), expect, "{sort_order:?} {sort_target:?}");
+        assert_eq!(
+            keys(&read(&mut kv, &request).unwrap()),
+            expect,
+            "{sort_order:?} {sort_target:?}"
+        );
     };
     check(SortOrder::None, SortTarget::Key, 0, &["a", "b", "c"]);
     check(SortOrder::Descend, SortTarget::Key, 0, &["c", "b", "a"]);
@@ -99,8 +103,13 @@ fn old_revisions_are_readable() {
             .iter()
             .map(|pair| (pair.key.escape_ascii().to_string(), pair.value.clone()))
             .collect();
-        let expect: Vec<_> = expect.iter().map(|(key, value)| (key.to_string(), bytes(value))).collect();
-        assert_eq!((found, response.count), (expect.clone(), expect.len() as i64), "revision {revision}");
+        let expect: Vec<_> =
+            expect.iter().map(|(key, value)| (key.to_string(), bytes(value))).collect();
+        assert_eq!(
+            (found, response.count),
+            (expect.clone(), expect.len() as i64),
+            "revision {revision}"
+        );
     };
     check(1, &[]);
     check(3, &[("a", "1"), ("b", "2")]);
@@ -108,7 +117,10 @@ fn old_revisions_are_readable() {
     check(5, &[("a", "1"), ("c", "3")]);
     check(6, &[("a", "later"), ("c", "3")]);
     check(-5, &[("a", "later"), ("c", "3")]);
-    assert_eq!(read(&mut kv, &RangeRequest { revision: 7, ..range(one("a")) }), Err(Refusal::FutureRevision));
+    assert_eq!(
+        read(&mut kv, &RangeRequest { revision: 7, ..range(one("a")) }),
+        Err(Refusal::FutureRevision)
+    );
 }
 
 #[test]
@@ -124,9 +136,13 @@ fn creations_are_found_without_an_index_row() {
     for number in 0..100 {
         do_put(&mut kv, "z", &number.to_string()).unwrap();
     }
-    for (revision, a, all) in
-        [(1, None, 0), (2, Some("first"), 1), (3, None, 0), (4, Some("second"), 1), (5, Some("third"), 1)]
-    {
+    for (revision, a, all) in [
+        (1, None, 0),
+        (2, Some("first"), 1),
+        (3, None, 0),
+        (4, Some("second"), 1),
+        (5, Some("third"), 1),
+    ] {
         let found = read(&mut kv, &RangeRequest { revision, ..range(one("a")) }).unwrap();
         let value = found.kvs.first().map(|pair| pair.value.clone());
         assert_eq!(value, a.map(bytes), "revision {revision}");
@@ -145,7 +161,8 @@ fn creations_are_found_without_an_index_row() {
 fn compaction_keeps_its_own_revision_readable() {
     let mut kv = abc();
     do_put(&mut kv, "a", "later").unwrap();
-    let compact = |kv: &mut Kv, revision| apply(kv, Command::Compact { revision: Revision(revision) });
+    let compact =
+        |kv: &mut Kv, revision| apply(kv, Command::Compact { revision: Revision(revision) });
     assert_eq!(compact(&mut kv, 6), Err(Refusal::FutureRevision));
     assert_eq!(compact(&mut kv, -1), Err(Refusal::Compacted { at: Revision(0) }));
     assert_eq!(compact(&mut kv, 4), Ok(Outcome::Compacted));
@@ -174,8 +191,14 @@ fn the_history_has_complete_revisions_from_the_compacted_one_on() {
     assert_eq!(view.events(Revision(5), 1, 1000, &mut events).unwrap(), Revision(6));
     let seen: Vec<_> =
         events.iter().map(|e: &Event| (e.kind, e.key().clone(), e.prev_kv.is_some())).collect();
-    assert_eq!(seen, [(EventKind::Delete, bytes("a"), false), (EventKind::Delete, bytes("b"), false)]);
-    assert_eq!(events[0].kv, KeyValue { key: bytes("a"), mod_revision: Revision(5), ..KeyValue::default() });
+    assert_eq!(
+        seen,
+        [(EventKind::Delete, bytes("a"), false), (EventKind::Delete, bytes("b"), false)]
+    );
+    assert_eq!(
+        events[0].kv,
+        KeyValue { key: bytes("a"), mod_revision: Revision(5), ..KeyValue::default() }
+    );
     events.clear();
     assert_eq!(view.events(Revision(6), 10, 1000, &mut events).unwrap(), Revision(7));
     assert_eq!((events.len(), &events[0].kv.value), (1, &bytes("later")));

@@ -90,7 +90,10 @@ fn a_missing_session_rejects_writes() {
     apply(&mut kv, numbered(session, 1, 0, value("v"))).unwrap();
     apply(&mut kv, Command::SessionClose { id: session }).unwrap();
     assert_eq!(apply(&mut kv, numbered(session, 1, 0, value("v"))), Err(Refusal::SessionNotFound));
-    assert_eq!(apply(&mut kv, Command::SessionClose { id: session }), Err(Refusal::SessionNotFound));
+    assert_eq!(
+        apply(&mut kv, Command::SessionClose { id: session }),
+        Err(Refusal::SessionNotFound)
+    );
     assert_eq!(kv.revision(), Revision(2));
 }
 
@@ -101,7 +104,10 @@ fn a_new_session_replaces_the_one_that_was_idle_longest() {
     let sessions: Vec<SessionId> = (0..SESSIONS_MAX).map(|_| open(&mut kv)).collect();
     apply_at(&mut kv, hour_ns, numbered(sessions[0], 1, 0, value("v"))).outcome.unwrap();
     open(&mut kv);
-    assert_eq!(apply(&mut kv, numbered(sessions[1], 1, 0, value("v"))), Err(Refusal::SessionNotFound));
+    assert_eq!(
+        apply(&mut kv, numbered(sessions[1], 1, 0, value("v"))),
+        Err(Refusal::SessionNotFound)
+    );
     for alive in [sessions[0], sessions[2]] {
         apply(&mut kv, numbered(alive, 2, 0, value("v"))).unwrap();
     }
@@ -168,8 +174,8 @@ fn copy(kv: &mut Kv) -> Kv {
 proptest! {
     #![proptest_config(quorate_testkit::cases(256))]
 
-    /// A write can be repeated at any later time, on any replica and also after a snapshot. The result is the same as
-    /// without repetitions.
+    /// A write can be repeated at any later time, on any replica and also after a snapshot. The
+    /// result is the same as without repetitions.
     #[test]
     fn repetitions_change_nothing(
         writes in prop::collection::vec(

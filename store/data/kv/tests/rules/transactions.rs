@@ -75,7 +75,8 @@ fn a_transaction_creates_one_revision_and_its_operations_see_earlier_ones() {
 #[test]
 fn a_transaction_without_changes_creates_no_revision() {
     let mut kv = abc();
-    let success = vec![Operation::Delete(delete(one("missing"))), Operation::Range(range(one("a")))];
+    let success =
+        vec![Operation::Delete(delete(one("missing"))), Operation::Range(range(one("a")))];
     do_txn(&mut kv, TxnRequest { success, ..TxnRequest::default() }).unwrap();
     assert_eq!(kv.revision(), Revision(4));
 }
@@ -84,7 +85,8 @@ fn a_transaction_without_changes_creates_no_revision() {
 fn nested_conditions_are_evaluated_before_the_first_write() {
     let mut kv = empty();
     let exists = compare(one("a"), CompareResult::Greater, CompareTarget::Version(0));
-    let inner = TxnRequest { compare: vec![exists], success: puts(&["yes"]), failure: puts(&["no"]) };
+    let inner =
+        TxnRequest { compare: vec![exists], success: puts(&["yes"]), failure: puts(&["no"]) };
     let success = vec![Operation::Put(put("a", "1")), Operation::Txn(inner)];
     do_txn(&mut kv, TxnRequest { success, ..TxnRequest::default() }).unwrap();
     assert!(get(&mut kv, "no").is_some() && get(&mut kv, "yes").is_none());
@@ -124,7 +126,8 @@ fn the_branch_that_is_not_executed_is_not_checked() {
 fn duplicate_keys() {
     let dup = Err(Refusal::DuplicateKey);
     let check = |success: Vec<Operation>, expect: Result<(), Refusal>| {
-        let found = quorate_kv::validate(&Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
+        let found =
+            quorate_kv::validate(&Command::Txn(TxnRequest { success, ..TxnRequest::default() }));
         assert_eq!(found, expect);
     };
     let del = |key, end| Operation::Delete(delete(span(key, end)));
@@ -158,7 +161,10 @@ fn sizes_of_transactions() {
         (0..count).map(|n| Operation::Put(put(&n.to_string(), ""))).collect()
     };
     let check = |success: Vec<Operation>, expect| {
-        assert_eq!(quorate_kv::has_at_most(&TxnRequest { success, ..TxnRequest::default() }, 128), expect);
+        assert_eq!(
+            quorate_kv::has_at_most(&TxnRequest { success, ..TxnRequest::default() }, 128),
+            expect
+        );
     };
     check(many(128), true);
     check(many(129), false);
@@ -194,7 +200,8 @@ fn compare_of_empty_key() -> TxnRequest {
 fn read_only_transactions() {
     let ranges = vec![Operation::Range(range(one("a")))];
     let deep = vec![nested(ranges.clone(), ranges.clone())];
-    let txn = |success: &[Operation]| TxnRequest { success: success.to_vec(), ..TxnRequest::default() };
+    let txn =
+        |success: &[Operation]| TxnRequest { success: success.to_vec(), ..TxnRequest::default() };
     assert!(quorate_kv::is_read_only(&txn(&ranges)) && quorate_kv::is_read_only(&txn(&deep)));
     let writes = vec![nested(Vec::new(), puts(&["a"]))];
     assert!(!quorate_kv::is_read_only(&txn(&writes)));

@@ -1,4 +1,5 @@
-//! Shared by the integration tests: a simple model of the state machine, and strategies for random commands.
+//! Shared by the integration tests: a simple model of the state machine, and strategies for random
+//! commands.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 

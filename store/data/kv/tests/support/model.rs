@@ -1,11 +1,12 @@
-//! A model of the state machine that is as simple as possible. It stores all past states and all events.
+//! A model of the state machine that is as simple as possible. It stores all past states and all
+//! events.
 
 #![expect(clippy::unwrap_used, reason = "these functions are only used by tests")]
 
 use quorate_kv::{
-    Alarm, AlarmCommand, AlarmKind, Command, Compare, CompareResult, CompareTarget, Event, EventKind,
-    KeyRange, KeyValue, Operation, OperationResponse, Outcome, RaisedBy, RangeRequest, RangeResponse,
-    Refusal, SortOrder, SortTarget, TxnRequest, TxnResponse,
+    Alarm, AlarmCommand, AlarmKind, Command, Compare, CompareResult, CompareTarget, Event,
+    EventKind, KeyRange, KeyValue, Operation, OperationResponse, Outcome, RaisedBy, RangeRequest,
+    RangeResponse, Refusal, SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 use quorate_types::{Bytes, LeaseId, Revision};
 use std::collections::BTreeMap;
@@ -58,7 +59,12 @@ impl Model {
         self.states.last().unwrap()
     }
 
-    pub fn apply(&mut self, log_time_ns: u64, term: u64, command: &Command) -> Result<Outcome, Refusal> {
+    pub fn apply(
+        &mut self,
+        log_time_ns: u64,
+        term: u64,
+        command: &Command,
+    ) -> Result<Outcome, Refusal> {
         self.log_time_ns = self.log_time_ns.max(log_time_ns);
         quorate_kv::validate(command)?;
         self.admit(command)?;
@@ -103,7 +109,9 @@ impl Model {
             }
             Command::LeaseExpire { leases, term: seen } => {
                 for (id, renewal) in leases {
-                    if *seen == term && self.leases.get(id).is_some_and(|lease| lease.renewal == *renewal) {
+                    if *seen == term
+                        && self.leases.get(id).is_some_and(|lease| lease.renewal == *renewal)
+                    {
                         self.end_lease(*id);
                     }
                 }
@@ -138,7 +146,8 @@ impl Model {
             Command::Txn(txn) => puts(&Operation::Txn(txn.clone())),
             _ => false,
         };
-        let goes_on = matches!(command, Command::LeaseRenew { .. } | Command::Tick | Command::Alarm(_));
+        let goes_on =
+            matches!(command, Command::LeaseRenew { .. } | Command::Tick | Command::Alarm(_));
         let stands = |kind| self.alarms.keys().any(|alarm| alarm.kind == kind);
         if !goes_on && stands(AlarmKind::Corrupt) {
             return Err(Refusal::Corrupt);
@@ -155,10 +164,14 @@ impl Model {
                 }
                 vec![alarm]
             }
-            AlarmCommand::Disarm { alarm } => self.alarms.remove(&alarm).map(|_| alarm).into_iter().collect(),
+            AlarmCommand::Disarm { alarm } => {
+                self.alarms.remove(&alarm).map(|_| alarm).into_iter().collect()
+            }
             AlarmCommand::Clear => {
                 let before: Vec<Alarm> = self.alarms.keys().copied().collect();
-                self.alarms.retain(|alarm, by| alarm.kind == AlarmKind::Corrupt || *by == RaisedBy::Operator);
+                self.alarms.retain(|alarm, by| {
+                    alarm.kind == AlarmKind::Corrupt || *by == RaisedBy::Operator
+                });
                 before.into_iter().filter(|alarm| !self.alarms.contains_key(alarm)).collect()
             }
         }
@@ -200,7 +213,9 @@ impl Model {
         self.publish(draft);
         Ok(match response {
             OperationResponse::Put { prev_kv } => Outcome::Put { prev_kv },
-            OperationResponse::Delete { deleted, prev_kvs } => Outcome::Delete { deleted, prev_kvs },
+            OperationResponse::Delete { deleted, prev_kvs } => {
+                Outcome::Delete { deleted, prev_kvs }
+            }
             OperationResponse::Txn(response) => Outcome::Txn(response),
             OperationResponse::Range(_) => unreachable!(),
         })
@@ -213,7 +228,8 @@ impl Model {
                     if put.lease.is_some_and(|id| !self.leases.contains_key(&id)) {
                         return Err(Refusal::LeaseNotFound);
                     }
-                    if (put.ignore_value || put.ignore_lease) && !self.now().contains_key(&put.key) {
+                    if (put.ignore_value || put.ignore_lease) && !self.now().contains_key(&put.key)
+                    {
                         return Err(Refusal::KeyNotFound);
                     }
                 }
@@ -235,10 +251,18 @@ impl Model {
         Ok(())
     }
 
-    fn execute(&self, draft: &mut Draft, before: &Pairs, operation: &Operation) -> OperationResponse {
+    fn execute(
+        &self,
+        draft: &mut Draft,
+        before: &Pairs,
+        operation: &Operation,
+    ) -> OperationResponse {
         match operation {
             Operation::Range(request) => {
-                let past = self.states.get(request.revision.max(0) as usize).filter(|_| request.revision > 0);
+                let past = self
+                    .states
+                    .get(request.revision.max(0) as usize)
+                    .filter(|_| request.revision > 0);
                 let newest_is_draft = request.revision <= 0;
                 OperationResponse::Range(range(
                     if newest_is_draft { &draft.pairs } else { past.unwrap() },
@@ -248,7 +272,8 @@ impl Model {
             Operation::Put(put) => {
                 let revision = Revision(self.revision() + 1);
                 let old = draft.pairs.get(&put.key).cloned();
-                let value = if put.ignore_value { old.clone().unwrap().value } else { put.value.clone() };
+                let value =
+                    if put.ignore_value { old.clone().unwrap().value } else { put.value.clone() };
                 let lease = if put.ignore_lease { old.clone().unwrap().lease } else { put.lease };
                 let pair = KeyValue {
                     key: put.key.clone(),
@@ -258,14 +283,21 @@ impl Model {
                     value,
                     lease,
                 };
-                draft.events.push(Event { kind: EventKind::Put, kv: pair.clone(), prev_kv: old.clone() });
+                draft.events.push(Event {
+                    kind: EventKind::Put,
+                    kv: pair.clone(),
+                    prev_kv: old.clone(),
+                });
                 draft.pairs.insert(put.key.clone(), pair);
                 OperationResponse::Put { prev_kv: old.filter(|_| put.prev_kv) }
             }
             Operation::Delete(delete) => {
                 let old = self.delete(draft, &delete.range);
                 let deleted = old.len() as i64;
-                OperationResponse::Delete { deleted, prev_kvs: if delete.prev_kv { old } else { Vec::new() } }
+                OperationResponse::Delete {
+                    deleted,
+                    prev_kvs: if delete.prev_kv { old } else { Vec::new() },
+                }
             }
             Operation::Txn(txn) => {
                 let succeeded = hold(before, txn);
@@ -332,7 +364,8 @@ pub fn hold(pairs: &Pairs, txn: &TxnRequest) -> bool {
 }
 
 fn holds(pairs: &Pairs, compare: &Compare) -> bool {
-    let met: Vec<&KeyValue> = pairs.values().filter(|pair| inside(&compare.range, &pair.key)).collect();
+    let met: Vec<&KeyValue> =
+        pairs.values().filter(|pair| inside(&compare.range, &pair.key)).collect();
     let missing = KeyValue::default();
     if met.is_empty() {
         return !matches!(compare.target, CompareTarget::Value(_)) && one_holds(&missing, compare);
@@ -344,9 +377,13 @@ fn one_holds(pair: &KeyValue, compare: &Compare) -> bool {
     let decide = |left: &dyn PartialOrdTo, result| left.decide(result);
     match &compare.target {
         CompareTarget::Version(version) => decide(&(pair.version, *version), compare.result),
-        CompareTarget::Create(revision) => decide(&(pair.create_revision.0, *revision), compare.result),
+        CompareTarget::Create(revision) => {
+            decide(&(pair.create_revision.0, *revision), compare.result)
+        }
         CompareTarget::Mod(revision) => decide(&(pair.mod_revision.0, *revision), compare.result),
-        CompareTarget::Lease(lease) => decide(&(pair.lease.map_or(0, |id| id.0), *lease), compare.result),
+        CompareTarget::Lease(lease) => {
+            decide(&(pair.lease.map_or(0, |id| id.0), *lease), compare.result)
+        }
         CompareTarget::Value(value) => decide(&(pair.value.clone(), value.clone()), compare.result),
     }
 }
@@ -366,23 +403,30 @@ impl<T: PartialOrd> PartialOrdTo for (T, T) {
     }
 }
 
-/// Executes a range request on one state. Pairs that are equal in the sort order are sorted by key, or in reverse if it
-/// is descending.
+/// Executes a range request on one state. Pairs that are equal in the sort order are sorted by key,
+/// or in reverse if it is descending.
 pub fn range(pairs: &Pairs, request: &RangeRequest) -> RangeResponse {
-    let all: Vec<&KeyValue> = pairs.values().filter(|pair| inside(&request.range, &pair.key)).collect();
+    let all: Vec<&KeyValue> =
+        pairs.values().filter(|pair| inside(&request.range, &pair.key)).collect();
     let count = all.len() as i64;
     if request.count_only {
         return RangeResponse { kvs: Vec::new(), more: false, count };
     }
     let mut kvs: Vec<KeyValue> = all
         .into_iter()
-        .filter(|pair| request.min_mod_revision == 0 || pair.mod_revision.0 >= request.min_mod_revision)
-        .filter(|pair| request.max_mod_revision == 0 || pair.mod_revision.0 <= request.max_mod_revision)
         .filter(|pair| {
-            request.min_create_revision == 0 || pair.create_revision.0 >= request.min_create_revision
+            request.min_mod_revision == 0 || pair.mod_revision.0 >= request.min_mod_revision
         })
         .filter(|pair| {
-            request.max_create_revision == 0 || pair.create_revision.0 <= request.max_create_revision
+            request.max_mod_revision == 0 || pair.mod_revision.0 <= request.max_mod_revision
+        })
+        .filter(|pair| {
+            request.min_create_revision == 0
+                || pair.create_revision.0 >= request.min_create_revision
+        })
+        .filter(|pair| {
+            request.max_create_revision == 0
+                || pair.create_revision.0 <= request.max_create_revision
         })
         .cloned()
         .collect();

@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 use quorate_kv::{
-    Alarm, AlarmCommand, AlarmKind, Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange,
-    Operation, PutRequest, RaisedBy, RangeRequest, SortOrder, SortTarget, TxnRequest,
+    Alarm, AlarmCommand, AlarmKind, Command, Compare, CompareResult, CompareTarget, DeleteRequest,
+    KeyRange, Operation, PutRequest, RaisedBy, RangeRequest, SortOrder, SortTarget, TxnRequest,
 };
 use quorate_types::{Bytes, LeaseId, NodeId, Revision};
 
@@ -71,30 +71,31 @@ pub fn range_request() -> impl Strategy<Value = RangeRequest> {
         SortTarget::Value,
     ]);
     let bound = || prop_oneof![8 => Just(0i64), 1 => 1i64..20];
-    (range(), -1i64..4, revision(), order, target, (0u8..6, bound(), bound(), bound(), bound())).prop_map(
-        |(
-            range,
-            limit,
-            revision,
-            sort_order,
-            sort_target,
-            (only, min_mod, max_mod, min_create, max_create),
-        )| {
-            RangeRequest {
+    (range(), -1i64..4, revision(), order, target, (0u8..6, bound(), bound(), bound(), bound()))
+        .prop_map(
+            |(
                 range,
                 limit,
                 revision,
                 sort_order,
                 sort_target,
-                keys_only: only == 0,
-                count_only: only == 1,
-                min_mod_revision: min_mod,
-                max_mod_revision: max_mod,
-                min_create_revision: min_create,
-                max_create_revision: max_create,
-            }
-        },
-    )
+                (only, min_mod, max_mod, min_create, max_create),
+            )| {
+                RangeRequest {
+                    range,
+                    limit,
+                    revision,
+                    sort_order,
+                    sort_target,
+                    keys_only: only == 0,
+                    count_only: only == 1,
+                    min_mod_revision: min_mod,
+                    max_mod_revision: max_mod,
+                    min_create_revision: min_create,
+                    max_create_revision: max_create,
+                }
+            },
+        )
 }
 
 fn compare() -> impl Strategy<Value = Compare> {
@@ -126,7 +127,9 @@ fn operation() -> impl Strategy<Value = Operation> {
             prop::collection::vec(inner.clone(), 0..3),
             prop::collection::vec(inner, 0..3),
         )
-            .prop_map(|(compare, success, failure)| Operation::Txn(TxnRequest { compare, success, failure }))
+            .prop_map(|(compare, success, failure)| {
+                Operation::Txn(TxnRequest { compare, success, failure })
+            })
     })
 }
 

@@ -26,7 +26,8 @@ pub fn tag_of(hash: u64) -> u8 {
     (hash as u8).max(1)
 }
 
-/// Sets the high bit of each byte of `word` that equals `byte`, and perhaps of bytes above such a byte.
+/// Sets the high bit of each byte of `word` that equals `byte`, and perhaps of bytes above such a
+/// byte.
 fn lanes_equal(word: u64, byte: u8) -> u64 {
     let differs = word ^ (LANES_01 * u64::from(byte));
     differs.wrapping_sub(LANES_01) & !differs & LANES_80
@@ -42,7 +43,10 @@ impl Bucket {
         let high: [u8; 4] = self.tags[8..].try_into().expect("four tags are left");
         let low = lanes_equal(u64::from_le_bytes(low), tag);
         // The upper half repeats the lower one, and is discarded.
-        let high = lanes_equal(u64::from(u32::from_le_bytes(high)) | (u64::from(!tag) * LANES_01) << 32, tag);
+        let high = lanes_equal(
+            u64::from(u32::from_le_bytes(high)) | (u64::from(!tag) * LANES_01) << 32,
+            tag,
+        );
         squeeze(low) | (squeeze(high) & 0xf) << 8
     }
 

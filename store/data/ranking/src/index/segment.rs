@@ -3,7 +3,8 @@
 use super::bucket::{Bucket, WAYS, tag_of};
 use crate::slab::Slot;
 
-/// A larger segment splits. Its members, about 2,700, are what an unlucky insertion has to hash again.
+/// A larger segment splits. Its members, about 2,700, are what an unlucky insertion has to hash
+/// again.
 pub const BUCKETS_MAX: usize = 256;
 /// A segment is full when this many eighths of its slots are used.
 const FULL_EIGHTHS: usize = 7;
@@ -11,8 +12,8 @@ const FULL_EIGHTHS: usize = 7;
 const SPARSE_EIGHTHS: usize = 3;
 /// Maximum fill of a segment after it has shrunk or split, in sixteenths.
 const TARGET_SIXTEENTHS: usize = 12;
-/// Segments created by splits get up to this many steps of extra capacity, in turn, so that they do not all grow at the
-/// same time.
+/// Segments created by splits get up to this many steps of extra capacity, in turn, so that they do
+/// not all grow at the same time.
 const STAGGERS: usize = 8;
 
 /// Buckets, and the number of bits that the hashes of all members have in common.
@@ -48,7 +49,8 @@ impl Segment {
         self.len() * 8 >= self.buckets.len() * WAYS * FULL_EIGHTHS
     }
 
-    /// The home bucket: the bits after the prefix, scaled to the number of buckets. So home buckets are in hash order.
+    /// The home bucket: the bits after the prefix, scaled to the number of buckets. So home buckets
+    /// are in hash order.
     #[inline]
     fn home(&self, hash: u64) -> usize {
         let bits = (hash << self.depth) >> 32;
@@ -99,7 +101,8 @@ impl Segment {
     }
 
     pub fn remove(&mut self, hash: u64, slot: Slot) {
-        let (found, way, _) = self.seek(hash, |other| other == slot).expect("only what is there is removed");
+        let (found, way, _) =
+            self.seek(hash, |other| other == slot).expect("only what is there is removed");
         let mut at = self.home(hash);
         while at != found {
             self.buckets[at].passed -= 1;
@@ -110,7 +113,8 @@ impl Segment {
     }
 
     pub fn replace(&mut self, hash: u64, old: Slot, new: Slot) {
-        let (at, way, _) = self.seek(hash, |other| other == old).expect("only what is there is replaced");
+        let (at, way, _) =
+            self.seek(hash, |other| other == old).expect("only what is there is replaced");
         self.buckets[at].put(way, tag_of(hash), new);
     }
 
@@ -118,8 +122,8 @@ impl Segment {
         self.buckets.iter().flat_map(|bucket| bucket.slots().map(|(_, slot)| slot))
     }
 
-    /// The members with their hashes. This is a separate loop, so that the reads of the members' bytes do not wait for
-    /// one another.
+    /// The members with their hashes. This is a separate loop, so that the reads of the members'
+    /// bytes do not wait for one another.
     fn hashed(&self, hash_of: &impl Fn(Slot) -> u64) -> Vec<(u64, Slot)> {
         let mut all = Vec::with_capacity(self.len());
         all.extend(self.slots().map(|slot| (hash_of(slot), slot)));
@@ -136,7 +140,8 @@ impl Segment {
         *self = Segment::filled(buckets, self.depth, self.hashed(hash_of).into_iter());
     }
 
-    /// Splits the segment by the first bit after the prefix. `hash` is one of this segment's hashes.
+    /// Splits the segment by the first bit after the prefix. `hash` is one of this segment's
+    /// hashes.
     pub fn split(&self, hash: u64, hash_of: &impl Fn(Slot) -> u64) -> (Segment, Segment) {
         let bit = 1 << (63 - self.depth);
         let depth = self.depth + 1;
@@ -157,7 +162,8 @@ impl Segment {
         (is_sparse && smaller < self.buckets.len()).then_some(smaller)
     }
 
-    /// Calls `each` for the members that have the same home bucket as `from`, and a hash that is not lower.
+    /// Calls `each` for the members that have the same home bucket as `from`, and a hash that is
+    /// not lower.
     pub fn in_home_bucket(
         &self,
         from: u64,
@@ -183,8 +189,8 @@ impl Segment {
         seen
     }
 
-    /// The lowest hash whose home bucket is after that of `from`, in this segment or the next one; `None` after the
-    /// last.
+    /// The lowest hash whose home bucket is after that of `from`, in this segment or the next one;
+    /// `None` after the last.
     pub fn next_home(&self, from: u64) -> Option<u64> {
         let next = self.home(from) as u64 + 1;
         let bits = (next << 32).div_ceil(self.buckets.len() as u64);

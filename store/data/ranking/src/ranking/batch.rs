@@ -1,12 +1,13 @@
 //! Operations on several members at once.
 //!
-//! One operation is a chain of cache misses, each waiting for the one before. The operations of a batch do not depend
-//! on one another, so they advance together, stage by stage: all hashes, all buckets, all entries, then the tree level
-//! by level. Each stage is a loop of reads that the processor overlaps.
+//! One operation is a chain of cache misses, each waiting for the one before. The operations of a
+//! batch do not depend on one another, so they advance together, stage by stage: all hashes, all
+//! buckets, all entries, then the tree level by level. Each stage is a loop of reads that the
+//! processor overlaps.
 //!
-//! For changes, only the reads are done in stages. Then the changes are made one by one, in order, with the data
-//! already in the cache. The reads do not affect the result, so a batch does exactly what its single operations would
-//! do.
+//! For changes, only the reads are done in stages. Then the changes are made one by one, in order,
+//! with the data already in the cache. The reads do not affect the result, so a batch does exactly
+//! what its single operations would do.
 
 use super::Ranking;
 use crate::score::Score;
@@ -34,7 +35,8 @@ impl Stage {
 impl Ranking {
     /// Computes hashes, and finds candidates: the first slot in the bucket with a matching tag.
     pub(super) fn stage<'m>(&self, members: impl ExactSizeIterator<Item = &'m [u8]>) -> Stage {
-        let mut stage = Stage { hashes: [0; BATCH_LEN], slots: [None; BATCH_LEN], len: members.len() };
+        let mut stage =
+            Stage { hashes: [0; BATCH_LEN], slots: [None; BATCH_LEN], len: members.len() };
         for (hash, member) in stage.hashes.iter_mut().zip(members) {
             *hash = self.hash(member);
         }
@@ -56,7 +58,8 @@ impl Ranking {
         }
     }
 
-    /// Reads the paths through the tree to the current scores of these members, and to their next ones.
+    /// Reads the paths through the tree to the current scores of these members, and to their next
+    /// ones.
     fn prefetch_paths(&self, stage: &Stage, next: impl Fn(usize, Option<Score>) -> Option<Score>) {
         let mut keys = [0; BATCH_LEN * 2];
         let mut count = 0;
@@ -70,9 +73,14 @@ impl Ranking {
         black_box(self.tree.read_ahead(&keys[..count], &mut [0; BATCH_LEN * 2][..count]));
     }
 
-    /// Reads what later lookups or changes of these members will need, to have it in the cache; the only effect is
-    /// speed. `next` returns the new score of a member from its index and current score, if it will get one.
-    pub fn read_ahead(&self, members: &[&[u8]], next: impl Fn(usize, Option<Score>) -> Option<Score>) {
+    /// Reads what later lookups or changes of these members will need, to have it in the cache; the
+    /// only effect is speed. `next` returns the new score of a member from its index and current
+    /// score, if it will get one.
+    pub fn read_ahead(
+        &self,
+        members: &[&[u8]],
+        next: impl Fn(usize, Option<Score>) -> Option<Score>,
+    ) {
         for (start, members) in (0..).step_by(BATCH_LEN).zip(members.chunks(BATCH_LEN)) {
             let stage = self.stage(members.iter().copied());
             self.prefetch_paths(&stage, |at, old| next(start + at, old));
@@ -124,7 +132,9 @@ impl Ranking {
         for members in members.chunks(BATCH_LEN) {
             let mut stage = self.stage(members.iter().copied());
             self.resolve(&mut stage, members);
-            out.extend(stage.slots[..stage.len].iter().map(|slot| slot.map(|slot| self.slab.score(slot))));
+            out.extend(
+                stage.slots[..stage.len].iter().map(|slot| slot.map(|slot| self.slab.score(slot))),
+            );
         }
     }
 }

@@ -17,7 +17,9 @@ pub enum NotSorted {
 impl fmt::Display for NotSorted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            NotSorted::OutOfOrder { at } => write!(f, "member {at} does not come after the one before it"),
+            NotSorted::OutOfOrder { at } => {
+                write!(f, "member {at} does not come after the one before it")
+            }
             NotSorted::Twice { at } => write!(f, "member {at} stands there twice"),
         }
     }

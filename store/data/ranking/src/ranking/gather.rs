@@ -1,7 +1,8 @@
 //! Creates a ranking from members in any order, as in rows on disk.
 //!
-//! **Problem:** inserting each member separately costs a walk through the tree, mostly with cache misses. **Idea:**
-//! first only collect the members. Once all are there, sort them and build the tree from the lowest one up.
+//! **Problem:** inserting each member separately costs a walk through the tree, mostly with cache
+//! misses. **Idea:** first only collect the members. Once all are there, sort them and build the
+//! tree from the lowest one up.
 
 use super::Ranking;
 use super::batch::BATCH_LEN;
@@ -9,8 +10,9 @@ use crate::score::Score;
 use crate::slab::Slot;
 
 impl Ranking {
-    /// Adds the new ones of `items` without ordering them, and calls `each` for them; existing members are not changed.
-    /// Before [`Ranking::put_in_order`], only [`Ranking::score`], [`Ranking::scores`] and this function may be called.
+    /// Adds the new ones of `items` without ordering them, and calls `each` for them; existing
+    /// members are not changed. Before [`Ranking::put_in_order`], only [`Ranking::score`],
+    /// [`Ranking::scores`] and this function may be called.
     ///
     /// # Panics
     /// If the ranking has ordered members, or is full, like [`Ranking::insert`].
@@ -27,7 +29,8 @@ impl Ranking {
         }
     }
 
-    /// Orders all members that [`Ranking::gather`] has added. This temporarily needs 16 more bytes for each member.
+    /// Orders all members that [`Ranking::gather`] has added. This temporarily needs 16 more bytes
+    /// for each member.
     pub fn put_in_order(&mut self) {
         let mut keys: Vec<(u64, Slot)> = Vec::with_capacity(self.index.len());
         keys.extend(self.slab.slots().map(|slot| (self.slab.score(slot).key(), slot)));

@@ -44,8 +44,8 @@ impl Ranking {
     /// The number of members with a lower or equal score.
     #[must_use]
     pub fn count_to(&self, score: Score) -> usize {
-        // The empty member is the lowest one, so everything before the next key's first position has this score or a
-        // lower one.
+        // The empty member is the lowest one, so everything before the next key's first position
+        // has this score or a lower one.
         let next = score.key().checked_add(1).expect("the largest key belongs to no number");
         self.tree.count_before(&self.slab, Item { key: next, member: &[] })
     }
@@ -56,9 +56,14 @@ impl Ranking {
         self.tree.count_before(&self.slab, Item { key: score.key(), member })
     }
 
-    /// Calls `each` for `count` members, and returns the cursor to continue with: see [`crate::Index::scan`]. Any
-    /// replica with the same seed can continue.
-    pub fn scan<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(&'a [u8], Score)) -> u64 {
+    /// Calls `each` for `count` members, and returns the cursor to continue with: see
+    /// [`crate::Index::scan`]. Any replica with the same seed can continue.
+    pub fn scan<'a>(
+        &'a self,
+        cursor: u64,
+        count: usize,
+        mut each: impl FnMut(&'a [u8], Score),
+    ) -> u64 {
         let name_of = |slot| (self.hash(self.slab.member(slot)), self.slab.member(slot));
         self.index.scan(cursor, count, name_of, |slot| {
             let (member, score) = pair(&self.slab, slot);
@@ -92,7 +97,8 @@ impl<'a> Iterator for Iter<'a> {
             let (leaf, at) = self.tree.leaf_at(rank);
             self.front = &leaf.slots()[at..];
         }
-        let (slot, rest) = self.front.split_first().expect("a leaf holds the ranks that lead to it");
+        let (slot, rest) =
+            self.front.split_first().expect("a leaf holds the ranks that lead to it");
         self.front = rest;
         Some(pair(self.slab, Slot(*slot)))
     }

@@ -1,13 +1,15 @@
 //! Tracks which members differ from their rows on disk.
 //!
-//! A ranking on disk has one row for each member, and changes are written from time to time. Rows are written in
-//! generations: while a new generation starts, rows of the previous one are gradually written again, until it is no
-//! longer needed. Two flag bits (*marks*) in a member's entry, which a change reads anyway, describe the state of its
-//! row. A list contains the members to write, so that the cost of writing depends only on what changed. Before rows are
-//! written for the first time, nothing is tracked: then all members are written.
+//! A ranking on disk has one row for each member, and changes are written from time to time. Rows
+//! are written in generations: while a new generation starts, rows of the previous one are
+//! gradually written again, until it is no longer needed. Two flag bits (*marks*) in a member's
+//! entry, which a change reads anyway, describe the state of its row. A list contains the members
+//! to write, so that the cost of writing depends only on what changed. Before rows are written for
+//! the first time, nothing is tracked: then all members are written.
 //!
-//! **Invariant:** once there are rows, a member whose row is missing or differs is marked and in the list, a row
-//! without a member is in `gone`, and `left` members have their row in the generation before the newest.
+//! **Invariant:** once there are rows, a member whose row is missing or differs is marked and in
+//! the list, a row without a member is in `gone`, and `left` members have their row in the
+//! generation before the newest.
 
 use super::Ranking;
 use crate::score::Score;
@@ -137,18 +139,22 @@ impl Ranking {
         }
     }
 
-    /// Moves all members into a new ranking. This one is empty then, and knows that there may be rows;
-    /// [`Ranking::save`] no longer returns them.
+    /// Moves all members into a new ranking. This one is empty then, and knows that there may be
+    /// rows; [`Ranking::save`] no longer returns them.
     #[must_use]
     pub fn take_all(&mut self) -> Ranking {
-        let rows = Rows { exist: self.rows.exist, generation: self.rows.generation, ..Rows::default() };
+        let rows =
+            Rows { exist: self.rows.exist, generation: self.rows.generation, ..Rows::default() };
         std::mem::replace(self, Ranking { rows, ..Ranking::with_seed(self.seed) })
     }
 
     /// Starts a generation of rows, if it is a new one.
     fn turn(&mut self, generation: u64) {
         if self.rows.generation != generation {
-            assert_eq!(self.rows.left, 0, "a generation begins when nothing before the last one is needed");
+            assert_eq!(
+                self.rows.left, 0,
+                "a generation begins when nothing before the last one is needed"
+            );
             self.clear_list();
             self.rows.left = self.len() - self.rows.changed.len();
             self.rows.generation = generation;
@@ -156,8 +162,8 @@ impl Ranking {
         }
     }
 
-    /// Lets [`Ranking::save`] also write about `capacity` members whose row is in the previous generation. Reduces
-    /// `capacity` by their number.
+    /// Lets [`Ranking::save`] also write about `capacity` members whose row is in the previous
+    /// generation. Reduces `capacity` by their number.
     pub fn carry(&mut self, generation: u64, capacity: &mut usize) {
         if !self.rows.exist {
             return;
@@ -176,15 +182,17 @@ impl Ranking {
         }
     }
 
-    /// Calls `each` for all differences from the rows: first the members whose rows must be deleted, without a score,
-    /// then what must be written. Then everything counts as written in this generation, which is the last one or the
-    /// next.
+    /// Calls `each` for all differences from the rows: first the members whose rows must be
+    /// deleted, without a score, then what must be written. Then everything counts as written in
+    /// this generation, which is the last one or the next.
     pub fn save(&mut self, generation: u64, mut each: impl FnMut(&[u8], Option<Score>)) {
         std::mem::take(&mut self.rows.gone).iter().for_each(|member| each(member, None));
         if !std::mem::replace(&mut self.rows.exist, true) {
             self.rows.generation = generation;
             self.slab.mark_all(kept(generation));
-            self.slab.slots().for_each(|slot| each(self.slab.member(slot), Some(self.slab.score(slot))));
+            self.slab
+                .slots()
+                .for_each(|slot| each(self.slab.member(slot), Some(self.slab.score(slot))));
             return;
         }
         self.turn(generation);
@@ -196,8 +204,8 @@ impl Ranking {
         }
     }
 
-    /// All members were just read from their rows. These are in this generation, or if `are_old`, some are in the
-    /// previous one.
+    /// All members were just read from their rows. These are in this generation, or if `are_old`,
+    /// some are in the previous one.
     pub fn settle(&mut self, generation: u64, are_old: bool) {
         let left = if are_old { self.len() } else { 0 };
         self.rows = Rows { exist: true, generation, left, ..Rows::default() };
@@ -210,7 +218,8 @@ impl Ranking {
         self.slab.mark_all(0);
     }
 
-    /// Panics if a member to write is not in the list, or the count of members in the previous generation is wrong.
+    /// Panics if a member to write is not in the list, or the count of members in the previous
+    /// generation is wrong.
     pub(super) fn check_rows(&self) {
         let mut listed = self.rows.changed.clone();
         listed.sort_unstable();

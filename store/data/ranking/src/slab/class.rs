@@ -1,7 +1,7 @@
 //! Size classes determine which entries share a chunk.
 //!
-//! Small entries are rounded up to units of eight bytes, longer ones to an eighth of a power of two, so rounding wastes
-//! at most an eighth. There are few classes, so few chunks are half empty.
+//! Small entries are rounded up to units of eight bytes, longer ones to an eighth of a power of
+//! two, so rounding wastes at most an eighth. There are few classes, so few chunks are half empty.
 
 /// Size of a chunk.
 pub const CHUNK_BYTES: usize = 64 << 10;
@@ -92,7 +92,10 @@ mod tests {
             let class = class_of(len);
             let capacity = cell_bytes(class);
             assert!(capacity >= len && capacity - len <= (len / 8).max(7), "{len} gets {capacity}");
-            assert!(class == 0 || cell_bytes(class - 1) < len, "{len} fits the class before {class}");
+            assert!(
+                class == 0 || cell_bytes(class - 1) < len,
+                "{len} fits the class before {class}"
+            );
             assert!(cells_of(class) >= 8);
         }
         assert_eq!(class_of(SHARED_BYTES_MAX + 1), OVERSIZE);

@@ -1,6 +1,7 @@
 //! Stores nodes by number.
 //!
-//! Nodes are in chunks, so that growth moves only the nodes of a small arena, and allocates at most one chunk too much.
+//! Nodes are in chunks, so that growth moves only the nodes of a small arena, and allocates at most
+//! one chunk too much.
 
 /// Nodes in a chunk, as a power of two.
 const CHUNK_BITS: u32 = 7;
@@ -83,8 +84,14 @@ mod tests {
         assert_eq!(ids, (0..300).collect::<Vec<u32>>());
         arena.free(7);
         arena.free(290);
-        assert_eq!((arena.live(), arena.add(1000), arena.add(1001), arena.add(1002)), (298, 290, 7, 300));
-        assert_eq!((*arena.get(290), *arena.get(7), *arena.get(300), *arena.get(8)), (1000, 1001, 1002, 8));
+        assert_eq!(
+            (arena.live(), arena.add(1000), arena.add(1001), arena.add(1002)),
+            (298, 290, 7, 300)
+        );
+        assert_eq!(
+            (*arena.get(290), *arena.get(7), *arena.get(300), *arena.get(8)),
+            (1000, 1001, 1002, 8)
+        );
         assert!(arena.memory_bytes() >= 3 * CHUNK * 4);
     }
 }

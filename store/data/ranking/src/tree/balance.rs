@@ -15,10 +15,12 @@ enum Edge {
 }
 
 impl Tree {
-    /// Makes space at position `at` of the path's full leaf, or takes one step toward that. This invalidates the path.
+    /// Makes space at position `at` of the path's full leaf, or takes one step toward that. This
+    /// invalidates the path.
     pub(super) fn make_space(&mut self, slab: &Slab, path: &Path, at: usize, fill: usize) {
-        let is_last =
-            |(inner, child): &(u32, u8)| usize::from(*child) + 1 == self.inners.get(*inner).keys.len();
+        let is_last = |(inner, child): &(u32, u8)| {
+            usize::from(*child) + 1 == self.inners.get(*inner).keys.len()
+        };
         let edge = if at == self.leaves.get(path.leaf).len() && path.steps().iter().all(is_last) {
             Edge::End
         } else if at == 0 && path.steps().iter().all(|(_, child)| *child == 0) {
@@ -56,7 +58,8 @@ impl Tree {
         *self.inners.get_mut(inner) = parent;
     }
 
-    /// After a removal from the path's leaf: removes empty nodes, and fills nodes below the minimum from a neighbor.
+    /// After a removal from the path's leaf: removes empty nodes, and fills nodes below the minimum
+    /// from a neighbor.
     pub(super) fn fill_up(&mut self, slab: &Slab, path: &Path) {
         for level in 0..self.height {
             let (parent, child) = path.steps[level];
@@ -97,14 +100,21 @@ impl Tree {
         }
         let above = &path.steps()[level..];
         let at_start = above.iter().all(|(_, child)| *child == 0);
-        let is_last =
-            |(inner, child): &(u32, u8)| usize::from(*child) + 1 == self.inners.get(*inner).keys.len();
+        let is_last = |(inner, child): &(u32, u8)| {
+            usize::from(*child) + 1 == self.inners.get(*inner).keys.len()
+        };
         !at_start && !above.iter().all(is_last)
     }
 
-    /// Merges a child with a neighbor, or moves members between them. Returns whether the parent has fewer children
-    /// now.
-    pub(super) fn rebalance(&mut self, slab: &Slab, parent: u32, child: usize, level: usize) -> bool {
+    /// Merges a child with a neighbor, or moves members between them. Returns whether the parent
+    /// has fewer children now.
+    pub(super) fn rebalance(
+        &mut self,
+        slab: &Slab,
+        parent: u32,
+        child: usize,
+        level: usize,
+    ) -> bool {
         let mut node = *self.inners.get(parent);
         if node.keys.len() < 2 {
             return false;
@@ -119,7 +129,8 @@ impl Tree {
         is_merged
     }
 
-    /// Replaces a root that has only one child with that child, and one without children with an empty tree.
+    /// Replaces a root that has only one child with that child, and one without children with an
+    /// empty tree.
     pub(super) fn lower_root(&mut self) {
         if self.len == 0 {
             *self = Tree::default();
@@ -166,9 +177,15 @@ fn make_space_below(
     share_or_split(leaves, inners.get_mut(inner), slab, usize::from(child), edge);
 }
 
-/// Moves some members of a full child to a neighbor with free space, or splits it. The parent must have space for one
-/// more child.
-fn share_or_split<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, child: usize, edge: Edge) {
+/// Moves some members of a full child to a neighbor with free space, or splits it. The parent must
+/// have space for one more child.
+fn share_or_split<T: Node>(
+    arena: &mut Arena<T>,
+    parent: &mut Inner,
+    slab: &Slab,
+    child: usize,
+    edge: Edge,
+) {
     if edge == Edge::None {
         let has_capacity = |at: usize| arena.get(parent.children[at]).keys().len() <= SHARE_MAX;
         if child > 0 && has_capacity(child - 1) {
@@ -222,8 +239,14 @@ fn share<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, left: u
     *arena.get_mut(parent.children[left + 1]) = after;
 }
 
-/// Merges two neighbors if they have few members, or else distributes them evenly. Returns whether they were merged.
-fn merge_or_share<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab, left: usize) -> bool {
+/// Merges two neighbors if they have few members, or else distributes them evenly. Returns whether
+/// they were merged.
+fn merge_or_share<T: Node>(
+    arena: &mut Arena<T>,
+    parent: &mut Inner,
+    slab: &Slab,
+    left: usize,
+) -> bool {
     let keep = parent.children[left];
     let gone = parent.children[left + 1];
     let after = *arena.get(gone);
@@ -238,4 +261,5 @@ fn merge_or_share<T: Node>(arena: &mut Arena<T>, parent: &mut Inner, slab: &Slab
     true
 }
 
-const _: () = assert!(MERGED_MAX <= CAPACITY && MERGED_MAX / 2 >= FILL_MIN && CAPACITY / 2 >= FILL_MIN);
+const _: () =
+    assert!(MERGED_MAX <= CAPACITY && MERGED_MAX / 2 >= FILL_MIN && CAPACITY / 2 >= FILL_MIN);

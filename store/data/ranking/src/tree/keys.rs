@@ -1,18 +1,21 @@
-//! The members of a node in order: their slots, and for each a digest of 32 bits that decides most comparisons.
+//! The members of a node in order: their slots, and for each a digest of 32 bits that decides most
+//! comparisons.
 //!
-//! Comparing by slot would cost a cache miss each time. But the scores in one node are similar: without their common
-//! part, 32 bits distinguish nearly all of them. So a node stores, beside each slot, the bits of the score's key above
-//! `shift`, minus `base`. A lookup counts lower digests, with vector code that has no branches, and reads only members
-//! with the same digest.
+//! Comparing by slot would cost a cache miss each time. But the scores in one node are similar:
+//! without their common part, 32 bits distinguish nearly all of them. So a node stores, beside each
+//! slot, the bits of the score's key above `shift`, minus `base`. A lookup counts lower digests,
+//! with vector code that has no branches, and reads only members with the same digest.
 //!
 //! ```text
 //! digest = (key >> shift) - base
 //! ```
 //!
-//! Digests can be made coarser without reading any member, because both steps are exact for the remaining bits; that
-//! happens when a key does not fit. They are made finer, from the scores themselves, after splits.
+//! Digests can be made coarser without reading any member, because both steps are exact for the
+//! remaining bits; that happens when a key does not fit. They are made finer, from the scores
+//! themselves, after splits.
 //!
-//! **Invariant:** slots are ordered by (key, member), so digests are too; unused digests have the highest value.
+//! **Invariant:** slots are ordered by (key, member), so digests are too; unused digests have the
+//! highest value.
 
 use crate::slab::{Slab, Slot};
 
@@ -22,7 +25,8 @@ pub const CAPACITY: usize = 62;
 const NARROW_SPAN: u32 = 1 << 16;
 /// New digests use at most this range, so that there is slack on both sides.
 const WIDE_SPAN: u64 = 1 << 31;
-/// Digests that are compared at once; four windows cover a node, and the last one overlaps the third.
+/// Digests that are compared at once; four windows cover a node, and the last one overlaps the
+/// third.
 const WINDOW: usize = 16;
 const UNUSED: u32 = u32::MAX;
 
@@ -68,7 +72,8 @@ struct Scale {
 }
 
 impl Scale {
-    /// The finest scale for keys whose bits above `shift` are `low` to `high`, with slack on both sides.
+    /// The finest scale for keys whose bits above `shift` are `low` to `high`, with slack on both
+    /// sides.
     fn spanning(shift: u8, low: u64, high: u64) -> Scale {
         let mut coarser = 0;
         while (high >> coarser) - (low >> coarser) >= WIDE_SPAN {
@@ -112,9 +117,10 @@ impl Keys {
     /// The number of lower digests.
     #[inline]
     fn count_below(&self, digest: u32) -> usize {
-        // First finds the window, by the last digests of all windows but the last one, and then searches in it. The
-        // windows are in the cache lines of these digests.
-        let ends = [self.digests[WINDOW - 1], self.digests[2 * WINDOW - 1], self.digests[3 * WINDOW - 1]];
+        // First finds the window, by the last digests of all windows but the last one, and then
+        // searches in it. The windows are in the cache lines of these digests.
+        let ends =
+            [self.digests[WINDOW - 1], self.digests[2 * WINDOW - 1], self.digests[3 * WINDOW - 1]];
         let window = ends.iter().map(|end| usize::from(*end < digest)).sum::<usize>();
         let start = (window * WINDOW).min(CAPACITY - WINDOW);
         let within = &self.digests[start..start + WINDOW];
@@ -236,7 +242,8 @@ impl Keys {
             return digest;
         }
         let bits = key >> self.shift;
-        let (low, high) = self.ends().map_or((bits, bits), |(low, high)| (low.min(bits), high.max(bits)));
+        let (low, high) =
+            self.ends().map_or((bits, bits), |(low, high)| (low.min(bits), high.max(bits)));
         self.rescale(Scale::spanning(self.shift, low, high));
         match self.relation_of(key) {
             Relation::At(digest) => digest,
@@ -315,7 +322,8 @@ impl Keys {
 
     /// Everything that determines how this node behaves, as integers.
     pub fn words(&self) -> impl Iterator<Item = u64> + '_ {
-        let members = (0..self.len()).map(|at| u64::from(self.digests[at]) << 32 | u64::from(self.slots[at]));
+        let members =
+            (0..self.len()).map(|at| u64::from(self.digests[at]) << 32 | u64::from(self.slots[at]));
         [self.base, u64::from(self.shift), u64::from(self.len)].into_iter().chain(members)
     }
 

@@ -22,7 +22,12 @@ const _: () = assert!(size_of::<Inner>() == 1024);
 
 impl Default for Inner {
     fn default() -> Self {
-        Inner { keys: Keys::default(), children: [0; CAPACITY], counts: [0; CAPACITY], sums: [0; WINDOWS] }
+        Inner {
+            keys: Keys::default(),
+            children: [0; CAPACITY],
+            counts: [0; CAPACITY],
+            sums: [0; WINDOWS],
+        }
     }
 }
 
@@ -42,8 +47,8 @@ impl Inner {
     pub fn count_to(&self, children: usize) -> usize {
         let window = children / WINDOW;
         let sums = (0..).zip(&self.sums).map(|(at, sum)| if at < window { *sum } else { 0 });
-        // Over the whole window, without a branch that depends on `children`. The sum is less than 2^32, like the
-        // number of slots.
+        // Over the whole window, without a branch that depends on `children`. The sum is less than
+        // 2^32, like the number of slots.
         let start = (window * WINDOW).min(CAPACITY - WINDOW);
         let low = (window * WINDOW) as u32;
         let high = children as u32;
@@ -52,7 +57,8 @@ impl Inner {
         sums.chain(within).fold(0, u32::wrapping_add) as usize
     }
 
-    /// The child that contains the member with this rank below this node, and the number of members before that child.
+    /// The child that contains the member with this rank below this node, and the number of members
+    /// before that child.
     #[inline]
     pub fn child_at(&self, rank: usize) -> (usize, usize) {
         let mut passed = 0;
@@ -98,7 +104,10 @@ impl Inner {
     /// # Panics
     /// If a sum is wrong, or a missing child has a count.
     pub fn check_invariants(&self) {
-        assert!(self.counts[self.keys.len()..].iter().all(|count| *count == 0), "only children count");
+        assert!(
+            self.counts[self.keys.len()..].iter().all(|count| *count == 0),
+            "only children count"
+        );
         let mut right = *self;
         right.add_up();
         assert_eq!(right.sums, self.sums, "sums are exact");

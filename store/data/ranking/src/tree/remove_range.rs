@@ -5,10 +5,13 @@ use crate::slab::{Slab, Slot};
 use std::ops::Range;
 
 impl Tree {
-    /// Removes all members with these ranks, which must exist, and returns their slots in order. Nodes inside the range
-    /// are removed as a whole; only those at its edges are searched.
+    /// Removes all members with these ranks, which must exist, and returns their slots in order.
+    /// Nodes inside the range are removed as a whole; only those at its edges are searched.
     pub fn remove_range(&mut self, slab: &Slab, ranks: Range<usize>, gone: &mut Vec<u32>) {
-        assert!(ranks.start <= ranks.end && ranks.end <= self.len, "only ranks that are there are removed");
+        assert!(
+            ranks.start <= ranks.end && ranks.end <= self.len,
+            "only ranks that are there are removed"
+        );
         if ranks.is_empty() {
             return;
         }
@@ -22,7 +25,14 @@ impl Tree {
     }
 
     /// Removes `ranks`, counted from the first member of the node, from the node.
-    fn remove_below(&mut self, slab: &Slab, id: u32, level: usize, ranks: Range<usize>, gone: &mut Vec<u32>) {
+    fn remove_below(
+        &mut self,
+        slab: &Slab,
+        id: u32,
+        level: usize,
+        ranks: Range<usize>,
+        gone: &mut Vec<u32>,
+    ) {
         if level == 0 {
             let leaf = self.leaves.get_mut(id);
             gone.extend_from_slice(&leaf.slots()[ranks.clone()]);
@@ -40,7 +50,13 @@ impl Tree {
                 whole = if whole.is_empty() { at..at + 1 } else { whole.start..at + 1 };
                 self.drop_below(child, level - 1, gone);
             } else if part.start < part.end {
-                self.remove_below(slab, child, level - 1, part.start - passed..part.end - passed, gone);
+                self.remove_below(
+                    slab,
+                    child,
+                    level - 1,
+                    part.start - passed..part.end - passed,
+                    gone,
+                );
                 let first = self.keys(child, level - 1).first();
                 let inner = self.inners.get_mut(id);
                 inner.set_count(at, count - part.len());
@@ -135,7 +151,10 @@ impl Tree {
         if level > 0 {
             here.steps[level - 1] = (id, 0);
         }
-        assert!(is_root || keys.len() >= FILL_MIN || !self.is_too_empty(&here, level), "away from the edges");
+        assert!(
+            is_root || keys.len() >= FILL_MIN || !self.is_too_empty(&here, level),
+            "away from the edges"
+        );
         if level == 0 {
             nodes.0 += 1;
             if let Some(before) = last.replace(keys.slot(keys.len() - 1)) {

@@ -18,7 +18,10 @@ fn sets<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<Vec<Option<Set<'a>>>, Fai
 }
 
 /// The members that are in all sets. Stops early if the request runs out of steps.
-fn common<'a>(view: &View<'a>, keys: &[Bytes]) -> Result<impl Iterator<Item = Bytes> + use<'a>, Failure> {
+fn common<'a>(
+    view: &View<'a>,
+    keys: &[Bytes],
+) -> Result<impl Iterator<Item = Bytes> + use<'a>, Failure> {
     let mut sets = sets(view, keys)?.into_iter().collect::<Option<Vec<_>>>().unwrap_or_default();
     sets.sort_by_key(|set| set.len());
     let budget = view.budget();
@@ -51,8 +54,9 @@ pub(crate) fn difference(view: &View<'_>, keys: &[Bytes]) -> Result<Vec<Bytes>, 
     let sets = sets(view, keys)?;
     let Some((Some(first), others)) = sets.split_first() else { return Ok(Vec::new()) };
     let others: Vec<Set<'_>> = others.iter().flatten().copied().collect();
-    let is_in_none =
-        |member: &Bytes| others.iter().all(|set| budget.may_search(*set, member) && !set.contains(member));
+    let is_in_none = |member: &Bytes| {
+        others.iter().all(|set| budget.may_search(*set, member) && !set.contains(member))
+    };
     budget.collect_members(budget.metered(first.iter(), |_| 2).filter(is_in_none))
 }
 
@@ -66,12 +70,17 @@ pub(crate) fn store(edit: &mut Edit<'_>, combine: Combine) -> CommandResult {
     let members = combine(&edit.view(), &edit.arguments[2..])?;
     let count = members.len();
     edit.reserve_elements(members.iter())?;
-    edit.make(if members.is_empty() { Change::Delete { key } } else { Change::PutSet { key, members } });
+    edit.make(if members.is_empty() {
+        Change::Delete { key }
+    } else {
+        Change::PutSet { key, members }
+    });
     Ok(Reply::count(count))
 }
 
 pub(crate) fn sintercard(view: &View<'_>) -> CommandResult {
-    let count = at_least(view.argument(1), 1, Failure::fixed("ERR numkeys should be greater than 0"))?;
+    let count =
+        at_least(view.argument(1), 1, Failure::fixed("ERR numkeys should be greater than 0"))?;
     if count > view.count() - 2 {
         return Err(Failure::fixed("ERR Number of keys can't be greater than number of args"));
     }

@@ -79,8 +79,11 @@ impl Field {
                 [_, kind, at, number, rest @ ..] if is(name, "set") || is(name, "incrby") => {
                     let field = field(kind, at)?;
                     let number = integer(number)?;
-                    let operation =
-                        if is(name, "set") { Operation::Set(number) } else { Operation::IncrementBy(number) };
+                    let operation = if is(name, "set") {
+                        Operation::Set(number)
+                    } else {
+                        Operation::IncrementBy(number)
+                    };
                     fields.push(Field { operation, ..field });
                     args = rest;
                 }
@@ -111,8 +114,9 @@ impl Field {
     /// The bytes that contain it, as one number, and the position of its lowest bit there.
     fn window(&self, bytes: &[u8]) -> (u128, u32) {
         let positions = self.first >> 3..=self.last() >> 3;
-        let window = positions
-            .fold(0, |all, position| all << 8 | u128::from(bytes.get(position).copied().unwrap_or(0)));
+        let window = positions.fold(0, |all, position| {
+            all << 8 | u128::from(bytes.get(position).copied().unwrap_or(0))
+        });
         (window, 7 - (self.last() & 7) as u32)
     }
 

@@ -1,4 +1,5 @@
-//! Commands for the bits of strings. The first bit of a string is the highest one of its first byte.
+//! Commands for the bits of strings. The first bit of a string is the highest one of its first
+//! byte.
 
 use crate::argument::{integer, is};
 use crate::commands::bit_field::{Field, offset};
@@ -24,13 +25,14 @@ fn bit(bytes: &[u8], offset: usize) -> bool {
     bytes.get(offset >> 3).is_some_and(|byte| byte >> (7 - (offset & 7)) & 1 == 1)
 }
 
-/// Makes the string long enough for the bit at `last`. As in Redis, it is not stored as a number or in a short form
-/// afterwards.
+/// Makes the string long enough for the bit at `last`. As in Redis, it is not stored as a number or
+/// in a short form afterwards.
 pub(crate) fn make_space(edit: &mut Edit<'_>, key: &Bytes, last: usize) -> Result<(), Failure> {
     let position = last >> 3;
     let len = edit.view().text(key)?.map_or(0, |text| text.bytes().len());
     edit.reserve_string(key, len, position, 1)?;
-    let current = edit.view().text(key)?.map(|text| (text.bytes().get(position).copied(), text.encoding()));
+    let current =
+        edit.view().text(key)?.map(|text| (text.bytes().get(position).copied(), text.encoding()));
     let byte = match current {
         Some((Some(_), "raw")) => return Ok(()),
         Some((Some(byte), _)) => byte,
@@ -63,7 +65,11 @@ pub(crate) fn setbit(edit: &mut Edit<'_>) -> CommandResult {
     if was_on != is_on {
         let changed = bytes[at >> 3] ^ 1 << (7 - (at & 7));
         drop(bytes);
-        edit.make(Change::Overwrite { key, offset: at >> 3, bytes: Bytes::copy_from_slice(&[changed]) });
+        edit.make(Change::Overwrite {
+            key,
+            offset: at >> 3,
+            bytes: Bytes::copy_from_slice(&[changed]),
+        });
     }
     Ok(Reply::flag(was_on))
 }
@@ -73,8 +79,8 @@ pub(crate) fn getbit(view: &View<'_>) -> CommandResult {
     Ok(Reply::flag(bit(&content(view, view.argument(1))?, at)))
 }
 
-/// The first and the last bit between two arguments, which count bytes or bits, from the end if negative. `None` if
-/// there are none.
+/// The first and the last bit between two arguments, which count bytes or bits, from the end if
+/// negative. `None` if there are none.
 fn range(len_bytes: usize, start: i64, end: i64, counts_bits: bool) -> Option<(usize, usize)> {
     let bits = i64::try_from(len_bytes).unwrap_or(i64::MAX >> 3) << 3;
     let total = if counts_bits { bits } else { bits >> 3 };
@@ -101,16 +107,19 @@ fn unit(word: Option<&Bytes>) -> Result<bool, Failure> {
 pub(crate) fn bitcount(view: &View<'_>) -> CommandResult {
     let (start, end, counts_bits) = match &view.arguments[2..] {
         [] => (0, -1, false),
-        [start, end, rest @ ..] if rest.len() <= 1 => (integer(start)?, integer(end)?, unit(rest.first())?),
+        [start, end, rest @ ..] if rest.len() <= 1 => {
+            (integer(start)?, integer(end)?, unit(rest.first())?)
+        }
         _ => return Err(Failure::SYNTAX),
     };
     let Some(text) = view.text(view.argument(1))? else { return Ok(Reply::Integer(0)) };
     let bytes = text.bytes();
-    let range =
-        range(bytes.len(), start, end, counts_bits).filter(|_| start >= 0 || end >= 0 || start <= end);
+    let range = range(bytes.len(), start, end, counts_bits)
+        .filter(|_| start >= 0 || end >= 0 || start <= end);
     let Some((first, last)) = range else { return Ok(Reply::Integer(0)) };
     view.budget().read(BYTEWISE_FACTOR * ((last - first) >> 3))?;
-    let whole = bytes[first >> 3..=last >> 3].iter().map(|byte| byte.count_ones() as usize).sum::<usize>();
+    let whole =
+        bytes[first >> 3..=last >> 3].iter().map(|byte| byte.count_ones() as usize).sum::<usize>();
     // The bits of the outer bytes that are not in the range.
     let before = (first & !7..first).filter(|at| bit(bytes, *at)).count();
     let behind = (last + 1..(last | 7) + 1).filter(|at| bit(bytes, *at)).count();
@@ -176,7 +185,8 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
         ("xor", |left, right| left ^ right),
         ("not", |byte, _| !byte),
     ];
-    let (name, operation) = operations.into_iter().find(|(name, _)| is(word, name)).ok_or(Failure::SYNTAX)?;
+    let (name, operation) =
+        operations.into_iter().find(|(name, _)| is(word, name)).ok_or(Failure::SYNTAX)?;
     let sources = &edit.arguments[3..];
     if name == "not" && sources.len() != 1 {
         return Err(Failure::fixed("ERR BITOP NOT must be called with a single source key."));
@@ -199,7 +209,12 @@ pub(crate) fn bitop(edit: &mut Edit<'_>) -> CommandResult {
     edit.make(if len == 0 {
         Change::Delete { key }
     } else {
-        Change::PutString { key, value: value.into(), encoding: StringEncoding::Raw, expiry: Expiry::Never }
+        Change::PutString {
+            key,
+            value: value.into(),
+            encoding: StringEncoding::Raw,
+            expiry: Expiry::Never,
+        }
     });
     Ok(Reply::count(len))
 }

@@ -1,8 +1,9 @@
 //! Reads that prevent a cache stampede: many clients that compute the same value at the same time.
 //!
-//! A reply without a value tells the client to compute it. Shortly before a value expires, single clients get such a
-//! reply; `quorate_resilience::should_refresh` describes how. If the value is missing, `CACHE.BGET` blocks, and
-//! [`Waiting::claim`](crate::Waiting::claim) chooses the one client that computes it.
+//! A reply without a value tells the client to compute it. Shortly before a value expires, single
+//! clients get such a reply; `quorate_resilience::should_refresh` describes how. If the value is
+//! missing, `CACHE.BGET` blocks, and [`Waiting::claim`](crate::Waiting::claim) chooses the one
+//! client that computes it.
 
 use super::pop::{timeout, tried};
 use super::string;
@@ -15,8 +16,9 @@ use quorate_resp::Reply;
 /// The position of the milliseconds that the computation takes.
 pub(crate) const COST: usize = 2;
 
-const NO_TIMEOUT: Failure =
-    Failure::fixed("ERR timeout must be above 0, because the client that computes the value can fail");
+const NO_TIMEOUT: Failure = Failure::fixed(
+    "ERR timeout must be above 0, because the client that computes the value can fail",
+);
 
 /// `CACHE.GET key cost`.
 pub(crate) fn get(view: &View<'_>) -> CommandResult {
@@ -57,8 +59,9 @@ mod tests {
             let mut dataset = Dataset::new(1);
             run(&mut dataset, 0, 0, "SET a v PX 10000");
             let miss = Outcome::Reply(Reply::Null);
-            let mut misses_at =
-                |now_ms| (0..1_000).filter(|seed| run(&mut dataset, now_ms, *seed, line) == miss).count();
+            let mut misses_at = |now_ms| {
+                (0..1_000).filter(|seed| run(&mut dataset, now_ms, *seed, line) == miss).count()
+            };
 
             // The probability is e^(-left / cost).
             assert_eq!(misses_at(0), 0);
@@ -73,7 +76,10 @@ mod tests {
         let waits = Outcome::WouldBlock { timeout_ms: Some(500) };
         assert_eq!(run(&mut dataset, 0, 0, "CACHE.BGET a 1 0.5"), waits);
         for line in ["CACHE.BGET a 1 0", "CACHE.BGET a 1 -1", "CACHE.BGET a soon 1"] {
-            assert!(matches!(run(&mut dataset, 0, 0, line), Outcome::Reply(Reply::Error(_))), "{line}");
+            assert!(
+                matches!(run(&mut dataset, 0, 0, line), Outcome::Reply(Reply::Error(_))),
+                "{line}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Conditions on the value of a string, and the commands that need nothing else: `DELEX`, `DELIFEQ` and `DIGEST`.
+//! Conditions on the value of a string, and the commands that need nothing else: `DELEX`, `DELIFEQ`
+//! and `DIGEST`.
 
 use crate::argument::is;
 use crate::context::{Edit, View};
@@ -28,7 +29,12 @@ impl Comparison {
     }
 
     /// Whether it holds for the string under `key`. A missing key differs from every value.
-    pub(super) fn holds(self, view: &View<'_>, key: &[u8], operand: &[u8]) -> Result<bool, Failure> {
+    pub(super) fn holds(
+        self,
+        view: &View<'_>,
+        key: &[u8],
+        operand: &[u8],
+    ) -> Result<bool, Failure> {
         let Some(text) = view.text(key)? else { return Ok(!self.wants_equal) };
         let is_equal = if !self.uses_digest {
             text.bytes()[..] == *operand

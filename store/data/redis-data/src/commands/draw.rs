@@ -15,8 +15,13 @@ use std::collections::BTreeSet;
 /// The maximum number of elements with repetition, which bounds the size of the reply.
 const REPEATS_MAX: u64 = 1 << 20;
 
-/// Random positions below `len`: up to `count` different ones, or exactly `-count` with repetition if it is negative.
-pub(super) fn random_positions(view: &View<'_>, count: i64, len: usize) -> Result<Vec<usize>, Failure> {
+/// Random positions below `len`: up to `count` different ones, or exactly `-count` with repetition
+/// if it is negative.
+pub(super) fn random_positions(
+    view: &View<'_>,
+    count: i64,
+    len: usize,
+) -> Result<Vec<usize>, Failure> {
     let wanted = count.unsigned_abs();
     let mut rng = view.rng();
     if count < 0 {
@@ -42,8 +47,8 @@ fn distinct(rng: &mut Rng, count: usize, len: usize) -> Vec<usize> {
         return (0..len).collect();
     }
     let mut drawn = BTreeSet::new();
-    // Floyd's algorithm: a position that is already drawn is replaced by the newest one, which cannot have been drawn
-    // yet.
+    // Floyd's algorithm: a position that is already drawn is replaced by the newest one, which
+    // cannot have been drawn yet.
     for newest in len - count..len {
         let position = rng.below(newest as u64 + 1) as usize;
         if !drawn.insert(position) {
@@ -76,7 +81,8 @@ pub(crate) fn hrandfield(view: &View<'_>) -> CommandResult {
     if !with_values {
         return budget.share_all(drawn.map(|field| Some(field.name)));
     }
-    let pairs = drawn.map(|field| Ok((budget.share(field.name)?.into(), budget.share(field.value)?.into())));
+    let pairs = drawn
+        .map(|field| Ok((budget.share(field.name)?.into(), budget.share(field.value)?.into())));
     pairs.collect::<Result<_, _>>().map(Reply::Pairs)
 }
 

@@ -29,8 +29,9 @@ const RECEIPT_LEN_BYTES: usize = 600;
 const ITEM_STEPS: usize = 50;
 /// Different wall clocks change a time to live by at most this share.
 const CLOCK_ERROR_SHARE: u64 = 100;
-const TOO_LARGE: Failure =
-    Failure::fixed("ERR nothing was done: the value is too large to restore (48 MiB): use `quorate import`");
+const TOO_LARGE: Failure = Failure::fixed(
+    "ERR nothing was done: the value is too large to restore (48 MiB): use `quorate import`",
+);
 const BAD_DATA: Failure = Failure::fixed("ERR Bad data format");
 
 pub(crate) fn dump(view: &View<'_>) -> CommandResult {
@@ -54,9 +55,11 @@ struct Options {
     is_absolute: bool,
     /// Redis does not have this one: keep the expiry of the replaced key.
     keeps_expiry: bool,
-    /// Nor `DEADLINE ms`: the expiry by the wall clock of another shard. It counts if that clock is close to this one.
+    /// Nor `DEADLINE ms`: the expiry by the wall clock of another shard. It counts if that clock is
+    /// close to this one.
     deadline_ms: Option<i64>,
-    /// Nor this one, `IDMP producer message id age-ms`: the stream remembers a message of `XADD IDMP`.
+    /// Nor this one, `IDMP producer message id age-ms`: the stream remembers a message of
+    /// `XADD IDMP`.
     receipts: Vec<StreamChange>,
 }
 
@@ -84,13 +87,18 @@ impl Options {
                     continue;
                 }
                 () if is(arg, "idmp") => {
-                    let (receipt, rest) = args.as_slice().split_first_chunk().ok_or(Failure::SYNTAX)?;
+                    let (receipt, rest) =
+                        args.as_slice().split_first_chunk().ok_or(Failure::SYNTAX)?;
                     options.receipts.push(stream::remember(receipt, now_ms)?);
                     args = rest.iter();
                     continue;
                 }
-                () if is(arg, "idletime") => (0..=i64::MAX, "ERR Invalid IDLETIME value, must be >= 0"),
-                () if is(arg, "freq") => (0..=255, "ERR Invalid FREQ value, must be >= 0 and <= 255"),
+                () if is(arg, "idletime") => {
+                    (0..=i64::MAX, "ERR Invalid IDLETIME value, must be >= 0")
+                }
+                () if is(arg, "freq") => {
+                    (0..=255, "ERR Invalid FREQ value, must be >= 0 and <= 255")
+                }
                 () => return Err(Failure::SYNTAX),
             };
             if !limits.contains(&integer(args.next().ok_or(Failure::SYNTAX)?)?) {
@@ -146,7 +154,8 @@ pub(crate) fn restore(edit: &mut Edit<'_>) -> CommandResult {
     Ok(Reply::OK)
 }
 
-/// Reads the value, which can be much longer than the request: a short one can expand to a thousand times its size.
+/// Reads the value, which can be much longer than the request: a short one can expand to a thousand
+/// times its size.
 fn read(edit: &mut Edit<'_>, key: &Bytes) -> Result<Vec<Item>, Failure> {
     let mut reader = Reader::of_value(edit.argument(3), key, ENTRY_LEN_MAX_BYTES)
         .map_err(|_| Failure::fixed("ERR DUMP payload version or checksum are wrong"))?;
@@ -185,7 +194,9 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     let Some((Item::Key(head), parts)) = items.split_first() else { return Err(BAD_DATA) };
     match head.kind {
         Kind::Stream => return Ok(None),
-        Kind::Array => return Err(Failure::fixed("ERR the value is an array, which Quorate does not have")),
+        Kind::Array => {
+            return Err(Failure::fixed("ERR the value is an array, which Quorate does not have"));
+        }
         Kind::Module(module) => {
             let name = module.name();
             return Err(Failure::made(format!(
@@ -236,8 +247,13 @@ fn whole(key: &Bytes, items: &[Item]) -> Result<Option<Change>, Failure> {
     }))
 }
 
-/// The change `whole`, and those of the commands in `items`. Empty if nothing remains, because all fields have expired.
-fn with_commands(edit: &Edit<'_>, whole: Option<Change>, items: &[Item]) -> Result<Vec<Change>, Failure> {
+/// The change `whole`, and those of the commands in `items`. Empty if nothing remains, because all
+/// fields have expired.
+fn with_commands(
+    edit: &Edit<'_>,
+    whole: Option<Change>,
+    items: &[Item],
+) -> Result<Vec<Change>, Failure> {
     if !items.iter().any(|item| matches!(item, Item::Command(_))) {
         return Ok(whole.into_iter().collect());
     }
@@ -247,8 +263,14 @@ fn with_commands(edit: &Edit<'_>, whole: Option<Change>, items: &[Item]) -> Resu
     let mut effects = Vec::new();
     let dataset = &mut dataset;
     let arguments = edit.arguments;
-    let mut trial =
-        Edit { dataset, database: 0, now: edit.now, seed: edit.seed, arguments, effects: &mut effects };
+    let mut trial = Edit {
+        dataset,
+        database: 0,
+        now: edit.now,
+        seed: edit.seed,
+        arguments,
+        effects: &mut effects,
+    };
     if let Some(change) = whole {
         trial.make(change);
     }

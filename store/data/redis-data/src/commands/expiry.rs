@@ -37,12 +37,15 @@ impl Conditions {
             return Err(Failure::fixed(text));
         }
         if if_later && if_earlier {
-            return Err(Failure::fixed("ERR GT and LT options at the same time are not compatible"));
+            return Err(Failure::fixed(
+                "ERR GT and LT options at the same time are not compatible",
+            ));
         }
         Ok(conditions)
     }
 
-    /// Whether the condition allows changing the expiry from `current_ms` to `at_ms`. No expiry counts as the latest.
+    /// Whether the condition allows changing the expiry from `current_ms` to `at_ms`. No expiry
+    /// counts as the latest.
     pub(super) fn allow(&self, current_ms: Option<i64>, at_ms: i64) -> bool {
         let is_later = current_ms.is_some_and(|current_ms| at_ms > current_ms);
         let is_earlier = current_ms.is_none_or(|current_ms| at_ms < current_ms);
@@ -54,7 +57,12 @@ impl Conditions {
 }
 
 /// Sets the key's expiry to a number of units after `start_ms`.
-pub(crate) fn expire_after(edit: &mut Edit<'_>, start_ms: i64, unit_ms: i64, name: &str) -> CommandResult {
+pub(crate) fn expire_after(
+    edit: &mut Edit<'_>,
+    start_ms: i64,
+    unit_ms: i64,
+    name: &str,
+) -> CommandResult {
     let key = edit.argument(1);
     let conditions = Conditions::parse(&edit.arguments[3..])?;
     let amount = integer(edit.argument(2))?;
@@ -82,7 +90,8 @@ pub(crate) fn persist(edit: &mut Edit<'_>) -> CommandResult {
     Ok(Reply::flag(edit.make(Change::Persist { key }).changed))
 }
 
-/// Converts the key's expiry with `convert`; -2 if the key does not exist, -1 if it does not expire.
+/// Converts the key's expiry with `convert`; -2 if the key does not exist, -1 if it does not
+/// expire.
 fn expiry_reply(view: &View<'_>, convert: impl FnOnce(i64) -> i64) -> CommandResult {
     Ok(Reply::Integer(match view.peek(view.argument(1)) {
         None => -2,

@@ -113,7 +113,9 @@ pub(crate) fn hvals(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn hgetall(view: &View<'_>) -> CommandResult {
     let budget = view.budget();
-    Ok(Reply::Map(all(view, |field, value| Ok((budget.share(field)?.into(), budget.share(value)?.into())))?))
+    Ok(Reply::Map(all(view, |field, value| {
+        Ok((budget.share(field)?.into(), budget.share(value)?.into()))
+    })?))
 }
 
 /// The current value of the field to increment.

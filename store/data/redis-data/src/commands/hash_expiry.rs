@@ -34,8 +34,12 @@ pub(crate) enum Time {
 
 impl Time {
     fn of_option(arg: &Bytes) -> Option<Time> {
-        let all =
-            [("ex", Time::In(1000)), ("px", Time::In(1)), ("exat", Time::At(1000)), ("pxat", Time::At(1))];
+        let all = [
+            ("ex", Time::In(1000)),
+            ("px", Time::In(1)),
+            ("exat", Time::At(1000)),
+            ("pxat", Time::At(1)),
+        ];
         all.into_iter().find(|(name, _)| is(arg, name)).map(|(_, time)| time)
     }
 
@@ -54,8 +58,11 @@ impl Time {
             return Err(Failure::fixed("ERR invalid expire time, must be >= 0"));
         }
         let at_ms = amount.checked_mul(unit_ms).and_then(|ms| ms.checked_add(start_ms));
-        let at_ms = at_ms.filter(|at_ms| at_ms.saturating_add(view.dataset.ahead_ms()) <= AT_MAX_MS);
-        at_ms.ok_or_else(|| Failure::bad_expiry(&String::from_utf8_lossy(view.argument(0)).to_lowercase()))
+        let at_ms =
+            at_ms.filter(|at_ms| at_ms.saturating_add(view.dataset.ahead_ms()) <= AT_MAX_MS);
+        at_ms.ok_or_else(|| {
+            Failure::bad_expiry(&String::from_utf8_lossy(view.argument(0)).to_lowercase())
+        })
     }
 }
 
@@ -66,17 +73,19 @@ fn positive(text: &[u8]) -> Option<usize> {
 /// The fields of a command without options.
 fn only_fields(arguments: &[Bytes]) -> Result<&[Bytes], Failure> {
     if !is(&arguments[2], "fields") {
-        return Err(Failure::fixed("ERR Mandatory argument FIELDS is missing or not at the right position"));
+        return Err(Failure::fixed(
+            "ERR Mandatory argument FIELDS is missing or not at the right position",
+        ));
     }
-    let count =
-        positive(&arguments[3]).ok_or(Failure::fixed("ERR Number of fields must be a positive integer"))?;
+    let count = positive(&arguments[3])
+        .ok_or(Failure::fixed("ERR Number of fields must be a positive integer"))?;
     Some(&arguments[4..])
         .filter(|fields| fields.len() == count)
         .ok_or(Failure::fixed("ERR The `numfields` parameter must match the number of arguments"))
 }
 
-/// The arguments after `FIELDS`, `width` for each field, among options in any order. `option` gets each other argument
-/// and the following ones, and returns whether it knows it.
+/// The arguments after `FIELDS`, `width` for each field, among options in any order. `option` gets
+/// each other argument and the following ones, and returns whether it knows it.
 fn fields_among_options<'a>(
     mut rest: &'a [Bytes],
     width: usize,
@@ -97,7 +106,9 @@ fn fields_among_options<'a>(
             return Err(Failure::fixed("ERR FIELDS keyword specified multiple times"));
         }
         let Some((count, [_, ..])) = rest.split_first() else {
-            return Err(Failure::fixed("ERR FIELDS requires at least numfields and one field argument"));
+            return Err(Failure::fixed(
+                "ERR FIELDS requires at least numfields and one field argument",
+            ));
         };
         let count = positive(count).ok_or(Failure::fixed(bad_count))?.saturating_mul(width);
         let all = rest
@@ -108,7 +119,8 @@ fn fields_among_options<'a>(
     fields.ok_or(Failure::fixed("ERR missing FIELDS argument"))
 }
 
-/// Parses `EX` and the like, or the option `other`, which stands for `meaning`. Returns whether `arg` is one of them.
+/// Parses `EX` and the like, or the option `other`, which stands for `meaning`. Returns whether
+/// `arg` is one of them.
 fn expiry_option(
     view: &View<'_>,
     arg: &Bytes,
@@ -141,7 +153,8 @@ fn set_expiry(edit: &mut Edit<'_>, fields: Vec<Bytes>, at_ms: Option<i64>) {
     });
 }
 
-/// Gives each field the expiry `at_ms` unless `refusal` has a reply for its current one. A field can occur twice.
+/// Gives each field the expiry `at_ms` unless `refusal` has a reply for its current one. A field
+/// can occur twice.
 fn change_each(
     edit: &mut Edit<'_>,
     fields: &[Bytes],
@@ -178,7 +191,9 @@ pub(crate) fn hexpire(edit: &mut Edit<'_>, time: Time) -> CommandResult {
     let bad_count = "ERR Parameter `numFields` should be greater than 0";
     let fields = fields_among_options(&edit.arguments[3..], 1, bad_count, |arg, _| {
         let is_known = ["nx", "xx", "gt", "lt"].iter().any(|name| is(arg, name));
-        if is_known && condition.replace(arg.clone()).is_some_and(|first| !first.eq_ignore_ascii_case(arg)) {
+        if is_known
+            && condition.replace(arg.clone()).is_some_and(|first| !first.eq_ignore_ascii_case(arg))
+        {
             return Err(Failure::fixed("ERR Multiple condition flags specified"));
         }
         Ok(is_known)
@@ -208,7 +223,8 @@ pub(crate) fn httl(view: &View<'_>, time: Time) -> CommandResult {
     Ok(Reply::Array(only_fields(view.arguments)?.iter().map(reply).collect()))
 }
 
-/// The values of the fields, and the names of those that exist. If `deletes`, a field that occurs again is missing.
+/// The values of the fields, and the names of those that exist. If `deletes`, a field that occurs
+/// again is missing.
 fn read(view: &View<'_>, fields: &[Bytes], deletes: bool) -> Result<(Reply, Vec<Bytes>), Failure> {
     let hash = view.hash(view.argument(1))?;
     let mut found = BTreeSet::new();
@@ -231,10 +247,12 @@ pub(crate) fn hgetex(edit: &mut Edit<'_>) -> CommandResult {
     let view = edit.view();
     let mut expiry = None;
     view.hash(edit.argument(1))?;
-    let fields =
-        fields_among_options(&edit.arguments[2..], 1, "ERR invalid number of fields", |arg, rest| {
-            expiry_option(&view, arg, rest, "persist", Expiry::Never, &mut expiry)
-        })?;
+    let fields = fields_among_options(
+        &edit.arguments[2..],
+        1,
+        "ERR invalid number of fields",
+        |arg, rest| expiry_option(&view, arg, rest, "persist", Expiry::Never, &mut expiry),
+    )?;
     let (reply, fields) =
         read(&view, fields, matches!(expiry, Some(Expiry::At(at_ms)) if at_ms <= edit.now.0))?;
     if let Some(expiry) = expiry {
@@ -250,18 +268,25 @@ pub(crate) fn hsetex(edit: &mut Edit<'_>) -> CommandResult {
     let mut expiry = None;
     let mut fields_exist = None;
     let mut key_exists = None;
-    let args = fields_among_options(&edit.arguments[2..], 2, "ERR invalid number of fields", |arg, rest| {
-        let (condition, refusal) = match () {
-            () if is(arg, "fnx") || is(arg, "fxx") => {
-                (&mut fields_exist, "ERR Only one of FXX or FNX arguments can be specified")
-            }
-            () if is(arg, "nx") || is(arg, "xx") => {
-                (&mut key_exists, "ERR Only one of XX or NX arguments can be specified")
-            }
-            () => return expiry_option(&view, arg, rest, "keepttl", Expiry::Kept, &mut expiry),
-        };
-        condition.replace(is(arg, "xx") || is(arg, "fxx")).map_or(Ok(true), |_| Err(Failure::fixed(refusal)))
-    })?;
+    let args = fields_among_options(
+        &edit.arguments[2..],
+        2,
+        "ERR invalid number of fields",
+        |arg, rest| {
+            let (condition, refusal) = match () {
+                () if is(arg, "fnx") || is(arg, "fxx") => {
+                    (&mut fields_exist, "ERR Only one of FXX or FNX arguments can be specified")
+                }
+                () if is(arg, "nx") || is(arg, "xx") => {
+                    (&mut key_exists, "ERR Only one of XX or NX arguments can be specified")
+                }
+                () => return expiry_option(&view, arg, rest, "keepttl", Expiry::Kept, &mut expiry),
+            };
+            condition
+                .replace(is(arg, "xx") || is(arg, "fxx"))
+                .map_or(Ok(true), |_| Err(Failure::fixed(refusal)))
+        },
+    )?;
     let hash = view.hash(&key)?;
     let names = args.iter().step_by(2);
     let exists = |name: &Bytes| hash.is_some_and(|hash| hash.get(name).is_some());

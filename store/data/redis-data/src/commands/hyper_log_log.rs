@@ -1,11 +1,12 @@
 //! HyperLogLog: estimates how many different elements were added, in up to 12 KiB.
 //!
-//! An element's hash selects one of 16384 registers, which keeps the longest run of zeros that it has seen. The strings
-//! have Redis' format, so they can be copied from and to it: a short form for few registers, and one with 6 bits for
-//! each register. The short form is always written in the same way.
+//! An element's hash selects one of 16384 registers, which keeps the longest run of zeros that it
+//! has seen. The strings have Redis' format, so they can be copied from and to it: a short form for
+//! few registers, and one with 6 bits for each register. The short form is always written in the
+//! same way.
 //!
-//! **Source.** The estimator is that of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches"
-//! (2017), as in Redis.
+//! **Source.** The estimator is that of Otmar Ertl, "New cardinality estimation algorithms for
+//! HyperLogLog sketches" (2017), as in Redis.
 
 use crate::context::{Edit, View};
 use crate::effect::{Change, Expiry};
@@ -71,7 +72,8 @@ impl Registers {
     }
 
     fn decode(bytes: &[u8]) -> Result<Registers, Failure> {
-        let body = bytes.get(HEADER_LEN_BYTES..).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;
+        let body =
+            bytes.get(HEADER_LEN_BYTES..).filter(|_| bytes.starts_with(b"HYLL")).ok_or(NOT_ONE)?;
         match bytes[4] {
             0 if bytes.len() == DENSE_LEN_BYTES => Ok(Registers::read_dense(body)),
             1 => Registers::read_sparse(body).ok_or(DAMAGED),
@@ -140,7 +142,8 @@ impl Registers {
             Some(body) => out.extend(body),
             None => {
                 for group in self.values.chunks_exact(4) {
-                    let group = group.iter().rev().fold(0u32, |all, value| all << 6 | u32::from(*value));
+                    let group =
+                        group.iter().rev().fold(0u32, |all, value| all << 6 | u32::from(*value));
                     out.extend_from_slice(&group.to_le_bytes()[..3]);
                 }
             }
@@ -229,7 +232,8 @@ pub fn hyper_log_log_of(elements: &[Bytes]) -> Bytes {
     registers.encode()
 }
 
-/// The union of two HyperLogLogs. Any other string counts as empty. Its bytes depend only on its registers.
+/// The union of two HyperLogLogs. Any other string counts as empty. Its bytes depend only on its
+/// registers.
 #[must_use]
 pub fn hyper_log_log_union(both: [&[u8]; 2]) -> Bytes {
     let mut union = Registers::new();
@@ -240,7 +244,12 @@ pub fn hyper_log_log_union(both: [&[u8]; 2]) -> Bytes {
 fn put(edit: &mut Edit<'_>, registers: &Registers) {
     let key = edit.argument(1).clone();
     let value = registers.encode();
-    edit.make(Change::PutString { key, value, encoding: StringEncoding::Raw, expiry: Expiry::Kept });
+    edit.make(Change::PutString {
+        key,
+        value,
+        encoding: StringEncoding::Raw,
+        expiry: Expiry::Kept,
+    });
 }
 
 pub(crate) fn pfadd(edit: &mut Edit<'_>) -> CommandResult {

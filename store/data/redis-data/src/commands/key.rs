@@ -27,8 +27,12 @@ pub(crate) fn exists(view: &View<'_>) -> CommandResult {
 
 /// `TOUCH`: uses keys without reading them, so it does not count as a lookup.
 pub(crate) fn touch(view: &View<'_>) -> CommandResult {
-    let used = view.arguments[1..].iter().filter_map(|key| view.dataset.live(view.database, key, view.now));
-    Ok(Reply::count(used.inspect(|entry| view.dataset.state().uses().note(&entry.record.usage)).count()))
+    let used = view.arguments[1..]
+        .iter()
+        .filter_map(|key| view.dataset.live(view.database, key, view.now));
+    Ok(Reply::count(
+        used.inspect(|entry| view.dataset.state().uses().note(&entry.record.usage)).count(),
+    ))
 }
 
 pub(crate) fn kind(view: &View<'_>) -> CommandResult {
@@ -96,7 +100,8 @@ pub(crate) fn copy(edit: &mut Edit<'_>) -> CommandResult {
         return Ok(Reply::Integer(0));
     }
     leaderboard::check_stays(&edit.view(), key)?;
-    let copied_bytes = edit.view().peek(key).map_or(0, |entry| memory_bytes(&entry.record.body) + to.len());
+    let copied_bytes =
+        edit.view().peek(key).map_or(0, |entry| memory_bytes(&entry.record.body) + to.len());
     edit.reserve(copied_bytes)?;
     edit.make(Change::Copy { key: key.clone(), to_database, to: to.clone() });
     Ok(Reply::Integer(1))
@@ -121,9 +126,11 @@ pub(crate) fn shift(edit: &mut Edit<'_>) -> CommandResult {
 pub(crate) fn keys(view: &View<'_>) -> CommandResult {
     let pattern = view.argument(1);
     let all = view.budget().metered(view.keys().iter(), |_| 2);
-    let found = all.filter(|entry| !entry.is_expired(view.now) && view.budget().matches(pattern, entry.name));
-    let names =
-        found.map(|entry| view.budget().copy(entry.name).map(Reply::Bulk)).collect::<Result<_, _>>()?;
+    let found = all
+        .filter(|entry| !entry.is_expired(view.now) && view.budget().matches(pattern, entry.name));
+    let names = found
+        .map(|entry| view.budget().copy(entry.name).map(Reply::Bulk))
+        .collect::<Result<_, _>>()?;
     view.budget().check().map(|()| Reply::Array(names))
 }
 
@@ -135,8 +142,9 @@ pub(crate) fn randomkey(view: &View<'_>) -> CommandResult {
     let start = view.rng().below(database.len() as u64) as usize;
     // Start there and wrap around, until a key that has not expired.
     let positions = view.budget().metered((start..database.len()).chain(0..start), |_| 1);
-    let found =
-        positions.filter_map(|position| database.at(position)).find(|entry| !entry.is_expired(view.now));
+    let found = positions
+        .filter_map(|position| database.at(position))
+        .find(|entry| !entry.is_expired(view.now));
     view.budget().check()?;
     Ok(found.map(|entry| view.budget().copy(entry.name)).transpose()?.into())
 }
@@ -145,8 +153,11 @@ pub(crate) fn dbsize(view: &View<'_>) -> CommandResult {
     let database = view.keys();
     let (expired, visited) = database.keys().deadlines().count_before(view.now.0);
     view.budget().spend(visited)?;
-    let emptied =
-        view.budget().metered(database.keys().are_emptied(view.now), |_| 1).filter(|is| *is).count();
+    let emptied = view
+        .budget()
+        .metered(database.keys().are_emptied(view.now), |_| 1)
+        .filter(|is| *is)
+        .count();
     view.budget().check().map(|()| Reply::count(database.len() - expired - emptied))
 }
 

@@ -1,4 +1,5 @@
-//! `LCS`: the longest common subsequence of two strings, using the table of the lengths for all pairs of prefixes.
+//! `LCS`: the longest common subsequence of two strings, using the table of the lengths for all
+//! pairs of prefixes.
 
 use crate::argument::{integer, is};
 use crate::context::View;
@@ -39,7 +40,9 @@ fn options(arguments: &[Bytes]) -> Result<Options, Failure> {
         }
     }
     if options.wants_len && options.wants_places {
-        return Err(Failure::fixed("ERR If you want both the length and indexes, please just use IDX."));
+        return Err(Failure::fixed(
+            "ERR If you want both the length and indexes, please just use IDX.",
+        ));
     }
     Ok(options)
 }
@@ -47,7 +50,9 @@ fn options(arguments: &[Bytes]) -> Result<Options, Failure> {
 pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
     let text = |key| {
         let refused = Failure::fixed("ERR The specified keys must contain string values");
-        view.text(key).map_err(|_| refused).map(|text| text.map(|text| text.to_bytes()).unwrap_or_default())
+        view.text(key)
+            .map_err(|_| refused)
+            .map(|text| text.map(|text| text.to_bytes()).unwrap_or_default())
     };
     let a = text(view.argument(1))?;
     let b = text(view.argument(2))?;
@@ -71,7 +76,8 @@ pub(crate) fn lcs(view: &View<'_>) -> CommandResult {
     if !options.wants_places {
         return Ok(Reply::Bulk(common.into()));
     }
-    let span = |(first, last): (usize, usize)| Reply::Array(vec![Reply::count(first), Reply::count(last)]);
+    let span =
+        |(first, last): (usize, usize)| Reply::Array(vec![Reply::count(first), Reply::count(last)]);
     let ranges = matches.into_iter().filter_map(|Match { a, b }| {
         let len = a.1 - a.0 + 1;
         let mut items = vec![span(a), span(b)];
@@ -94,7 +100,8 @@ fn lens(a: &[u8], b: &[u8]) -> Vec<u32> {
     for (row, x) in (1..).zip(a) {
         for (column, y) in (1..).zip(b) {
             let at = row * width + column;
-            lens[at] = if x == y { lens[at - width - 1] + 1 } else { lens[at - 1].max(lens[at - width]) };
+            lens[at] =
+                if x == y { lens[at - width - 1] + 1 } else { lens[at - 1].max(lens[at - width]) };
         }
     }
     lens

@@ -19,8 +19,8 @@ fn steps_to(index: i64, len: usize) -> usize {
     index.min(len.saturating_sub(index)) / SKIPPED_PER_STEP
 }
 
-/// The distances from `end` of the elements that are equal to `value`, among the first `count`. Stops early if the
-/// request runs out of steps.
+/// The distances from `end` of the elements that are equal to `value`, among the first `count`.
+/// Stops early if the request runs out of steps.
 fn find<'a>(
     view: &View<'a>,
     list: List<'a>,
@@ -32,7 +32,10 @@ fn find<'a>(
         1 + if element.len() == value.len() { value.len() / STEP_LEN_BYTES } else { 0 }
     };
     let elements = view.budget().metered(list.iter_from(end).take(count), steps);
-    elements.enumerate().filter(move |(_, element)| **element == value[..]).map(|(distance, _)| distance)
+    elements
+        .enumerate()
+        .filter(move |(_, element)| **element == value[..])
+        .map(|(distance, _)| distance)
 }
 
 /// Pushes the values after the key. Returns the new length.
@@ -102,8 +105,11 @@ pub(crate) fn lrem(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     let value = edit.argument(3);
     let Some(list) = edit.view().list(&key)? else { return Ok(Reply::Integer(0)) };
-    let limit =
-        if count == 0 { usize::MAX } else { usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX) };
+    let limit = if count == 0 {
+        usize::MAX
+    } else {
+        usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX)
+    };
     let end = if count < 0 { End::Right } else { End::Left };
     let found = find(&edit.view(), list, end, usize::MAX, value).take(limit);
     let mut indices: Vec<usize> =
@@ -148,10 +154,12 @@ impl Search {
             match () {
                 () if is(arg, "rank") => search.rank = negatable(value)?,
                 () if is(arg, "count") => {
-                    search.count = Some(at_least(value, 0, Failure::fixed("ERR COUNT can't be negative"))?);
+                    search.count =
+                        Some(at_least(value, 0, Failure::fixed("ERR COUNT can't be negative"))?);
                 }
                 () if is(arg, "maxlen") => {
-                    search.len_max = at_least(value, 0, Failure::fixed("ERR MAXLEN can't be negative"))?;
+                    search.len_max =
+                        at_least(value, 0, Failure::fixed("ERR MAXLEN can't be negative"))?;
                 }
                 () => return Err(Failure::SYNTAX),
             }

@@ -1,5 +1,5 @@
-//! The implementation of the commands by type. Each function checks errors in Redis' order, because this decides which
-//! error a client gets. It changes data only after all checks.
+//! The implementation of the commands by type. Each function checks errors in Redis' order, because
+//! this decides which error a client gets. It changes data only after all checks.
 
 pub(crate) mod algebra;
 mod bit_field;

@@ -1,4 +1,5 @@
-//! `OBJECT`: how Redis would store a value, and how the key is used. `MEMORY USAGE`: how much memory it needs.
+//! `OBJECT`: how Redis would store a value, and how the key is used. `MEMORY USAGE`: how much
+//! memory it needs.
 
 use crate::argument::{integer, is, printed};
 use crate::context::View;

@@ -51,7 +51,8 @@ fn end(arg: &Bytes, names: [&str; 2]) -> Result<End, Failure> {
     }
 }
 
-/// Moves an element from one end of the first list to an end of the second. `None` if the first list does not exist.
+/// Moves an element from one end of the first list to an end of the second. `None` if the first
+/// list does not exist.
 fn shift(edit: &mut Edit<'_>, from: End, onto: End) -> Result<Option<Bytes>, Failure> {
     let key = edit.argument(1);
     let to = edit.argument(2);
@@ -98,8 +99,12 @@ pub(crate) struct MultiPopArgs<'a> {
 }
 
 /// Parses these arguments; `names` are the names of the ends.
-pub(super) fn several<'a>(arguments: &'a [Bytes], names: [&str; 2]) -> Result<MultiPopArgs<'a>, Failure> {
-    let number = at_least(&arguments[0], 1, Failure::fixed("ERR numkeys should be greater than 0"))?;
+pub(super) fn several<'a>(
+    arguments: &'a [Bytes],
+    names: [&str; 2],
+) -> Result<MultiPopArgs<'a>, Failure> {
+    let number =
+        at_least(&arguments[0], 1, Failure::fixed("ERR numkeys should be greater than 0"))?;
     if number >= arguments.len() - 1 {
         return Err(Failure::SYNTAX);
     }
@@ -149,14 +154,21 @@ pub(crate) fn lmpop(edit: &mut Edit<'_>) -> CommandResult {
 pub(crate) fn timeout(text: &Bytes) -> Result<Option<u64>, Failure> {
     let bad = Failure::fixed("ERR timeout is not a float or out of range");
     let negative = Failure::fixed("ERR timeout is negative");
-    let beyond =
-        if text.starts_with(b"-") { negative.clone() } else { Failure::fixed("ERR timeout is out of range") };
+    let beyond = if text.starts_with(b"-") {
+        negative.clone()
+    } else {
+        Failure::fixed("ERR timeout is out of range")
+    };
     let ms = Wide::parse(text).ok_or(bad)?.ceil_thousandths().ok_or(beyond)?;
     let ms = u64::try_from(ms).map_err(|_| negative)?;
     Ok((ms > 0).then_some(ms))
 }
 
-pub(super) fn tried(done: Option<Reply>, timeout_ms: Option<u64>, otherwise: Reply) -> BlockingResult {
+pub(super) fn tried(
+    done: Option<Reply>,
+    timeout_ms: Option<u64>,
+    otherwise: Reply,
+) -> BlockingResult {
     done.map_or(BlockingResult::Empty { timeout_ms, otherwise }, BlockingResult::Done)
 }
 

@@ -1,7 +1,8 @@
 //! `SCAN` and similar commands: iterate in steps over everything that exists during the whole scan.
 //!
-//! A cursor is a position in the order of the names' hashes. This order depends only on the names, so a cursor is valid
-//! on every replica, and remains valid when the table grows. Small values are returned in one step.
+//! A cursor is a position in the order of the names' hashes. This order depends only on the names,
+//! so a cursor is valid on every replica, and remains valid when the table grows. Small values are
+//! returned in one step.
 
 use crate::argument::{integer, is};
 use crate::context::View;
@@ -25,8 +26,13 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(view: &View<'_>, arguments: &'a [Bytes], command: &str) -> Result<Options<'a>, Failure> {
-        let mut options = Options { count: COUNT_DEFAULT, pattern: None, kind: None, has_values: true };
+    fn parse(
+        view: &View<'_>,
+        arguments: &'a [Bytes],
+        command: &str,
+    ) -> Result<Options<'a>, Failure> {
+        let mut options =
+            Options { count: COUNT_DEFAULT, pattern: None, kind: None, has_values: true };
         let mut args = arguments.iter();
         while let Some(arg) = args.next() {
             if is(arg, "novalues") {
@@ -39,7 +45,8 @@ impl<'a> Options<'a> {
             let value = args.next().ok_or(Failure::SYNTAX)?;
             if is(arg, "count") {
                 let count = usize::try_from(integer(value)?).unwrap_or(0);
-                options.count = Some(count).filter(|count| *count > 0).ok_or(Failure::SYNTAX)?.min(COUNT_MAX);
+                options.count =
+                    Some(count).filter(|count| *count > 0).ok_or(Failure::SYNTAX)?.min(COUNT_MAX);
             } else if is(arg, "match") {
                 options.pattern = Some(value);
             } else if is(arg, "type") && command == "scan" {
@@ -73,8 +80,9 @@ pub fn scan_cursor(text: &[u8]) -> Result<u64, Reply> {
 /// Parses a cursor like C's `strtoull`, but it must not be negative.
 fn cursor(text: &[u8]) -> Result<u64, Failure> {
     let text = str::from_utf8(text).unwrap_or_default().trim_ascii_start();
-    let is_zero =
-        text.strip_prefix('-').is_some_and(|digits| digits.starts_with('0') && digits.parse() == Ok(0));
+    let is_zero = text
+        .strip_prefix('-')
+        .is_some_and(|digits| digits.starts_with('0') && digits.parse() == Ok(0));
     if is_zero { Ok(0) } else { text.parse().map_err(|_| Failure::fixed("ERR invalid cursor")) }
 }
 
@@ -129,7 +137,9 @@ pub(crate) fn sscan(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn zscan(view: &View<'_>) -> CommandResult {
     let cursor = cursor(view.argument(2))?;
-    let Some(set) = view.sorted_set(view.argument(1))? else { return scan_reply(view, 0, Vec::new()) };
+    let Some(set) = view.sorted_set(view.argument(1))? else {
+        return scan_reply(view, 0, Vec::new());
+    };
     let options = Options::parse(view, &view.arguments[3..], "zscan")?;
     let mut items = Vec::new();
     let next = set.scan(cursor, options.count, |member, score| {

@@ -55,6 +55,7 @@ pub(crate) fn smismember(view: &View<'_>) -> CommandResult {
 
 pub(crate) fn smembers(view: &View<'_>) -> CommandResult {
     let set = view.set(view.argument(1))?;
-    let members = view.budget().collect_members(set.into_iter().flat_map(crate::value::Set::iter))?;
+    let members =
+        view.budget().collect_members(set.into_iter().flat_map(crate::value::Set::iter))?;
     Ok(Reply::Set(members.into_iter().map(Reply::Bulk).collect()))
 }

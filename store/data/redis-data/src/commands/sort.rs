@@ -27,7 +27,8 @@ impl<'a> Pattern<'a> {
         let star = text.iter().position(|byte| *byte == b'*')?;
         let before = &text[..star];
         let after = &text[star + 1..];
-        let arrow = after.windows(2).position(|part| part == b"->").filter(|at| at + 2 < after.len());
+        let arrow =
+            after.windows(2).position(|part| part == b"->").filter(|at| at + 2 < after.len());
         Some(match arrow {
             Some(at) => Pattern { before, after: &after[..at], field: Some(&after[at + 2..]) },
             None => Pattern { before, after, field: None },
@@ -36,8 +37,10 @@ impl<'a> Pattern<'a> {
 
     /// `None` also if the request has no steps left.
     fn value(&self, view: &View<'_>, element: &[u8]) -> Option<Bytes> {
-        let len_bytes =
-            self.before.len() + element.len() + self.after.len() + self.field.map_or(0, <[u8]>::len);
+        let len_bytes = self.before.len()
+            + element.len()
+            + self.after.len()
+            + self.field.map_or(0, <[u8]>::len);
         view.budget().spend(2 * (LOOKUP_STEPS + len_bytes / STEP_LEN_BYTES)).ok()?;
         let key = [self.before, element, self.after].concat();
         let value = match (view.entry(&key)?.value, self.field) {
@@ -128,11 +131,14 @@ pub(crate) fn reads_computed_keys(arguments: &[Bytes]) -> bool {
         .is_ok_and(|options| options.by.is_some() || options.get.iter().any(is_key))
 }
 
-/// Whether such keys can be in another slot than the sorted one. A whole tag before the star decides the slot.
+/// Whether such keys can be in another slot than the sorted one. A whole tag before the star
+/// decides the slot.
 pub(crate) fn reads_other_slots(arguments: &[Bytes]) -> bool {
     let Ok(options) = Options::parse(&arguments[2..], true) else { return false };
-    let of_get =
-        options.get.iter().filter_map(|get| if let Get::Key(pattern) = get { Some(pattern) } else { None });
+    let of_get = options
+        .get
+        .iter()
+        .filter_map(|get| if let Get::Key(pattern) = get { Some(pattern) } else { None });
     let mut patterns = options.by.iter().chain(of_get);
     patterns.any(|pattern| !has_tag(pattern.before) || slot(pattern.before) != slot(&arguments[1]))
 }
@@ -159,7 +165,8 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
     view.budget().allocate_elements(2 * all.len())?;
     // The stored result must not depend on the order of a hash table.
     let is_unsorted = options.is_unsorted && (has_order || options.store.is_none());
-    let order = |ordering: Ordering| if options.is_descending { ordering.reverse() } else { ordering };
+    let order =
+        |ordering: Ordering| if options.is_descending { ordering.reverse() } else { ordering };
     let value = |element: &Bytes| match &options.by {
         Some(pattern) => pattern.value(view, element),
         None => Some(element.clone()),
@@ -170,7 +177,8 @@ fn sorted(view: &View<'_>, options: &Options<'_>) -> Result<Vec<Bytes>, Failure>
         }
     } else if options.is_alphabetic || options.is_unsorted {
         let mut keyed: Vec<_> = all.into_iter().map(|element| (value(&element), element)).collect();
-        view.budget().sort(keyed.len(), keyed.iter().flat_map(|(key, _)| key).map(Bytes::len).sum())?;
+        view.budget()
+            .sort(keyed.len(), keyed.iter().flat_map(|(key, _)| key).map(Bytes::len).sum())?;
         keyed.sort_by(|(left, _), (right, _)| order(left.cmp(right)));
         all = keyed.into_iter().map(|(_, element)| element).collect();
     } else {

@@ -44,7 +44,8 @@ fn when<'a>(arg: &Bytes, amount: Option<&'a Bytes>) -> Option<ExpiryOption<'a>> 
     })
 }
 
-/// Whether both options are the same. Redis uses the last of several equal options, and rejects different ones.
+/// Whether both options are the same. Redis uses the last of several equal options, and rejects
+/// different ones.
 fn is_same_option(one: &ExpiryOption<'_>, other: &ExpiryOption<'_>) -> bool {
     match (one, other) {
         (ExpiryOption::In { unit_ms: a, .. }, ExpiryOption::In { unit_ms: b, .. })
@@ -128,7 +129,8 @@ pub(crate) fn set(edit: &mut Edit<'_>) -> CommandResult {
     let value = edit.argument(2);
     let options = set_options(&edit.arguments[3..])?;
     let expiry = options.expiry(edit, "set")?;
-    let old = if options.gets { Some(edit.view().text(key)?.map(|text| text.to_bytes())) } else { None };
+    let old =
+        if options.gets { Some(edit.view().text(key)?.map(|text| text.to_bytes())) } else { None };
     if !options.allow(&edit.view(), key)? {
         return Ok(old.map_or(Reply::Null, Reply::from));
     }
@@ -251,13 +253,19 @@ pub(crate) fn getex(edit: &mut Edit<'_>) -> CommandResult {
         }
         at += 1;
     }
-    let Some(value) = edit.view().text(key)?.map(|text| text.to_bytes()) else { return Ok(Reply::Null) };
+    let Some(value) = edit.view().text(key)?.map(|text| text.to_bytes()) else {
+        return Ok(Reply::Null);
+    };
     match option {
         Some(when) => {
             let at_ms = when.at_ms(edit, "getex")?;
             let is_past = matches!(when, ExpiryOption::At { .. }) && at_ms <= edit.now.0;
             let key = key.clone();
-            edit.make(if is_past { Change::Delete { key } } else { Change::ExpireAt { key, at_ms } });
+            edit.make(if is_past {
+                Change::Delete { key }
+            } else {
+                Change::ExpireAt { key, at_ms }
+            });
         }
         None if persists => drop(edit.make(Change::Persist { key: key.clone() })),
         None => {}

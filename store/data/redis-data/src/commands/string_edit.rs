@@ -18,7 +18,12 @@ pub(crate) fn append(edit: &mut Edit<'_>) -> CommandResult {
     let end = edit.reserve_string(&key, old, old, bytes.len())?;
     edit.make(match len {
         Some(offset) => Change::Overwrite { key, offset, bytes },
-        None => Change::PutString { key, value: bytes, encoding: StringEncoding::Auto, expiry: Expiry::Kept },
+        None => Change::PutString {
+            key,
+            value: bytes,
+            encoding: StringEncoding::Auto,
+            expiry: Expiry::Kept,
+        },
     });
     Ok(Reply::count(end))
 }
@@ -27,7 +32,8 @@ pub(crate) fn setrange(edit: &mut Edit<'_>) -> CommandResult {
     let key = edit.argument(1).clone();
     let bytes = edit.argument(3).clone();
     let offset = integer(edit.argument(2))?;
-    let offset = usize::try_from(offset).map_err(|_| Failure::fixed("ERR offset is out of range"))?;
+    let offset =
+        usize::try_from(offset).map_err(|_| Failure::fixed("ERR offset is out of range"))?;
     let len = edit.view().text(&key)?.map_or(0, |text| text.bytes().len());
     if bytes.is_empty() {
         return Ok(Reply::count(len));

@@ -1,9 +1,11 @@
 //! `CL.THROTTLE`: a rate limiter with the arguments and replies of the module `redis-cell`.
 //!
-//! It uses the generic cell rate algorithm (GCRA). A key holds a single number: the time at which the next request
-//! would be due if all came at even intervals. A request is admitted if it comes no earlier than the burst allows.
+//! It uses the generic cell rate algorithm (GCRA). A key holds a single number: the time at which
+//! the next request would be due if all came at even intervals. A request is admitted if it comes
+//! no earlier than the burst allows.
 //!
-//! **Invariant:** the time is that of the keyspace's leader, not of a client, and never runs backward.
+//! **Invariant:** the time is that of the keyspace's leader, not of a client, and never runs
+//! backward.
 
 use crate::argument::integer;
 use crate::context::Edit;
@@ -30,14 +32,14 @@ fn seconds(ns: i128) -> Reply {
     Reply::Integer(i64::try_from((ns + NS_PER_S - 1).div_euclid(NS_PER_S)).unwrap_or(i64::MAX))
 }
 
-/// The stored time, moved into the millisecond that ends at `at_ms`. The key expires when it is due. A copy to another
-/// shard converts the expiry to the clock of that shard, but not the value.
+/// The stored time, moved into the millisecond that ends at `at_ms`. The key expires when it is
+/// due. A copy to another shard converts the expiry to the clock of that shard, but not the value.
 fn in_millisecond(at_ms: i64, stored_ns: i128) -> i128 {
     i128::from(at_ms) * NS_PER_MS - (-stored_ns).rem_euclid(NS_PER_MS)
 }
 
-/// Replies whether the request is refused, the limit, what is left of it, when to retry (-1 if admitted), and when the
-/// whole limit will be available again, in seconds.
+/// Replies whether the request is refused, the limit, what is left of it, when to retry (-1 if
+/// admitted), and when the whole limit will be available again, in seconds.
 pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() > 6 {
         return Err(Failure::wrong_count("cl.throttle"));
@@ -66,7 +68,8 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
         }
         None => now_ns,
     };
-    // A counter that is further ahead had a lower limit before. Now all of this one is used up, and not more.
+    // A counter that is further ahead had a lower limit before. Now all of this one is used up, and
+    // not more.
     let due_ns = found_ns.min(now_ns + tolerance_ns);
     let early_ns = due_ns.saturating_add(increment_ns) - now_ns - tolerance_ns;
     let is_refused = early_ns > 0;
@@ -75,14 +78,20 @@ pub(crate) fn throttle(edit: &mut Edit<'_>) -> CommandResult {
         let at_ms = i64::try_from((due_ns + NS_PER_MS - 1) / NS_PER_MS).unwrap_or(i64::MAX);
         let value = due_ns.to_string().into();
         let expiry = Expiry::At(at_ms);
-        edit.make(Change::PutString { key: key.clone(), value, encoding: StringEncoding::Auto, expiry });
+        edit.make(Change::PutString {
+            key: key.clone(),
+            value,
+            encoding: StringEncoding::Auto,
+            expiry,
+        });
     }
     let can_retry = is_refused && increment_ns <= tolerance_ns;
     Ok(Reply::Array(vec![
         Reply::flag(is_refused),
         Reply::Integer(i64::try_from(limit).unwrap_or(i64::MAX)),
         Reply::Integer(
-            i64::try_from((tolerance_ns - (due_ns - now_ns)).max(0) / interval_ns).unwrap_or(i64::MAX),
+            i64::try_from((tolerance_ns - (due_ns - now_ns)).max(0) / interval_ns)
+                .unwrap_or(i64::MAX),
         ),
         if can_retry { seconds(early_ns) } else { Reply::Integer(-1) },
         seconds(due_ns - now_ns),

@@ -28,7 +28,12 @@ impl Held<'_> {
                         .try_for_each(|(field, value)| writer.part(Part::Field(&field, &value)));
                 };
                 let shifted = |at_ms: i64| at_ms.saturating_add(ahead_ms).max(0);
-                writer.expiring_hash(self.key, expires_at_ms, shifted(first_ms), hash.len() as u64)?;
+                writer.expiring_hash(
+                    self.key,
+                    expires_at_ms,
+                    shifted(first_ms),
+                    hash.len() as u64,
+                )?;
                 hash.fields().try_for_each(|field| {
                     writer.expiring_field(
                         Part::Field(&field.name, &field.value),
@@ -49,7 +54,8 @@ impl Held<'_> {
             Value::SortedSet(set) => {
                 begin(Kind::SortedSet, set.len())?;
                 let mut members = set.iter().rev();
-                members.try_for_each(|(member, score)| writer.part(Part::Scored(member, score.get())))
+                members
+                    .try_for_each(|(member, score)| writer.part(Part::Scored(member, score.get())))
             }
             Value::Stream(stream) => {
                 writer.stream(self.key, expires_at_ms)?;

@@ -23,7 +23,9 @@ fn pack(entries: &[StreamEntry<'_>]) -> io::Result<Vec<u8>> {
     let mut pack = Pack::new();
     let names: Vec<&[u8]> = first.pairs().map(|(name, _)| name).collect();
     // The count of deleted entries is 0.
-    [entries.len() as i64, 0, names.len() as i64].into_iter().for_each(|number| pack.integer(number));
+    [entries.len() as i64, 0, names.len() as i64]
+        .into_iter()
+        .for_each(|number| pack.integer(number));
     names.iter().for_each(|name| pack.string(name));
     pack.integer(0);
     for entry in entries {
@@ -52,7 +54,11 @@ fn raw(id: StreamId) -> [u8; 16] {
 }
 
 /// Writes a stream after its name. The wall clock is `ahead_ms` ahead of the times in the data.
-pub(super) fn put<W: Write>(writer: &mut Writer<W>, stream: &Stream, ahead_ms: i64) -> io::Result<()> {
+pub(super) fn put<W: Write>(
+    writer: &mut Writer<W>,
+    stream: &Stream,
+    ahead_ms: i64,
+) -> io::Result<()> {
     writer.length(stream.blocks().len() as u64)?;
     for entries in stream.blocks() {
         let entries: Vec<_> = entries.collect();
@@ -68,7 +74,9 @@ pub(super) fn put<W: Write>(writer: &mut Writer<W>, stream: &Stream, ahead_ms: i
     writer.length(stream.groups().len() as u64)?;
     stream.groups().try_for_each(|(name, group)| put_group(writer, name, group, ahead_ms))?;
     // `XSETID` can have taken an id back.
-    for (producer, receipt) in stream.receipts(i64::MIN).filter(|(_, receipt)| receipt.id <= counters.last) {
+    for (producer, receipt) in
+        stream.receipts(i64::MIN).filter(|(_, receipt)| receipt.id <= counters.last)
+    {
         writer.receipt(producer, &receipt.message, &receipt.id.to_string())?;
     }
     Ok(())

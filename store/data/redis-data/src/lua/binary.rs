@@ -30,7 +30,9 @@ impl<'a> Format<'a> {
             return Ok(default);
         }
         let number = std::str::from_utf8(digits).ok().and_then(|digits| digits.parse::<i32>().ok());
-        number.map(|number| number as usize).ok_or_else(|| Raised::Here("integral size overflow".to_owned()))
+        number
+            .map(|number| number as usize)
+            .ok_or_else(|| Raised::Here("integral size overflow".to_owned()))
     }
 
     /// The next option and the size of its value.
@@ -46,7 +48,9 @@ impl<'a> Format<'a> {
             b'i' | b'I' => {
                 let len = self.number(4)?;
                 if len > INTEGER_LEN_MAX_BYTES {
-                    let text = format!("integral size {len} is larger than limit of {INTEGER_LEN_MAX_BYTES}");
+                    let text = format!(
+                        "integral size {len} is larger than limit of {INTEGER_LEN_MAX_BYTES}"
+                    );
                     return Err(Raised::Here(text));
                 }
                 len
@@ -78,7 +82,11 @@ impl<'a> Format<'a> {
                 }
                 self.alignment = alignment;
             }
-            _ => return Err(arguments.wrong(1, &format!("invalid format option '{}'", char::from(option)))),
+            _ => {
+                return Err(
+                    arguments.wrong(1, &format!("invalid format option '{}'", char::from(option)))
+                );
+            }
         }
         Ok(())
     }
@@ -132,7 +140,8 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
                 let value = arguments.text(lua, place)?;
                 place += 1;
                 let len = if len == 0 { value.len() } else { len };
-                let part = value.get(..len).ok_or_else(|| arguments.wrong(place, "string too short"))?;
+                let part =
+                    value.get(..len).ok_or_else(|| arguments.wrong(place, "string too short"))?;
                 out.extend_from_slice(part);
                 out.extend((option == b's').then_some(0));
             }
@@ -158,7 +167,8 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     let data = arguments.text(lua, 2)?;
     let start = arguments.number_or(lua, 3, 1.0)? as i64;
     let too_short = || arguments.wrong(2, "data string too short");
-    let Some(mut position) = start.checked_sub(1).and_then(|start| usize::try_from(start).ok()) else {
+    let Some(mut position) = start.checked_sub(1).and_then(|start| usize::try_from(start).ok())
+    else {
         return Err(arguments.wrong(3, "offset must be 1 or greater"));
     };
     let mut format = Format::new(&text);
@@ -166,7 +176,8 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     while let Some((option, mut len)) = format.next()? {
         check_results(values.len())?;
         position = position.saturating_add(format.padding(position, option, len));
-        let part = |len: usize| data.get(position..position.saturating_add(len)).ok_or_else(too_short);
+        let part =
+            |len: usize| data.get(position..position.saturating_add(len)).ok_or_else(too_short);
         let bytes = part(len)?;
         let mut number = [0; 8];
         match option {
@@ -191,7 +202,11 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
                 if len == 0 {
                     let size = match values.pop() {
                         Some(Value::Number(size)) => size as usize,
-                        _ => return Err(Raised::Here("format 'c0' needs a previous size".to_owned())),
+                        _ => {
+                            return Err(Raised::Here(
+                                "format 'c0' needs a previous size".to_owned(),
+                            ));
+                        }
                     };
                     len = size;
                 }
@@ -200,7 +215,8 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> Results {
             b's' => {
                 let rest = &data[position..];
                 let end = rest.iter().position(|byte| *byte == 0);
-                let end = end.ok_or_else(|| Raised::Here("unfinished string in data".to_owned()))?;
+                let end =
+                    end.ok_or_else(|| Raised::Here("unfinished string in data".to_owned()))?;
                 len = end + 1;
                 values.push(Value::String(lua.create_string(&rest[..end])?));
             }

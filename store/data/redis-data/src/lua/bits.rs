@@ -53,7 +53,8 @@ pub(crate) fn table(lua: &Lua) -> mlua::Result<Table> {
     }
     add(lua, &table, "tohex", |lua, arguments| {
         let value = bits(lua, arguments, 1)?;
-        let digits = if arguments.all.len() > 1 { bits(lua, arguments, 2)? as i32 } else { HEX_DIGITS };
+        let digits =
+            if arguments.all.len() > 1 { bits(lua, arguments, 2)? as i32 } else { HEX_DIGITS };
         let count = digits.unsigned_abs().min(HEX_DIGITS as u32) as usize;
         let text = if digits < 0 { format!("{value:08X}") } else { format!("{value:08x}") };
         one(Value::String(lua.create_string(&text[text.len() - count..])?))

@@ -1,21 +1,24 @@
 //! How much work a script may still do.
 //!
-//! **Problem.** A script can loop forever in Lua, but also inside a single function that is written in Rust, and in a
-//! coroutine that ends before its instructions are counted. **Idea.** All of them spend the steps of one [`Budget`]. A
-//! step is about one instruction. Spending steps also polls the [`Supervisor`] periodically, which decides whether the
-//! script may continue.
+//! **Problem.** A script can loop forever in Lua, but also inside a single function that is written
+//! in Rust, and in a coroutine that ends before its instructions are counted. **Idea.** All of them
+//! spend the steps of one [`Budget`]. A step is about one instruction. Spending steps also polls
+//! the [`Supervisor`] periodically, which decides whether the script may continue.
 //!
-//! Some instructions take a time that is proportional to the heap, such as the comparison of two long strings. So the
-//! supervisor is polled more often if the heap is large, and it has a time limit for them.
+//! Some instructions take a time that is proportional to the heap, such as the comparison of two
+//! long strings. So the supervisor is polled more often if the heap is large, and it has a time
+//! limit for them.
 
 use mlua::{HookTriggers, Lua, VmState};
 use quorate_resp::Reply;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
-/// The number of steps between two polls of the supervisor, and of instructions that a coroutine can execute uncounted.
+/// The number of steps between two polls of the supervisor, and of instructions that a coroutine
+/// can execute uncounted.
 pub(crate) const CHECK_INTERVAL: u64 = 256;
-/// Each time the heap doubles from this size, half as many instructions are executed between two polls.
+/// Each time the heap doubles from this size, half as many instructions are executed between two
+/// polls.
 const LARGE_HEAP_LEN_BYTES: usize = 4 << 20;
 /// How many steps a script may take unless a supervisor says otherwise: about ten seconds.
 pub const STEPS_MAX: u64 = 1_000_000_000;
@@ -32,8 +35,8 @@ pub trait Supervisor: Send + Sync {
         usize::MAX
     }
 
-    /// Whether the running script may continue. Otherwise, it is stopped. This is called every few microseconds, and
-    /// before each command of the script.
+    /// Whether the running script may continue. Otherwise, it is stopped. This is called every few
+    /// microseconds, and before each command of the script.
     fn may_continue(&self) -> bool;
 
     /// Whether it has stopped the running script because that has used up its time.
@@ -65,8 +68,9 @@ impl Stopped {
         Stopped("ERR nothing was done: the script ran too long. Do less work in one script");
     pub(crate) const KILLED: Stopped =
         Stopped("ERR Script killed by user with SCRIPT KILL: nothing was done");
-    pub(crate) const TOO_LARGE: Stopped =
-        Stopped("ERR nothing was done: the script needs too much memory. Read less data in one script");
+    pub(crate) const TOO_LARGE: Stopped = Stopped(
+        "ERR nothing was done: the script needs too much memory. Read less data in one script",
+    );
 }
 
 impl From<Spent> for Stopped {
@@ -134,18 +138,27 @@ impl Budget {
     /// Counts in whole portions again after a script has ended.
     pub(crate) fn count_again(self: &Arc<Budget>, lua: &Lua) -> mlua::Result<()> {
         let interval = CHECK_INTERVAL as u32;
-        if self.interval.load(Ordering::Relaxed) == interval { Ok(()) } else { self.count(lua, interval) }
+        if self.interval.load(Ordering::Relaxed) == interval {
+            Ok(())
+        } else {
+            self.count(lua, interval)
+        }
     }
 
     /// Counts in smaller portions if the heap has grown.
     pub(crate) fn follow_heap(self: &Arc<Budget>, lua: &Lua) -> mlua::Result<()> {
         let halvings = (lua.used_memory() / LARGE_HEAP_LEN_BYTES).max(1).ilog2();
         let interval = (CHECK_INTERVAL >> halvings).max(1) as u32;
-        if interval < self.interval.load(Ordering::Relaxed) { self.count(lua, interval) } else { Ok(()) }
+        if interval < self.interval.load(Ordering::Relaxed) {
+            self.count(lua, interval)
+        } else {
+            Ok(())
+        }
     }
 
-    /// Counts the instructions of the current coroutine, and of those that it creates. After the last one, each further
-    /// instruction raises an error, so that no `pcall` can catch it for good.
+    /// Counts the instructions of the current coroutine, and of those that it creates. After the
+    /// last one, each further instruction raises an error, so that no `pcall` can catch it for
+    /// good.
     fn count(self: &Arc<Budget>, lua: &Lua, interval: u32) -> mlua::Result<()> {
         self.interval.store(interval, Ordering::Relaxed);
         let budget = self.clone();
@@ -232,8 +245,8 @@ impl Budget {
         self.steps.store(0, Ordering::Relaxed);
     }
 
-    /// Stops a script that has reached the limit on memory. Lua cannot free memory at that point, and the budget needs
-    /// some to count instructions.
+    /// Stops a script that has reached the limit on memory. Lua cannot free memory at that point,
+    /// and the budget needs some to count instructions.
     pub(crate) fn stop_for_memory(&self) {
         self.is_too_large.store(true, Ordering::Relaxed);
         self.steps.store(0, Ordering::Relaxed);

@@ -1,7 +1,8 @@
 //! An interpreter that runs one script at a time.
 //!
-//! **Limits.** The [`Budget`] limits the work of a script, and the allocator its memory. After either limit, the
-//! interpreter is not used again. A script that the supervisor stops leaves it intact.
+//! **Limits.** The [`Budget`] limits the work of a script, and the allocator its memory. After
+//! either limit, the interpreter is not used again. A script that the supervisor stops leaves it
+//! intact.
 
 use crate::lua::budget::{Budget, Stopped, Supervisor};
 use crate::lua::item::{item, sequence};
@@ -20,9 +21,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// The memory of an interpreter, with everything that the last scripts left.
 const MEMORY_MAX_LEN_BYTES: usize = 128 << 20;
-/// If this much more is in use after a script than after the last collection, the garbage collector runs.
+/// If this much more is in use after a script than after the last collection, the garbage collector
+/// runs.
 const COLLECT_LEN_BYTES: usize = 4 << 20;
-/// The memory of a script with an allowance. One instruction on a long string can take longer than all of that.
+/// The memory of a script with an allowance. One instruction on a long string can take longer than
+/// all of that.
 const ALLOWED_GROWTH_BYTES: usize = 256 << 10;
 /// Its steps. Functions charge them before they fill a buffer.
 const ALLOWED_STEPS: u64 = 200_000;
@@ -32,22 +35,31 @@ const LIBRARIES_LEN_BYTES: usize = 2 << 20;
 const LIBRARY_FACTOR: usize = 32;
 /// A new library may always take this many steps to load: about 20 ms.
 const LIBRARY_STEPS: u64 = 2_000_000;
-/// It may take this many more for each byte of its text. That is enough to register the most functions.
+/// It may take this many more for each byte of its text. That is enough to register the most
+/// functions.
 const LIBRARY_STEPS_PER_BYTE: u64 = 128;
 /// About how many steps take a second, and how many a call of `os.clock` takes.
 const STEPS_PER_SECOND: u64 = 100_000_000;
 const CLOCK_STEPS: u64 = 20;
 /// Where the functions of the sandbox are, as the interpreter names it.
 const SANDBOX: &str = "=sandbox";
-/// How many calls are searched for the position of an error. Each tail call counts, and there can be millions.
+/// How many calls are searched for the position of an error. Each tail call counts, and there can
+/// be millions.
 const LEVELS_MAX: usize = 100;
 
 /// The content of the table `redis` while a library is loaded, besides `register_function`.
-const WHILE_LOADING: [&str; 7] =
-    ["log", "LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM"];
+const WHILE_LOADING: [&str; 7] = [
+    "log",
+    "LOG_DEBUG",
+    "LOG_VERBOSE",
+    "LOG_NOTICE",
+    "LOG_WARNING",
+    "REDIS_VERSION",
+    "REDIS_VERSION_NUM",
+];
 
-/// What a new library may use to load. Every shard loads it, so the limits are small, and do not depend on the memory
-/// or the speed of the node: all shards decide the same.
+/// What a new library may use to load. Every shard loads it, so the limits are small, and do not
+/// depend on the memory or the speed of the node: all shards decide the same.
 #[derive(Clone, Copy)]
 pub(crate) struct LibraryLimit {
     /// The memory in use afterward.
@@ -85,8 +97,8 @@ pub(crate) struct Interpreter {
     json: json::Shared,
     /// The helpers that `sandbox.lua` provides to this type, mostly for libraries.
     libraries: Table,
-    /// Compiled scripts by number. Each value that Rust holds takes the place of an argument of `redis.call`, so Rust
-    /// holds only their table.
+    /// Compiled scripts by number. Each value that Rust holds takes the place of an argument of
+    /// `redis.call`, so Rust holds only their table.
     kept: Table,
 }
 
@@ -156,7 +168,11 @@ impl Interpreter {
     ///
     /// # Errors
     /// If the compiler was stopped, like a script.
-    pub(crate) fn compile(&self, text: &[u8], name: &str) -> Result<Result<Function, String>, Stopped> {
+    pub(crate) fn compile(
+        &self,
+        text: &[u8],
+        name: &str,
+    ) -> Result<Result<Function, String>, Stopped> {
         if let Err(why) = source::check(text) {
             return Ok(Err(format!("{name}:1: {why}")));
         }
@@ -169,7 +185,8 @@ impl Interpreter {
         } else {
             self.begin();
             let compile: Function = self.libraries.raw_get("compile")?;
-            let result = compile.call::<(Option<Function>, Value)>((self.lua.create_string(text)?, name));
+            let result =
+                compile.call::<(Option<Function>, Value)>((self.lua.create_string(text)?, name));
             self.end()?;
             let (compiled, why) = result?;
             compiled.ok_or_else(|| why.to_string().unwrap_or_else(|_| "invalid text".to_owned()))
@@ -219,7 +236,8 @@ impl Interpreter {
             || {
                 let bind: Function = self.libraries.raw_get("bind")?;
                 let function = registry::callback(&self.lua, function)?;
-                let (keys, arguments) = self.with_arguments(call, |keys, arguments| Ok((keys, arguments)))?;
+                let (keys, arguments) =
+                    self.with_arguments(call, |keys, arguments| Ok((keys, arguments)))?;
                 let bound: Function = bind.call((function, keys, arguments))?;
                 self.protect.call((bound, &self.locate))
             },
@@ -248,13 +266,17 @@ impl Interpreter {
         if has_allowance {
             let _ = self.lua.set_memory_limit(limit);
         }
-        let Session { host, protocol } = self.current.get().take().expect("only this function takes it");
+        let Session { host, protocol } =
+            self.current.get().take().expect("only this function takes it");
         let reply = match result {
             // This creates only the names of a few fields.
-            Ok((true, value)) => unlimited(&self.lua, || Ok(from_lua(&value, protocol, &self.budget)))
-                .unwrap_or(Err(Stopped::TOO_LARGE)),
+            Ok((true, value)) => {
+                unlimited(&self.lua, || Ok(from_lua(&value, protocol, &self.budget)))
+                    .unwrap_or(Err(Stopped::TOO_LARGE))
+            }
             Ok((false, Value::Table(failure))) => Ok(Reply::error(failure_text(&failure, &name()))),
-            // Lua reports only a lack of memory, and errors of the error handler, without calling the handler.
+            // Lua reports only a lack of memory, and errors of the error handler, without calling
+            // the handler.
             Ok((false, _)) | Err(_) => Err(Stopped::TOO_LARGE),
         };
         let reply = self.end().and(reply);
@@ -272,8 +294,11 @@ impl Interpreter {
     fn begin(&self) -> usize {
         self.budget.begin();
         let kept = self.used_len_bytes.load(Ordering::Relaxed);
-        let limit =
-            self.budget.memory_max_bytes().saturating_add(kept + COLLECT_LEN_BYTES).min(MEMORY_MAX_LEN_BYTES);
+        let limit = self
+            .budget
+            .memory_max_bytes()
+            .saturating_add(kept + COLLECT_LEN_BYTES)
+            .min(MEMORY_MAX_LEN_BYTES);
         // This fails only for an interpreter with another allocator.
         let _ = self.lua.set_memory_limit(limit);
         limit
@@ -294,15 +319,18 @@ impl Interpreter {
     /// The limit of a new library with a text of this size.
     pub(crate) fn library_limit(&self, text_len_bytes: usize) -> LibraryLimit {
         LibraryLimit {
-            len_bytes: self.lua.used_memory().max(LIBRARIES_LEN_BYTES) + LIBRARY_FACTOR * text_len_bytes,
+            len_bytes: self.lua.used_memory().max(LIBRARIES_LEN_BYTES)
+                + LIBRARY_FACTOR * text_len_bytes,
             steps: LIBRARY_STEPS + LIBRARY_STEPS_PER_BYTE * text_len_bytes as u64,
         }
     }
 
-    /// Runs the text of a library, which registers its functions. A new one has a [limit](Interpreter::library_limit).
+    /// Runs the text of a library, which registers its functions. A new one has a
+    /// [limit](Interpreter::library_limit).
     ///
     /// # Errors
-    /// The message of an error in the library, or that it was stopped. Then the interpreter must not be used again.
+    /// The message of an error in the library, or that it was stopped. Then the interpreter must
+    /// not be used again.
     pub(crate) fn load_library(
         &self,
         body: &Function,
@@ -313,7 +341,9 @@ impl Interpreter {
         self.begin();
         if let Some(limit) = limit {
             self.budget.shorten(limit.steps);
-            self.lua.set_memory_limit((limit.len_bytes + COLLECT_LEN_BYTES).min(MEMORY_MAX_LEN_BYTES))?;
+            self.lua.set_memory_limit(
+                (limit.len_bytes + COLLECT_LEN_BYTES).min(MEMORY_MAX_LEN_BYTES),
+            )?;
         }
         let run = || -> mlua::Result<(bool, Value)> {
             body.set_environment(self.libraries.raw_get("globals")?)?;
@@ -354,7 +384,8 @@ impl Interpreter {
         work: impl FnOnce(Table, Table) -> mlua::Result<T>,
     ) -> mlua::Result<T> {
         let convert = || work(self.texts(call.keys)?, self.texts(call.arguments)?);
-        let len_bytes: usize = call.keys.iter().chain(call.arguments).map(|text| 1 + text.len()).sum();
+        let len_bytes: usize =
+            call.keys.iter().chain(call.arguments).map(|text| 1 + text.len()).sum();
         if len_bytes <= SHORT_LEN_BYTES {
             return unlimited(&self.lua, convert);
         }
@@ -372,8 +403,8 @@ impl Interpreter {
     }
 }
 
-/// The table `os`. Its `clock` estimates the time of the script from its steps, so that it is the same on every
-/// machine.
+/// The table `os`. Its `clock` estimates the time of the script from its steps, so that it is the
+/// same on every machine.
 fn os(lua: &Lua) -> mlua::Result<Table> {
     let budget = Budget::of(lua);
     let clock = lua.create_function(move |_, ()| {
@@ -420,9 +451,10 @@ fn locate(lua: &Lua, failure: Value) -> mlua::Result<Table> {
     let located = match failure {
         // The script may have raised a sealed table.
         Value::Table(table) => lua.create_table_from([("err", table.raw_get::<Value>("err")?)])?,
-        Value::String(text) => {
-            error_table(lua, &[b"ERR ", &of_script(&text.as_bytes(), position.as_ref())[..]].concat())?
-        }
+        Value::String(text) => error_table(
+            lua,
+            &[b"ERR ", &of_script(&text.as_bytes(), position.as_ref())[..]].concat(),
+        )?,
         other => error_table(lua, format!("ERR {}", other.to_string()?).as_bytes())?,
     };
     if let Some((source, line)) = position {
@@ -432,8 +464,8 @@ fn locate(lua: &Lua, failure: Value) -> mlua::Result<Table> {
     Ok(located)
 }
 
-/// The source and the line of the script that is running. Functions that are not written in Lua have no lines: the
-/// caller's line counts.
+/// The source and the line of the script that is running. Functions that are not written in Lua
+/// have no lines: the caller's line counts.
 fn position(lua: &Lua) -> Option<(String, usize)> {
     for level in 1..=LEVELS_MAX {
         let position = lua.inspect_stack(level, |frame| {
@@ -452,7 +484,8 @@ fn position(lua: &Lua) -> Option<(String, usize)> {
 fn of_script(text: &[u8], position: Option<&(String, usize)>) -> Vec<u8> {
     let Some(rest) = text.strip_prefix(b"sandbox:") else { return text.to_vec() };
     let digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let caller = position.map(|(source, line)| format!("{}:{line}", source.trim_start_matches('@')));
+    let caller =
+        position.map(|(source, line)| format!("{}:{line}", source.trim_start_matches('@')));
     match caller {
         Some(caller) => [caller.as_bytes(), &rest[digits..]].concat(),
         None => rest[digits..].iter().copied().skip(": ".len()).collect(),
@@ -465,15 +498,16 @@ mod tests {
     use mlua::{LuaString, Table, Value};
     use std::collections::{BTreeMap, BTreeSet};
 
-    /// Lua's own C functions. Each accepts any number, calls no function in a loop, and takes a time that is at most
-    /// proportional to the heap.
+    /// Lua's own C functions. Each accepts any number, calls no function in a loop, and takes a
+    /// time that is at most proportional to the heap.
     const IN_C: &str = "assert coroutine.running coroutine.status coroutine.yield error gcinfo math.abs math.acos \
         math.asin math.atan math.atan2 math.ceil math.cos math.cosh math.deg math.exp math.floor math.fmod math.frexp \
         math.ldexp math.log math.log10 math.max math.min math.mod math.modf math.pow math.rad math.sin math.sinh \
         math.sqrt math.tan math.tanh next rawequal rawget select string.byte string.char string.dump string.format \
         string.len string.sub table.getn table.maxn table.setn tonumber tostring type";
-    /// The same holds for `pairs` and `ipairs`, and for the iterators that they return. The others are written in
-    /// Rust: their loops spend the budget, and they keep no memory outside of the heap without a reservation.
+    /// The same holds for `pairs` and `ipairs`, and for the iterators that they return. The others
+    /// are written in Rust: their loops spend the budget, and they keep no memory outside of the
+    /// heap without a reservation.
     const NATIVE_CLOSURES: &str = "bit.arshift bit.band bit.bnot bit.bor bit.bswap bit.bxor bit.lshift bit.rol bit.ror \
         bit.rshift bit.tobit bit.tohex cjson.decode cjson.decode_invalid_numbers cjson.decode_max_depth cjson.encode \
         cjson.encode_invalid_numbers cjson.encode_keep_buffer cjson.encode_max_depth cjson.encode_number_precision \
@@ -503,11 +537,18 @@ mod tests {
                         ("C", _) => NATIVE_CLOSURES,
                         _ => IN_LUA,
                     };
-                    self.functions.entry(list).or_default().insert(path.replace("server.", "redis."));
+                    self.functions
+                        .entry(list)
+                        .or_default()
+                        .insert(path.replace("server.", "redis."));
                 }
                 Value::Table(table) => {
-                    let metatable = table.metatable().unwrap_or_else(|| panic!("{path} is not sealed"));
-                    assert!(table.is_empty() && metatable.contains_key("__newindex").unwrap(), "{path}");
+                    let metatable =
+                        table.metatable().unwrap_or_else(|| panic!("{path} is not sealed"));
+                    assert!(
+                        table.is_empty() && metatable.contains_key("__newindex").unwrap(),
+                        "{path}"
+                    );
                     self.content(&format!("{path}."), &table);
                     self.value(path, metatable.raw_get("__metatable").unwrap());
                 }

@@ -2,7 +2,8 @@
 
 use mlua::{Either, Lua, Table, Value};
 
-/// A value on its way into a table. The interpreter copies a `str` directly, without a reference for Rust.
+/// A value on its way into a table. The interpreter copies a `str` directly, without a reference
+/// for Rust.
 pub(crate) type Item<'a> = Either<&'a str, Value>;
 
 /// A text as an [`Item`].

@@ -1,8 +1,9 @@
 //! Libraries of functions (`FUNCTION LOAD`).
 //!
-//! A library is a Lua text that registers functions when it is loaded. The text is part of the data, which this module
-//! does not know: its owner [keeps](Libraries::keep) the loaded libraries equal to it. Variables that the functions of
-//! a library share live as long as the interpreter, as in Redis.
+//! A library is a Lua text that registers functions when it is loaded. The text is part of the
+//! data, which this module does not know: its owner [keeps](Libraries::keep) the loaded libraries
+//! equal to it. Variables that the functions of a library share live as long as the interpreter, as
+//! in Redis.
 
 use crate::lua::Host;
 use crate::lua::budget::{Stopped, Supervisor};
@@ -18,15 +19,20 @@ use std::sync::Arc;
 const LIBRARY: &str = "user_function";
 const TOO_LARGE: &str = "ERR nothing was done: the script needs too much memory while the library loads. Build large \
                          values inside of its functions, or store them in keys";
-const TOO_LONG: &str = "ERR nothing was done: FUNCTION LOAD timeout. Do less work while the library loads";
+const TOO_LONG: &str =
+    "ERR nothing was done: FUNCTION LOAD timeout. Do less work while the library loads";
 
-/// Reads the first line of a library. Returns its name and the rest, which starts with the line break.
+/// Reads the first line of a library. Returns its name and the rest, which starts with the line
+/// break.
 fn header(code: &[u8]) -> Result<(String, &[u8]), Reply> {
     let error = |text: &str| Reply::error(format!("ERR {text}"));
     if !code.starts_with(b"#!") {
         return Err(error("Missing library metadata"));
     }
-    let end = code.iter().position(|byte| *byte == b'\n').ok_or_else(|| error("Invalid library metadata"))?;
+    let end = code
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .ok_or_else(|| error("Invalid library metadata"))?;
     let args = split_inline(&code[..end]).ok_or_else(|| error("Invalid library metadata"))?;
     let args: Vec<_> = args.iter().map(|arg| String::from_utf8_lossy(arg)).collect();
     let engine = &args[0]["#!".len()..];
@@ -35,7 +41,9 @@ fn header(code: &[u8]) -> Result<(String, &[u8]), Reply> {
         match arg.split_at_checked("name=".len()) {
             Some((prefix, rest)) if prefix.eq_ignore_ascii_case("name=") => {
                 if name.replace(rest).is_some() {
-                    return Err(error("Invalid metadata value, name argument was given multiple times"));
+                    return Err(error(
+                        "Invalid metadata value, name argument was given multiple times",
+                    ));
                 }
             }
             _ => return Err(error(&format!("Invalid metadata value given: {arg}"))),
@@ -126,7 +134,8 @@ impl Libraries {
         self.install(code, true)
     }
 
-    /// Only a new library has limits on its memory and its steps: the others were accepted, in another order.
+    /// Only a new library has limits on its memory and its steps: the others were accepted, in
+    /// another order.
     fn install(&mut self, code: &Bytes, is_new: bool) -> Result<&Library, Reply> {
         let (name, body) = header(code)?;
         // One command can load thousands of libraries, each too short to poll the supervisor.
@@ -144,7 +153,10 @@ impl Libraries {
         if let Some(taken) =
             others.flat_map(Library::functions).filter_map(|info| names.get(&lowercase(info))).min()
         {
-            return Err(Reply::error(format!("ERR Function {} already exists", functions[*taken].info.name)));
+            return Err(Reply::error(format!(
+                "ERR Function {} already exists",
+                functions[*taken].info.name
+            )));
         }
         let library = Library { name: name.clone(), code: Bytes::copy_from_slice(code), functions };
         self.loaded.insert(name.clone(), library);
@@ -158,7 +170,8 @@ impl Libraries {
         let limit = is_new.then(|| interpreter.library_limit(body.len()));
         let result = interpreter.compile(body, LIBRARY).and_then(|compiled| match compiled {
             Ok(body) => {
-                let failed = |why: Vec<u8>| [b"ERR Error registering functions: ", &why[..]].concat();
+                let failed =
+                    |why: Vec<u8>| [b"ERR Error registering functions: ", &why[..]].concat();
                 Ok(interpreter.load_library(&body, limit)?.map_err(failed))
             }
             Err(why) => Ok(Err(format!("ERR Error compiling function: {why}").into_bytes())),
@@ -204,7 +217,8 @@ impl Libraries {
         all.find(|function| function.info.is_called(name))
     }
 
-    /// Runs a function. If it was stopped, the caller must undo what it did, and load all libraries again.
+    /// Runs a function. If it was stopped, the caller must undo what it did, and load all libraries
+    /// again.
     ///
     /// # Panics
     /// If there is no such function.
@@ -212,7 +226,8 @@ impl Libraries {
         let function = self.registered(name).expect("the caller found it a moment ago");
         let (interpreter, _) = self.interpreter.as_ref().expect("it has loaded the function");
         let ran = interpreter.run_function(&function.run, &function.info.name, call, host);
-        // Unlike scripts, a function may have changed variables of its library, and they cannot be undone.
+        // Unlike scripts, a function may have changed variables of its library, and they cannot be
+        // undone.
         if ran.0.is_err() {
             self.stop();
         }

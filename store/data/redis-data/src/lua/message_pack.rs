@@ -1,13 +1,13 @@
 //! The table `cmsgpack`.
 //!
-//! **Source.** The MessagePack specification, and the choices and error texts of `lua-cmsgpack` in the version of
-//! Redis.
+//! **Source.** The MessagePack specification, and the choices and error texts of `lua-cmsgpack` in
+//! the version of Redis.
 
 use crate::lua::budget::Budget;
 use crate::lua::item::{Item, item};
 use crate::lua::native::{
-    Argument, Arguments, Ignored, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results, one,
-    unlimited,
+    Argument, Arguments, Ignored, Raised, Results, SHORT_LEN_BYTES, add, check_len, check_results,
+    one, unlimited,
 };
 use mlua::{Either, IntoLua, Lua, Number, Table, Value};
 
@@ -118,7 +118,12 @@ fn put_number(out: &mut Vec<u8>, number: Number) {
 }
 
 /// A table is an array if its keys are the numbers from 1 to their count.
-fn put_table(out: &mut Vec<u8>, table: &Table, depth: usize, budget: &Budget) -> Result<(), Raised> {
+fn put_table(
+    out: &mut Vec<u8>,
+    table: &Table,
+    depth: usize,
+    budget: &Budget,
+) -> Result<(), Raised> {
     let mut count = 0usize;
     let mut last = 0;
     let mut is_array = true;
@@ -148,7 +153,8 @@ fn put_table(out: &mut Vec<u8>, table: &Table, depth: usize, budget: &Budget) ->
     Ok(())
 }
 
-/// Reads up to `limit` values, or all. With a limit, the position after them comes first, or -1 at the end.
+/// Reads up to `limit` values, or all. With a limit, the position after them comes first, or -1 at
+/// the end.
 fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: Number) -> Results {
     let data = arguments.text(lua, 1)?;
     let offset = offset as i64;
@@ -159,7 +165,9 @@ fn unpack(lua: &Lua, arguments: &Arguments<'_>, limit: Option<Number>, offset: N
         return Err(Raised::Here(text));
     }
     let Some(rest) = data.get(offset as usize..) else {
-        return Err(Raised::Here(format!("Start offset {offset} greater than input length {len}.")));
+        return Err(Raised::Here(format!(
+            "Start offset {offset} greater than input length {len}."
+        )));
     };
     // A limit of 0 is none.
     let limit = limit.filter(|limit| *limit > 0);

@@ -1,13 +1,13 @@
 //! Runs Redis scripts in Lua 5.1.
 //!
-//! **Problem.** Applications bring Lua scripts that rely on Redis' functions, conversions and error texts. A script can
-//! also loop forever, use up the memory, or try to change what other scripts see. **Idea.** [`Scripts`] compiles
-//! scripts and runs them in an interpreter without files, processes and clocks. Their only way out is [`Host::call`],
-//! which executes a command.
+//! **Problem.** Applications bring Lua scripts that rely on Redis' functions, conversions and error
+//! texts. A script can also loop forever, use up the memory, or try to change what other scripts
+//! see. **Idea.** [`Scripts`] compiles scripts and runs them in an interpreter without files,
+//! processes and clocks. Their only way out is [`Host::call`], which executes a command.
 //!
-//! **Invariants.** A script ends within its budget of steps, time and memory; if it exceeds them, it is stopped,
-//! and the caller undoes what it did. No script sees variables of another one. The result depends only on the
-//! arguments, the seed and the replies of the host.
+//! **Invariants.** A script ends within its budget of steps, time and memory; if it exceeds them,
+//! it is stopped, and the caller undoes what it did. No script sees variables of another one. The
+//! result depends only on the arguments, the seed and the replies of the host.
 //!
 //! **Source.** The behavior of Redis 8.8, which the tests of this crate compare byte for byte.
 
@@ -70,7 +70,8 @@ pub trait Host: Any + Send {
         false
     }
 
-    /// Whether the script must be stopped after an error, which it might otherwise catch and take for data.
+    /// Whether the script must be stopped after an error, which it might otherwise catch and take
+    /// for data.
     fn has_given_up(&self) -> bool {
         false
     }

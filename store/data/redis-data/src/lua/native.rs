@@ -1,8 +1,9 @@
 //! Functions for scripts that are written in Rust.
 //!
-//! **Problem.** Scripts expect that the error of a command is a table, and that other errors start with the position of
-//! the caller. mlua raises the error of a Rust function as an object of its own. **Idea.** That object contains a
-//! [`Failure`]. Wherever a script can catch an error, `sandbox.lua` converts it to the table or text.
+//! **Problem.** Scripts expect that the error of a command is a table, and that other errors start
+//! with the position of the caller. mlua raises the error of a Rust function as an object of its
+//! own. **Idea.** That object contains a [`Failure`]. Wherever a script can catch an error,
+//! `sandbox.lua` converts it to the table or text.
 
 use crate::lua::budget::{Budget, Spent};
 use crate::lua::reply::error_table;
@@ -12,7 +13,8 @@ use std::fmt;
 
 /// The largest text that a function makes.
 pub(crate) const TEXT_LEN_MAX_BYTES: usize = 64 << 20;
-/// The size of all arguments of a function together. A script can pass the same long text many times.
+/// The size of all arguments of a function together. A script can pass the same long text many
+/// times.
 const ARGUMENTS_LEN_MAX_BYTES: usize = 128 << 20;
 /// A text up to this size is converted to values with [`unlimited`].
 pub(crate) const SHORT_LEN_BYTES: usize = 4 << 10;
@@ -45,19 +47,21 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// A table that takes `len_bytes` of the heap. It stands for memory outside of the heap, so that the limit and the
-/// garbage collector see that, too.
+/// A table that takes `len_bytes` of the heap. It stands for memory outside of the heap, so that
+/// the limit and the garbage collector see that, too.
 pub(crate) fn reservation(lua: &Lua, len_bytes: usize) -> mlua::Result<Table> {
     lua.create_table_with_capacity(len_bytes / ELEMENT_LEN_BYTES, 0)
 }
 
-/// What scripts see of an error: mlua's objects are converted, and everything else stays. An object comes with a
-/// [`reservation`] for its message and its traceback.
+/// What scripts see of an error: mlua's objects are converted, and everything else stays. An object
+/// comes with a [`reservation`] for its message and its traceback.
 ///
 /// A lack of memory stops the script, so that it cannot be caught.
 pub(crate) fn visible(lua: &Lua, error: Value) -> mlua::Result<(Value, Option<Table>)> {
     let seen = match &error {
-        Value::Error(object) => converted(lua, object).map(|(value, reservation)| (value, Some(reservation))),
+        Value::Error(object) => {
+            converted(lua, object).map(|(value, reservation)| (value, Some(reservation)))
+        }
         Value::String(text) if text.as_bytes().ends_with(NO_MEMORY) => Err(Spent.into()),
         _ => Ok((error, None)),
     };
@@ -81,9 +85,9 @@ fn converted(lua: &Lua, object: &mlua::Error) -> mlua::Result<(Value, Table)> {
     Ok((value, reservation(lua, object.to_string().len())?))
 }
 
-/// Runs `work`, whose memory must be bounded otherwise, without the limit on memory: with a limit, the interpreter
-/// protects each value that it creates, which takes longer than a short script. What was allocated still counts: if
-/// the limit is reached already, it stays.
+/// Runs `work`, whose memory must be bounded otherwise, without the limit on memory: with a limit,
+/// the interpreter protects each value that it creates, which takes longer than a short script.
+/// What was allocated still counts: if the limit is reached already, it stays.
 pub(crate) fn unlimited<T>(lua: &Lua, work: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     let limit = lua.set_memory_limit(0)?;
     if lua.used_memory() >= limit {
@@ -94,7 +98,8 @@ pub(crate) fn unlimited<T>(lua: &Lua, work: impl FnOnce() -> mlua::Result<T>) ->
     result
 }
 
-/// An argument. Texts are copied, because an interpreter can only lend a few thousand values at a time.
+/// An argument. Texts are copied, because an interpreter can only lend a few thousand values at a
+/// time.
 pub(crate) enum Argument {
     Text(Bytes),
     Other(Value),
@@ -158,14 +163,21 @@ impl Arguments<'_> {
         let number = match self.all.get(place - 1) {
             Some(Argument::Other(Value::Integer(number))) => Some(*number as Number),
             Some(Argument::Other(Value::Number(number))) => Some(*number),
-            Some(Argument::Text(text)) => lua.coerce_number(Value::String(lua.create_string(text)?))?,
+            Some(Argument::Text(text)) => {
+                lua.coerce_number(Value::String(lua.create_string(text)?))?
+            }
             _ => None,
         };
         number.ok_or_else(|| self.wrong_type(place, "number"))
     }
 
     /// The argument at `place` as a number, or `default` if it is missing.
-    pub(crate) fn number_or(&self, lua: &Lua, place: usize, default: Number) -> Result<Number, Raised> {
+    pub(crate) fn number_or(
+        &self,
+        lua: &Lua,
+        place: usize,
+        default: Number,
+    ) -> Result<Number, Raised> {
         match self.all.get(place - 1) {
             None | Some(Argument::Other(Value::Nil)) => Ok(default),
             Some(_) => self.number(lua, place),
@@ -244,7 +256,8 @@ impl Raised {
             Raised::Here(text) => (1, text),
             Raised::Argument { function, place, why } => {
                 // The object before the colon of a method call does not count.
-                let is_method = lua.inspect_stack(0, |frame| frame.names().name_what == Some("method"));
+                let is_method =
+                    lua.inspect_stack(0, |frame| frame.names().name_what == Some("method"));
                 let place = place - usize::from(is_method == Some(true) && place > 0);
                 (1, format!("bad argument #{place} to '{function}' ({why})"))
             }
@@ -303,7 +316,8 @@ fn boxed_function(lua: &Lua, name: &'static str, run: Native) -> mlua::Result<Fu
     let budget = Budget::of(lua);
     lua.create_function(move |lua, values: MultiValue| {
         let all = copied(values, &budget);
-        let results = all.and_then(|all| run(lua, &Arguments { function: name, all: &all, budget: &budget }));
+        let results =
+            all.and_then(|all| run(lua, &Arguments { function: name, all: &all, budget: &budget }));
         budget.follow_heap(lua)?;
         results.map_err(|raised| raised.into_error(lua))
     })

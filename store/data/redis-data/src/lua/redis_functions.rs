@@ -2,7 +2,9 @@
 
 use crate::lua::Host;
 use crate::lua::budget::Budget;
-use crate::lua::native::{Argument, Arguments, Raised, Results, SHORT_LEN_BYTES, add, one, raise, unlimited};
+use crate::lua::native::{
+    Argument, Arguments, Raised, Results, SHORT_LEN_BYTES, add, one, raise, unlimited,
+};
 use crate::lua::reply::{coded, error_table, to_lua};
 use bytes::Bytes;
 use mlua::{Lua, Table, Value, Variadic};
@@ -30,7 +32,8 @@ pub(crate) struct Session {
     pub(crate) protocol: Protocol,
 }
 
-/// The session while a script is running. Scripts can keep the functions of the table `redis` beyond it.
+/// The session while a script is running. Scripts can keep the functions of the table `redis`
+/// beyond it.
 #[derive(Clone, Default)]
 pub(crate) struct Current(Arc<Mutex<Option<Session>>>);
 
@@ -105,7 +108,11 @@ impl Session {
     fn converted(&self, lua: &Lua, reply: &Reply, budget: &Budget) -> mlua::Result<Value> {
         let convert = || to_lua(lua, reply, self.protocol, budget);
         let needs_memory = !matches!(reply, Reply::Integer(_) | Reply::Null | Reply::NullArray);
-        if needs_memory && is_short(reply, &mut { SHORT_LEN }) { unlimited(lua, convert) } else { convert() }
+        if needs_memory && is_short(reply, &mut { SHORT_LEN }) {
+            unlimited(lua, convert)
+        } else {
+            convert()
+        }
     }
 
     fn pcall(&mut self, lua: &Lua, arguments: &Arguments<'_>) -> Results {
@@ -120,7 +127,9 @@ impl Session {
     }
 
     fn set_protocol(&mut self, _: &Lua, arguments: &Arguments<'_>) -> Results {
-        let [version] = arguments.all else { return raise("redis.setresp() requires one argument.") };
+        let [version] = arguments.all else {
+            return raise("redis.setresp() requires one argument.");
+        };
         self.protocol = match number(version) {
             Some(2) => Protocol::Resp2,
             Some(3) => Protocol::Resp3,
@@ -146,7 +155,9 @@ fn is_short(reply: &Reply, left: &mut usize) -> bool {
     *left = rest;
     match reply {
         Reply::Bulk(text) | Reply::Status(text) => text.len() <= SHORT_LEN_BYTES,
-        Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => true,
+        Reply::Integer(_) | Reply::Double(_) | Reply::Bool(_) | Reply::Null | Reply::NullArray => {
+            true
+        }
         Reply::Array(items) | Reply::Set(items) => items.iter().all(|item| is_short(item, left)),
         Reply::Map(pairs) | Reply::Pairs(pairs) => {
             pairs.iter().all(|(first, second)| is_short(first, left) && is_short(second, left))
@@ -210,7 +221,8 @@ fn status_reply(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     one(Value::Table(table))
 }
 
-/// `redis.log`: only checks its arguments, because the messages would be in the log of whichever node leads.
+/// `redis.log`: only checks its arguments, because the messages would be in the log of whichever
+/// node leads.
 fn log(arguments: &Arguments<'_>) -> Results {
     if arguments.all.len() < 2 {
         return raise("redis.log() requires two arguments or more.");

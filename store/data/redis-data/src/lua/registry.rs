@@ -12,7 +12,8 @@ const FUNCTIONS_MAX: usize = 10_000;
 pub(crate) const INVALID_NAME: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one \
                             character long";
 /// In the order in which Redis lists them.
-const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+const FLAGS: [&str; 5] =
+    ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 /// A function, as its library describes it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -45,7 +46,8 @@ impl FunctionInfo {
 /// A function that a library has registered.
 pub(crate) struct Registered {
     pub(crate) info: FunctionInfo,
-    /// A table with the [`callback`], and a reservation for `info`. Rust can hold only a few thousand values directly.
+    /// A table with the [`callback`], and a reservation for `info`. Rust can hold only a few
+    /// thousand values directly.
     pub(crate) run: RegistryKey,
 }
 
@@ -111,7 +113,8 @@ fn register(lua: &Lua, arguments: &Arguments<'_>, functions: &mut Vec<Registered
     if functions.len() >= FUNCTIONS_MAX {
         return raise("the library has too many functions");
     }
-    let len_bytes = size_of::<Registered>() + name.len() + description.as_ref().map_or(0, Bytes::len);
+    let len_bytes =
+        size_of::<Registered>() + name.len() + description.as_ref().map_or(0, Bytes::len);
     let entry = [Value::Function(run), Value::Table(reservation(lua, len_bytes)?)];
     let run = lua.create_registry_value(lua.create_sequence_from(entry)?)?;
     functions.push(Registered { info: FunctionInfo { name, description, flags }, run });
@@ -132,7 +135,11 @@ fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTabl
             Value::Integer(_) | Value::Number(_) => {
                 return raise("unknown argument given to redis.register_function");
             }
-            _ => return raise("named argument key given to redis.register_function is not a string"),
+            _ => {
+                return raise(
+                    "named argument key given to redis.register_function is not a string",
+                );
+            }
         };
         match &key.as_bytes()[..] {
             b"function_name" => {
@@ -149,7 +156,11 @@ fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTabl
             }
             b"callback" => match value {
                 Value::Function(function) => run = Some(function),
-                _ => return raise("callback argument given to redis.register_function must be a function"),
+                _ => {
+                    return raise(
+                        "callback argument given to redis.register_function must be a function",
+                    );
+                }
             },
             b"flags" => match value {
                 Value::Table(names) => flags = known_flags(&names, budget)?,
@@ -165,7 +176,9 @@ fn named_arguments(lua: &Lua, named: &Table, budget: &Budget) -> Result<NameTabl
     let Some(name) = name else {
         return raise("redis.register_function must get a function name argument");
     };
-    let Some(run) = run else { return raise("redis.register_function must get a callback argument") };
+    let Some(run) = run else {
+        return raise("redis.register_function must get a callback argument");
+    };
     Ok((name, run, flags, description))
 }
 
@@ -184,6 +197,7 @@ fn known_flags(names: &Table, budget: &Budget) -> Result<Vec<&'static str>, Rais
 }
 
 pub(crate) fn valid_name(name: &[u8]) -> Option<String> {
-    let is_valid = !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+    let is_valid =
+        !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     is_valid.then(|| String::from_utf8_lossy(name).into_owned())
 }

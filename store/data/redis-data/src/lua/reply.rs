@@ -41,7 +41,12 @@ fn field(lua: &Lua, name: &str, value: Value) -> mlua::Result<Value> {
 }
 
 /// The reply of a command for a script that uses this version of the protocol.
-pub(crate) fn to_lua(lua: &Lua, reply: &Reply, protocol: Protocol, budget: &Budget) -> mlua::Result<Value> {
+pub(crate) fn to_lua(
+    lua: &Lua,
+    reply: &Reply,
+    protocol: Protocol,
+    budget: &Budget,
+) -> mlua::Result<Value> {
     budget.spend(1)?;
     let is_3 = protocol == Protocol::Resp3;
     let text = |text: &[u8]| lua.create_string(text).map(Value::String);
@@ -125,8 +130,13 @@ fn integer(number: mlua::Number) -> i64 {
 /// The reply for a value that a script returned. `protocol` is the version that the script uses.
 ///
 /// # Errors
-/// If the reply is too large. A few tables that contain each other several times are enough for that.
-pub(crate) fn from_lua(value: &Value, protocol: Protocol, budget: &Budget) -> Result<Reply, Stopped> {
+/// If the reply is too large. A few tables that contain each other several times are enough for
+/// that.
+pub(crate) fn from_lua(
+    value: &Value,
+    protocol: Protocol,
+    budget: &Budget,
+) -> Result<Reply, Stopped> {
     Converter { protocol, budget, left_len_bytes: REPLY_LEN_MAX_BYTES }.reply(value, 0)
 }
 
@@ -164,7 +174,9 @@ impl Converter<'_> {
             Value::Number(number) => Reply::Integer(integer(*number)),
             Value::Boolean(flag) if self.protocol == Protocol::Resp3 => Reply::Bool(*flag),
             Value::Boolean(true) => Reply::Integer(1),
-            Value::Table(_) if depth >= REPLY_DEPTH_MAX => Reply::error("ERR reached lua stack limit"),
+            Value::Table(_) if depth >= REPLY_DEPTH_MAX => {
+                Reply::error("ERR reached lua stack limit")
+            }
             Value::Table(table) => self.table(table, depth + 1)?,
             _ => Reply::Null,
         })
@@ -230,7 +242,9 @@ pub(crate) fn failure_text(failure: &Table, name: &str) -> Vec<u8> {
     };
     let mut message = text("err").unwrap_or_else(|| b"ERR unknown error".to_vec());
     if let (Some(source), Some(line)) = (text("source"), text("line")) {
-        message.extend([format!(" script: {name}, on ").as_bytes(), &source, b":", &line, b"."].concat());
+        message.extend(
+            [format!(" script: {name}, on ").as_bytes(), &source, b":", &line, b"."].concat(),
+        );
     }
     message
 }

@@ -1,6 +1,7 @@
 //! The scripts that clients have sent, compiled once and found by their digest.
 //!
-//! This is only a cache. The caller stores the texts, and loads a script again if it is missing here.
+//! This is only a cache. The caller stores the texts, and loads a script again if it is missing
+//! here.
 
 use crate::lua::Host;
 use crate::lua::budget::{Stopped, Supervisor};
@@ -80,14 +81,15 @@ impl Script {
         self.declared.allows_growth
     }
 
-    /// Whether it may start if the node is full. Without a declaration, that depends on the commands that it calls.
+    /// Whether it may start if the node is full. Without a declaration, that depends on the
+    /// commands that it calls.
     #[must_use]
     pub fn may_start_when_full(&self) -> bool {
         !self.declared.is_there || self.declared.only_reads || self.declared.allows_growth
     }
 
-    /// Whether it may be run by a command that only reads. Without a declaration, that depends on the commands that it
-    /// calls.
+    /// Whether it may be run by a command that only reads. Without a declaration, that depends on
+    /// the commands that it calls.
     #[must_use]
     pub fn may_only_read(&self) -> bool {
         self.declared.only_reads || !self.declared.is_there
@@ -140,13 +142,14 @@ impl Scripts {
     pub fn load(&mut self, digest: Digest, text: &Bytes) -> Result<Script, Reply> {
         let (declared, body) = shebang::parse(text)?;
         self.uses += 1;
-        let compiled = self
-            .compile(body)?
-            .map_err(|why| Reply::error(format!("ERR Error compiling script (new function): {why}")))?;
+        let compiled = self.compile(body)?.map_err(|why| {
+            Reply::error(format!("ERR Error compiling script (new function): {why}"))
+        })?;
         // A slice would keep the whole buffer that the request came in.
         let text = Bytes::copy_from_slice(text);
         self.len_bytes += text.len();
-        self.cached.insert(digest, Cached { text, declared, compiled: Some(compiled), used: self.uses });
+        self.cached
+            .insert(digest, Cached { text, declared, compiled: Some(compiled), used: self.uses });
         self.evict();
         Ok(Script { digest, declared })
     }
@@ -155,7 +158,8 @@ impl Scripts {
         self.cached.get(&digest).map(|cached| Script { digest, declared: cached.declared })
     }
 
-    /// A number that is larger for scripts that were compiled or run later. 0 if the script is not cached.
+    /// A number that is larger for scripts that were compiled or run later. 0 if the script is not
+    /// cached.
     pub fn last_use(&self, digest: &[u8]) -> u64 {
         Digest::try_from(digest)
             .ok()
@@ -186,7 +190,8 @@ impl Scripts {
                     Ok(Err(_)) => return (Err(Stopped::TOO_LARGE), host),
                     Err(stopped) => return (Err(stopped), host),
                 };
-                self.cached.get_mut(&script.digest).expect("it is still there").compiled = Some(number);
+                self.cached.get_mut(&script.digest).expect("it is still there").compiled =
+                    Some(number);
                 number
             }
         };
@@ -197,8 +202,8 @@ impl Scripts {
     }
 
     fn on_stopped(&mut self, stopped: Stopped) {
-        // A supervisor also stops short scripts whose thread was interrupted. If all had to be compiled again after
-        // that, the next one would take too long as well.
+        // A supervisor also stops short scripts whose thread was interrupted. If all had to be
+        // compiled again after that, the next one would take too long as well.
         if stopped != Stopped::KILLED {
             self.drop_interpreter();
         }
@@ -209,8 +214,8 @@ impl Scripts {
         self.cached.values_mut().for_each(|cached| cached.compiled = None);
     }
 
-    /// Compiles a script, and returns its number in the interpreter: that of the current use. The inner error is the
-    /// message of the compiler.
+    /// Compiles a script, and returns its number in the interpreter: that of the current use. The
+    /// inner error is the message of the compiler.
     fn compile(&mut self, body: &[u8]) -> Result<Result<u64, String>, Stopped> {
         // Compiled code can be ten times as large as its text.
         if self.interpreter.as_ref().is_some_and(Interpreter::is_crowded) {

@@ -16,7 +16,8 @@ pub(crate) struct Declared {
 /// Flags that change nothing here.
 const WITHOUT_EFFECT: [&str; 3] = ["allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// Reads the first line. Also returns the rest, which starts with the line break, so that lines keep their numbers.
+/// Reads the first line. Also returns the rest, which starts with the line break, so that lines
+/// keep their numbers.
 ///
 /// # Errors
 /// The error reply.
@@ -43,7 +44,11 @@ pub(crate) fn parse(text: &[u8]) -> Result<(Declared, &[u8]), Reply> {
                 "no-writes" => declared.only_reads = true,
                 "allow-oom" => declared.allows_growth = true,
                 known if WITHOUT_EFFECT.contains(&known) => {}
-                _ => return Err(Reply::error(format!("ERR Unexpected flag in script shebang: {flag}"))),
+                _ => {
+                    return Err(Reply::error(format!(
+                        "ERR Unexpected flag in script shebang: {flag}"
+                    )));
+                }
             }
         }
     }

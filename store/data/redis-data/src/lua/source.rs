@@ -1,10 +1,11 @@
 //! Refuses texts whose compilation would take seconds.
 //!
-//! The budget can stop Lua's compiler only between the chunks of a text. Two of its steps can take a time that grows
-//! with the square of the text:
-//! - It links the jumps of an expression or a loop, and walks through all of them for each further one.
-//! - It looks up each name and string in a table. Names with equal hashes share one list, and anyone can find such
-//!   names.
+//! The budget can stop Lua's compiler only between the chunks of a text. Two of its steps can take
+//! a time that grows with the square of the text:
+//! - It links the jumps of an expression or a loop, and walks through all of them for each further
+//!   one.
+//! - It looks up each name and string in a table. Names with equal hashes share one list, and
+//!   anyone can find such names.
 
 use std::collections::BTreeSet;
 
@@ -80,8 +81,12 @@ impl<'a> Iterator for Tokens<'a> {
             let (token, len) = match text {
                 [] => return None,
                 [b'-', b'-', comment @ ..] => {
-                    let line =
-                        || comment.iter().position(|byte| b"\r\n".contains(byte)).unwrap_or(comment.len());
+                    let line = || {
+                        comment
+                            .iter()
+                            .position(|byte| b"\r\n".contains(byte))
+                            .unwrap_or(comment.len())
+                    };
                     (None, 2 + long(comment).map_or_else(line, |(_, len)| len))
                 }
                 [quote @ (b'"' | b'\''), string @ ..] => {
@@ -113,7 +118,8 @@ fn quoted_len(quote: u8, string: &[u8]) -> usize {
     string.iter().take_while(is_inside).count()
 }
 
-/// The string between long brackets, such as `[[` and `]]`, at the start of the text, and the length with them.
+/// The string between long brackets, such as `[[` and `]]`, at the start of the text, and the
+/// length with them.
 fn long(text: &[u8]) -> Option<(&[u8], usize)> {
     let level = text.strip_prefix(b"[")?.iter().take_while(|byte| **byte == b'=').count();
     let string = text[1 + level..].strip_prefix(b"[")?;

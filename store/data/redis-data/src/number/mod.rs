@@ -9,7 +9,8 @@ pub(crate) use wide::Wide;
 
 use bytes::Bytes;
 
-/// The sum as `INCRBYFLOAT` prints it. `None` if an argument is not a number, or the sum is infinite.
+/// The sum as `INCRBYFLOAT` prints it. `None` if an argument is not a number, or the sum is
+/// infinite.
 #[must_use]
 pub fn add_decimals(one: &[u8], other: &[u8]) -> Option<Bytes> {
     Some(Wide::parse(one)?.add(Wide::parse(other)?)?.text().into())

@@ -1,5 +1,5 @@
-//! Parses scores like Redis, which uses C's `strtod`: decimal and hexadecimal numbers and infinities, rounded to the
-//! nearest double.
+//! Parses scores like Redis, which uses C's `strtod`: decimal and hexadecimal numbers and
+//! infinities, rounded to the nearest double.
 
 use quorate_ranking::Score;
 use quorate_resp::{Double, parse_double, parse_integer};
@@ -15,8 +15,8 @@ const EXPONENT_MAX: i64 = 400_000;
 /// Hexadecimal digits that are kept; of the others it is enough to know whether any is set.
 const HEX_DIGITS_MAX: u32 = 17;
 
-/// Parses a score, weight or increment without any additional characters. Fails if the number is too small or too large
-/// for a double.
+/// Parses a score, weight or increment without any additional characters. Fails if the number is
+/// too small or too large for a double.
 #[must_use]
 pub fn parse_score(text: &[u8]) -> Option<Score> {
     // Most are whole numbers. The conversion rounds as `strtod` does.
@@ -26,8 +26,9 @@ pub fn parse_score(text: &[u8]) -> Option<Score> {
     read(text).filter(|(_, is_lost)| !is_lost && !text.is_empty()).map(|(score, _)| score)
 }
 
-/// Parses the bound of a range. Redis only checks that nothing is left after the number: leading white space, an empty
-/// string (which is zero) and numbers out of range are accepted, and a zero byte ends it.
+/// Parses the bound of a range. Redis only checks that nothing is left after the number: leading
+/// white space, an empty string (which is zero) and numbers out of range are accepted, and a zero
+/// byte ends it.
 pub(crate) fn parse_bound(text: &[u8]) -> Option<Score> {
     read_loosely(text).map(|(score, _)| score)
 }
@@ -62,7 +63,8 @@ fn read(text: &[u8]) -> Option<(Score, bool)> {
     let is_number = digits[0].is_ascii_digit() || digits[0] == b'.';
     let has_value = |digits: &[u8]| digits.iter().any(|byte| (b'1'..=b'9').contains(byte));
     let mantissa = digits.split(|byte| byte | 0x20 == b'e').next();
-    let is_lost = (value.is_infinite() && is_number) || (value == 0.0 && mantissa.is_some_and(has_value));
+    let is_lost =
+        (value.is_infinite() && is_number) || (value == 0.0 && mantissa.is_some_and(has_value));
     Some((score, is_lost))
 }
 
@@ -113,7 +115,8 @@ fn written_exponent(text: &[u8]) -> Option<i64> {
     Some(sign * digits.iter().fold(0, cap))
 }
 
-/// The double nearest to `bits`, a little more if `has_rest`, times two to the `exponent`; ties to even.
+/// The double nearest to `bits`, a little more if `has_rest`, times two to the `exponent`; ties to
+/// even.
 fn rounded(is_negative: bool, bits: u128, has_rest: bool, exponent: i64) -> Option<(Score, bool)> {
     let sign = u64::from(is_negative) << 63;
     let of_bits = |bits: u64| Score::new(Double::from_bits(bits | sign));
@@ -134,8 +137,8 @@ fn rounded(is_negative: bool, bits: u128, has_rest: bool, exponent: i64) -> Opti
     let half = 1u128 << (shift - 1);
     let is_up = lost > half || (lost == half && (has_rest || kept & 1 == 1));
     let kept = kept as u64 + u64::from(is_up);
-    // The first bit is the exponent's lowest one, so that rounding up into the next power of two comes out right, and
-    // so do numbers below the normal ones.
+    // The first bit is the exponent's lowest one, so that rounding up into the next power of two
+    // comes out right, and so do numbers below the normal ones.
     let value = (((lowest - LOWEST_BIT) as u64) << FRACTION_BITS) + kept;
     let score = of_bits(value)?;
     Some((score, value == 0 || score.get().is_infinite()))
@@ -183,7 +186,9 @@ mod tests {
         check("0x1p1024", None);
         check("0x1p99999", None);
         check("0x1p-99999", None);
-        for text in ["", " 1", "1 ", "nan", "-nan", "x", "1e", ".", "0x", "0x.", "0x1p", "0xg", "1_0", "+"] {
+        for text in
+            ["", " 1", "1 ", "nan", "-nan", "x", "1e", ".", "0x", "0x.", "0x1p", "0xg", "1_0", "+"]
+        {
             check(text, None);
         }
     }

@@ -1,9 +1,9 @@
-//! The type that Redis uses for increments: x87's 80-bit float with a 64-bit mantissa, rounded to nearest, ties to
-//! even.
+//! The type that Redis uses for increments: x87's 80-bit float with a 64-bit mantissa, rounded to
+//! nearest, ties to even.
 //!
-//! `INCRBYFLOAT` parses both numbers with C's `strtold`, adds them, and prints the sum with 17 decimals without
-//! trailing zeros. `rustc_apfloat` calculates with integers, so every machine returns the same digits as Redis on
-//! x86-64.
+//! `INCRBYFLOAT` parses both numbers with C's `strtold`, adds them, and prints the sum with 17
+//! decimals without trailing zeros. `rustc_apfloat` calculates with integers, so every machine
+//! returns the same digits as Redis on x86-64.
 
 use rustc_apfloat::ieee::X87DoubleExtended;
 use rustc_apfloat::{Float, Round, Status};
@@ -22,8 +22,8 @@ const EXPONENT_BIAS: i32 = 16_383 + 63;
 pub(crate) struct Wide(X87DoubleExtended);
 
 impl Wide {
-    /// Parses `text` like C's `strtold`, with Redis' restrictions: no white space, nothing after the number, not NaN,
-    /// and not too large or too small.
+    /// Parses `text` like C's `strtold`, with Redis' restrictions: no white space, nothing after
+    /// the number, not NaN, and not too large or too small.
     pub(crate) fn parse(text: &[u8]) -> Option<Wide> {
         if text.len() >= TEXT_LEN_MAX_BYTES {
             return None;
@@ -34,26 +34,31 @@ impl Wide {
             let infinity = X87DoubleExtended::INFINITY;
             return Some(Wide(if text.starts_with('-') { -infinity } else { infinity }));
         }
-        // The crate also knows names of infinity and NaN, accepts an empty exponent, and wants one after hexadecimal
-        // digits.
+        // The crate also knows names of infinity and NaN, accepts an empty exponent, and wants one
+        // after hexadecimal digits.
         let is_hex = digits.starts_with("0x");
         let has_empty_exponent = !is_hex && digits.ends_with(['e', '+', '-']);
-        if has_empty_exponent || !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
+        if has_empty_exponent
+            || !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.')
+        {
             return None;
         }
         let exponent = if is_hex && !digits.contains('p') { "p0" } else { "" };
         let parsed =
-            X87DoubleExtended::from_str_r(&format!("{text}{exponent}"), Round::NearestTiesToEven).ok()?;
+            X87DoubleExtended::from_str_r(&format!("{text}{exponent}"), Round::NearestTiesToEven)
+                .ok()?;
         let number = parsed.value;
         let is_lost = number.is_infinite() || (number.is_zero() && !parsed.status.is_empty());
         (!is_lost).then_some(Wide(number))
     }
 
-    /// About how many steps it takes to parse or print `text`. An exponent can stand for thousands of digits.
+    /// About how many steps it takes to parse or print `text`. An exponent can stand for thousands
+    /// of digits.
     pub(crate) fn steps(text: &[u8]) -> usize {
         let text = &text[..text.len().min(TEXT_LEN_MAX_BYTES)];
         let exponent = text.iter().rev().position(|byte| matches!(byte, b'e' | b'E'));
-        let digits = if exponent.is_some_and(|len| len > 3) { TEXT_LEN_MAX_BYTES } else { text.len() };
+        let digits =
+            if exponent.is_some_and(|len| len > 3) { TEXT_LEN_MAX_BYTES } else { text.len() };
         50 + digits * digits / 100
     }
 
@@ -97,7 +102,8 @@ impl Wide {
         }
         let whole = kept / TEN_TO_DECIMALS;
         let fraction = kept % TEN_TO_DECIMALS;
-        let text = format!("{}{whole}.{fraction:0DECIMALS$}", if self.0.is_negative() { "-" } else { "" });
+        let text =
+            format!("{}{whole}.{fraction:0DECIMALS$}", if self.0.is_negative() { "-" } else { "" });
         text.trim_end_matches('0').trim_end_matches('.').to_owned()
     }
 
@@ -122,7 +128,8 @@ mod tests {
     /// Expected results from Redis 7.0.15.
     #[test]
     fn sums_are_those_of_redis() {
-        let check = |a, b, expect: &str| assert_eq!(sum(a, b).as_deref(), Some(expect), "{a} + {b}");
+        let check =
+            |a, b, expect: &str| assert_eq!(sum(a, b).as_deref(), Some(expect), "{a} + {b}");
         check("10", "0x10", "26");
         check("3.0", "5", "8");
         check("-0", "-0", "0");
@@ -148,7 +155,8 @@ mod tests {
     #[test]
     fn what_is_no_number() {
         for text in [
-            "", " 1", "1 ", "x", "nan", "1e", "1e5x", "1.2.3", ".", "0x", "1e99999", "1e-4951", "-", "1e4933",
+            "", " 1", "1 ", "x", "nan", "1e", "1e5x", "1.2.3", ".", "0x", "1e99999", "1e-4951",
+            "-", "1e4933",
         ] {
             assert_eq!(Wide::parse(text.as_bytes()), None, "{text}");
         }

@@ -28,8 +28,13 @@ impl<'a> Delivery<'a> {
         Delivery { message, pattern, encoded: [const { OnceCell::new() }; 2] }
     }
 
-    /// The bytes that a client receives. There are two formats, and each is encoded only once for all subscribers.
-    pub fn encoded(&self, is_second: bool, encode: impl FnOnce(&Delivery<'a>) -> Vec<u8>) -> &Bytes {
+    /// The bytes that a client receives. There are two formats, and each is encoded only once for
+    /// all subscribers.
+    pub fn encoded(
+        &self,
+        is_second: bool,
+        encode: impl FnOnce(&Delivery<'a>) -> Vec<u8>,
+    ) -> &Bytes {
         self.encoded[usize::from(is_second)].get_or_init(|| encode(self).into())
     }
 }
@@ -132,10 +137,12 @@ impl Broker {
         self.tick(now, out);
     }
 
-    /// Adds a subscription. Returns its number for [`Broker::known_until`], or 0 if the client has it already.
+    /// Adds a subscription. Returns its number for [`Broker::known_until`], or 0 if the client has
+    /// it already.
     pub fn subscribe(&mut self, client: &Arc<dyn Subscriber>, topic: &Topic) -> u64 {
-        if self.change(topic, |subscribers| subscribers.clients.insert(client.id(), client.clone()).is_some())
-        {
+        if self.change(topic, |subscribers| {
+            subscribers.clients.insert(client.id(), client.clone()).is_some()
+        }) {
             return 0;
         }
         self.changes.record(topic, true);
@@ -164,12 +171,13 @@ impl Broker {
         result
     }
 
-    /// Continues to find the subscribers of a message, for less than a millisecond. Returns whether it is done.
-    /// Subscriptions may change between two calls.
+    /// Continues to find the subscribers of a message, for less than a millisecond. Returns whether
+    /// it is done. Subscriptions may change between two calls.
     pub fn advance(&self, message: &Message, fanout: &mut Fanout) -> bool {
         let named = |kind| self.topics.get(&(message.keyspace, kind));
         if fanout.last_pattern.is_none()
-            && let Some(subscribers) = named(message.kind).and_then(|named| named.get(&message.channel))
+            && let Some(subscribers) =
+                named(message.kind).and_then(|named| named.get(&message.channel))
         {
             self.visit(message, None, subscribers, fanout);
         }
@@ -177,10 +185,12 @@ impl Broker {
             return true;
         };
         let mut work = 0;
-        for (pattern, subscribers) in patterns
-            .range((fanout.last_pattern.take().map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
-        {
-            work += 1 + pattern.len().saturating_mul(message.channel.len()) / COMPARISONS_PER_DELIVERY;
+        for (pattern, subscribers) in patterns.range((
+            fanout.last_pattern.take().map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        )) {
+            work +=
+                1 + pattern.len().saturating_mul(message.channel.len()) / COMPARISONS_PER_DELIVERY;
             if fanout.matcher.matches(pattern, &message.channel) {
                 self.visit(message, Some(pattern), subscribers, fanout);
                 work += subscribers.clients.len() + message.payload.len() / BYTES_PER_DELIVERY;
@@ -207,8 +217,8 @@ impl Broker {
         fanout.count += self.clients(subscribers);
     }
 
-    /// Delivers a message to the clients of this node at once. Returns the other nodes with subscribers, and the number
-    /// of all deliveries.
+    /// Delivers a message to the clients of this node at once. Returns the other nodes with
+    /// subscribers, and the number of all deliveries.
     pub fn publish(&self, message: &Message) -> (BTreeSet<NodeId>, usize) {
         let mut fanout = Fanout::default();
         while !self.advance(message, &mut fanout) {}
@@ -236,7 +246,8 @@ impl Broker {
         all.filter(|(_, count)| *count > 0)
     }
 
-    /// How many different patterns the clients of all nodes have in a keyspace. Its messages are compared with them.
+    /// How many different patterns the clients of all nodes have in a keyspace. Its messages are
+    /// compared with them.
     #[must_use]
     pub fn patterns(&self, keyspace: GroupId) -> usize {
         self.topics.get(&(keyspace, Kind::Pattern)).map_or(0, BTreeMap::len)
@@ -316,7 +327,8 @@ impl Broker {
         self.exchange.set_connected(now, nodes);
     }
 
-    /// Handles a message of another node about its subscribers. Published messages are for [`Broker::advance`].
+    /// Handles a message of another node about its subscribers. Published messages are for
+    /// [`Broker::advance`].
     pub fn on_message(
         &mut self,
         now: Time,
@@ -345,7 +357,9 @@ impl Broker {
                     self.forget(from);
                 }
                 if accepted.is_next {
-                    news.counts.into_iter().for_each(|(topic, count)| self.set_count(from, &topic, count));
+                    news.counts
+                        .into_iter()
+                        .for_each(|(topic, count)| self.set_count(from, &topic, count));
                 }
                 let incarnation = news.incarnation;
                 let round = news.round;
@@ -373,7 +387,8 @@ impl Broker {
         });
     }
 
-    /// Sends changes to the other nodes, and resends lost ones. Call it after each change and every 100 ms.
+    /// Sends changes to the other nodes, and resends lost ones. Call it after each change and every
+    /// 100 ms.
     pub fn tick(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {
         for node in self.exchange.forget_silent(now) {
             self.forget(node);
@@ -386,8 +401,9 @@ impl Broker {
 
     fn send_changes(&mut self, now: Time, out: &mut Vec<(NodeId, PeerMessage)>) {
         let topics = &self.topics;
-        let count =
-            |topic: &Topic| find(topics, topic).map_or(0, |subscribers| subscribers.clients.len() as u64);
+        let count = |topic: &Topic| {
+            find(topics, topic).map_or(0, |subscribers| subscribers.clients.len() as u64)
+        };
         self.exchange.send(now, &self.changes, count, out);
         self.changes.known_to_all(self.exchange.known_to_all());
     }

@@ -1,14 +1,19 @@
 //! How a node learns of every changed key, so that its clients can cache values.
 //!
-//! **Problem.** A node may have no replica of a shard, or one that is cut off. Leaders change, and messages get lost.
-//! **Idea.** For each shard, the node remembers the last log entry whose keys it has *heard* of. It hears of the next
-//! ones from its own replica, or from the leader, whichever comes first. For this, it polls all other nodes while
-//! clients cache. A node that is polled keeps a [`Journal`] for each of its replicas, and responds for those that lead.
+//! **Problem.** A node may have no replica of a shard, or one that is cut off. Leaders change, and
+//! messages get lost.
+//! **Idea.** For each shard, the node remembers the last log entry whose keys it has *heard* of. It
+//! hears of the next ones from its own replica, or from the leader, whichever comes first. For
+//! this, it polls all other nodes while clients cache. A node that is polled keeps a [`Journal`]
+//! for each of its replicas, and responds for those that lead.
 //!
 //! **Invariants.**
-//! 1. The node reports the keys of each entry once and in order. If it cannot, it invalidates the whole keyspace.
-//! 2. It also does so unless a leader has confirmed within [`SILENCE`] that the node has heard of all its entries.
-//! 3. A read sees at least the entries that the node has [heard](ChangeFeed::heard) of. The caller ensures this.
+//! 1. The node reports the keys of each entry once and in order. If it cannot, it invalidates the
+//!    whole keyspace.
+//! 2. It also does so unless a leader has confirmed within [`SILENCE`] that the node has heard of
+//!    all its entries.
+//! 3. A read sees at least the entries that the node has [heard](ChangeFeed::heard) of. The caller
+//!    ensures this.
 //!
 //! ADR 0037 has the reasons.
 
@@ -28,8 +33,8 @@ pub const SILENCE: Duration = Duration::from_secs(3);
 const LAG: Duration = Duration::from_millis(500);
 /// The first clients wait at most this long until the node has heard of all shards.
 const START: Duration = Duration::from_secs(1);
-/// A node polls for this time after its last client, and keeps journals for this time after the last poll. A journal
-/// keeps an entry equally long.
+/// A node polls for this time after its last client, and keeps journals for this time after the
+/// last poll. A journal keeps an entry equally long.
 const LINGER: Duration = Duration::from_secs(10);
 /// The memory for all journals. Beyond it, the longest one loses its oldest entries.
 const JOURNALS_LEN_MAX_BYTES: usize = 32 << 20;
@@ -164,7 +169,8 @@ impl Progress {
         readers.invalidate_cached(self.keyspace);
     }
 
-    /// At `time`, a leader had applied nothing after this entry. That means nothing if it was replaced.
+    /// At `time`, a leader had applied nothing after this entry. That means nothing if it was
+    /// replaced.
     fn on_leader(&mut self, applied: Position, time: Time) {
         if applied.term >= self.newest.max(self.heard.unwrap_or_default()).term {
             self.newest = self.newest.max(applied);
@@ -192,9 +198,16 @@ struct Following {
 }
 
 impl Following {
-    fn poll(&mut self, now: Time, to: NodeId, replicas: &BTreeMap<GroupId, Replica>, out: &mut Outbox) {
+    fn poll(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        replicas: &BTreeMap<GroupId, Replica>,
+        out: &mut Outbox,
+    ) {
         let has_data = |group: &GroupId| replicas.get(group).is_some_and(Replica::has_data);
-        let wanted = self.shards.iter().filter(|(group, shard)| shard.is_behind || !has_data(group));
+        let wanted =
+            self.shards.iter().filter(|(group, shard)| shard.is_behind || !has_data(group));
         let wanted: BTreeMap<_, _> = wanted.map(|(group, shard)| (*group, shard.heard)).collect();
         self.polled.insert(to, now);
         out.push((to, FeedMessage::Poll(Poll { sent_at: now.0, wanted })));
@@ -217,19 +230,22 @@ pub(crate) struct ChangeFeed {
 }
 
 impl ChangeFeed {
-    /// Whether it needs to know of each applied entry. When this begins, [`ChangeFeed::restart`] all replicas.
+    /// Whether it needs to know of each applied entry. When this begins, [`ChangeFeed::restart`]
+    /// all replicas.
     pub(crate) fn is_active(&self) -> bool {
         self.following.is_some() || self.polled_at.is_some()
     }
 
-    /// The last entry of a shard whose keys were invalidated here. A later read must not miss it, because nothing would
-    /// invalidate its reply.
+    /// The last entry of a shard whose keys were invalidated here. A later read must not miss it,
+    /// because nothing would invalidate its reply.
     pub(crate) fn heard(&self, group: GroupId) -> LogIndex {
-        let heard = self.following.as_ref().and_then(|following| following.shards.get(&group)?.heard);
+        let heard =
+            self.following.as_ref().and_then(|following| following.shards.get(&group)?.heard);
         heard.unwrap_or_default().index
     }
 
-    /// Whether a client that starts now needs no invalidation of all keys, or has waited long enough.
+    /// Whether a client that starts now needs no invalidation of all keys, or has waited long
+    /// enough.
     pub(crate) fn is_ready(&self, now: Time) -> bool {
         self.following.as_ref().is_none_or(|following| {
             now.since(following.since) >= START
@@ -246,11 +262,18 @@ impl ChangeFeed {
         let progress = |group: &GroupId| (*group, Progress::new(*group, now));
         let shards: BTreeMap<_, _> = self.replicas.keys().map(progress).collect();
         let polled = BTreeMap::new();
-        self.following = Some(Following { since: now, needed_at: now, sampled_at: now, shards, polled });
-        self.replicas.keys().copied().collect::<Vec<_>>().into_iter().for_each(|group| self.hear_own(group));
+        self.following =
+            Some(Following { since: now, needed_at: now, sampled_at: now, shards, polled });
+        self.replicas
+            .keys()
+            .copied()
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|group| self.hear_own(group));
     }
 
-    /// The replica of this node has other data now: after a start or a snapshot, or because it was deleted.
+    /// The replica of this node has other data now: after a start or a snapshot, or because it was
+    /// deleted.
     pub(crate) fn on_loaded(&mut self, group: GroupId, at: Position, is_deleted: bool) {
         self.replicas.entry(group).or_default().is_deleted = is_deleted;
         self.replace_journal(group, at);
@@ -262,7 +285,8 @@ impl ChangeFeed {
         self.hear_own(group);
     }
 
-    /// The replica has failed, or its keyspace was purged. The node hears of no more changes of this shard.
+    /// The replica has failed, or its keyspace was purged. The node hears of no more changes of
+    /// this shard.
     pub(crate) fn on_closed(&mut self, group: GroupId) {
         self.journals_len_bytes -=
             self.replicas.remove(&group).map_or(0, |replica| replica.journal.len_bytes());
@@ -271,7 +295,8 @@ impl ChangeFeed {
         }
     }
 
-    /// The replica has applied entries up to `index` while the feed was not active. They are all of one term.
+    /// The replica has applied entries up to `index` while the feed was not active. They are all of
+    /// one term.
     pub(crate) fn restart(&mut self, group: GroupId, index: LogIndex) {
         let term = self.replicas.entry(group).or_default().journal.end().term;
         self.replace_journal(group, Position { term, index });
@@ -288,7 +313,13 @@ impl ChangeFeed {
     }
 
     /// The replica has applied the entry at `index`.
-    pub(crate) fn on_applied(&mut self, group: GroupId, index: LogIndex, changed: Changed, out: &mut Outbox) {
+    pub(crate) fn on_applied(
+        &mut self,
+        group: GroupId,
+        index: LogIndex,
+        changed: Changed,
+        out: &mut Outbox,
+    ) {
         let is_active = self.is_active();
         let journal = &mut self.replicas.entry(group).or_default().journal;
         if is_active && index == journal.end().index.next() {
@@ -322,7 +353,8 @@ impl ChangeFeed {
     fn wake(&mut self, group: GroupId, out: &mut Outbox) {
         let replicas = &self.replicas;
         self.held.retain(|to, (poll, _)| {
-            let is_due = poll.wanted.get(&group).is_some_and(|after| replicas[&group].has_news(*after));
+            let is_due =
+                poll.wanted.get(&group).is_some_and(|after| replicas[&group].has_news(*after));
             out.extend(is_due.then(|| (*to, respond(poll, replicas))));
             !is_due
         });
@@ -341,7 +373,13 @@ impl ChangeFeed {
         }
     }
 
-    pub(crate) fn on_response(&mut self, now: Time, from: NodeId, response: Response, out: &mut Outbox) {
+    pub(crate) fn on_response(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        response: Response,
+        out: &mut Outbox,
+    ) {
         let Some(following) = &mut self.following else { return };
         let polled_at = Time(response.polled_at);
         for Report { group, applied, changes } in response.reports {
@@ -374,7 +412,8 @@ impl ChangeFeed {
                 journal.pop();
             }
         }
-        self.journals_len_bytes = replicas.values().map(|replica| replica.journal.len_bytes()).sum();
+        self.journals_len_bytes =
+            replicas.values().map(|replica| replica.journal.len_bytes()).sum();
         let Some(following) = &mut self.following else { return };
         if has_clients {
             following.needed_at = now;
@@ -389,13 +428,16 @@ impl ChangeFeed {
                 shard.on_leader(replica.journal.end(), now);
             }
             if samples {
-                shard.is_behind = replica.journal.end() < std::mem::replace(&mut shard.sampled, shard.newest);
+                shard.is_behind =
+                    replica.journal.end() < std::mem::replace(&mut shard.sampled, shard.newest);
             }
         }
-        let silent = following.shards.values().filter(|shard| now.since(shard.confirmed_at) > SILENCE);
+        let silent =
+            following.shards.values().filter(|shard| now.since(shard.confirmed_at) > SILENCE);
         let mut silent: BTreeSet<GroupId> = silent.map(|shard| shard.keyspace).collect();
         bug!(SILENT_SHARD_TRUSTED, silent.clear());
-        for shard in following.shards.values_mut().filter(|shard| silent.contains(&shard.keyspace)) {
+        for shard in following.shards.values_mut().filter(|shard| silent.contains(&shard.keyspace))
+        {
             shard.confirmed_at = now;
         }
         silent.into_iter().for_each(|keyspace| self.readers.invalidate_cached(keyspace));
@@ -427,7 +469,9 @@ fn respond(poll: &Poll, replicas: &BTreeMap<GroupId, Replica>) -> FeedMessage {
 
 #[cfg(test)]
 mod tests {
-    use super::{ChangeFeed, Changed, FeedMessage, JOURNALS_LEN_MAX_BYTES, LINGER, Outbox, Position};
+    use super::{
+        ChangeFeed, Changed, FeedMessage, JOURNALS_LEN_MAX_BYTES, LINGER, Outbox, Position,
+    };
     use crate::bugs;
     use crate::pubsub::readers::CachingClient;
     use quorate_types::codec::{Codec, decode_whole};
@@ -446,7 +490,8 @@ mod tests {
         }
     }
 
-    /// Node 0 has a client that tracks all keys, and no replica. Nodes 1 and 2 have applied entry 5, and node 1 leads.
+    /// Node 0 has a client that tracks all keys, and no replica. Nodes 1 and 2 have applied entry
+    /// 5, and node 1 leads.
     struct Cluster {
         nodes: [ChangeFeed; 3],
         client: Arc<Client>,
@@ -461,8 +506,12 @@ mod tests {
 
     impl Cluster {
         fn new() -> Cluster {
-            let mut cluster =
-                Cluster { nodes: Default::default(), client: Arc::default(), now: Time(1), cut: None };
+            let mut cluster = Cluster {
+                nodes: Default::default(),
+                client: Arc::default(),
+                now: Time(1),
+                cut: None,
+            };
             for (node, applied) in cluster.nodes.iter_mut().zip([at(0, 0), at(1, 5), at(1, 5)]) {
                 node.on_loaded(SHARD, applied, false);
             }
@@ -491,7 +540,9 @@ mod tests {
                     continue;
                 }
                 match decode_whole(message.encoded().into()).unwrap() {
-                    FeedMessage::Poll(poll) => self.nodes[to].on_poll(self.now, from, poll, &mut out),
+                    FeedMessage::Poll(poll) => {
+                        self.nodes[to].on_poll(self.now, from, poll, &mut out)
+                    }
                     FeedMessage::Response(response) => {
                         self.nodes[to].on_response(self.now, from, response, &mut out);
                     }
@@ -522,7 +573,8 @@ mod tests {
             }
         }
 
-        /// The first letters of the keys that were invalidated since the last call; `*` for all keys.
+        /// The first letters of the keys that were invalidated since the last call; `*` for all
+        /// keys.
         fn invalidated(&self) -> String {
             std::mem::take(&mut self.client.0.lock().unwrap())
         }
@@ -539,7 +591,10 @@ mod tests {
         cluster.apply(&[2], at(2, 8), "c");
         cluster.lead(2, true);
         cluster.pass(10_000);
-        assert_eq!((cluster.invalidated(), cluster.nodes[0].heard(SHARD)), ("bc".into(), LogIndex(8)));
+        assert_eq!(
+            (cluster.invalidated(), cluster.nodes[0].heard(SHARD)),
+            ("bc".into(), LogIndex(8))
+        );
     }
 
     #[test]

@@ -1,7 +1,9 @@
-//! Which topics have gained or lost subscribers on this node, in the order of the last change of each.
+//! Which topics have gained or lost subscribers on this node, in the order of the last change of
+//! each.
 //!
-//! A peer that knows everything up to some number needs only the topics after it, each with its present number of
-//! subscribers. Topics without subscribers stay in the list until all peers know that they have none.
+//! A peer that knows everything up to some number needs only the topics after it, each with its
+//! present number of subscribers. Topics without subscribers stay in the list until all peers know
+//! that they have none.
 
 use crate::pubsub::topic::Topic;
 use quorate_types::Bytes;
@@ -71,8 +73,8 @@ impl Changes {
         if known < self.forgotten || known > self.last { 0 } else { known }
     }
 
-    /// The topics that changed after `number`, up to a total length, and the number of the last one. It is the number
-    /// of the last change if none is left out.
+    /// The topics that changed after `number`, up to a total length, and the number of the last
+    /// one. It is the number of the last change if none is left out.
     pub(crate) fn after(&self, number: u64, len_max_bytes: usize) -> (Vec<Topic>, u64) {
         let mut topics = Vec::new();
         let mut len_bytes = 0;

@@ -1,10 +1,12 @@
 //! Exchanges subscriber counts with the other nodes.
 //!
-//! Each node sends its changes to each peer, one message at a time. The response says which changes the peer now has,
-//! and the next message continues there. So a lost message is repeated, and a peer that was restarted gets everything.
-//! Once a peer is up to date, one short heartbeat per second shows that the node still runs.
+//! Each node sends its changes to each peer, one message at a time. The response says which changes
+//! the peer now has, and the next message continues there. So a lost message is repeated, and a
+//! peer that was restarted gets everything. Once a peer is up to date, one short heartbeat per
+//! second shows that the node still runs.
 //!
-//! **Invariant:** a peer applies a message only if it continues, without a gap, what the peer knows.
+//! **Invariant:** a peer applies a message only if it continues, without a gap, what the peer
+//! knows.
 
 use crate::pubsub::change_feed::FeedMessage;
 use crate::pubsub::changes::Changes;
@@ -46,8 +48,8 @@ pub enum PeerMessage {
 /// A value that is the same on all nodes.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Setting<T> {
-    /// Grows with each change, so that the last one wins. The lower half identifies the node that has changed it. So
-    /// all nodes choose the same one of two changes at the same time.
+    /// Grows with each change, so that the last one wins. The lower half identifies the node that
+    /// has changed it. So all nodes choose the same one of two changes at the same time.
     pub version: u64,
     pub value: T,
 }
@@ -221,7 +223,8 @@ impl Exchange {
     }
 
     pub(crate) fn on_received(&mut self, from: NodeId, incarnation: u64, round: u64, until: u64) {
-        let Some(peer) = self.peers.get_mut(&from).filter(|_| incarnation == self.incarnation) else {
+        let Some(peer) = self.peers.get_mut(&from).filter(|_| incarnation == self.incarnation)
+        else {
             return;
         };
         if peer.in_flight.is_some_and(|(in_flight, _)| in_flight == round) {
@@ -230,15 +233,20 @@ impl Exchange {
     }
 
     pub(crate) fn accept(&mut self, now: Time, from: NodeId, news: &Subscribers) -> Accepted {
-        let inbound =
-            self.inbound.entry(from).or_insert(Inbound { incarnation: 0, round: 0, until: 0, at: now });
+        let inbound = self.inbound.entry(from).or_insert(Inbound {
+            incarnation: 0,
+            round: 0,
+            until: 0,
+            at: now,
+        });
         inbound.at = now;
         let is_new = inbound.incarnation != news.incarnation;
         if !is_new && news.round <= inbound.round {
             return Accepted { starts_again: false, is_next: false, until: inbound.until };
         }
         if is_new {
-            *inbound = Inbound { incarnation: news.incarnation, round: news.round, until: 0, at: now };
+            *inbound =
+                Inbound { incarnation: news.incarnation, round: news.round, until: 0, at: now };
         }
         inbound.round = news.round;
         let is_next = news.after == 0 || news.after == inbound.until;
@@ -289,7 +297,8 @@ impl Exchange {
             let counts = topics.into_iter().map(|topic| (topic.clone(), count(&topic))).collect();
             let incarnation = self.incarnation;
             let round = self.round;
-            let news = Subscribers { incarnation, round, after, until, notifications, pause, counts };
+            let news =
+                Subscribers { incarnation, round, after, until, notifications, pause, counts };
             out.push((*id, PeerMessage::Subscribers(news)));
             peer.in_flight = Some((round, now));
             peer.silent_since.get_or_insert(now);

@@ -10,7 +10,8 @@ const OVERHEAD_BYTES: usize = 48;
 /// An entry with more keys counts as a change of all keys.
 const KEYS_LEN_MAX_BYTES: usize = 1 << 20;
 
-/// Identifies an applied log entry. Later ones are larger, even if the log has lost entries that were only in memory.
+/// Identifies an applied log entry. Later ones are larger, even if the log has lost entries that
+/// were only in memory.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Position {
     pub term: Term,
@@ -36,7 +37,10 @@ impl Changed {
     /// Copies the names, because they would keep the whole log entry in memory.
     pub(crate) fn new(term: Term, keys: ChangedKeys) -> Changed {
         let keys = keys.filter(|keys| len_bytes(keys) <= KEYS_LEN_MAX_BYTES);
-        Changed { term, keys: keys.map(|keys| keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()) }
+        Changed {
+            term,
+            keys: keys.map(|keys| keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()),
+        }
     }
 
     pub(crate) fn len_bytes(&self) -> usize {
@@ -95,10 +99,14 @@ impl Journal {
         self.len_bytes -= self.entries.pop_front().map_or(0, |(changed, _)| changed.len_bytes());
     }
 
-    /// The position of the entry at `index`, and the entries after it. If the journal lacks some of these: its end,
-    /// and no entries.
-    pub(crate) fn after(&self, index: Option<LogIndex>) -> (Position, impl Iterator<Item = &Changed>) {
-        let count = index.and_then(|index| usize::try_from(index.0.checked_sub(self.start.index.0)?).ok());
+    /// The position of the entry at `index`, and the entries after it. If the journal lacks some of
+    /// these: its end, and no entries.
+    pub(crate) fn after(
+        &self,
+        index: Option<LogIndex>,
+    ) -> (Position, impl Iterator<Item = &Changed>) {
+        let count =
+            index.and_then(|index| usize::try_from(index.0.checked_sub(self.start.index.0)?).ok());
         let count = count.unwrap_or(usize::MAX).min(self.entries.len());
         (self.position(count), self.entries.range(count..).map(|(changed, _)| changed))
     }

@@ -59,8 +59,11 @@ impl fmt::Display for Notifications {
         }
         // Redis prints `n` only without `A`.
         let left_out = if has_all { ALL | 1 << 10 } else { 0 };
-        let shown = LETTERS.iter().enumerate().filter(|(at, _)| (self.0 & !left_out) >> at & 1 == 1);
-        shown.map(|(_, letter)| char::from(*letter)).try_for_each(|letter| fmt::Write::write_char(f, letter))
+        let shown =
+            LETTERS.iter().enumerate().filter(|(at, _)| (self.0 & !left_out) >> at & 1 == 1);
+        shown
+            .map(|(_, letter)| char::from(*letter))
+            .try_for_each(|letter| fmt::Write::write_char(f, letter))
     }
 }
 
@@ -82,7 +85,8 @@ pub trait SubscriberInterest: fmt::Debug + Send + Sync {
         None
     }
 
-    /// The script of a user with these rights has flushed with this command. That can still be undone.
+    /// The script of a user with these rights has flushed with this command. That can still be
+    /// undone.
     fn on_script_flush(&self, _command: &str, _rights: &Rights) {}
 
     /// The keys that clients of this node cache; none by default.

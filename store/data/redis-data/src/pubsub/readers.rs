@@ -1,8 +1,8 @@
 //! Which clients of this node cache which keys.
 //!
-//! As in Redis, a client is informed once, until it reads the key again, and the number of the database does not
-//! matter. A client with prefixes (`BCAST`) is informed about every change of a key that starts with one of them. A
-//! client learns nothing about keyspaces that it does not use.
+//! As in Redis, a client is informed once, until it reads the key again, and the number of the
+//! database does not matter. A client with prefixes (`BCAST`) is informed about every change of a
+//! key that starts with one of them. A client learns nothing about keyspaces that it does not use.
 
 use quorate_types::{Bytes, GroupId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,7 +33,8 @@ pub(crate) struct Readers {
     /// The clients that have read each key.
     keys: BTreeMap<(GroupId, Bytes), Vec<u64>>,
     len_bytes: usize,
-    /// The clients of each prefix, by its keyspace and length. So a change needs one lookup for each length.
+    /// The clients of each prefix, by its keyspace and length. So a change needs one lookup for
+    /// each length.
     prefixes: BTreeMap<(GroupId, usize), BTreeMap<Bytes, BTreeSet<u64>>>,
 }
 
@@ -60,7 +61,8 @@ impl Readers {
                 .or_default()
                 .insert(id);
         }
-        self.clients.insert(id, Client { receiver, prefixes: (keyspace, prefixes.to_vec()), keyspaces });
+        self.clients
+            .insert(id, Client { receiver, prefixes: (keyspace, prefixes.to_vec()), keyspaces });
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
@@ -72,7 +74,9 @@ impl Readers {
 
     /// Returns the keyspaces that it has used.
     fn remove_client(&mut self, id: u64) -> BTreeSet<GroupId> {
-        let Some(Client { prefixes: (keyspace, prefixes), keyspaces, .. }) = self.clients.remove(&id) else {
+        let Some(Client { prefixes: (keyspace, prefixes), keyspaces, .. }) =
+            self.clients.remove(&id)
+        else {
             return BTreeSet::new();
         };
         for prefix in prefixes {
@@ -88,7 +92,12 @@ impl Readers {
     }
 
     /// The client is about to read these keys.
-    pub(crate) fn read<'a>(&mut self, id: u64, keyspace: GroupId, keys: impl Iterator<Item = &'a Bytes>) {
+    pub(crate) fn read<'a>(
+        &mut self,
+        id: u64,
+        keyspace: GroupId,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) {
         if let Some(client) = self.clients.get_mut(&id) {
             client.keyspaces.insert(keyspace);
         }
@@ -118,7 +127,8 @@ impl Readers {
             while let Some(key) = self.first_key(keyspace) {
                 self.forget(keyspace, &key);
             }
-            let using = self.clients.iter().filter(|(_, client)| client.keyspaces.contains(&keyspace));
+            let using =
+                self.clients.iter().filter(|(_, client)| client.keyspaces.contains(&keyspace));
             return self.inform(using.map(|(id, _)| *id), None);
         };
         for key in keys {
@@ -138,9 +148,11 @@ impl Readers {
         self.inform(self.clients.keys().copied(), None);
     }
 
-    /// Any key of a keyspace may have changed. Clients are informed only if one of them may cache anything.
+    /// Any key of a keyspace may have changed. Clients are informed only if one of them may cache
+    /// anything.
     pub(crate) fn invalidate_cached(&mut self, keyspace: GroupId) {
-        let has_prefixes = self.prefixes.range((keyspace, 0)..=(keyspace, usize::MAX)).next().is_some();
+        let has_prefixes =
+            self.prefixes.range((keyspace, 0)..=(keyspace, usize::MAX)).next().is_some();
         if has_prefixes || self.first_key(keyspace).is_some() {
             self.invalidate(keyspace, None);
         }

@@ -1,7 +1,7 @@
 //! Clients that see the commands of scripts (`MONITOR`).
 //!
-//! A script runs in the dataset, which knows no clients. So it shows its commands to all monitors that are registered
-//! here.
+//! A script runs in the dataset, which knows no clients. So it shows its commands to all monitors
+//! that are registered here.
 
 use quorate_types::{Bytes, Lock};
 use std::fmt;
@@ -10,7 +10,8 @@ use std::sync::{Mutex, Weak};
 
 /// Shows commands to clients.
 pub trait ScriptMonitor: Send + Sync {
-    /// A script executes this command in a database. It must not block. Returns false if no client sees it.
+    /// A script executes this command in a database. It must not block. Returns false if no client
+    /// sees it.
     fn show(&self, database: u16, arguments: &[Bytes]) -> bool;
 }
 
@@ -37,7 +38,9 @@ impl ScriptMonitors {
             return;
         }
         let mut monitors = self.monitors.hold();
-        monitors.retain(|known| known.upgrade().is_some_and(|monitor| monitor.show(database, arguments)));
+        monitors.retain(|known| {
+            known.upgrade().is_some_and(|monitor| monitor.show(database, arguments))
+        });
         self.are_there.store(!monitors.is_empty(), Ordering::Relaxed);
     }
 }

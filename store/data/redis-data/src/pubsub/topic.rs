@@ -38,7 +38,8 @@ pub struct Message {
     pub payload: Bytes,
 }
 
-/// Clients of Redis Sentinel connect to the address in a message of this channel, and send their password there.
+/// Clients of Redis Sentinel connect to the address in a message of this channel, and send their
+/// password there.
 pub const SENTINEL_CHANNEL: Bytes = Bytes::from_static(b"+switch-master");
 /// The reply to a client or a script that publishes to [`SENTINEL_CHANNEL`].
 pub const CHANNEL_RESERVED: Reply =

@@ -1,7 +1,8 @@
-//! Client-side caching: shares the [`ChangeFeed`] between the clients, the replicas and the network of a node.
+//! Client-side caching: shares the [`ChangeFeed`] between the clients, the replicas and the network
+//! of a node.
 //!
-//! **Invariant:** after a client was added, it is informed about each key that it [reads](TrackedKeys::read), at the
-//! next change of the key or earlier.
+//! **Invariant:** after a client was added, it is informed about each key that it
+//! [reads](TrackedKeys::read), at the next change of the key or earlier.
 
 use crate::pubsub::change_feed::{ChangeFeed, FeedMessage, Outbox};
 use crate::pubsub::readers::CachingClient;
@@ -11,7 +12,8 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 
-/// The keys that each caching client has read. While no client of any node caches, a log entry only checks a flag.
+/// The keys that each caching client has read. While no client of any node caches, a log entry only
+/// checks a flag.
 #[derive(Default)]
 pub struct TrackedKeys {
     /// [`ChangeFeed::is_active`].
@@ -27,9 +29,16 @@ struct Shared {
 }
 
 impl TrackedKeys {
-    /// Adds a client, until it is [removed](TrackedKeys::remove). It is also informed about all keys with these
-    /// prefixes in this keyspace. Call [`Broker::begin_tracking`](super::Broker::begin_tracking) first.
-    pub fn add(&self, id: u64, client: Weak<dyn CachingClient>, keyspace: GroupId, prefixes: &[Bytes]) {
+    /// Adds a client, until it is [removed](TrackedKeys::remove). It is also informed about all
+    /// keys with these prefixes in this keyspace. Call
+    /// [`Broker::begin_tracking`](super::Broker::begin_tracking) first.
+    pub fn add(
+        &self,
+        id: u64,
+        client: Weak<dyn CachingClient>,
+        keyspace: GroupId,
+        prefixes: &[Bytes],
+    ) {
         self.feed(|feed| feed.readers.add(id, client, keyspace, prefixes));
     }
 
@@ -42,7 +51,8 @@ impl TrackedKeys {
         self.feed(|feed| feed.readers.read(id, keyspace, keys));
     }
 
-    /// Informs the clients of this node that these keys of a keyspace have changed. `None` stands for all its keys.
+    /// Informs the clients of this node that these keys of a keyspace have changed. `None` stands
+    /// for all its keys.
     pub fn changed(&self, keyspace: GroupId, keys: Option<&[Bytes]>) {
         self.feed(|feed| feed.readers.invalidate(keyspace, keys));
     }
@@ -52,13 +62,15 @@ impl TrackedKeys {
         self.feed(|feed| feed.readers.invalidate_all());
     }
 
-    /// Whether clients should be added now. If one is added earlier, its first values may be invalidated needlessly.
+    /// Whether clients should be added now. If one is added earlier, its first values may be
+    /// invalidated needlessly.
     #[must_use]
     pub fn is_ready(&self, now: Time) -> bool {
         self.feed(|feed| feed.is_ready(now))
     }
 
-    /// The last entry of a shard whose keys this node has invalidated. A read that arrives now must see it.
+    /// The last entry of a shard whose keys this node has invalidated. A read that arrives now must
+    /// see it.
     #[must_use]
     pub fn heard(&self, group: GroupId) -> LogIndex {
         if self.is_active() { self.feed(|feed| feed.heard(group)) } else { LogIndex(0) }
@@ -68,10 +80,18 @@ impl TrackedKeys {
         self.activate(|feed| feed.follow(now));
     }
 
-    pub(crate) fn on_message(&self, now: Time, from: NodeId, message: FeedMessage, out: &mut Outbox) {
+    pub(crate) fn on_message(
+        &self,
+        now: Time,
+        from: NodeId,
+        message: FeedMessage,
+        out: &mut Outbox,
+    ) {
         match message {
             FeedMessage::Poll(poll) => self.activate(|feed| feed.on_poll(now, from, poll, out)),
-            FeedMessage::Response(response) => self.feed(|feed| feed.on_response(now, from, response, out)),
+            FeedMessage::Response(response) => {
+                self.feed(|feed| feed.on_response(now, from, response, out))
+            }
         }
     }
 
@@ -85,7 +105,8 @@ impl TrackedKeys {
         });
     }
 
-    /// Adds a replica. It stores the index of each applied entry, and then checks [`TrackedKeys::is_active`].
+    /// Adds a replica. It stores the index of each applied entry, and then checks
+    /// [`TrackedKeys::is_active`].
     pub(crate) fn register(&self, group: GroupId) -> Arc<AtomicU64> {
         self.shared.hold().applied.entry(group).or_default().clone()
     }
@@ -112,9 +133,9 @@ impl TrackedKeys {
         let Shared { feed, applied } = &mut *self.shared.hold();
         // The flag is set first. So a replica reports each entry after the index that is read here.
         if !self.is_active.swap(true, Ordering::SeqCst) {
-            applied
-                .iter()
-                .for_each(|(group, index)| feed.restart(*group, LogIndex(index.load(Ordering::SeqCst))));
+            applied.iter().for_each(|(group, index)| {
+                feed.restart(*group, LogIndex(index.load(Ordering::SeqCst)))
+            });
         }
         work(feed);
     }
@@ -156,8 +177,12 @@ mod tests {
         }
         let [a, b] = ["a", "b"].map(|key| Bytes::from_static(key.as_bytes()));
         let check = |expect: [&[&str]; 2]| {
-            let informed = clients.each_ref().map(|client| std::mem::take(&mut *client.0.lock().unwrap()));
-            assert_eq!(informed, expect.map(|keys| keys.iter().map(ToString::to_string).collect::<Vec<_>>()));
+            let informed =
+                clients.each_ref().map(|client| std::mem::take(&mut *client.0.lock().unwrap()));
+            assert_eq!(
+                informed,
+                expect.map(|keys| keys.iter().map(ToString::to_string).collect::<Vec<_>>())
+            );
         };
         tracked.read(0, OWN, [&a, &b].into_iter());
         tracked.read(1, OWN, [&a, &a].into_iter());

@@ -27,7 +27,9 @@ impl PeerMessage {
     pub fn len_bytes(&self) -> usize {
         match self {
             PeerMessage::Published(message) => message.channel.len() + message.payload.len(),
-            PeerMessage::Subscribers(news) => news.counts.iter().map(|(topic, _)| topic.name.len()).sum(),
+            PeerMessage::Subscribers(news) => {
+                news.counts.iter().map(|(topic, _)| topic.name.len()).sum()
+            }
             PeerMessage::Received { .. } => 0,
             PeerMessage::Feed(message) => message.len_bytes(),
         }
@@ -44,7 +46,8 @@ impl PeerMessage {
                 out.put_bytes(payload);
             }
             PeerMessage::Subscribers(news) => {
-                let Subscribers { incarnation, round, after, until, notifications, pause, counts } = news;
+                let Subscribers { incarnation, round, after, until, notifications, pause, counts } =
+                    news;
                 out.put_u8(SUBSCRIBERS);
                 let bits = notifications.value.bits().into();
                 let numbers = [*incarnation, *round, *after, *until, notifications.version, bits];
@@ -65,7 +68,9 @@ impl PeerMessage {
             }
             PeerMessage::Received { incarnation, round, until } => {
                 out.put_u8(RECEIVED);
-                [*incarnation, *round, *until].into_iter().for_each(|number| out.put_varint(number));
+                [*incarnation, *round, *until]
+                    .into_iter()
+                    .for_each(|number| out.put_varint(number));
             }
         }
     }
@@ -95,16 +100,22 @@ impl PeerMessage {
                 let notifications = Setting { version, value: Notifications::from_bits(bits) };
                 let version = reader.varint()?;
                 let value = reader.varint()?;
-                let pause =
-                    Setting { version, value: Pause { left_ms: value >> 1, only_writes: value & 1 == 1 } };
+                let pause = Setting {
+                    version,
+                    value: Pause { left_ms: value >> 1, only_writes: value & 1 == 1 },
+                };
                 let count = reader.varint()?;
                 let mut counts = Vec::new();
                 for _ in 0..count {
-                    let topic =
-                        Topic { kind: kind(reader)?, keyspace: reader.read()?, name: reader.bytes()? };
+                    let topic = Topic {
+                        kind: kind(reader)?,
+                        keyspace: reader.read()?,
+                        name: reader.bytes()?,
+                    };
                     counts.push((topic, reader.varint()?));
                 }
-                let news = Subscribers { incarnation, round, after, until, notifications, pause, counts };
+                let news =
+                    Subscribers { incarnation, round, after, until, notifications, pause, counts };
                 PeerMessage::Subscribers(news)
             }
             RECEIVED => PeerMessage::Received {

@@ -19,7 +19,8 @@ pub struct Commands {
 }
 
 impl Commands {
-    /// Adds the next item. `put` gets each complete command. A key of a kind that Quorate lacks has none.
+    /// Adds the next item. `put` gets each complete command. A key of a kind that Quorate lacks has
+    /// none.
     ///
     /// # Panics
     /// If a part comes without its key.

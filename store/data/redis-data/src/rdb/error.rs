@@ -29,7 +29,9 @@ pub enum ReadError {
     #[error("the value is too long")]
     TooLong,
     /// It contains an unsupported value of unknown length.
-    #[error("the file holds {what}, which cannot be passed over: remove it in Redis and save the file again")]
+    #[error(
+        "the file holds {what}, which cannot be passed over: remove it in Redis and save the file again"
+    )]
     Unsupported { what: &'static str },
     #[error("the file cannot be read: {0}")]
     Io(io::Error),

@@ -1,5 +1,5 @@
-//! Hashes whose fields can expire. They are read as some fields, then the commands that give these their expiries, and
-//! so on.
+//! Hashes whose fields can expire. They are read as some fields, then the commands that give these
+//! their expiries, and so on.
 //!
 //! ```text
 //! Redis, large   first expiry i64 | count, (0, or 1 + milliseconds after the first expiry | name | value)*
@@ -38,7 +38,11 @@ pub struct FieldExpiries {
 
 impl FieldExpiries {
     /// Reads one field of a large hash.
-    pub fn read_field<R: Read>(&mut self, input: &mut Input<R>, layout: Layout) -> Result<Item, ReadError> {
+    pub fn read_field<R: Read>(
+        &mut self,
+        input: &mut Input<R>,
+        layout: Layout,
+    ) -> Result<Item, ReadError> {
         match layout {
             Layout::Redis { first_ms } => {
                 let later_ms = input.length()?.checked_sub(1);
@@ -55,13 +59,24 @@ impl FieldExpiries {
     }
 
     /// Reads all of a small hash, after its first expiry.
-    pub fn read_pack<R: Read>(&mut self, input: &mut Input<R>, key: &Bytes) -> Result<Vec<Item>, ReadError> {
+    pub fn read_pack<R: Read>(
+        &mut self,
+        input: &mut Input<R>,
+        key: &Bytes,
+    ) -> Result<Vec<Item>, ReadError> {
         let elements = listpack(input.string()?).ok_or_else(|| input.damaged("a packed value"))?;
         let mut items = Vec::new();
         for field in elements.chunks(3) {
-            let [name, value, at_ms] = field else { return Err(input.damaged("a field without an expiry")) };
-            let at_ms = parse_integer(at_ms).ok_or_else(|| input.damaged("the expiry of a field"))?;
-            items.push(self.add(name.clone(), value.clone(), Some(at_ms).filter(|at_ms| *at_ms != 0)));
+            let [name, value, at_ms] = field else {
+                return Err(input.damaged("a field without an expiry"));
+            };
+            let at_ms =
+                parse_integer(at_ms).ok_or_else(|| input.damaged("the expiry of a field"))?;
+            items.push(self.add(
+                name.clone(),
+                value.clone(),
+                Some(at_ms).filter(|at_ms| *at_ms != 0),
+            ));
             if self.is_full() {
                 items.extend(self.take_commands(key));
             }

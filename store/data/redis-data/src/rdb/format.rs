@@ -1,6 +1,7 @@
 //! Whose format a file has, and which version of it.
 //!
-//! Valkey 8 writes the format of Redis 7.2. Since then, both have given the same numbers to different things.
+//! Valkey 8 writes the format of Redis 7.2. Since then, both have given the same numbers to
+//! different things.
 
 use crate::rdb::error::ReadError;
 use crate::rdb::layout::{MAGIC, VALKEY_MAGIC, VALKEY_VERSION, VERSION_KNOWN, VERSION_WITH_SUM};

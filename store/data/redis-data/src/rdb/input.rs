@@ -24,7 +24,8 @@ pub struct Input<R> {
     source: R,
     sum: Digest<'static, u64, Table<16>>,
     offset: u64,
-    /// The size that further strings can have together. Short data can expand to a thousand times its size.
+    /// The size that further strings can have together. Short data can expand to a thousand times
+    /// its size.
     left_len_bytes: u64,
 }
 
@@ -108,7 +109,8 @@ impl<R: Read> Input<R> {
                 let length = self.length()?;
                 self.admit(length)?;
                 let packed = self.bytes(packed)?;
-                let length = usize::try_from(length).ok().filter(|len| *len as u64 <= TEXT_LEN_MAX_BYTES);
+                let length =
+                    usize::try_from(length).ok().filter(|len| *len as u64 <= TEXT_LEN_MAX_BYTES);
                 let text = length.and_then(|length| expand(&packed, length));
                 text.map(Bytes::from).ok_or_else(|| self.damaged("a compressed string"))
             }
@@ -131,7 +133,11 @@ impl<R: Read> Input<R> {
 }
 
 fn failed(error: io::Error) -> ReadError {
-    if error.kind() == io::ErrorKind::UnexpectedEof { ReadError::Truncated } else { ReadError::Io(error) }
+    if error.kind() == io::ErrorKind::UnexpectedEof {
+        ReadError::Truncated
+    } else {
+        ReadError::Io(error)
+    }
 }
 
 pub fn digits(integer: i64) -> Bytes {

@@ -81,7 +81,7 @@ pub enum Item {
     Key(Key),
     /// A part of the last key.
     Part(Part),
-    /// The arguments of a Redis command that restores a part of the last key, or loads functions or a script. It must
-    /// be executed after the items before it.
+    /// The arguments of a Redis command that restores a part of the last key, or loads functions or
+    /// a script. It must be executed after the items before it.
     Command(Vec<Bytes>),
 }

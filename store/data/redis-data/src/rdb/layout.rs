@@ -20,11 +20,13 @@ pub const VALKEY_VERSION: u32 = 80;
 pub const VERSION_WRITTEN: u32 = 8;
 /// From this version on, files end with a checksum.
 pub const VERSION_WITH_SUM: u32 = 5;
-/// The property of a file with only a part of a keyspace. Each of its bytes is a bucket whose keys the file has.
+/// The property of a file with only a part of a keyspace. Each of its bytes is a bucket whose keys
+/// the file has.
 pub const BUCKETS_PROPERTY: &str = "quorate-buckets";
 /// A property with the text of a cached script.
 pub const SCRIPT_PROPERTY: &str = "quorate-script";
-/// A property after a stream, for a message of `XADD IDMP`: a listpack of its producer, its name and its id.
+/// A property after a stream, for a message of `XADD IDMP`: a listpack of its producer, its name
+/// and its id.
 pub const RECEIPT_PROPERTY: &str = "quorate-receipt";
 
 /// Records other than keys.
@@ -88,7 +90,8 @@ pub mod array {
     pub const SHORT_STRING: u64 = 3;
 }
 
-/// The types before each part of a module's data. They make it possible to skip the data of an unknown module.
+/// The types before each part of a module's data. They make it possible to skip the data of an
+/// unknown module.
 pub mod module {
     pub const END: u64 = 0;
     pub const SIGNED: u64 = 1;

@@ -46,7 +46,9 @@ impl Pack {
         let len = text.len();
         match len {
             0..SHORT_LEN_BYTES => self.bytes.push(0x80 | len as u8),
-            SHORT_LEN_BYTES..MIDDLE_LEN_BYTES => self.bytes.extend([0xe0 | (len >> 8) as u8, len as u8]),
+            SHORT_LEN_BYTES..MIDDLE_LEN_BYTES => {
+                self.bytes.extend([0xe0 | (len >> 8) as u8, len as u8])
+            }
             _ => {
                 self.bytes.push(0xf0);
                 self.bytes.extend((len as u32).to_le_bytes());
@@ -56,7 +58,8 @@ impl Pack {
         self.end(start);
     }
 
-    /// Appends the length of an element, seven bits in a byte. All but the first byte have their highest bit set.
+    /// Appends the length of an element, seven bits in a byte. All but the first byte have their
+    /// highest bit set.
     fn end(&mut self, start: usize) {
         let len = self.bytes.len() - start;
         let more = super::packed::LISTPACK_BACKWARDS.iter().filter(|more| len >= **more).count();
@@ -73,7 +76,8 @@ impl Pack {
         self.bytes.push(0xff);
         let len = u32::try_from(self.bytes.len()).ok()?;
         self.bytes[..4].copy_from_slice(&len.to_le_bytes());
-        self.bytes[4..6].copy_from_slice(&u16::try_from(self.count).unwrap_or(u16::MAX).to_le_bytes());
+        self.bytes[4..6]
+            .copy_from_slice(&u16::try_from(self.count).unwrap_or(u16::MAX).to_le_bytes());
         Some(self.bytes)
     }
 }
@@ -87,7 +91,8 @@ mod tests {
     fn what_is_packed_is_read() {
         let mut pack = Pack::new();
         let integers = [0, 127, 128, -1, i64::from(i32::MAX), i64::from(i32::MAX) + 1, i64::MIN];
-        let texts: Vec<Vec<u8>> = [0, 1, 63, 64, 4095, 4096, 16_400].map(|len| vec![b'x'; len]).to_vec();
+        let texts: Vec<Vec<u8>> =
+            [0, 1, 63, 64, 4095, 4096, 16_400].map(|len| vec![b'x'; len]).to_vec();
         integers.iter().for_each(|value| pack.integer(*value));
         texts.iter().for_each(|text| pack.string(text));
         let expect = integers.iter().map(|value| value.to_string().into_bytes()).chain(texts);

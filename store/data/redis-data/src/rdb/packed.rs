@@ -14,18 +14,21 @@ const END: u8 = 0xff;
 /// In a ziplist, the length of the previous entry has five bytes if the first one is this.
 const LONG_BEFORE: u8 = 0xfe;
 const LONG_BEFORE_LEN_BYTES: usize = 5;
-/// From these lengths on, the back length of a listpack entry needs one more byte. Except for the first one, they are
-/// lower than seven bits for each byte would require.
+/// From these lengths on, the back length of a listpack entry needs one more byte. Except for the
+/// first one, they are lower than seven bits for each byte would require.
 pub const LISTPACK_BACKWARDS: [usize; 4] = [128, 16_383, 2_097_151, 268_435_455];
-/// The maximum number of elements in a packed collection. In memory, an element can need a hundred times its packed
-/// size.
+/// The maximum number of elements in a packed collection. In memory, an element can need a hundred
+/// times its packed size.
 const ELEMENTS_MAX: usize = 1 << 21;
 
 /// The elements of a packed set of integers.
 pub fn integers(mut packed: Bytes) -> Option<Vec<Bytes>> {
     let width = packed.try_get_u32_le().ok()? as usize;
     let count = packed.try_get_u32_le().ok()? as usize;
-    if !matches!(width, 2 | 4 | 8) || count > ELEMENTS_MAX || width.checked_mul(count)? != packed.len() {
+    if !matches!(width, 2 | 4 | 8)
+        || count > ELEMENTS_MAX
+        || width.checked_mul(count)? != packed.len()
+    {
         return None;
     }
     Some((0..count).map(|_| digits(packed.get_int_le(width))).collect())
@@ -72,7 +75,8 @@ pub fn listpack(mut packed: Bytes) -> Option<Vec<Bytes>> {
                 digits(if bits < 1 << 12 { bits } else { bits - (1 << 13) })
             }
             0xe0..=0xef => {
-                let length = usize::from(first & 0x0f) << 8 | usize::from(packed.try_get_u8().ok()?);
+                let length =
+                    usize::from(first & 0x0f) << 8 | usize::from(packed.try_get_u8().ok()?);
                 take(&mut packed, length)?
             }
             0xf0 => {
@@ -106,7 +110,8 @@ pub fn ziplist(mut packed: Bytes) -> Option<Vec<Bytes>> {
         elements.push(match first {
             0x00..=0x3f => take(&mut packed, usize::from(first))?,
             0x40..=0x7f => {
-                let length = usize::from(first & 0x3f) << 8 | usize::from(packed.try_get_u8().ok()?);
+                let length =
+                    usize::from(first & 0x3f) << 8 | usize::from(packed.try_get_u8().ok()?);
                 take(&mut packed, length)?
             }
             0x80 => {

@@ -71,8 +71,8 @@ pub fn functions(dumped: &[u8], len_max_bytes: usize) -> Result<Vec<Bytes>, Read
 }
 
 impl<'a> Reader<&'a [u8]> {
-    /// Reads a value that `DUMP` returned, as the only key of a file. It gets this name. Its strings can have
-    /// `len_max_bytes` together.
+    /// Reads a value that `DUMP` returned, as the only key of a file. It gets this name. Its
+    /// strings can have `len_max_bytes` together.
     ///
     /// # Errors
     /// [`ReadError`] if its checksum is wrong, or a newer Redis wrote it.
@@ -150,8 +150,8 @@ impl<R: Read> Reader<R> {
         Ok(None)
     }
 
-    /// The database that is selected at the start of the replication stream after this file. It is known after the
-    /// first call of [`Reader::next`].
+    /// The database that is selected at the start of the replication stream after this file. It is
+    /// known after the first call of [`Reader::next`].
     pub fn stream_database(&self) -> u64 {
         self.stream_database
     }
@@ -166,8 +166,8 @@ impl<R: Read> Reader<R> {
         let name = self.input.string()?;
         let value = self.input.string()?;
         if name == "repl-stream-db" {
-            let number =
-                parse_integer(&value).ok_or_else(|| self.input.damaged("the number of a database"))?;
+            let number = parse_integer(&value)
+                .ok_or_else(|| self.input.damaged("the number of a database"))?;
             // A negative number means that the stream begins with `SELECT`.
             self.stream_database = number.max(0).unsigned_abs();
         } else if name == BUCKETS_PROPERTY {
@@ -175,7 +175,8 @@ impl<R: Read> Reader<R> {
         } else if name == SCRIPT_PROPERTY {
             return Ok(Some(vec!["SCRIPT".into(), "LOAD".into(), value]));
         } else if name == RECEIPT_PROPERTY {
-            let receipt = listpack(value).ok_or_else(|| self.input.damaged("a message of a producer"))?;
+            let receipt =
+                listpack(value).ok_or_else(|| self.input.damaged("a message of a producer"))?;
             return Ok(Some([vec!["XIDMPRECORD".into(), self.key.clone()], receipt].concat()));
         }
         Ok(None)
@@ -194,8 +195,8 @@ impl<R: Read> Reader<R> {
                 record::SELECT => self.database = self.input.length()?,
                 record::SIZES => self.input.pass_lengths(2)?,
                 record::FUNCTION => {
-                    let args =
-                        ["FUNCTION", "LOAD", "REPLACE"].map(|word| Bytes::from_static(word.as_bytes()));
+                    let args = ["FUNCTION", "LOAD", "REPLACE"]
+                        .map(|word| Bytes::from_static(word.as_bytes()));
                     let args = args.into_iter().chain([self.input.string()?]).collect();
                     return Ok(Some(Item::Command(args)));
                 }
@@ -224,7 +225,12 @@ impl<R: Read> Reader<R> {
                 packing => {
                     let name = self.input.string()?;
                     let kind = self.begin(packing, &name)?;
-                    return Ok(Some(Item::Key(Key { database: self.database, name, expires_at_ms, kind })));
+                    return Ok(Some(Item::Key(Key {
+                        database: self.database,
+                        name,
+                        expires_at_ms,
+                        kind,
+                    })));
                 }
             }
         }
@@ -270,7 +276,11 @@ impl<R: Read> Reader<R> {
             value::HASH_ZIPMAP | value::HASH_ZIPLIST | value::HASH_LISTPACK => (Kind::Hash, false),
             value::SORTED_SET | value::SORTED_SET_IN_DIGITS => (Kind::SortedSet, true),
             value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK => (Kind::SortedSet, false),
-            value::STREAM | value::STREAM_2 | value::STREAM_3 | value::STREAM_4 | value::STREAM_5 => {
+            value::STREAM
+            | value::STREAM_2
+            | value::STREAM_3
+            | value::STREAM_4
+            | value::STREAM_5 => {
                 // The lists of entries, and everything else.
                 self.left = self.input.length()?.saturating_add(1);
                 self.packing = packing;
@@ -288,7 +298,9 @@ impl<R: Read> Reader<R> {
                 });
             }
             value::EXPIRING_HASH_EARLY | value::EXPIRING_HASH_LISTPACK_EARLY => {
-                return Err(ReadError::Unsupported { what: "a hash as a preview of Redis 7.4 wrote it" });
+                return Err(ReadError::Unsupported {
+                    what: "a hash as a preview of Redis 7.4 wrote it",
+                });
             }
             _ => return Err(self.input.damaged(UNKNOWN_TYPE)),
         };
@@ -322,7 +334,8 @@ impl<R: Read> Reader<R> {
                     254 => Double::INFINITY,
                     255 => Double::NEG_INFINITY,
                     length => {
-                        let digits = (0..length).map(|_| input.u8()).collect::<Result<Vec<u8>, _>>()?;
+                        let digits =
+                            (0..length).map(|_| input.u8()).collect::<Result<Vec<u8>, _>>()?;
                         return self.scored(member, &digits);
                     }
                 };
@@ -332,7 +345,11 @@ impl<R: Read> Reader<R> {
                 self.parts.extend(self.expiries.read_pack(input, &self.key)?);
                 return Ok(());
             }
-            value::STREAM | value::STREAM_2 | value::STREAM_3 | value::STREAM_4 | value::STREAM_5 => {
+            value::STREAM
+            | value::STREAM_2
+            | value::STREAM_3
+            | value::STREAM_4
+            | value::STREAM_5 => {
                 let commands = if self.left > 0 {
                     stream::entries(input, &self.key)?
                 } else {
@@ -352,22 +369,27 @@ impl<R: Read> Reader<R> {
         let pack = self.input.string()?;
         let elements = match self.packing {
             value::SET_INTEGERS => integers(pack),
-            value::LIST_ZIPLIST | value::LIST_ZIPLISTS | value::HASH_ZIPLIST | value::SORTED_SET_ZIPLIST => {
-                ziplist(pack)
-            }
+            value::LIST_ZIPLIST
+            | value::LIST_ZIPLISTS
+            | value::HASH_ZIPLIST
+            | value::SORTED_SET_ZIPLIST => ziplist(pack),
             value::HASH_ZIPMAP => zipmap(pack),
             _ => listpack(pack),
         };
         let elements = elements.ok_or_else(|| self.input.damaged("a packed value"))?;
-        let is_hash = matches!(self.packing, value::HASH_ZIPMAP | value::HASH_ZIPLIST | value::HASH_LISTPACK);
-        let is_sorted = matches!(self.packing, value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK);
+        let is_hash =
+            matches!(self.packing, value::HASH_ZIPMAP | value::HASH_ZIPLIST | value::HASH_LISTPACK);
+        let is_sorted =
+            matches!(self.packing, value::SORTED_SET_ZIPLIST | value::SORTED_SET_LISTPACK);
         if !is_hash && !is_sorted {
-            self.parts.extend(elements.into_iter().map(|element| Item::Part(Part::Element(element))));
+            self.parts
+                .extend(elements.into_iter().map(|element| Item::Part(Part::Element(element))));
             return Ok(());
         }
         let mut elements = elements.into_iter();
         while let Some(name) = elements.next() {
-            let beside = elements.next().ok_or_else(|| self.input.damaged("a name without a value"))?;
+            let beside =
+                elements.next().ok_or_else(|| self.input.damaged("a name without a value"))?;
             if is_hash {
                 self.parts.push_back(Item::Part(Part::Field(name, beside)));
             } else {
@@ -378,14 +400,21 @@ impl<R: Read> Reader<R> {
     }
 
     fn scored(&mut self, member: Bytes, digits: &[u8]) -> Result<(), ReadError> {
-        let score = str::from_utf8(digits).ok().and_then(|digits| digits.parse().ok()).unwrap_or(Double::NAN);
+        let score = str::from_utf8(digits)
+            .ok()
+            .and_then(|digits| digits.parse().ok())
+            .unwrap_or(Double::NAN);
         let score = self.number(score)?;
         self.parts.push_back(Item::Part(Part::Scored(member, score)));
         Ok(())
     }
 
     fn number(&self, score: Double) -> Result<Double, ReadError> {
-        if score.is_nan() { Err(self.input.damaged("a score that is no number")) } else { Ok(score) }
+        if score.is_nan() {
+            Err(self.input.damaged("a score that is no number"))
+        } else {
+            Ok(score)
+        }
     }
 }
 
@@ -414,7 +443,8 @@ mod tests {
     fn the_length_is_checked_before_a_string_is_expanded() {
         let (dumped, length) = zeros(4_000);
         let read = |len_max_bytes| {
-            let mut reader = Reader::of_value(&dumped, &Bytes::new(), len_max_bytes).expect("a dump");
+            let mut reader =
+                Reader::of_value(&dumped, &Bytes::new(), len_max_bytes).expect("a dump");
             let Ok(Some(Item::Key(key))) = reader.next() else { panic!("the key is first") };
             assert_eq!(key.kind, Kind::String);
             reader.next()

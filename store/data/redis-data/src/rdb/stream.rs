@@ -1,7 +1,7 @@
 //! Streams in a file: lists of entries, then the stream's counters, then its groups.
 //!
-//! A stream has more parts than other values, and Redis has a command for each. So it is read as the commands that
-//! create it, as in Redis' own log.
+//! A stream has more parts than other values, and Redis has a command for each. So it is read as
+//! the commands that create it, as in Redis' own log.
 //!
 //! ```text
 //! stream   count, (first id, 16 bytes | listpack)* | length | last id | [first id | last deleted id | added]
@@ -28,7 +28,8 @@ const SHARES_NAMES: u64 = 2;
 /// The time of delivery of an entry that a consumer has released: long ago, even if clocks differ.
 const RELEASED_AT_MS: &str = "1000000000000";
 
-/// Without this option, `XCLAIM` would drop the pending entries whose messages were trimmed or deleted.
+/// Without this option, `XCLAIM` would drop the pending entries whose messages were trimmed or
+/// deleted.
 const KEEPS_DELETED: &str = "KEEPREF";
 
 /// A command, as its arguments.
@@ -54,15 +55,18 @@ fn length_pair<R: Read>(input: &mut Input<R>) -> Result<(u64, u64), ReadError> {
 /// Reads a list of entries, as commands that add them.
 pub fn entries<R: Read>(input: &mut Input<R>, key: &Bytes) -> Result<Vec<Args>, ReadError> {
     let first: Option<[u8; 16]> = input.string()?[..].try_into().ok();
-    let first = u128::from_be_bytes(first.ok_or_else(|| input.damaged("the id of a stream's entries"))?);
+    let first =
+        u128::from_be_bytes(first.ok_or_else(|| input.damaged("the id of a stream's entries"))?);
     let elements = listpack(input.string()?);
-    let commands = elements.and_then(|elements| parse((first >> 64) as u64, first as u64, elements, key));
+    let commands =
+        elements.and_then(|elements| parse((first >> 64) as u64, first as u64, elements, key));
     commands.ok_or_else(|| input.damaged("entries of a stream"))
 }
 
 fn parse(ms: u64, number: u64, elements: Vec<Bytes>, key: &Bytes) -> Option<Vec<Args>> {
     let mut elements = elements.into_iter();
-    let integer = |text: Bytes| str::from_utf8(&text).ok()?.parse::<i64>().ok().map(|value| value as u64);
+    let integer =
+        |text: Bytes| str::from_utf8(&text).ok()?.parse::<i64>().ok().map(|value| value as u64);
     let _live_count = elements.next()?;
     let _deleted_count = elements.next()?;
     let names = integer(elements.next()?)?;
@@ -100,7 +104,11 @@ struct Progress {
 }
 
 /// Reads what follows the entries, as commands.
-pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<Vec<Args>, ReadError> {
+pub fn rest<R: Read>(
+    input: &mut Input<R>,
+    packing: u8,
+    key: &Bytes,
+) -> Result<Vec<Args>, ReadError> {
     let len = input.length()?;
     let last = length_pair(input)?;
     let mut last_deleted = (0, 0);
@@ -114,12 +122,17 @@ pub fn rest<R: Read>(input: &mut Input<R>, packing: u8, key: &Bytes) -> Result<V
         // There is no other way to create an empty stream.
         let id = shown(last.max((0, 1)));
         commands.push(
-            [&[arg("XADD"), key.clone(), arg("MAXLEN"), arg("0"), id], &[arg("x"), arg("y")][..]].concat(),
+            [&[arg("XADD"), key.clone(), arg("MAXLEN"), arg("0"), id], &[arg("x"), arg("y")][..]]
+                .concat(),
         );
     }
     let set_counters = |Progress { last, added }| {
-        let counters =
-            [arg("ENTRIESADDED"), added.to_string().into(), arg("MAXDELETEDID"), shown(last_deleted)];
+        let counters = [
+            arg("ENTRIESADDED"),
+            added.to_string().into(),
+            arg("MAXDELETEDID"),
+            shown(last_deleted),
+        ];
         [&[arg("XSETID"), key.clone(), shown(last)], &counters[..]].concat()
     };
     let mut groups = Vec::new();
@@ -151,10 +164,17 @@ fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), ReadError> {
     input.pass_lengths(2)
 }
 
-/// The command that does what `XNACK` of Redis does. Here, each pending entry has a consumer, so these entries get the
-/// one with the empty name. They have been idle for years, so any other consumer can claim them.
+/// The command that does what `XNACK` of Redis does. Here, each pending entry has a consumer, so
+/// these entries get the one with the empty name. They have been idle for years, so any other
+/// consumer can claim them.
 #[must_use]
-pub fn release(key: &Bytes, group: &Bytes, ids: &[Bytes], deliveries: Option<Bytes>, creates: bool) -> Args {
+pub fn release(
+    key: &Bytes,
+    group: &Bytes,
+    ids: &[Bytes],
+    deliveries: Option<Bytes>,
+    creates: bool,
+) -> Args {
     let mut args = [&[arg("XCLAIM"), key.clone(), group.clone(), arg(""), arg("0")], ids].concat();
     args.extend([arg("TIME"), arg(RELEASED_AT_MS), arg("JUSTID")]);
     args.extend(deliveries.into_iter().flat_map(|count| [arg("RETRYCOUNT"), count]));
@@ -204,8 +224,12 @@ fn group<R: Read>(
         }
         for _ in 0..input.length()? {
             let (id, at_ms, deliveries) = next_pending(input)?;
-            let options =
-                [arg("TIME"), at_ms.to_string().into(), arg("RETRYCOUNT"), deliveries.to_string().into()];
+            let options = [
+                arg("TIME"),
+                at_ms.to_string().into(),
+                arg("RETRYCOUNT"),
+                deliveries.to_string().into(),
+            ];
             let end = [arg("FORCE"), arg("JUSTID"), arg(KEEPS_DELETED)];
             commands.push([&[arg("XCLAIM")], &who[..], &[arg("0"), id], &options, &end].concat());
         }

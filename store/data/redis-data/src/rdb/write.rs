@@ -1,7 +1,9 @@
 //! Writes items to a file.
 
 use super::format::Flavor;
-use super::layout::{BUCKETS_PROPERTY, RECEIPT_PROPERTY, SCRIPT_PROPERTY, VALKEY_MAGIC, VALKEY_VERSION};
+use super::layout::{
+    BUCKETS_PROPERTY, RECEIPT_PROPERTY, SCRIPT_PROPERTY, VALKEY_MAGIC, VALKEY_VERSION,
+};
 use super::pack::Pack;
 use crate::rdb::input::SUM;
 use crate::rdb::item::{Kind, Part};
@@ -40,11 +42,18 @@ impl<W: Write> Writer<W> {
 
     /// Writes a single value, as `DUMP` returns it. The name and expiry of the key are left out.
     pub fn of_value(out: W) -> Writer<W> {
-        Writer { out, sum: SUM.digest(), len_bytes: 0, left: 0, is_value: true, flavor: Flavor::Redis }
+        Writer {
+            out,
+            sum: SUM.digest(),
+            len_bytes: 0,
+            left: 0,
+            is_value: true,
+            flavor: Flavor::Redis,
+        }
     }
 
-    /// Selects the database for the following keys. `keys` is their number, and `expiring` the number of those that
-    /// expire.
+    /// Selects the database for the following keys. `keys` is their number, and `expiring` the
+    /// number of those that expire.
     ///
     /// # Errors
     /// If the output fails.
@@ -63,7 +72,13 @@ impl<W: Write> Writer<W> {
     ///
     /// # Panics
     /// If parts of the last key are missing, or the kind is not supported.
-    pub fn key(&mut self, name: &[u8], expires_at_ms: Option<i64>, kind: Kind, parts: u64) -> io::Result<()> {
+    pub fn key(
+        &mut self,
+        name: &[u8],
+        expires_at_ms: Option<i64>,
+        kind: Kind,
+        parts: u64,
+    ) -> io::Result<()> {
         let packing = match kind {
             Kind::String => value::TEXT,
             Kind::List => value::LIST,
@@ -90,7 +105,8 @@ impl<W: Write> Writer<W> {
         self.string(name)
     }
 
-    /// Notes that the file has only a part of a keyspace, and that this includes these buckets. Redis ignores it.
+    /// Notes that the file has only a part of a keyspace, and that this includes these buckets.
+    /// Redis ignores it.
     ///
     /// # Errors
     /// If the output fails.
@@ -106,7 +122,8 @@ impl<W: Write> Writer<W> {
         self.property(SCRIPT_PROPERTY, text)
     }
 
-    /// Writes that the last stream has made this entry of a message. Redis ignores it. `DUMP` leaves it out.
+    /// Writes that the last stream has made this entry of a message. Redis ignores it. `DUMP`
+    /// leaves it out.
     pub(crate) fn receipt(&mut self, producer: &[u8], message: &[u8], id: &str) -> io::Result<()> {
         if self.is_value {
             return Ok(());
@@ -191,7 +208,8 @@ impl<W: Write> Writer<W> {
     /// # Panics
     /// If the key already has all its parts.
     pub fn part(&mut self, part: Part<&[u8]>) -> io::Result<()> {
-        self.left = self.left.checked_sub(1).expect("a key has as many parts as it was said to have");
+        self.left =
+            self.left.checked_sub(1).expect("a key has as many parts as it was said to have");
         match part {
             Part::String(text) | Part::Element(text) => self.string(text),
             Part::Field(field, value) => {

@@ -19,8 +19,8 @@ use std::ops::Range;
 
 /// The highest valid incarnation.
 const INCARNATIONS_MAX: u64 = 1 << 62;
-/// [`chunks`] makes chunks of about this size, but not more than [`CHUNKS_MAX`], because all rows are read for each of
-/// them.
+/// [`chunks`] makes chunks of about this size, but not more than [`CHUNKS_MAX`], because all rows
+/// are read for each of them.
 const CHUNK_LEN_BYTES: u64 = 128 << 20;
 const CHUNKS_MAX: u64 = 16;
 
@@ -45,8 +45,12 @@ impl Head {
         }
         let next = Incarnation(input.varint()?);
         let databases = input.list(|input| Ok(Incarnation(input.varint()?)))?;
-        let head =
-            Head { next, databases, pages: Pages::read(&mut input)?, hash_seed: HashSeed(input.varint()?) };
+        let head = Head {
+            next,
+            databases,
+            pages: Pages::read(&mut input)?,
+            hash_seed: HashSeed(input.varint()?),
+        };
         input.finish()?;
         if u16::try_from(head.databases.len()).is_err() {
             return Err(DecodeError::Invalid { field: "databases" });
@@ -95,14 +99,19 @@ struct Loading {
 
 impl Loading {
     fn new(Head { databases, pages, hash_seed, .. }: &Head, filter: KeyFilter) -> Loading {
-        let owners =
-            databases.iter().enumerate().map(|(at, incarnation)| (*incarnation, Owner::Database(at)));
+        let owners = databases
+            .iter()
+            .enumerate()
+            .map(|(at, incarnation)| (*incarnation, Owner::Database(at)));
         Loading {
             filter,
             hash_seed: *hash_seed,
             buckets: pages.buckets(),
             owners: owners.collect(),
-            databases: databases.iter().map(|incarnation| Keys::new(*incarnation, *hash_seed)).collect(),
+            databases: databases
+                .iter()
+                .map(|incarnation| Keys::new(*incarnation, *hash_seed))
+                .collect(),
             gone: BTreeSet::new(),
         }
     }
@@ -122,8 +131,11 @@ impl Loading {
 
     /// Loads a key, if this row is the current one.
     fn key(&mut self, Row { kind, incarnation, name, value }: Row) -> Result<(), DecodeError> {
-        let Some(Owner::Database(at)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
-        let is_divided = self.buckets != (0..BUCKETS) && at + HIDDEN_DATABASES < self.databases.len();
+        let Some(Owner::Database(at)) = self.owners.get(&incarnation).copied() else {
+            return Ok(());
+        };
+        let is_divided =
+            self.buckets != (0..BUCKETS) && at + HIDDEN_DATABASES < self.databases.len();
         let mut has_moved = is_divided && !self.buckets.contains(&bucket(&name).into());
         bug!(RANGE_NOT_LOADED, has_moved = false);
         if has_moved || !self.filter.has(self.hash_seed, &name) {
@@ -153,7 +165,9 @@ impl Loading {
     /// Parts of one collection.
     fn parts(&mut self, rows: &[Row]) -> Result<(), DecodeError> {
         let incarnation = rows[0].incarnation;
-        let Some(Owner::Value(at, position)) = self.owners.get(&incarnation).copied() else { return Ok(()) };
+        let Some(Owner::Value(at, position)) = self.owners.get(&incarnation).copied() else {
+            return Ok(());
+        };
         let gone = &mut self.gone;
         self.databases[at].change(position, |record| {
             let parts = record.body.parts_mut().expect("it had parts when it was read");
@@ -232,7 +246,9 @@ pub(crate) fn load(
         let Some(page) = tables.get(table, &pages::key(number))? else {
             return Err(corrupt("a page", format_args!("number {number} is missing")));
         };
-        loading.page(page).map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
+        loading
+            .page(page)
+            .map_err(|error| corrupt("a page", format_args!("number {number}: {error}")))?;
     }
     let keys = loading.end(&head)?;
     Ok(Stored {

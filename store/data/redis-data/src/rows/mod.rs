@@ -1,16 +1,17 @@
-//! The storage of Redis data in tables: rows are written from time to time, together with the index of the last applied
-//! log entry.
+//! The storage of Redis data in tables: rows are written from time to time, together with the index
+//! of the last applied log entry.
 //!
-//! The data is in memory, and the log contains what has changed since the last write. The owner calls
-//! [`stage`] when that is enough, and commits the result together with the log index. The cost depends on the
-//! changes, because each table tracks which items differ from their rows.
+//! The data is in memory, and the log contains what has changed since the last write. The owner
+//! calls [`stage`] when that is enough, and commits the result together with the log index. The
+//! cost depends on the changes, because each table tracks which items differ from their rows.
 //!
-//! **Problem:** a normal table must sort, merge and index its rows again and again, so that it can find each one
-//! quickly. But nobody reads single rows while the data is in memory. **Idea:** rows are stored in *pages*, in the
-//! order in which they were written, and a newer row replaces an older one. When much of the data is obsolete, a new
-//! *generation* of pages begins. All current rows are gradually written to it from memory, and then the older pages are
-//! removed. **Invariant:** the current row of each name is in the newest generation or, while that is incomplete, in
-//! the previous one.
+//! **Problem:** a normal table must sort, merge and index its rows again and again, so that it can
+//! find each one quickly. But nobody reads single rows while the data is in memory. **Idea:** rows
+//! are stored in *pages*, in the order in which they were written, and a newer row replaces an
+//! older one. When much of the data is obsolete, a new *generation* of pages begins. All current
+//! rows are gradually written to it from memory, and then the older pages are removed.
+//! **Invariant:** the current row of each name is in the newest generation or, while that is
+//! incomplete, in the previous one.
 //!
 //! ```text
 //! table            key          value
@@ -35,13 +36,14 @@
 //! 50 stream                   incarnation                                see `value/stream/parts.rs`
 //! ```
 //!
-//! Numbers in keys and the names of a list's parts are big endian. Other numbers are varints; `ms` and integers are
-//! zigzag varints. The layout of a type never changes after its release, and numbers are never reused.
+//! Numbers in keys and the names of a list's parts are big endian. Other numbers are varints; `ms`
+//! and integers are zigzag varints. The layout of a type never changes after its release, and
+//! numbers are never reused.
 //!
-//! An *incarnation* identifies a database or a large collection. `RENAME` changes only the rows of two keys, whatever
-//! the size of the value, because the rows of the parts contain the incarnation. After a deletion, the rows of the
-//! parts remain, but nothing has their incarnation anymore. **Invariant:** a page with parts of a collection also
-//! contains the row of its key.
+//! An *incarnation* identifies a database or a large collection. `RENAME` changes only the rows of
+//! two keys, whatever the size of the value, because the rows of the parts contain the incarnation.
+//! After a deletion, the rows of the parts remain, but nothing has their incarnation anymore.
+//! **Invariant:** a page with parts of a collection also contains the row of its key.
 
 mod load;
 mod sweep;
@@ -81,8 +83,8 @@ fn put_entry(Opened { expires_at_ms, content, .. }: Opened<'_>, out: &mut Vec<u8
     content.put_row(out);
 }
 
-/// Adds the rows of everything that has changed since the last call to `batch`. `next` is the first unused incarnation.
-/// Returns whether another call would free space.
+/// Adds the rows of everything that has changed since the last call to `batch`. `next` is the first
+/// unused incarnation. Returns whether another call would free space.
 pub(crate) fn stage(
     databases: &mut [Database],
     pages: &mut Pages,
@@ -95,12 +97,16 @@ pub(crate) fn stage(
     let mut capacity = granted;
     let generation = pages.generation();
     databases.iter_mut().for_each(|database| database.keys_mut().carry(generation, &mut capacity));
-    // A generation begins after many deletes, and visits all keys. So it also defragments the memory.
+    // A generation begins after many deletes, and visits all keys. So it also defragments the
+    // memory.
     let defragments = pages.needs_older();
     let mut writer = Writer::new(pages, batch);
     for database in databases.iter_mut() {
         let incarnation = database.keys().incarnation();
-        database.keys_mut().take_gone().for_each(|key| writer.put(Kind::KeyGone, incarnation, &key, None));
+        database
+            .keys_mut()
+            .take_gone()
+            .for_each(|key| writer.put(Kind::KeyGone, incarnation, &key, None));
         database.keys_mut().save(generation, |body| {
             if defragments {
                 body.reallocate();
@@ -109,7 +115,8 @@ pub(crate) fn stage(
             writer.put_key(incarnation, opened.name, |out| put_entry(opened, out));
             let Some(parts) = body.parts_mut() else { return true };
             let incarnation = parts.incarnation();
-            // Otherwise, the parts of a collection that changes all the time would never be written again.
+            // Otherwise, the parts of a collection that changes all the time would never be written
+            // again.
             parts.carry(generation, &mut capacity);
             parts.save(generation, &mut |name, row| writer.put_part(incarnation, name, row));
             parts.left() == 0

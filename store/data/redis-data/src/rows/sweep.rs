@@ -1,9 +1,10 @@
 //! Frees old pages on a disk that has no space for a whole new generation.
 //!
-//! **Problem:** rows are usually written again in the order of memory, so no old page is free before the last row is
-//! written. **Idea:** read the oldest pages, write again what they name, and remove them in the same commit.
-//! **Invariant:** a page is removed only after all older ones, and only with a commit after which nothing that it
-//! names has its current row in the older generation.
+//! **Problem:** rows are usually written again in the order of memory, so no old page is free
+//! before the last row is written. **Idea:** read the oldest pages, write again what they name, and
+//! remove them in the same commit.
+//! **Invariant:** a page is removed only after all older ones, and only with a commit after which
+//! nothing that it names has its current row in the older generation.
 
 use super::corrupt;
 use crate::database::Database;
@@ -41,7 +42,8 @@ enum Swept {
     Blocked,
 }
 
-/// Includes what the oldest pages name in the next [`stage`](super::stage), which then removes them.
+/// Includes what the oldest pages name in the next [`stage`](super::stage), which then removes
+/// them.
 pub(crate) fn sweep(
     databases: &mut [Database],
     pages: &mut Pages,
@@ -50,14 +52,17 @@ pub(crate) fn sweep(
 ) -> Result<(), TableError> {
     let generation = pages.generation();
     let spare_bytes = sizes.spare_bytes;
-    let mut sweep = Sweep { databases, generation, spare_bytes, capacity: PARTS_MAX, collections: None };
+    let mut sweep =
+        Sweep { databases, generation, spare_bytes, capacity: PARTS_MAX, collections: None };
     let mut unread = READ_LEN_BYTES.min(spare_bytes / SPARE_SHARE);
     let mut free = 0;
     let mut is_blocked = false;
     for (table, number) in pages.to_sweep(sizes) {
-        let damaged =
-            |what: &dyn std::fmt::Display| corrupt("a page", format_args!("number {number}: {what}"));
-        let page = tables.get(table, &pages::key(number))?.ok_or_else(|| damaged(&"it is missing"))?;
+        let damaged = |what: &dyn std::fmt::Display| {
+            corrupt("a page", format_args!("number {number}: {what}"))
+        };
+        let page =
+            tables.get(table, &pages::key(number))?.ok_or_else(|| damaged(&"it is missing"))?;
         unread = unread.saturating_sub(page.len() as u64);
         match sweep.page(&pages::read(page).map_err(|error| damaged(&error))?) {
             Swept::Free => free += 1,
@@ -84,8 +89,9 @@ impl Sweep<'_> {
                 Kind::KeyGone | Kind::PartGone => {}
                 Kind::Key => {
                     key = self.find_key(row);
-                    key.into_iter()
-                        .for_each(|(at, position)| self.databases[at].keys_mut().carry_key(position));
+                    key.into_iter().for_each(|(at, position)| {
+                        self.databases[at].keys_mut().carry_key(position)
+                    });
                 }
                 Kind::Part if seen.replace(row.incarnation) == Some(row.incarnation) => {}
                 Kind::Part => match self.collection(row.incarnation, key) {
@@ -98,8 +104,10 @@ impl Sweep<'_> {
     }
 
     fn find_key(&self, row: &Row) -> Option<KeyPosition> {
-        let at =
-            self.databases.iter().position(|database| database.keys().incarnation() == row.incarnation)?;
+        let at = self
+            .databases
+            .iter()
+            .position(|database| database.keys().incarnation() == row.incarnation)?;
         Some((at, self.databases[at].keys().find(&row.name).ok()?))
     }
 
@@ -110,14 +118,14 @@ impl Sweep<'_> {
             Some(databases[at].keys().at(position).body.open().content.parts()?.incarnation())
         };
         let all = || {
-            let positions = databases
-                .iter()
-                .enumerate()
-                .flat_map(|(at, database)| database.keys().iter().map(move |(position, _)| (at, position)));
+            let positions = databases.iter().enumerate().flat_map(|(at, database)| {
+                database.keys().iter().map(move |(position, _)| (at, position))
+            });
             positions.filter_map(|position| Some((of(position)?, position))).collect()
         };
         let named = key.filter(|key| of(*key) == Some(incarnation));
-        let found = named.or_else(|| self.collections.get_or_insert_with(all).get(&incarnation).copied());
+        let found =
+            named.or_else(|| self.collections.get_or_insert_with(all).get(&incarnation).copied());
         let Some((at, position)) = found else { return Swept::Free };
         let keys = self.databases[at].keys_mut();
         let fits = keys.at(position).body.memory_bytes() as u64 <= self.spare_bytes;

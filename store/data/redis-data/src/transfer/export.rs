@@ -1,4 +1,5 @@
-//! The state of an export: how far it is, and what has changed since it was read. Only one replica knows it.
+//! The state of an export: how far it is, and what has changed since it was read. Only one replica
+//! knows it.
 
 use super::{Check, Cursor, Page, Read, Target};
 use crate::effect::{Change, Effect};
@@ -15,7 +16,8 @@ const CHANGED_MAX_BYTES: usize = 256 << 20;
 const NAME_BYTES: usize = 96;
 /// A value with fewer elements is always sent whole, so that its digest is compared.
 pub(crate) const PARTIAL_LEN_MIN: usize = if cfg!(test) { 4 } else { 128 };
-/// Above this size of all changes, a value with further edits is sent whole. That needs no memory until then.
+/// Above this size of all changes, a value with further edits is sent whole. That needs no memory
+/// until then.
 const EDITS_MAX_BYTES: usize = CHANGED_MAX_BYTES / 2;
 /// One edit of a string costs about as much as sending this many of its bytes.
 const STRING_EDIT_BYTES: usize = if cfg!(test) { 1 } else { 32 };
@@ -32,8 +34,8 @@ pub(crate) enum Changed {
         names: BTreeSet<Bytes>,
         has_new_expiry: bool,
     },
-    /// These encoded changes, in order, and perhaps its expiry. They are for a list, a stream or a string, whose
-    /// elements have no names.
+    /// These encoded changes, in order, and perhaps its expiry. They are for a list, a stream or a
+    /// string, whose elements have no names.
     Edits {
         edits: Vec<Bytes>,
         len_bytes: usize,
@@ -44,7 +46,9 @@ impl Changed {
     fn memory_bytes(&self, key: &Key) -> usize {
         let of_names = match self {
             Changed::Whole => 0,
-            Changed::Elements { names, .. } => names.iter().map(|name| NAME_BYTES + name.len()).sum(),
+            Changed::Elements { names, .. } => {
+                names.iter().map(|name| NAME_BYTES + name.len()).sum()
+            }
             Changed::Edits { edits, len_bytes } => edits.len() * NAME_BYTES + len_bytes,
         };
         NAME_BYTES + key.1.len() + of_names
@@ -128,8 +132,8 @@ impl Export {
         }
     }
 
-    /// Notes an effect that has changed something, and has led to this value of its key and to this state, if that can
-    /// be undone. Returns whether the export can continue.
+    /// Notes an effect that has changed something, and has led to this value of its key and to this
+    /// state, if that can be undone. Returns whether the export can continue.
     pub(crate) fn note(
         &mut self,
         effect: &Effect,
@@ -163,11 +167,20 @@ impl Export {
             Change::AddMembers { key, members } | Change::RemoveMembers { key, members } => {
                 self.note_elements(database, key, Some("set"), members);
             }
-            Change::PutScore { key, member, .. } => self.note_elements(database, key, Some("zset"), [member]),
-            Change::PutScores { key, scores } => {
-                self.note_elements(database, key, Some("zset"), scores.iter().map(|(member, _)| member));
+            Change::PutScore { key, member, .. } => {
+                self.note_elements(database, key, Some("zset"), [member])
             }
-            Change::RemoveScores { key, members } => self.note_elements(database, key, Some("zset"), members),
+            Change::PutScores { key, scores } => {
+                self.note_elements(
+                    database,
+                    key,
+                    Some("zset"),
+                    scores.iter().map(|(member, _)| member),
+                );
+            }
+            Change::RemoveScores { key, members } => {
+                self.note_elements(database, key, Some("zset"), members)
+            }
             // `note_removed` has seen their elements.
             Change::RemoveBetween { .. } | Change::ExpireFields { .. } => {}
             Change::Overwrite { key, .. }
@@ -193,7 +206,13 @@ impl Export {
     }
 
     /// Keeps an edit, as long as repeating the edits of its key costs less than sending the value.
-    fn note_edit(&mut self, effect: &Effect, name: &[u8], value: Option<Value<'_>>, state: Option<Position>) {
+    fn note_edit(
+        &mut self,
+        effect: &Effect,
+        name: &[u8],
+        value: Option<Value<'_>>,
+        state: Option<Position>,
+    ) {
         let key = (effect.database, Bytes::copy_from_slice(name));
         let len = match value {
             Some(Value::String(text)) => text.bytes().len() / STRING_EDIT_BYTES,
@@ -219,7 +238,10 @@ impl Export {
             self.changed_bytes += NAME_BYTES + edit.len();
             edits.push(edit);
         } else {
-            self.set_changed(key.clone(), Changed::Edits { len_bytes: edit.len(), edits: vec![edit] });
+            self.set_changed(
+                key.clone(),
+                Changed::Edits { len_bytes: edit.len(), edits: vec![edit] },
+            );
         }
         self.edited_at.extend(state.map(|state| (key, state)));
     }
@@ -238,10 +260,11 @@ impl Export {
         new_kind: Option<&'static str>,
         more: impl IntoIterator<Item: AsRef<[u8]>>,
     ) {
-        let changed = self.changed.entry((database, Bytes::copy_from_slice(name))).or_insert_with(|| {
-            self.changed_bytes += NAME_BYTES + name.len();
-            Changed::Elements { kind: None, names: BTreeSet::new(), has_new_expiry: false }
-        });
+        let changed =
+            self.changed.entry((database, Bytes::copy_from_slice(name))).or_insert_with(|| {
+                self.changed_bytes += NAME_BYTES + name.len();
+                Changed::Elements { kind: None, names: BTreeSet::new(), has_new_expiry: false }
+            });
         assert!(
             new_kind.is_none() || !matches!(changed, Changed::Edits { .. }),
             "a value is sent whole once it was deleted or emptied"
@@ -266,7 +289,8 @@ impl Export {
         Some(changed)
     }
 
-    /// The effects after this state are undone. Returns whether the export can continue: no page has shown them.
+    /// The effects after this state are undone. Returns whether the export can continue: no page
+    /// has shown them.
     pub(crate) fn on_retracted(&mut self, state: Position) -> bool {
         let undone = self.edited_at.iter().filter(|(_, edited_at)| state < **edited_at);
         for key in undone.map(|(key, _)| key.clone()).collect::<Vec<_>>() {

@@ -2,12 +2,13 @@
 //!
 //! **Problem:** the source keeps changing, and its clients can wait only for a moment.
 //!
-//! **Idea:** a source shard *exports* its keys in pages, and remembers which of them change meanwhile. A value travels
-//! as the effects that create it, with a [`Summary`] that the destination compares with what it has stored. Times are
-//! relative, because each shard has a clock of its own.
+//! **Idea:** a source shard *exports* its keys in pages, and remembers which of them change
+//! meanwhile. A value travels as the effects that create it, with a [`Summary`] that the
+//! destination compares with what it has stored. Times are relative, because each shard has a clock
+//! of its own.
 //!
-//! **Invariant:** a destination that has loaded all pages up to the last one of a [`Pass::Final`] has the data of the
-//! source. An export that cannot guarantee this [ends](TransferResponse::Lost).
+//! **Invariant:** a destination that has loaded all pages up to the last one of a [`Pass::Final`]
+//! has the data of the source. An export that cannot guarantee this [ends](TransferResponse::Lost).
 //!
 //! Source: ADR 50.
 
@@ -23,7 +24,8 @@ use quorate_types::{GroupId, layout};
 /// A request of a job to one shard.
 #[derive(Clone, PartialEq, Debug)]
 pub enum TransferRequest {
-    /// From its commit on, no node serves the shard with a catalog before this version: `Counts`, or `NotYet`.
+    /// From its commit on, no node serves the shard with a catalog before this version: `Counts`,
+    /// or `NotYet`.
     Fence { version: u64 },
     /// `Counts`.
     Count,
@@ -62,7 +64,8 @@ pub enum TransferResponse {
     Different(Bytes),
     /// The destination cannot take the values, for this reason.
     Refused(String),
-    /// The export has ended, because the shard has another leader, was flushed, or has too many changes.
+    /// The export has ended, because the shard has another leader, was flushed, or has too many
+    /// changes.
     Lost,
     /// Nothing was done: the catalog of this node does not allow the request. It may be too old.
     NotYet,
@@ -113,7 +116,8 @@ pub struct Page {
 pub struct Values {
     pub effects: Vec<Effect>,
     pub checks: Vec<Check>,
-    /// Whether times are milliseconds since 1970, by the wall clock. Otherwise, they count from now.
+    /// Whether times are milliseconds since 1970, by the wall clock. Otherwise, they count from
+    /// now.
     pub is_absolute: bool,
 }
 
@@ -226,7 +230,8 @@ impl Values {
 
     /// Keeps the effects and checks of the databases and keys that `is_kept` accepts.
     pub fn retain(&mut self, is_kept: impl Fn(u16, &[u8]) -> bool) {
-        self.effects.retain(|effect| effect.change.key().is_some_and(|key| is_kept(effect.database, key)));
+        self.effects
+            .retain(|effect| effect.change.key().is_some_and(|key| is_kept(effect.database, key)));
         self.checks.retain(|check| is_kept(check.database, &check.key));
     }
 }
@@ -249,7 +254,8 @@ impl TransferRequest {
 
 impl TransferResponse {
     pub(crate) fn len_bytes(&self) -> usize {
-        let of_misfits = |misfits: &[Misfit]| misfits.iter().map(|misfit| misfit.key.len()).sum::<usize>();
+        let of_misfits =
+            |misfits: &[Misfit]| misfits.iter().map(|misfit| misfit.key.len()).sum::<usize>();
         match self {
             TransferResponse::Page(page) => page.values.len_bytes() + of_misfits(&page.misfits),
             TransferResponse::Inspected { obstacles, .. } => of_misfits(obstacles),

@@ -20,7 +20,9 @@ pub enum Obstacle {
     FieldExpiry,
     #[error("a leaderboard with TIES time or SHARDS needs a keyspace with a leader")]
     Leaderboard,
-    #[error("a leaderboard in a sharded keyspace can have braces in its name only as a {{tag}}: rename it")]
+    #[error(
+        "a leaderboard in a sharded keyspace can have braces in its name only as a {{tag}}: rename it"
+    )]
     LeaderboardInOneShard,
     #[error("a library of functions needs a leader")]
     Functions,

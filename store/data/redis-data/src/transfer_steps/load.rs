@@ -12,13 +12,16 @@ use quorate_resp::double_text;
 
 /// Without a leader, a key with less time to live may expire before it is compared.
 const EXPIRES_SOON_MS: i64 = 60_000;
-/// Deadlines that differ by this much count as equal: each leader converts them with its own reading of the wall clock.
+/// Deadlines that differ by this much count as equal: each leader converts them with its own
+/// reading of the wall clock.
 const SAME_DEADLINE_MS: u64 = 2_000;
 
 /// The kind of value that a change needs, if it changes a part of one.
 fn needed_kind(change: &Change) -> Option<&'static str> {
     match change {
-        Change::PutFields { .. } | Change::WriteFields { .. } | Change::RemoveFields { .. } => Some("hash"),
+        Change::PutFields { .. } | Change::WriteFields { .. } | Change::RemoveFields { .. } => {
+            Some("hash")
+        }
         Change::AddMembers { .. } | Change::RemoveMembers { .. } => Some("set"),
         Change::PutScores { .. } | Change::RemoveScores { .. } => Some("zset"),
         Change::Overwrite { .. } => Some("string"),
@@ -34,8 +37,8 @@ fn needed_kind(change: &Change) -> Option<&'static str> {
 }
 
 impl Dataset {
-    /// Executes [`TransferRequest::Load`](crate::transfer::TransferRequest::Load) on a leader, and adds the effects
-    /// that it has applied to `applied`. After a difference, there can be some.
+    /// Executes [`TransferRequest::Load`](crate::transfer::TransferRequest::Load) on a leader, and
+    /// adds the effects that it has applied to `applied`. After a difference, there can be some.
     pub fn load_values(
         &mut self,
         now: UnixMs,
@@ -61,7 +64,8 @@ impl Dataset {
                 applied.push(effect);
             }
         }
-        let moved = values.checks.iter().find(|check| values.is_absolute && !self.has_deadline(check));
+        let moved =
+            values.checks.iter().find(|check| values.is_absolute && !self.has_deadline(check));
         moved.map_or_else(
             || self.compare(&values.checks, None),
             |check| TransferResponse::Different(check.key.clone()),
@@ -69,16 +73,20 @@ impl Dataset {
     }
 
     fn checked(&self, check: &Check) -> Option<Held<'_>> {
-        let database = Some(check.database).filter(|database| *database <= self.script_database())?;
+        let database =
+            Some(check.database).filter(|database| *database <= self.script_database())?;
         self.get(database, &check.key)
     }
 
     /// False if both sides have a deadline, and these differ. That of `check` is absolute.
     fn has_deadline(&self, check: &Check) -> bool {
-        let Some(wanted_ms) = check.summary.and_then(|summary| summary.left_ms) else { return true };
+        let Some(wanted_ms) = check.summary.and_then(|summary| summary.left_ms) else {
+            return true;
+        };
         let found = self.checked(check).and_then(|held| held.expires_at_ms);
-        found
-            .is_none_or(|at_ms| at_ms.abs_diff(wanted_ms.saturating_sub(self.ahead_ms())) <= SAME_DEADLINE_MS)
+        found.is_none_or(|at_ms| {
+            at_ms.abs_diff(wanted_ms.saturating_sub(self.ahead_ms())) <= SAME_DEADLINE_MS
+        })
     }
 
     /// Whether a key passes a check with an absolute time.
@@ -111,9 +119,9 @@ impl Dataset {
     pub fn compare(&self, checks: &[Check], now_ms: Option<i64>) -> TransferResponse {
         let passes = |check: &&Check| match (check.summary, self.checked(check)) {
             (None, held) => held.is_none(),
-            (Some(wanted), None) => {
-                now_ms.zip(wanted.left_ms).is_some_and(|(now_ms, at_ms)| at_ms < now_ms + EXPIRES_SOON_MS)
-            }
+            (Some(wanted), None) => now_ms
+                .zip(wanted.left_ms)
+                .is_some_and(|(now_ms, at_ms)| at_ms < now_ms + EXPIRES_SOON_MS),
             (Some(wanted), Some(held)) => {
                 let found = pieces::summary(held, UnixMs(0), wanted.digest.is_some());
                 found.len == wanted.len
@@ -167,13 +175,15 @@ fn as_command(effect: &Effect, is_absolute: bool) -> Option<Command> {
         Change::AddMembers { members, .. } => ("SADD", members.clone()),
         Change::RemoveMembers { members, .. } => ("SREM", members.clone()),
         Change::PutScores { scores, .. } => {
-            let pairs =
-                scores.iter().map(|(member, score)| [double_text(score.get()).into(), member.clone()]);
+            let pairs = scores
+                .iter()
+                .map(|(member, score)| [double_text(score.get()).into(), member.clone()]);
             ("ZADD", pairs.flatten().collect())
         }
         Change::RemoveScores { members, .. } => ("ZREM", members.clone()),
         _ => return None,
     };
-    let arguments = [Bytes::from_static(name.as_bytes()), key_of(effect)].into_iter().chain(rest).collect();
+    let arguments =
+        [Bytes::from_static(name.as_bytes()), key_of(effect)].into_iter().chain(rest).collect();
     Command::parse(arguments, effect.database).ok()
 }

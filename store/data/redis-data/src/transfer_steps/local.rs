@@ -30,12 +30,17 @@ impl LocalExport {
     ///
     /// # Errors
     /// [`ExportLost`], but only if the dataset changes.
-    pub fn read(&mut self, dataset: &mut Dataset, pass: Pass) -> Result<Option<Values>, ExportLost> {
+    pub fn read(
+        &mut self,
+        dataset: &mut Dataset,
+        pass: Pass,
+    ) -> Result<Option<Values>, ExportLost> {
         if std::mem::take(&mut self.has_passed) {
             return Ok(None);
         }
         let epoch = UnixMs(dataset.ahead_ms().saturating_neg());
-        let TransferResponse::Page(page) = dataset.export(epoch, 0, &Read { pass, ..self.read }) else {
+        let TransferResponse::Page(page) = dataset.export(epoch, 0, &Read { pass, ..self.read })
+        else {
             return Err(ExportLost);
         };
         self.read.page += 1;

@@ -27,8 +27,10 @@ impl Target {
                     return Some(Obstacle::Leaderboard);
                 }
                 // Its scores would be in other slots than its rules.
-                let is_torn =
-                    self.is_sharded && !has_tag(held.key) && !can_be_tag(held.key) && needs_one_shard(&rules);
+                let is_torn = self.is_sharded
+                    && !has_tag(held.key)
+                    && !can_be_tag(held.key)
+                    && needs_one_shard(&rules);
                 is_torn.then_some(Obstacle::LeaderboardInOneShard)
             }
             _ => None,
@@ -46,7 +48,8 @@ impl Dataset {
         target.obstacle(held)
     }
 
-    /// Passes about `count` keys to `each`: those of clients, then libraries and scripts. Returns where to continue.
+    /// Passes about `count` keys to `each`: those of clients, then libraries and scripts. Returns
+    /// where to continue.
     pub(super) fn walk_all<'a>(
         &'a self,
         from: Cursor,
@@ -80,7 +83,11 @@ impl Dataset {
             next = self.walk_all(from, STEP, |database, held| {
                 if let Some(obstacle) = self.obstacle(target, database, held) {
                     len_bytes += held.key.len();
-                    obstacles.push(Misfit { database, key: Bytes::copy_from_slice(held.key), obstacle });
+                    obstacles.push(Misfit {
+                        database,
+                        key: Bytes::copy_from_slice(held.key),
+                        obstacle,
+                    });
                 }
             });
         }

@@ -5,7 +5,9 @@ use crate::entry::UnixMs;
 use crate::inspect::Held;
 use crate::transfer::Summary;
 use crate::value::digest::{self, link, under};
-use crate::value::{Element, Field, GroupChange, Stream, StreamChange, StreamGroup, StreamId, Value};
+use crate::value::{
+    Element, Field, GroupChange, Stream, StreamChange, StreamGroup, StreamId, Value,
+};
 use bytes::Bytes;
 use quorate_types::bug;
 use quorate_types::codec::Codec;
@@ -16,7 +18,11 @@ const ELEMENTS_MAX: usize = 256;
 const ELEMENTS_LEN_BYTES: usize = 64 << 10;
 
 /// Passes the elements to `put`, in portions for one effect each.
-fn in_portions<T>(elements: impl Iterator<Item = T>, len_of: fn(&T) -> usize, mut put: impl FnMut(Vec<T>)) {
+fn in_portions<T>(
+    elements: impl Iterator<Item = T>,
+    len_of: fn(&T) -> usize,
+    mut put: impl FnMut(Vec<T>),
+) {
     let mut portion = Vec::new();
     let mut len_bytes = 0;
     for element in elements {
@@ -85,7 +91,11 @@ pub(super) fn elements(held: Held<'_>, names: &BTreeSet<Bytes>, out: &mut Vec<Ch
             });
         }
         Value::SortedSet(set) => {
-            put_scores(&key, names.iter().filter_map(|name| Some((&name[..], set.score(name)?))), out);
+            put_scores(
+                &key,
+                names.iter().filter_map(|name| Some((&name[..], set.score(name)?))),
+                out,
+            );
             let gone = names.iter().filter(|name| set.score(name).is_none()).cloned();
             in_portions(gone, Bytes::len, |members| {
                 out.push(Change::RemoveScores { key: key.clone(), members });
@@ -106,7 +116,8 @@ fn put_fields<'a>(key: &Bytes, fields: impl Iterator<Item = Field<'a>>, out: &mu
     in_portions(fields, len_of, |fields| {
         for alike in fields.chunk_by(|left, right| left.expires_at_ms == right.expires_at_ms) {
             let key = key.clone();
-            let pairs = alike.iter().map(|field| (field.name.to_bytes(), field.value.to_bytes())).collect();
+            let pairs =
+                alike.iter().map(|field| (field.name.to_bytes(), field.value.to_bytes())).collect();
             out.push(match alike[0].expires_at_ms {
                 Some(at_ms) => Change::WriteFields { key, pairs, expiry: Expiry::At(at_ms) },
                 None => Change::PutFields { key, pairs },
@@ -116,7 +127,9 @@ fn put_fields<'a>(key: &Bytes, fields: impl Iterator<Item = Field<'a>>, out: &mu
 }
 
 fn put_members(key: &Bytes, members: impl Iterator<Item = Bytes>, out: &mut Vec<Change>) {
-    in_portions(members, Bytes::len, |members| out.push(Change::AddMembers { key: key.clone(), members }));
+    in_portions(members, Bytes::len, |members| {
+        out.push(Change::AddMembers { key: key.clone(), members })
+    });
 }
 
 fn put_scores<'a>(
@@ -137,7 +150,8 @@ fn put_scores<'a>(
 fn stream_changes(stream: &Stream, now: UnixMs) -> Vec<StreamChange> {
     let mut changes = Vec::new();
     for entry in stream.iter_from(StreamId::MIN) {
-        let pairs = entry.pairs().flat_map(<[&[u8]; 2]>::from).map(Bytes::copy_from_slice).collect();
+        let pairs =
+            entry.pairs().flat_map(<[&[u8]; 2]>::from).map(Bytes::copy_from_slice).collect();
         changes.push(StreamChange::Add { id: entry.id, pairs });
     }
     changes.push(StreamChange::SetCounters(stream.counters()));
@@ -146,7 +160,8 @@ fn stream_changes(stream: &Stream, now: UnixMs) -> Vec<StreamChange> {
         changes.extend(of_group.map(|change| StreamChange::Group { group: name.clone(), change }));
     }
     for (producer, receipt) in stream.receipts(now.0) {
-        changes.push(StreamChange::Remember { producer: producer.clone(), receipt: receipt.clone() });
+        changes
+            .push(StreamChange::Remember { producer: producer.clone(), receipt: receipt.clone() });
     }
     changes
 }
@@ -155,7 +170,11 @@ fn group_changes(group: &StreamGroup) -> Vec<GroupChange> {
     let position = group.position();
     let mut pending: BTreeMap<&Bytes, Vec<_>> = BTreeMap::new();
     for entry in group.pending_from(StreamId::MIN) {
-        pending.entry(&entry.consumer).or_default().push((entry.id, entry.delivered_ms, entry.deliveries));
+        pending.entry(&entry.consumer).or_default().push((
+            entry.id,
+            entry.delivered_ms,
+            entry.deliveries,
+        ));
     }
     let mut changes = vec![GroupChange::SetPosition(position)];
     for (name, consumer) in group.consumers() {
@@ -183,7 +202,9 @@ pub(super) fn shift(change: &mut Change, by_ms: i64) {
         Change::ExpireAt { at_ms, .. }
         | Change::PutString { expiry: Expiry::At(at_ms), .. }
         | Change::WriteFields { expiry: Expiry::At(at_ms), .. } => add(at_ms),
-        Change::Stream { change: StreamChange::Remember { receipt, .. }, .. } => add(&mut receipt.at_ms),
+        Change::Stream { change: StreamChange::Remember { receipt, .. }, .. } => {
+            add(&mut receipt.at_ms)
+        }
         Change::Stream {
             change: StreamChange::Group { change: GroupChange::Deliver { now_ms, entries, .. }, .. },
             ..

@@ -7,7 +7,8 @@ use crate::entry::UnixMs;
 use crate::inspect::Held;
 use crate::transfer::export::{Changed, Export, Key, PARTIAL_LEN_MIN, Progress};
 use crate::transfer::{
-    Check, Counts, Cursor, ITEM_LEN_BYTES, Misfit, Page, Pass, Read, TransferResponse, effect_len_bytes,
+    Check, Counts, Cursor, ITEM_LEN_BYTES, Misfit, Page, Pass, Read, TransferResponse,
+    effect_len_bytes,
 };
 use bytes::Bytes;
 use quorate_types::codec::decode_whole;
@@ -60,7 +61,8 @@ impl Export {
         self.changed.is_empty() && !is_prepared
     }
 
-    /// Reads the content of the next page, all from one state. So its checks hold after all of its effects.
+    /// Reads the content of the next page, all from one state. So its checks hold after all of its
+    /// effects.
     fn fill(&mut self, dataset: &Dataset, now: UnixMs, pass: Pass) {
         self.spent_bytes = 0;
         while self.spent_bytes < PAGE_LEN_BYTES {
@@ -87,7 +89,14 @@ impl Export {
         }
     }
 
-    fn scan_key(&mut self, dataset: &Dataset, now: UnixMs, pass: Pass, database: u16, held: Held<'_>) {
+    fn scan_key(
+        &mut self,
+        dataset: &Dataset,
+        now: UnixMs,
+        pass: Pass,
+        database: u16,
+        held: Held<'_>,
+    ) {
         let key = (database, Bytes::copy_from_slice(held.key));
         self.next.keys += u64::from(database < dataset.databases());
         if pass == Pass::Copy {
@@ -127,8 +136,9 @@ impl Export {
         if let Changed::Edits { edits, .. } = changed
             && names.is_some()
         {
-            let decoded =
-                |edit: &Bytes| decode_whole::<Change>(edit.clone()).expect("the export has encoded it");
+            let decoded = |edit: &Bytes| {
+                decode_whole::<Change>(edit.clone()).expect("the export has encoded it")
+            };
             changes.extend(edits.iter().map(decoded));
         }
         match (held, names) {
@@ -150,7 +160,11 @@ impl Export {
     }
 
     /// The changed elements, if the destination needs only these and the edits of the value.
-    fn only_elements<'a>(&self, held: Held<'_>, changed: &'a Changed) -> Option<&'a BTreeSet<Bytes>> {
+    fn only_elements<'a>(
+        &self,
+        held: Held<'_>,
+        changed: &'a Changed,
+    ) -> Option<&'a BTreeSet<Bytes>> {
         static NONE: BTreeSet<Bytes> = BTreeSet::new();
         let (kind, names, has_new_expiry) = match changed {
             Changed::Whole => return None,
@@ -158,9 +172,11 @@ impl Export {
             Changed::Elements { kind, names, has_new_expiry } => (kind, names, has_new_expiry),
         };
         // A hidden keyspace without a leader cannot stop its expiry, so it may have lost the value.
-        let may_be_gone = !self.target.has_leader && (*has_new_expiry || held.expires_at_ms.is_some());
+        let may_be_gone =
+            !self.target.has_leader && (*has_new_expiry || held.expires_at_ms.is_some());
         let is_same_kind = kind.is_none_or(|kind| kind == held.value.kind());
-        (is_same_kind && !may_be_gone && pieces::len(held.value) >= PARTIAL_LEN_MIN).then_some(names)
+        (is_same_kind && !may_be_gone && pieces::len(held.value) >= PARTIAL_LEN_MIN)
+            .then_some(names)
     }
 
     fn add_check(&mut self, dataset: &Dataset, now: UnixMs, key: Key, has_digest: bool) {
@@ -189,7 +205,8 @@ impl Export {
 }
 
 impl Dataset {
-    /// Executes [`TransferRequest::Read`](crate::transfer::TransferRequest::Read). `seed` is random.
+    /// Executes [`TransferRequest::Read`](crate::transfer::TransferRequest::Read). `seed` is
+    /// random.
     pub fn export(&mut self, now: UnixMs, seed: u64, read: &Read) -> TransferResponse {
         let running = self.take_export().filter(|export| export.to == read.to);
         let Some(mut export) =
@@ -205,8 +222,9 @@ impl Dataset {
             export.read_at = self.state().is_recorded().then(|| self.state().position());
         }
         let page = export.last.as_ref().filter(|(number, _)| is_same && *number == read.page);
-        let response =
-            page.map_or(TransferResponse::Lost, |(_, page)| TransferResponse::Page(page.clone().into()));
+        let response = page.map_or(TransferResponse::Lost, |(_, page)| {
+            TransferResponse::Page(page.clone().into())
+        });
         self.set_export(Some(export));
         response
     }
@@ -221,7 +239,8 @@ impl Dataset {
         while let Some(from) = next.filter(|_| spent_bytes < PAGE_LEN_BYTES) {
             next = self.walk_all(from, SCAN_STEP, |database, held| {
                 let summary = pieces::summary(held, epoch, true);
-                spent_bytes += ITEM_LEN_BYTES + held.key.len() + summary.len as usize / DIGEST_LEN_BYTES;
+                spent_bytes +=
+                    ITEM_LEN_BYTES + held.key.len() + summary.len as usize / DIGEST_LEN_BYTES;
                 checks.push(Check {
                     database,
                     key: Bytes::copy_from_slice(held.key),

@@ -18,7 +18,9 @@ fn run(dataset: &mut Dataset, now: UnixMs, line: &str) -> Reply {
     if command.spec().is_read() {
         return dataset.read(now, 1, &command);
     }
-    let Outcome::Reply(reply) = dataset.evaluate(now, 1, &command).outcome else { panic!("{line} blocks") };
+    let Outcome::Reply(reply) = dataset.evaluate(now, 1, &command).outcome else {
+        panic!("{line} blocks")
+    };
     reply
 }
 
@@ -67,7 +69,11 @@ impl Pair {
     }
 
     fn assert_same(&mut self, line: &str) {
-        assert_eq!(run(&mut self.destination, NOW, line), run(&mut self.source, SOURCE_NOW, line), "{line}");
+        assert_eq!(
+            run(&mut self.destination, NOW, line),
+            run(&mut self.source, SOURCE_NOW, line),
+            "{line}"
+        );
     }
 }
 
@@ -192,8 +198,9 @@ fn the_destination_follows_writes_during_all_passes() {
 /// Commands that create a value of each kind with this many elements.
 fn large_values(len: usize) -> Vec<String> {
     let pairs: String = (0..len).map(|number| format!(" {number} e{number}")).collect();
-    let mut lines: Vec<String> =
-        ["ZADD zset", "HSET hash", "SADD set", "RPUSH list"].map(|start| start.to_owned() + &pairs).into();
+    let mut lines: Vec<String> = ["ZADD zset", "HSET hash", "SADD set", "RPUSH list"]
+        .map(|start| start.to_owned() + &pairs)
+        .into();
     lines.extend((1..=len).map(|number| format!("XADD stream {number} f v")));
     lines.extend([format!("SETRANGE text {len} x"), "XGROUP CREATE stream group 0".to_owned()]);
     lines
@@ -229,7 +236,8 @@ const EDITS: [&str; 24] = [
 
 #[test]
 fn a_small_change_of_a_large_value_sends_little() {
-    let mut pair = Pair::new(LEADER, &large_values(10_000).iter().map(String::as_str).collect::<Vec<_>>());
+    let mut pair =
+        Pair::new(LEADER, &large_values(10_000).iter().map(String::as_str).collect::<Vec<_>>());
     assert!(pair.pass(Pass::Copy, |_| {}).len() > 1, "large values have several pages");
     // With the last command, a field has expired.
     let late = (UnixMs(SOURCE_NOW.0 + 5), "HSET hash count 0");
@@ -280,7 +288,8 @@ fn edits_arrive_once_and_in_order_unless_they_are_undone() {
     ];
     for seed in seeds(300) {
         let mut rng = Rng::new(seed);
-        let mut pair = Pair::new(LEADER, &large_values(12).iter().map(String::as_str).collect::<Vec<_>>());
+        let mut pair =
+            Pair::new(LEADER, &large_values(12).iter().map(String::as_str).collect::<Vec<_>>());
         let mut edit = |source: &mut Dataset| {
             for _ in 0..rng.below(30) {
                 let lines = if rng.chance(1, 30) { &others[..] } else { &EDITS };
@@ -296,7 +305,9 @@ fn edits_arrive_once_and_in_order_unless_they_are_undone() {
             pair.pass(pass, &mut edit);
         }
         pair.pass(Pass::Final, |_| {});
-        for line in ["PTTL list", "LRANGE list 0 -1", "GET text", "XPENDING stream group - + 99", "DBSIZE"] {
+        for line in
+            ["PTTL list", "LRANGE list 0 -1", "GET text", "XPENDING stream group - + 99", "DBSIZE"]
+        {
             pair.assert_same(line);
         }
     }
@@ -304,7 +315,8 @@ fn edits_arrive_once_and_in_order_unless_they_are_undone() {
 
 #[test]
 fn a_comparison_names_a_key_that_differs() {
-    for damage in ["SET a 2", "DEL a", "PEXPIRE a 1000", "HSET h f 2", "HPEXPIRE h 1000 FIELDS 1 f"] {
+    for damage in ["SET a 2", "DEL a", "PEXPIRE a 1000", "HSET h f 2", "HPEXPIRE h 1000 FIELDS 1 f"]
+    {
         let mut pair = Pair::new(LEADER, &["SET a 1", "HSET h f 1"]);
         pair.pass(Pass::Copy, |_| {});
         run(&mut pair.destination, NOW, damage);

@@ -1,15 +1,17 @@
 //! The memory of one key: its name, its expiry and its value.
 //!
-//! **Problem.** Most values are small, and an allocation with its pointer needs more memory than such a value.
-//! **Idea.** One allocation holds everything about a small value. Every change of it replaces a range of its bytes, so
-//! one kind of step undoes them all. Its content is also its row, and the input of its digest. A value that outgrows
-//! these limits becomes [`Large`] for good.
+//! **Problem.** Most values are small, and an allocation with its pointer needs more memory than
+//! such a value.
+//! **Idea.** One allocation holds everything about a small value. Every change of it replaces a
+//! range of its bytes, so one kind of step undoes them all. Its content is also its row, and the
+//! input of its digest. A value that outgrows these limits becomes [`Large`] for good.
 //!
 //! ```text
 //! packed   form, +128 with an expiry | [expiry i64] | length of the name (varint) | name | content
 //! ```
 //!
-//! **Invariant:** form and content follow from the effects alone, so they are the same on every replica.
+//! **Invariant:** form and content follow from the effects alone, so they are the same on every
+//! replica.
 
 use super::chunks::Chunks;
 use super::packed::{Entries, Varint, allocated_bytes, splice};
@@ -25,7 +27,8 @@ use std::ops::Range;
 const EXPIRES: u8 = 0x80;
 const CACHE_LINE_BYTES: usize = 64;
 
-/// The type and the layout of packed content. A *loose* collection is one that Redis would store as a hash table.
+/// The type and the layout of packed content. A *loose* collection is one that Redis would store as
+/// a hash table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Form {
     AutoString = 1,
@@ -108,7 +111,12 @@ pub(crate) struct Opened<'a> {
 }
 
 impl Body {
-    pub(crate) fn packed(name: &[u8], expires_at_ms: Option<i64>, form: Form, content: &[u8]) -> Body {
+    pub(crate) fn packed(
+        name: &[u8],
+        expires_at_ms: Option<i64>,
+        form: Form,
+        content: &[u8],
+    ) -> Body {
         let expiry = expires_at_ms.map(i64::to_le_bytes);
         let name_len = Varint::len_of(name);
         let first = [form as u8 | if expiry.is_some() { EXPIRES } else { 0 }];
@@ -126,12 +134,17 @@ impl Body {
             Layout::Packed(bytes) => bytes,
             Layout::Large(large) => {
                 let LargeBody { name, expires_at_ms, value } = &**large;
-                return Opened { name, expires_at_ms: *expires_at_ms, content: Content::Large(value) };
+                return Opened {
+                    name,
+                    expires_at_ms: *expires_at_ms,
+                    content: Content::Large(value),
+                };
             }
         };
         let first = bytes[0];
         let rest = &bytes[1..];
-        let (expires_at_ms, rest) = match rest.split_first_chunk().filter(|_| first & EXPIRES != 0) {
+        let (expires_at_ms, rest) = match rest.split_first_chunk().filter(|_| first & EXPIRES != 0)
+        {
             Some((at_ms, rest)) => (Some(i64::from_le_bytes(*at_ms)), rest),
             None => (None, rest),
         };
@@ -184,7 +197,8 @@ impl Body {
         match &self.0 {
             Layout::Packed(bytes) => allocated_bytes(bytes.len()),
             Layout::Large(large) => {
-                let own_bytes = allocated_bytes(size_of::<LargeBody>()) + allocated_bytes(large.name.len());
+                let own_bytes =
+                    allocated_bytes(size_of::<LargeBody>()) + allocated_bytes(large.name.len());
                 own_bytes + self.value().memory_bytes()
             }
         }
@@ -199,18 +213,20 @@ impl Body {
         }
     }
 
-    /// Takes another value, and returns the old one. If it can, it keeps its allocation. Then the one that is freed is
-    /// still in the cache when it is used again, and keys do not scatter.
+    /// Takes another value, and returns the old one. If it can, it keeps its allocation. Then the
+    /// one that is freed is still in the cache when it is used again, and keys do not scatter.
     pub(crate) fn replace(&mut self, mut other: Body) -> Body {
         match (&mut self.0, &mut other.0) {
-            (Layout::Packed(own), Layout::Packed(new)) if own.len() == new.len() => own.swap_with_slice(new),
+            (Layout::Packed(own), Layout::Packed(new)) if own.len() == new.len() => {
+                own.swap_with_slice(new)
+            }
             _ => std::mem::swap(self, &mut other),
         }
         other
     }
 
-    /// Moves it to new memory, without its parts. After deletes, few values are left in each page of the allocator, and
-    /// only values of the same size could use the rest.
+    /// Moves it to new memory, without its parts. After deletes, few values are left in each page
+    /// of the allocator, and only values of the same size could use the rest.
     pub(crate) fn reallocate(&mut self) {
         if let Some(Large::String(text)) = self.large_mut() {
             text.reallocate();
@@ -241,7 +257,9 @@ impl Body {
 
     /// Sets the form, and replaces a range of the content, which must be packed.
     fn splice(&mut self, form: Form, range: Range<usize>, parts: &[&[u8]]) {
-        let Content::Packed(_, content) = self.open().content else { unreachable!("the value is packed") };
+        let Content::Packed(_, content) = self.open().content else {
+            unreachable!("the value is packed")
+        };
         let content_len = content.len();
         let Layout::Packed(bytes) = &mut self.0 else { unreachable!("the value is packed") };
         let start = bytes.len() - content_len;
@@ -257,7 +275,9 @@ impl Body {
             }
             (Before::Packed(body), Some(_)) => *self = body,
             (Before::String(before), Some(Large::String(text))) => text.restore(*before),
-            (Before::Table(before), Some(Large::Hash(table) | Large::Set(table))) => table.restore(before),
+            (Before::Table(before), Some(Large::Hash(table) | Large::Set(table))) => {
+                table.restore(before)
+            }
             (Before::List(before), Some(Large::List(chunks))) => list::restore(chunks, before),
             (Before::SortedSet(before), Some(Large::SortedSet(ranked))) => ranked.restore(before),
             (Before::Stream(before), Some(Large::Stream(stream))) => stream.restore(*before),
@@ -372,7 +392,11 @@ impl<'a> Editor<'a> {
             let (form, content) = self.packed().expect("the value is packed");
             let end = range.start + parts.iter().map(|part| part.len()).sum::<usize>();
             let replaced = content[range.clone()].into();
-            self.recorder.record(Before::Bytes { form, range: range.start as u32..end as u32, replaced });
+            self.recorder.record(Before::Bytes {
+                form,
+                range: range.start as u32..end as u32,
+                replaced,
+            });
         }
         self.body.splice(form, range, parts);
     }

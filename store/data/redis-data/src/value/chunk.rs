@@ -72,8 +72,14 @@ impl Chunk {
         digest
     }
 
-    /// Removes `count` elements, which must exist. `each` gets them with their digests, the outermost first.
-    pub(super) fn pop(&mut self, end: End, count: usize, mut each: impl FnMut(&[u8], ElementDigest)) {
+    /// Removes `count` elements, which must exist. `each` gets them with their digests, the
+    /// outermost first.
+    pub(super) fn pop(
+        &mut self,
+        end: End,
+        count: usize,
+        mut each: impl FnMut(&[u8], ElementDigest),
+    ) {
         let start = if end == End::Left { 0 } else { self.len - count };
         let range = self.iter().offsets(start..start + count);
         let gone = Entries(&self.entries[range.clone()]);
@@ -93,7 +99,8 @@ impl Chunk {
 
     /// Replaces the element at `index`, which must exist. Returns the old one.
     pub(super) fn replace(&mut self, index: usize, element: &[u8]) -> Box<[u8]> {
-        let old: Box<[u8]> = self.iter().nth(index).expect("there is an element at this position").into();
+        let old: Box<[u8]> =
+            self.iter().nth(index).expect("there is an element at this position").into();
         self.put(self.iter().offsets(index..index + 1), element);
         self.sequence.replace(index, ElementDigest::of(&old), ElementDigest::of(element));
         old
@@ -115,7 +122,8 @@ impl Chunk {
     /// Splits off the upper half.
     pub(super) fn split(&mut self) -> Chunk {
         let (lower, upper) = self.entries.split_at(self.iter().offsets(0..self.len / 2).end);
-        let [lower, upper] = [lower, upper].map(|half| Chunk::of(half).expect("the entries are whole"));
+        let [lower, upper] =
+            [lower, upper].map(|half| Chunk::of(half).expect("the entries are whole"));
         *self = lower;
         upper
     }

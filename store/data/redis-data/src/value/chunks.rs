@@ -1,7 +1,8 @@
 //! A long list in chunks, so that a change only touches nearby elements, in memory and in rows.
 //!
-//! Each chunk has a number. Numbers increase from left to right, with large gaps. A chunk keeps its number when other
-//! chunks change, so its row does not move. If a chunk is split, the new half gets a number from the gap.
+//! Each chunk has a number. Numbers increase from left to right, with large gaps. A chunk keeps its
+//! number when other chunks change, so its row does not move. If a chunk is split, the new half
+//! gets a number from the gap.
 //!
 //! **Invariant:** no chunk is empty.
 
@@ -72,16 +73,20 @@ impl Chunks {
 
     /// The memory of the list. The allocator rounds each chunk up by an eighth, on average.
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Chunks>() + (self.all.len() + 2) * size_of::<Numbered>() * 3 / 2 + self.len_bytes * 9 / 8
+        size_of::<Chunks>()
+            + (self.all.len() + 2) * size_of::<Numbered>() * 3 / 2
+            + self.len_bytes * 9 / 8
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Chunk> {
         self.all.iter().map(|numbered| &numbered.chunk)
     }
 
-    /// Finds the chunk with the element at `index`, which must exist, and the position within the chunk.
+    /// Finds the chunk with the element at `index`, which must exist, and the position within the
+    /// chunk.
     fn find(&self, index: usize) -> (usize, usize) {
-        let (mut at, mut start) = if index < self.len / 2 { (0, 0) } else { (self.all.len(), self.len) };
+        let (mut at, mut start) =
+            if index < self.len / 2 { (0, 0) } else { (self.all.len(), self.len) };
         while index < start {
             at -= 1;
             start -= self.all[at].chunk.len();
@@ -135,8 +140,8 @@ impl Chunks {
         }
     }
 
-    /// Removes the chunks that lie within `count` elements of an end, without reading them. Returns the outermost
-    /// first.
+    /// Removes the chunks that lie within `count` elements of an end, without reading them. Returns
+    /// the outermost first.
     pub(super) fn pop_chunks(&mut self, end: End, mut count: usize) -> Vec<Chunk> {
         let mut gone = Vec::new();
         // The new digest takes a step for each chunk that stays.
@@ -326,7 +331,8 @@ impl Parts for Chunks {
             if *capacity == 0 {
                 return;
             }
-            *capacity = capacity.saturating_sub(one.chunk.len() + super::weight(one.chunk.len_bytes()));
+            *capacity =
+                capacity.saturating_sub(one.chunk.len() + super::weight(one.chunk.len_bytes()));
             one.is_changed = true;
             one.is_left = false;
         }
@@ -344,8 +350,9 @@ impl Parts for Chunks {
     }
 
     fn has(&self, name: &[u8]) -> bool {
-        number(name)
-            .is_some_and(|number| self.all.binary_search_by_key(&number, |numbered| numbered.number).is_ok())
+        number(name).is_some_and(|number| {
+            self.all.binary_search_by_key(&number, |numbered| numbered.number).is_ok()
+        })
     }
 
     fn load(&mut self, rows: &[(&Bytes, &Bytes)]) -> Result<(), DecodeError> {
@@ -386,7 +393,10 @@ mod tests {
 
     fn element(number: usize) -> Bytes {
         // Some are so long that a chunk holds few of them.
-        Bytes::from(vec![b'0' + (number % 10) as u8; if number.is_multiple_of(50) { 6000 } else { number }])
+        Bytes::from(vec![
+            b'0' + (number % 10) as u8;
+            if number.is_multiple_of(50) { 6000 } else { number }
+        ])
     }
 
     /// Saves the rows as a table would.

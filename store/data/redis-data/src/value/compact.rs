@@ -1,4 +1,5 @@
-//! The stored form of an element of a list, or of a value in a small hash: a number needs less than half its digits.
+//! The stored form of an element of a list, or of a value in a small hash: a number needs less than
+//! half its digits.
 //!
 //! ```text
 //! number    0x80 + its lowest 6 bits | the other bits, the lowest byte first

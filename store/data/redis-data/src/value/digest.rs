@@ -1,8 +1,9 @@
 //! Digests of values: 64 bits that are updated with each change.
 //!
-//! Replicas compare the hash of their whole state from time to time, and a value can have ten million elements. So each
-//! collection keeps a digest that costs the same for each added or removed element: a sum of hashes for unordered
-//! elements, and a [`Sequence`] for ordered ones. A digest detects accidental differences, not attacks.
+//! Replicas compare the hash of their whole state from time to time, and a value can have ten
+//! million elements. So each collection keeps a digest that costs the same for each added or
+//! removed element: a sum of hashes for unordered elements, and a [`Sequence`] for ordered ones. A
+//! digest detects accidental differences, not attacks.
 
 use super::End;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -57,8 +58,9 @@ const fn power(base: u64, mut exponent: u64) -> u64 {
     result
 }
 
-/// The digest of ordered elements: the sum of their digests, each multiplied by a power for its position. Elements can
-/// be added and removed at both ends, and two sequences can be joined, without reading the other elements.
+/// The digest of ordered elements: the sum of their digests, each multiplied by a power for its
+/// position. Elements can be added and removed at both ends, and two sequences can be joined,
+/// without reading the other elements.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Sequence {
     sum: u64,
@@ -165,12 +167,14 @@ mod tests {
 
     #[test]
     fn order_and_repetition_count() {
-        let all = |text: &str| of(&text.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>());
+        let all = |text: &str| {
+            of(&text.split(' ').map(|word| word.as_bytes().to_vec()).collect::<Vec<_>>())
+        };
         let texts = ["a b a c a", "a c a b a", "a b c a a", "a a b c a", "a b a c a a", "a"];
         for (at, one) in texts.iter().enumerate() {
-            texts[..at]
-                .iter()
-                .for_each(|other| assert_ne!(all(one).digest(), all(other).digest(), "{one}, {other}"));
+            texts[..at].iter().for_each(|other| {
+                assert_ne!(all(one).digest(), all(other).digest(), "{one}, {other}")
+            });
         }
     }
 }

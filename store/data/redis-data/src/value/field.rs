@@ -71,7 +71,10 @@ impl<'a> Iterator for Fields<'a> {
         let mut entries = Entries(input);
         let value = entries.next()?;
         let (expires_at_ms, rest) = if head % 2 == 1 {
-            entries.0.split_first_chunk().map(|(at_ms, rest)| (Some(i64::from_le_bytes(*at_ms)), rest))?
+            entries
+                .0
+                .split_first_chunk()
+                .map(|(at_ms, rest)| (Some(i64::from_le_bytes(*at_ms)), rest))?
         } else {
             (None, entries.0)
         };

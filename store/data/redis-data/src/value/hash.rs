@@ -24,7 +24,10 @@ pub(super) const ORDERED_LEN_MAX_BYTES: usize = 64;
 pub(super) const LOOSE_MAX: usize = 64;
 
 /// The first field for which `is_it` holds, with its bytes. Else the number of fields.
-fn locate(content: &[u8], is_it: impl Fn(Field<'_>) -> bool) -> Result<(Range<usize>, Field<'_>), usize> {
+fn locate(
+    content: &[u8],
+    is_it: impl Fn(Field<'_>) -> bool,
+) -> Result<(Range<usize>, Field<'_>), usize> {
     let mut fields = Fields(content);
     let mut count = 0usize;
     loop {
@@ -104,7 +107,8 @@ impl<'a> Hash<'a> {
 
     /// The expiries of packed fields, in the order of the fields.
     fn packed_expiries(form: Form, content: &[u8]) -> impl Iterator<Item = i64> {
-        Fields(if form.is_expiring_hash() { content } else { &[] }).filter_map(|field| field.expires_at_ms)
+        Fields(if form.is_expiring_hash() { content } else { &[] })
+            .filter_map(|field| field.expires_at_ms)
     }
 
     /// The earliest expiry of a field, even of a hidden one.
@@ -120,8 +124,9 @@ impl<'a> Hash<'a> {
     pub(crate) fn expired_names(self, now_ms: i64, count_max: usize) -> Vec<Vec<u8>> {
         match self.layout {
             Layout::Packed(..) => {
-                let due =
-                    self.fields().filter(|field| field.expires_at_ms.is_some_and(|at_ms| now_ms > at_ms));
+                let due = self
+                    .fields()
+                    .filter(|field| field.expires_at_ms.is_some_and(|at_ms| now_ms > at_ms));
                 due.take(count_max).map(|field| field.name.to_vec()).collect()
             }
             Layout::Large(table) => {
@@ -135,8 +140,12 @@ impl<'a> Hash<'a> {
     pub(crate) fn expired(self) -> usize {
         let is_due = |at_ms: &i64| self.now_ms > *at_ms;
         match self.layout {
-            Layout::Packed(form, content) => Hash::packed_expiries(form, content).filter(is_due).count(),
-            Layout::Large(table) => table.expiries().map(|(at_ms, _)| at_ms).take_while(is_due).count(),
+            Layout::Packed(form, content) => {
+                Hash::packed_expiries(form, content).filter(is_due).count()
+            }
+            Layout::Large(table) => {
+                table.expiries().map(|(at_ms, _)| at_ms).take_while(is_due).count()
+            }
         }
     }
 
@@ -154,7 +163,9 @@ impl<'a> Hash<'a> {
     #[must_use]
     pub fn is_empty(self) -> bool {
         match self.layout {
-            Layout::Packed(_, content) => Fields(content).all(|field| field.is_expired(self.now_ms)),
+            Layout::Packed(_, content) => {
+                Fields(content).all(|field| field.is_expired(self.now_ms))
+            }
             Layout::Large(table) => {
                 let mut expiries = table.expiries();
                 expiries.len() == table.len()
@@ -212,8 +223,8 @@ impl<'a> Hash<'a> {
         positions.into_iter().map(move |at| table.map_or_else(|| listed[at], |table| table.at(at)))
     }
 
-    /// Calls `each` for `count` fields from `cursor` on, or for all if there are few. Returns the next cursor, 0 at the
-    /// end.
+    /// Calls `each` for `count` fields from `cursor` on, or for all if there are few. Returns the
+    /// next cursor, 0 at the end.
     pub fn walk(self, cursor: u64, count: usize, mut each: impl FnMut(Field<'a>)) -> u64 {
         let Layout::Large(table) = self.layout else {
             self.fields().for_each(each);
@@ -236,7 +247,9 @@ impl<'a> Hash<'a> {
 }
 
 fn table<'a>(editor: &'a mut Editor<'_>) -> (&'a mut Table, &'a mut dyn Recorder) {
-    let (Large::Hash(table), recorder) = editor.large() else { unreachable!("the value is a hash") };
+    let (Large::Hash(table), recorder) = editor.large() else {
+        unreachable!("the value is a hash")
+    };
     (table, recorder)
 }
 
@@ -251,10 +264,13 @@ pub(crate) fn put(editor: &mut Editor<'_>, name: &[u8], value: &[u8], expiry: Ex
             Ok(_) => 0,
             Err(count) => count + 1,
         };
-        if count <= if is_loose { LOOSE_MAX } else { ORDERED_MAX } && longest <= PACKED_LEN_MAX_BYTES {
+        if count <= if is_loose { LOOSE_MAX } else { ORDERED_MAX }
+            && longest <= PACKED_LEN_MAX_BYTES
+        {
             let is_new = found.is_err();
             let end = content.len();
-            let (range, old_ms) = found.map_or((end..end, None), |(range, old)| (range, old.expires_at_ms));
+            let (range, old_ms) =
+                found.map_or((end..end, None), |(range, old)| (range, old.expires_at_ms));
             let at_ms = expiry.after(old_ms);
             let form = Form::of_hash(is_loose, form.is_expiring_hash() || at_ms.is_some());
             compact(value, |stored| {
@@ -293,16 +309,20 @@ pub(crate) fn remove(editor: &mut Editor<'_>, name: &[u8]) -> bool {
 pub(crate) fn set_expiry(editor: &mut Editor<'_>, name: &[u8], at_ms: Option<i64>) -> bool {
     let Some((_, content)) = editor.packed() else {
         let (table, recorder) = table(editor);
-        return table.set_expiry(name, at_ms).map(|before| recorder.record(Before::Table(before))).is_some();
+        return table
+            .set_expiry(name, at_ms)
+            .map(|before| recorder.record(Before::Table(before)))
+            .is_some();
     };
-    let old = Fields(content).find(|field| is_same(&field.name, name) && field.expires_at_ms != at_ms);
+    let old =
+        Fields(content).find(|field| is_same(&field.name, name) && field.expires_at_ms != at_ms);
     old.map(|old| expand(&old.value).to_vec())
         .map(|value| put(editor, name, &value, Expiry::of(at_ms)))
         .is_some()
 }
 
-/// Removes up to `count_max` fields that have expired at `now_ms`. Every replica removes the same ones. Returns their
-/// number.
+/// Removes up to `count_max` fields that have expired at `now_ms`. Every replica removes the same
+/// ones. Returns their number.
 pub(crate) fn remove_expired(editor: &mut Editor<'_>, now_ms: i64, count_max: usize) -> usize {
     let mut remove_one = || {
         let Some((form, content)) = editor.packed() else {

@@ -1,6 +1,7 @@
 //! Lists: ordered elements, with fast access to both ends.
 //!
-//! A short list is packed as entries. A long one has many such runs, its [`Chunks`]. Replies do not depend on the form.
+//! A short list is packed as entries. A long one has many such runs, its [`Chunks`]. Replies do not
+//! depend on the form.
 
 use super::chunk::{Chunk, LEN_MAX_BYTES};
 use super::chunks::Chunks;
@@ -136,12 +137,14 @@ impl<'a> List<'a> {
 }
 
 fn chunks<'a>(editor: &'a mut Editor<'_>) -> (&'a mut Chunks, &'a mut dyn Recorder) {
-    let (Large::List(chunks), recorder) = editor.large() else { unreachable!("the value is a list") };
+    let (Large::List(chunks), recorder) = editor.large() else {
+        unreachable!("the value is a list")
+    };
     (chunks, recorder)
 }
 
-/// Changes a short list to the long form, unless `count` more elements with these bytes fit. Returns whether it is
-/// still short.
+/// Changes a short list to the long form, unless `count` more elements with these bytes fit.
+/// Returns whether it is still short.
 fn stays_short(editor: &mut Editor<'_>, count: usize, values: &[Bytes]) -> bool {
     let Some((_, content)) = editor.packed() else { return false };
     let len_bytes = content.len() + values.iter().map(Bytes::len).sum::<usize>();
@@ -150,7 +153,8 @@ fn stays_short(editor: &mut Editor<'_>, count: usize, values: &[Bytes]) -> bool 
         editor.spread(|old, recorder| {
             let Value::List(list) = old else { unreachable!("the value is a list") };
             let mut chunks = Chunks::new(recorder.new_incarnation());
-            list.iter().for_each(|element| compact(&element, |stored| chunks.push(End::Right, stored)));
+            list.iter()
+                .for_each(|element| compact(&element, |stored| chunks.push(End::Right, stored)));
             Large::List(Box::new(chunks))
         });
     }
@@ -167,7 +171,9 @@ fn splice(editor: &mut Editor<'_>, positions: Range<usize>, value: Option<&[u8]>
     };
     match value {
         Some(value) => {
-            compact(value, |stored| editor.splice(Form::List, range, &[&Varint::len_of(stored), stored]));
+            compact(value, |stored| {
+                editor.splice(Form::List, range, &[&Varint::len_of(stored), stored])
+            });
         }
         None => editor.splice(Form::List, range, &[]),
     }
@@ -190,7 +196,8 @@ pub(crate) fn pop(editor: &mut Editor<'_>, end: End, count: usize) {
         return;
     }
     if let Some((_, content)) = editor.packed() {
-        let start = if end == End::Left { 0 } else { Entries(content).count().saturating_sub(count) };
+        let start =
+            if end == End::Left { 0 } else { Entries(content).count().saturating_sub(count) };
         return splice(editor, start..start.saturating_add(count), None);
     }
     let (chunks, recorder) = chunks(editor);
@@ -235,7 +242,10 @@ pub(crate) fn insert(editor: &mut Editor<'_>, index: usize, value: &Bytes) {
 /// Removes the elements at `indices`, in ascending order.
 pub(crate) fn remove(editor: &mut Editor<'_>, indices: &[usize]) {
     if editor.packed().is_some() {
-        return indices.iter().rev().for_each(|index| splice(editor, *index..index.saturating_add(1), None));
+        return indices
+            .iter()
+            .rev()
+            .for_each(|index| splice(editor, *index..index.saturating_add(1), None));
     }
     let (chunks, recorder) = chunks(editor);
     recorder.record(super::Before::List(Before::With(chunks.remove(indices))));
@@ -245,8 +255,12 @@ pub(crate) fn remove(editor: &mut Editor<'_>, indices: &[usize]) {
 pub(super) fn restore(chunks: &mut Chunks, before: Before) {
     match before {
         Before::Shorter(end, count) => chunks.pop(end, count, |_| ()),
-        Before::Longer(end, gone) => Entries(&gone).reversed().for_each(|element| chunks.push(end, element)),
-        Before::Chunks(end, gone) => gone.into_iter().rev().for_each(|chunk| chunks.push_chunk(end, chunk)),
+        Before::Longer(end, gone) => {
+            Entries(&gone).reversed().for_each(|element| chunks.push(end, element))
+        }
+        Before::Chunks(end, gone) => {
+            gone.into_iter().rev().for_each(|chunk| chunks.push_chunk(end, chunk))
+        }
         Before::Element(index, element) => drop(chunks.replace(index, &element)),
         Before::Without(index) => drop(chunks.remove(&[index])),
         Before::With(gone) => chunks.insert(gone),

@@ -1,9 +1,9 @@
-//! The types of values. Besides its content, each value knows Redis' internal encoding, because replies show it: in the
-//! order of small hashes and sets, and in `OBJECT ENCODING`.
+//! The types of values. Besides its content, each value knows Redis' internal encoding, because
+//! replies show it: in the order of small hashes and sets, and in `OBJECT ENCODING`.
 //!
-//! A [`Value`] is a view of the memory that `body` describes. The module of each type has the layout of its packed
-//! form, and the functions that change it through an `Editor`. Values that are too large for their key's row implement
-//! `Parts`. No other module accesses the inside of a value.
+//! A [`Value`] is a view of the memory that `body` describes. The module of each type has the
+//! layout of its packed form, and the functions that change it through an `Editor`. Values that are
+//! too large for their key's row implement `Parts`. No other module accesses the inside of a value.
 
 mod body;
 mod chunk;
@@ -35,14 +35,14 @@ pub use sorted_set::SortedSet;
 pub(crate) use sorted_set::{LexBound, RankQuery};
 pub(crate) use stream::counted_on;
 pub use stream::{
-    GroupChange, GroupPosition, PendingEntry, Receipt, Stream, StreamChange, StreamConsumer, StreamCounters,
-    StreamEntry, StreamGroup, StreamId,
+    GroupChange, GroupPosition, PendingEntry, Receipt, Stream, StreamChange, StreamConsumer,
+    StreamCounters, StreamEntry, StreamGroup, StreamId,
 };
 pub(crate) use stream::{Trim, TrimTo};
 pub use string::{StringEncoding, StringValue};
 
-/// The value of a key. Collections are never empty: the key is deleted with its last element. Only a stream can be
-/// empty.
+/// The value of a key. Collections are never empty: the key is deleted with its last element. Only
+/// a stream can be empty.
 #[derive(Clone, Copy, Debug)]
 pub enum Value<'a> {
     /// A string.
@@ -75,7 +75,9 @@ impl<'a> Content<'a> {
                 Form::Hash | Form::LooseHash | Form::ExpiringHash | Form::LooseExpiringHash => {
                     Value::Hash(Hash::packed(form, content))
                 }
-                Form::Integers | Form::Set | Form::LooseSet => Value::Set(Set::packed(form, content)),
+                Form::Integers | Form::Set | Form::LooseSet => {
+                    Value::Set(Set::packed(form, content))
+                }
                 Form::List => Value::List(List::short(content)),
                 Form::SortedSet => Value::SortedSet(SortedSet::packed(content)),
             },
@@ -92,7 +94,9 @@ impl<'a> Content<'a> {
     #[inline]
     pub(crate) fn copied_len_bytes(self) -> usize {
         match self {
-            Content::Packed(Form::AutoString | Form::TextString | Form::RawString, content) => content.len(),
+            Content::Packed(Form::AutoString | Form::TextString | Form::RawString, content) => {
+                content.len()
+            }
             Content::Large(Large::String(text)) => text.copied_len_bytes(),
             _ => 0,
         }
@@ -102,7 +106,9 @@ impl<'a> Content<'a> {
     pub(crate) fn weight(self) -> usize {
         match self {
             Content::Packed(_, content) => weight(content.len()),
-            Content::Large(Large::String(text)) if !text.has_parts() => weight(text.view().bytes().len()),
+            Content::Large(Large::String(text)) if !text.has_parts() => {
+                weight(text.view().bytes().len())
+            }
             Content::Large(_) => 0,
         }
     }
@@ -122,7 +128,8 @@ impl Value<'_> {
         }
     }
 
-    /// Whether it is an empty collection that must be deleted. This never happens to the value of a key.
+    /// Whether it is an empty collection that must be deleted. This never happens to the value of a
+    /// key.
     pub(crate) fn is_empty(self) -> bool {
         match self {
             Value::String(_) | Value::Stream(_) => false,

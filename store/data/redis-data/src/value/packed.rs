@@ -10,12 +10,14 @@ use std::ops::{Deref, Range};
 /// A longer string, or field with its value, has an allocation of its own, which replies share.
 pub(crate) const PACKED_LEN_MAX_BYTES: usize = 1024;
 
-/// The memory that the allocator uses for this many bytes: it has four sizes between two powers of two.
+/// The memory that the allocator uses for this many bytes: it has four sizes between two powers of
+/// two.
 #[must_use]
 pub fn allocated_bytes(len_bytes: usize) -> usize {
     const STEP_MIN_BYTES: usize = 16;
     const STEP_MAX_BYTES: usize = 4096;
-    len_bytes.next_multiple_of((len_bytes.next_power_of_two() / 8).clamp(STEP_MIN_BYTES, STEP_MAX_BYTES))
+    len_bytes
+        .next_multiple_of((len_bytes.next_power_of_two() / 8).clamp(STEP_MIN_BYTES, STEP_MAX_BYTES))
 }
 
 /// A string, a field or the value of a field.
@@ -164,7 +166,8 @@ impl<'a> Entries<'a> {
     /// The entries from the last to the first. Only the second one needs an allocation.
     pub(super) fn reversed(self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let last = self.clone().last();
-        let others = std::iter::once_with(move || self.collect::<Vec<_>>().into_iter().rev().skip(1));
+        let others =
+            std::iter::once_with(move || self.collect::<Vec<_>>().into_iter().rev().skip(1));
         last.into_iter().chain(others.flatten())
     }
 
@@ -258,7 +261,9 @@ impl<P: Iterator, L: Iterator<Item = P::Item>> Iterator for Walk<P, L> {
     }
 }
 
-impl<P: DoubleEndedIterator, L: DoubleEndedIterator<Item = P::Item>> DoubleEndedIterator for Walk<P, L> {
+impl<P: DoubleEndedIterator, L: DoubleEndedIterator<Item = P::Item>> DoubleEndedIterator
+    for Walk<P, L>
+{
     #[inline]
     fn next_back(&mut self) -> Option<P::Item> {
         crate::read_counter::note_read();

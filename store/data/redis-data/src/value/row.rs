@@ -84,7 +84,9 @@ impl Body {
             let content = input.rest();
             return match string::StringEncoding::of(form) {
                 Some(encoding) => Ok(string::body(name, expires_at_ms, &content, encoding)),
-                None if form.accepts(&content) => Ok(Body::packed(name, expires_at_ms, form, &content)),
+                None if form.accepts(&content) => {
+                    Ok(Body::packed(name, expires_at_ms, form, &content))
+                }
                 None => Err(DecodeError::Invalid { field: "content" }),
             };
         }
@@ -95,7 +97,8 @@ impl Body {
                 let len = usize::try_from(input.varint()?)
                     .ok()
                     .filter(|len| (SEGMENTED_MIN_BYTES..=STRING_LEN_MAX_BYTES).contains(len));
-                let (encoding, len) = encoding.zip(len).ok_or(DecodeError::Invalid { field: "string" })?;
+                let (encoding, len) =
+                    encoding.zip(len).ok_or(DecodeError::Invalid { field: "string" })?;
                 Large::String(string::LongString::unloaded(incarnation, len, encoding))
             }
             HASH_IN_PARTS => Large::Hash(Box::new(Table::new(incarnation, seed))),

@@ -1,7 +1,7 @@
 //! Sets: members without order.
 //!
-//! As in Redis, a small set of integers is a sorted array, and another small set is packed in the order of insertion.
-//! A large one is a [`Table`]. A set never returns to an earlier form.
+//! As in Redis, a small set of integers is a sorted array, and another small set is packed in the
+//! order of insertion. A large one is a [`Table`]. A set never returns to an earlier form.
 //!
 //! ```text
 //! integers   width u8 | integer …     ascending; each has this many bytes, the lowest first
@@ -154,7 +154,8 @@ impl<'a> Set<'a> {
         }
     }
 
-    /// The member at `index`, which is below the length, in arbitrary order. At most 1 KiB is copied.
+    /// The member at `index`, which is below the length, in arbitrary order. At most 1 KiB is
+    /// copied.
     #[must_use]
     pub fn at(self, index: usize) -> Bytes {
         match self.0 {
@@ -169,7 +170,9 @@ impl<'a> Set<'a> {
     /// All members. At most 1 KiB of each is copied.
     pub fn iter(self) -> impl Iterator<Item = Bytes> + use<'a> {
         match self.0 {
-            Layout::Packed(_, content) => Walk::Packed(Entries(content).map(Bytes::copy_from_slice)),
+            Layout::Packed(_, content) => {
+                Walk::Packed(Entries(content).map(Bytes::copy_from_slice))
+            }
             _ => Walk::Large((0..self.len()).map(move |index| self.at(index))),
         }
     }
@@ -177,14 +180,18 @@ impl<'a> Set<'a> {
     /// All members; only integers are converted.
     pub(crate) fn lend(self) -> Box<dyn Iterator<Item = Cow<'a, [u8]>> + 'a> {
         match self.0 {
-            Layout::Integers(integers) => Box::new(integers.iter().map(|integer| text(integer).into())),
+            Layout::Integers(integers) => {
+                Box::new(integers.iter().map(|integer| text(integer).into()))
+            }
             Layout::Packed(_, content) => Box::new(Entries(content).map(Cow::Borrowed)),
-            Layout::Large(table) => Box::new(table.iter().map(|field| field.name.as_slice().into())),
+            Layout::Large(table) => {
+                Box::new(table.iter().map(|field| field.name.as_slice().into()))
+            }
         }
     }
 
-    /// Calls `each` for `count` members from `cursor` on, or for all if there are few. Returns the next cursor, 0 at
-    /// the end.
+    /// Calls `each` for `count` members from `cursor` on, or for all if there are few. Returns the
+    /// next cursor, 0 at the end.
     pub fn walk(self, cursor: u64, count: usize, mut each: impl FnMut(&[u8])) -> u64 {
         let Layout::Large(table) = self.0 else {
             self.lend().for_each(|member| each(&member));
@@ -221,13 +228,18 @@ fn add_packed(editor: &mut Editor<'_>, member: &[u8]) -> Option<bool> {
     let end = content.len();
     if form != Form::Integers {
         let Err(count) = Entries(content).locate(member) else { return Some(false) };
-        editor.splice(form_for(form, count + 1, member)?, end..end, &[&Varint::len_of(member), member]);
+        editor.splice(
+            form_for(form, count + 1, member)?,
+            end..end,
+            &[&Varint::len_of(member), member],
+        );
         return Some(true);
     }
     let integers = Integers::of(content);
     let Some(integer) = parse_integer(member) else {
         let form = form_for(form, integers.len() + 1, member)?;
-        let texts = integers.iter().map(text).map(|text| [&Varint::len_of(&text), &text[..]].concat());
+        let texts =
+            integers.iter().map(text).map(|text| [&Varint::len_of(&text), &text[..]].concat());
         let entries: Vec<u8> = texts.flatten().collect();
         editor.splice(form, 0..end, &[&entries, &Varint::len_of(member), member]);
         return Some(true);
@@ -242,7 +254,8 @@ fn add_packed(editor: &mut Editor<'_>, member: &[u8]) -> Option<bool> {
         let width = width(integer);
         let old = integers.iter();
         let all = old.clone().take(at).chain([integer]).chain(old.skip(at));
-        let bytes: Vec<u8> = all.flat_map(|integer| integer.to_le_bytes().into_iter().take(width)).collect();
+        let bytes: Vec<u8> =
+            all.flat_map(|integer| integer.to_le_bytes().into_iter().take(width)).collect();
         editor.splice(form, 0..end, &[&[width as u8], &bytes]);
     }
     Some(true)

@@ -1,8 +1,8 @@
 //! Sorted sets: members in the order of their scores, and of their bytes where scores are equal.
 //!
-//! Redis stores a small one in packed form. Once it exceeds the limits, it becomes a skip list with a hash table
-//! permanently. This type uses a [`Ranking`] instead, whose costs are described in `docs/internals/ranking.md`. Its
-//! members have their own rows.
+//! Redis stores a small one in packed form. Once it exceeds the limits, it becomes a skip list with
+//! a hash table permanently. This type uses a [`Ranking`] instead, whose costs are described in
+//! `docs/internals/ranking.md`. Its members have their own rows.
 //!
 //! **Invariant:** the digest of a large set is the sum over all members with their scores.
 
@@ -27,8 +27,8 @@ use quorate_resp::Reply;
 use std::ops::{Range, RangeInclusive};
 use top::Top;
 
-/// Replies with this number of members of a large set are cached. The members of a small set are next to each other in
-/// memory.
+/// Replies with this number of members of a large set are cached. The members of a small set are
+/// next to each other in memory.
 const KEPT: RangeInclusive<usize> = 16..=1000;
 /// Longer replies are not cached.
 const KEPT_LEN_MAX_BYTES: usize = 256 << 10;
@@ -110,7 +110,11 @@ impl<'a> SortedSet<'a> {
     /// Whether it is empty. This never happens to the value of a key.
     #[must_use]
     pub fn is_empty(self) -> bool {
-        if let Members::Packed(packed) = self.members { packed.0.is_empty() } else { self.len() == 0 }
+        if let Members::Packed(packed) = self.members {
+            packed.0.is_empty()
+        } else {
+            self.len() == 0
+        }
     }
 
     /// Whether Redis would return a scan in one step.
@@ -152,9 +156,13 @@ impl<'a> SortedSet<'a> {
         }
     }
 
-    /// Prefetches the data for changes of these members. `next` returns the new score for a member's position and
-    /// current score. Changes nothing.
-    pub(crate) fn read_ahead(self, members: &[&[u8]], next: impl Fn(usize, Option<Score>) -> Option<Score>) {
+    /// Prefetches the data for changes of these members. `next` returns the new score for a
+    /// member's position and current score. Changes nothing.
+    pub(crate) fn read_ahead(
+        self,
+        members: &[&[u8]],
+        next: impl Fn(usize, Option<Score>) -> Option<Score>,
+    ) {
         if let Members::Ranked(ranked) = self.members {
             ranked.ranking.read_ahead(members, next);
         }
@@ -178,15 +186,18 @@ impl<'a> SortedSet<'a> {
     }
 
     /// The members with these ranks, as far as they exist.
-    pub fn range(self, ranks: Range<usize>) -> impl DoubleEndedIterator<Item = (&'a [u8], Score)> + use<'a> {
+    pub fn range(
+        self,
+        ranks: Range<usize>,
+    ) -> impl DoubleEndedIterator<Item = (&'a [u8], Score)> + use<'a> {
         match self.members {
             Members::Packed(packed) => Walk::Packed(packed.range(ranks)),
             Members::Ranked(ranked) => Walk::Large(ranked.ranking.iter(ranks)),
         }
     }
 
-    /// The reply with the members in these ranks, which correspond to `query`. If it is worth it, the reply is cached
-    /// until one of them changes.
+    /// The reply with the members in these ranks, which correspond to `query`. If it is worth it,
+    /// the reply is cached until one of them changes.
     pub(crate) fn reply_to<E>(
         self,
         ranks: Range<usize>,
@@ -216,7 +227,9 @@ impl<'a> SortedSet<'a> {
     pub(crate) fn count_below(self, score: Score, or_equal: bool) -> usize {
         match self.members {
             Members::Packed(packed) => packed
-                .take_while(|(_, stored_score)| *stored_score < score || (or_equal && *stored_score == score))
+                .take_while(|(_, stored_score)| {
+                    *stored_score < score || (or_equal && *stored_score == score)
+                })
                 .count(),
             Members::Ranked(ranked) if or_equal => ranked.ranking.count_to(score),
             Members::Ranked(ranked) => ranked.ranking.count_below(score),
@@ -232,13 +245,15 @@ impl<'a> SortedSet<'a> {
         start..self.count_before(*last_score, last, true).max(start)
     }
 
-    /// The number of members before a score and name, which need not exist; with `or_equal`, including an equal one.
+    /// The number of members before a score and name, which need not exist; with `or_equal`,
+    /// including an equal one.
     pub(crate) fn count_before(self, score: Score, member: &[u8], or_equal: bool) -> usize {
         match self.members {
             Members::Packed(packed) => {
                 let position = (score, member);
                 let is_before = |(stored, stored_score): &(&[u8], Score)| {
-                    (*stored_score, *stored) < position || (or_equal && (*stored_score, *stored) == position)
+                    (*stored_score, *stored) < position
+                        || (or_equal && (*stored_score, *stored) == position)
                 };
                 packed.take_while(is_before).count()
             }
@@ -250,7 +265,12 @@ impl<'a> SortedSet<'a> {
     }
 
     /// Calls `each` for about `count` members. Returns the next cursor; 0 at the end.
-    pub(crate) fn scan(self, cursor: u64, count: usize, mut each: impl FnMut(&'a [u8], Score)) -> u64 {
+    pub(crate) fn scan(
+        self,
+        cursor: u64,
+        count: usize,
+        mut each: impl FnMut(&'a [u8], Score),
+    ) -> u64 {
         match self.members {
             Members::Packed(packed) => {
                 packed.for_each(|(member, score)| each(member, score));

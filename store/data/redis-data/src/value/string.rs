@@ -16,7 +16,8 @@ const EMBEDDED_LEN_MAX_BYTES: usize = 44;
 /// The digest is computed in blocks of this size.
 const BLOCK_LEN_BYTES: usize = 4096;
 
-/// Which encodings `OBJECT ENCODING` may report for a string. As in Redis, this depends on how it was written.
+/// Which encodings `OBJECT ENCODING` may report for a string. As in Redis, this depends on how it
+/// was written.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StringEncoding {
     /// `int`, `embstr` or `raw`, depending on the content, as after `SET`.
@@ -92,7 +93,9 @@ impl<'a> StringValue<'a> {
     pub(crate) fn encoding(self) -> &'static str {
         match self.encoding {
             StringEncoding::Auto if parse_integer(self.bytes()).is_some() => "int",
-            StringEncoding::Auto | StringEncoding::Text if self.bytes().len() <= EMBEDDED_LEN_MAX_BYTES => {
+            StringEncoding::Auto | StringEncoding::Text
+                if self.bytes().len() <= EMBEDDED_LEN_MAX_BYTES =>
+            {
                 "embstr"
             }
             _ => "raw",
@@ -101,7 +104,12 @@ impl<'a> StringValue<'a> {
 }
 
 /// A key with a copy of this string.
-pub(crate) fn body(name: &[u8], expires_at_ms: Option<i64>, bytes: &[u8], encoding: StringEncoding) -> Body {
+pub(crate) fn body(
+    name: &[u8],
+    expires_at_ms: Option<i64>,
+    bytes: &[u8],
+    encoding: StringEncoding,
+) -> Body {
     if bytes.len() <= PACKED_LEN_MAX_BYTES {
         return Body::packed(name, expires_at_ms, encoding.form(), bytes);
     }
@@ -120,7 +128,9 @@ pub(crate) fn overwrite(editor: &mut Editor<'_>, offset: usize, bytes: &[u8]) {
         let text = LongString::new(content, StringEncoding::Raw);
         editor.spread(|_, _| Large::String(text));
     }
-    let (Large::String(text), recorder) = editor.large() else { unreachable!("the value is a string") };
+    let (Large::String(text), recorder) = editor.large() else {
+        unreachable!("the value is a string")
+    };
     if recorder.is_recorded() {
         recorder.record(super::Before::String(Box::new(text.before(offset, bytes.len()))));
     }
@@ -169,7 +179,11 @@ impl LongString {
     }
 
     /// Zeros, until its segments are loaded. Each one that is loaded counts as changed.
-    pub(super) fn unloaded(incarnation: Incarnation, len: usize, encoding: StringEncoding) -> LongString {
+    pub(super) fn unloaded(
+        incarnation: Incarnation,
+        len: usize,
+        encoding: StringEncoding,
+    ) -> LongString {
         let mut rows = StringRows::new(incarnation, len);
         rows.settle(0, false);
         LongString { bytes: vec![0; len].into(), encoding, digest: 0, rows: Some(Box::new(rows)) }
@@ -233,7 +247,8 @@ impl LongString {
         self.encoding = encoding;
     }
 
-    /// Changes the bytes from `start` to `end` with `work`. If this includes the last byte, the length can change.
+    /// Changes the bytes from `start` to `end` with `work`. If this includes the last byte, the
+    /// length can change.
     fn change(&mut self, start: usize, end: usize, work: impl FnOnce(&mut Bytes)) {
         let first = start / BLOCK_LEN_BYTES;
         self.digest = self.digest.wrapping_sub(count_digest(&self.bytes, first, end));
@@ -252,12 +267,16 @@ impl LongString {
     /// Writes `bytes` at `offset`. Zeros fill a gap. Copies the content only if it is shared.
     fn overwrite(&mut self, offset: usize, bytes: &[u8]) {
         let end = offset + bytes.len();
-        assert!(end <= VALUE_LEN_MAX_BYTES, "a string's length was checked when the change was made");
+        assert!(
+            end <= VALUE_LEN_MAX_BYTES,
+            "a string's length was checked when the change was made"
+        );
         let len = self.bytes.len();
         let changed = if end > len { usize::MAX } else { end };
         self.change(offset.min(len), changed, |content| {
             let old = std::mem::take(content);
-            let mut edited = old.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
+            let mut edited =
+                old.try_into_mut().unwrap_or_else(|shared| BytesMut::from(&shared[..]));
             if len < end {
                 edited.resize(end, 0);
             }
@@ -298,13 +317,15 @@ impl Parts for LongString {
 
     fn save(&mut self, generation: u64, row: &mut PutRow<'_>) {
         self.rows.as_mut().expect(HAS_PARTS).save(generation, |segment| {
-            let name = u16::try_from(segment).expect("a string is shorter than 1 GiB").to_be_bytes();
+            let name =
+                u16::try_from(segment).expect("a string is shorter than 1 GiB").to_be_bytes();
             row(&name, Some(&self.bytes[segment_range(segment, self.bytes.len())]));
         });
     }
 
     fn has(&self, name: &[u8]) -> bool {
-        segment_named(name).is_some_and(|segment| self.rows.as_ref().expect(HAS_PARTS).is_changed(segment))
+        segment_named(name)
+            .is_some_and(|segment| self.rows.as_ref().expect(HAS_PARTS).is_changed(segment))
     }
 
     fn load(&mut self, rows: &[(&Bytes, &Bytes)]) -> Result<(), DecodeError> {

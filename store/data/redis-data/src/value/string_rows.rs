@@ -1,4 +1,5 @@
-//! The rows of a long string. Each holds one segment, so that `SETBIT` does not write the whole string.
+//! The rows of a long string. Each holds one segment, so that `SETBIT` does not write the whole
+//! string.
 //!
 //! **Invariant:** there is a state for each segment of the string. Rows beyond its end are ignored.
 
@@ -22,7 +23,8 @@ pub(super) struct StringRows {
 impl StringRows {
     /// For a string of this length that has no rows yet.
     pub fn new(incarnation: Incarnation, len_bytes: usize) -> StringRows {
-        let mut rows = StringRows { incarnation, dirty_set: DirtySet::default(), count: 0, changed: 0 };
+        let mut rows =
+            StringRows { incarnation, dirty_set: DirtySet::default(), count: 0, changed: 0 };
         rows.on_changed(0..len_bytes, len_bytes);
         rows
     }

@@ -1,7 +1,8 @@
-//! Large hashes and sets: an allocation and a row for each element. A member of a set is a field without a value.
+//! Large hashes and sets: an allocation and a row for each element. A member of a set is a field
+//! without a value.
 //!
-//! **Invariant:** `expiries` contains exactly the fields with an expiry. `digest` and `items_bytes` are sums over all
-//! fields.
+//! **Invariant:** `expiries` contains exactly the fields with an expiry. `digest` and `items_bytes`
+//! are sums over all fields.
 
 use super::digest;
 use super::field::Expiry;
@@ -56,7 +57,9 @@ impl Item {
     /// The same field with another expiry. A long value is not copied.
     fn with_expiry(&self, at_ms: Option<i64>) -> Item {
         match (self, self.field()) {
-            (Item::Shared(shared), _) => Item::Shared(Box::new((shared.0.clone(), shared.1.clone(), at_ms))),
+            (Item::Shared(shared), _) => {
+                Item::Shared(Box::new((shared.0.clone(), shared.1.clone(), at_ms)))
+            }
             (Item::Packed(_), Field { name, value, .. }) => Item::new(&name, &value, at_ms),
         }
     }
@@ -71,8 +74,8 @@ impl Item {
             }
         };
         let index_bytes = expires_at_ms.map_or(0, |_| EXPIRY_BYTES + allocated_bytes(name.len()));
-        let seed =
-            expires_at_ms.map_or_else(|| digest::of(&name), |at_ms| !digest::under(at_ms as u64, &name));
+        let seed = expires_at_ms
+            .map_or_else(|| digest::of(&name), |at_ms| !digest::under(at_ms as u64, &name));
         (digest::under(seed, &value), NameTable::<Item>::PLACE_BYTES + own_bytes + index_bytes)
     }
 
@@ -119,7 +122,13 @@ impl Before {
 
 impl Table {
     pub(super) fn new(incarnation: Incarnation, seed: HashSeed) -> Table {
-        Table { incarnation, all: NameTable::new(seed), expiries: BTreeSet::new(), digest: 0, items_bytes: 0 }
+        Table {
+            incarnation,
+            all: NameTable::new(seed),
+            expiries: BTreeSet::new(),
+            digest: 0,
+            items_bytes: 0,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -144,12 +153,19 @@ impl Table {
     }
 
     /// As [`NameTable::walk`].
-    pub(super) fn walk<'a>(&'a self, cursor: u64, count: usize, mut each: impl FnMut(Field<'a>)) -> u64 {
+    pub(super) fn walk<'a>(
+        &'a self,
+        cursor: u64,
+        count: usize,
+        mut each: impl FnMut(Field<'a>),
+    ) -> u64 {
         self.all.walk(cursor as u32, count, |item| each(item.field())).into()
     }
 
     /// The expiries with the names of their fields, the earliest first.
-    pub(super) fn expiries(&self) -> impl DoubleEndedIterator<Item = (i64, &[u8])> + ExactSizeIterator {
+    pub(super) fn expiries(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = (i64, &[u8])> + ExactSizeIterator {
         self.expiries.iter().map(|(at_ms, name)| (*at_ms, &**name))
     }
 
@@ -181,9 +197,10 @@ impl Table {
     /// Adds or replaces a field. A new one is the last.
     pub(super) fn put(&mut self, name: &[u8], value: &[u8], expiry: Expiry) -> Before {
         match self.all.find(name) {
-            Ok(position) => {
-                self.replace(position, Item::new(name, value, expiry.after(self.at(position).expires_at_ms)))
-            }
+            Ok(position) => self.replace(
+                position,
+                Item::new(name, value, expiry.after(self.at(position).expires_at_ms)),
+            ),
             Err(absent) => {
                 let item = Item::new(name, value, expiry.after(None));
                 self.count_in(&item);

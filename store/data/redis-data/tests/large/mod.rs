@@ -4,8 +4,9 @@ use bytes::Bytes;
 use quorate_redis_data::Command;
 use quorate_types::Rng;
 
-/// S set, H hash, L list, T text, Z sorted set, X stream, K any of them; M members, P pairs, R pairs the other way
-/// round, V values, each several; N and N1 numbers from 0 and from 1 on, B long bytes.
+/// S set, H hash, L list, T text, Z sorted set, X stream, K any of them; M members, P pairs, R
+/// pairs the other way round, V values, each several; N and N1 numbers from 0 and from 1 on, B long
+/// bytes.
 const COMMANDS: [&str; 102] = [
     "SADD S M",
     "SADD S M",
@@ -143,12 +144,12 @@ fn fill(rng: &mut Rng, arg: &str) -> Vec<String> {
             vec![format!("{kind}{twin}")]
         }
         "M" => (0..several).map(|_| format!("n{}", rng.below(300))).collect(),
-        "P" => {
-            (0..several).flat_map(|_| [format!("n{}", rng.below(300)), rng.below(9).to_string()]).collect()
-        }
-        "R" => {
-            (0..several).flat_map(|_| [rng.below(9).to_string(), format!("n{}", rng.below(300))]).collect()
-        }
+        "P" => (0..several)
+            .flat_map(|_| [format!("n{}", rng.below(300)), rng.below(9).to_string()])
+            .collect(),
+        "R" => (0..several)
+            .flat_map(|_| [rng.below(9).to_string(), format!("n{}", rng.below(300))])
+            .collect(),
         "V" => (0..several).map(|_| rng.below(700).to_string()).collect(),
         "N" => vec![rng.below(100).to_string()],
         "N1" => vec![rng.between(1, 100).to_string()],

@@ -40,7 +40,9 @@ fn read_all(key: &str, mut send_request: impl FnMut(&[Bytes]) -> Reply) -> Vec<S
 fn evaluate(dataset: &mut Dataset, args: &[Bytes]) -> Reply {
     let now = UnixMs(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64);
     let command = Command::parse(args.to_vec(), 0).unwrap();
-    let Outcome::Reply(reply) = dataset.evaluate(now, 1, &command).outcome else { panic!("nothing blocks") };
+    let Outcome::Reply(reply) = dataset.evaluate(now, 1, &command).outcome else {
+        panic!("nothing blocks")
+    };
     let mut bytes = Vec::new();
     let mut parser = ReplyParser::new(ReplyLimits::default());
     reply.write(Protocol::Resp2, &mut bytes);
@@ -70,19 +72,29 @@ pub fn check(server: &Server, seeds: u64) -> usize {
     for seed in quorate_testkit::seeds(seeds) {
         fill(&mut redis, seed);
         for key in KEYS {
-            let Reply::Bulk(theirs) = redis.send_request(&args(&format!("DUMP {key}"))) else { continue };
+            let Reply::Bulk(theirs) = redis.send_request(&args(&format!("DUMP {key}"))) else {
+                continue;
+            };
             let mut dataset = Dataset::new(1);
             let restore = [bytes("RESTORE"), bytes(key), bytes("0"), theirs];
             assert_eq!(evaluate(&mut dataset, &restore), Reply::OK, "seed {seed}, key {key}");
             dataset.check_invariants();
             let expect = read_all(key, |args| redis.send_request(args));
-            assert_eq!(read_all(key, |args| evaluate(&mut dataset, args)), expect, "seed {seed}, from Redis");
+            assert_eq!(
+                read_all(key, |args| evaluate(&mut dataset, args)),
+                expect,
+                "seed {seed}, from Redis"
+            );
             let Reply::Bulk(ours) = evaluate(&mut dataset, &args(&format!("DUMP {key}"))) else {
                 panic!("there is a value")
             };
             let restore = [bytes("RESTORE"), bytes(key), bytes("0"), ours, bytes("REPLACE")];
             assert_eq!(redis.send_request(&restore), Reply::OK, "seed {seed}, key {key}");
-            assert_eq!(read_all(key, |args| redis.send_request(args)), expect, "seed {seed}, to Redis");
+            assert_eq!(
+                read_all(key, |args| redis.send_request(args)),
+                expect,
+                "seed {seed}, to Redis"
+            );
             compared += 1;
         }
     }
@@ -99,12 +111,15 @@ fn check_functions(redis: &mut Connection) {
         panic!("there is a library")
     };
     let mut dataset = Dataset::new(1);
-    let restore =
-        |dumped: &Bytes, policy| [bytes("FUNCTION"), bytes("RESTORE"), dumped.clone(), bytes(policy)];
+    let restore = |dumped: &Bytes, policy| {
+        [bytes("FUNCTION"), bytes("RESTORE"), dumped.clone(), bytes(policy)]
+    };
     assert_eq!(evaluate(&mut dataset, &restore(&theirs, "APPEND")), Reply::OK);
     assert!(evaluate(&mut dataset, &restore(&theirs, "APPEND")).is_error(), "it exists");
     assert_eq!(evaluate(&mut dataset, &args("FCALL f 0")), Reply::Integer(1));
-    let Reply::Bulk(ours) = evaluate(&mut dataset, &args("FUNCTION DUMP")) else { panic!("there is one") };
+    let Reply::Bulk(ours) = evaluate(&mut dataset, &args("FUNCTION DUMP")) else {
+        panic!("there is one")
+    };
     assert_eq!(redis.send_request(&restore(&ours, "FLUSH")), Reply::OK);
     assert_eq!(redis.send_request(&args("FCALL f 0")), Reply::Integer(1));
 }

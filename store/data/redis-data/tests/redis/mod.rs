@@ -1,8 +1,8 @@
 //! Sends the same commands to Redis 8.8 and to a dataset: the replies are the same, byte for byte.
 //!
-//! The server is installed from conda-forge. Sequences of commands are drawn from a seed.
-//! Each is sent to Redis as one batch, over both versions of the protocol, and also evaluated on a dataset. Every
-//! effect is encoded as in the log and applied to a second dataset, which must end up equal.
+//! The server is installed from conda-forge. Sequences of commands are drawn from a seed. Each is
+//! sent to Redis as one batch, over both versions of the protocol, and also evaluated on a dataset.
+//! Every effect is encoded as in the log and applied to a second dataset, which must end up equal.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
@@ -74,19 +74,27 @@ fn refusals_are_those_of_redis() {
     check(&server, "refusals", &steps(include_str!("refusals.txt")));
 }
 
-/// Redis gives the same replies as the scenarios, for all that do not set the time. Blocking would hold the connection.
+/// Redis gives the same replies as the scenarios, for all that do not set the time. Blocking would
+/// hold the connection.
 #[test]
 fn scenarios_are_those_of_redis() {
     let (Some(server), Some(valkey)) = (server(), Server::valkey()) else { return };
-    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios")).unwrap() {
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scenarios")).unwrap()
+    {
         let path = entry.unwrap().path();
         let text = std::fs::read_to_string(&path).unwrap();
         if !text.contains("\n@") {
             let waiting: Vec<&str> = text.split("\n").collect();
-            let waits = |at: usize| waiting.get(at + 1).is_some_and(|line| line.starts_with("  waits"));
-            let lines = waiting.iter().enumerate().filter(|(at, _)| !waits(*at)).map(|(_, line)| *line);
+            let waits =
+                |at: usize| waiting.get(at + 1).is_some_and(|line| line.starts_with("  waits"));
+            let lines =
+                waiting.iter().enumerate().filter(|(at, _)| !waits(*at)).map(|(_, line)| *line);
             let server = if path.ends_with("valkey.txt") { &valkey } else { &server };
-            check(server, &path.display().to_string(), &steps(&lines.collect::<Vec<_>>().join("\n")));
+            check(
+                server,
+                &path.display().to_string(),
+                &steps(&lines.collect::<Vec<_>>().join("\n")),
+            );
         }
     }
 }
@@ -121,7 +129,9 @@ fn transactions_are_stopped_as_by_redis() {
     let mut watcher = server.connect(Protocol::Resp2);
     let mut other = server.connect(Protocol::Resp2);
     for case in include_str!("../watch.txt").lines().filter(|line| !line.starts_with('#')) {
-        let [before, between, verdict] = case.split('|').collect::<Vec<_>>()[..] else { panic!("{case}") };
+        let [before, between, verdict] = case.split('|').collect::<Vec<_>>()[..] else {
+            panic!("{case}")
+        };
         let mut run = |lines: &str| {
             for line in lines.split(';').map(str::trim).filter(|line| !line.is_empty()) {
                 other.send_request(&quorate_resp::split_inline(line.as_bytes()).unwrap());
@@ -146,7 +156,8 @@ fn the_table_is_that_of_redis() {
         .iter()
         .filter(|spec| !matches!(spec.group, Group::Leaderboard | Group::Limiter | Group::Cache))
     {
-        let mut connection = if spec.name == "delifeq" { &valkey } else { &redis }.connect(Protocol::Resp2);
+        let mut connection =
+            if spec.name == "delifeq" { &valkey } else { &redis }.connect(Protocol::Resp2);
         let request = ["COMMAND", "INFO", spec.name].map(|arg| arg.as_bytes().to_vec().into());
         let Reply::Array(rows) = connection.send_request(&request) else { panic!("no reply") };
         let Reply::Array(row) = &rows[0] else { panic!("{} is unknown", spec.name) };
@@ -165,7 +176,8 @@ fn the_table_is_that_of_redis() {
         let (first, last, step) = spec.key_range();
         let own = [spec.arity, first, last, step].map(|number| Reply::Integer(number.into()));
         // Redis keeps the keys of these in the rows of their subcommands.
-        let compared = if ["memory", "object", "xgroup", "xinfo"].contains(&spec.name) { 1 } else { 4 };
+        let compared =
+            if ["memory", "object", "xgroup", "xinfo"].contains(&spec.name) { 1 } else { 4 };
         let theirs = [&row[1], &row[3], &row[4], &row[5]].map(Clone::clone);
         assert_eq!(own[..compared], theirs[..compared], "{}", spec.name);
     }

@@ -1,4 +1,5 @@
-//! Clients that block on lists and sorted sets are served in the same order, and with the same elements, as in Redis.
+//! Clients that block on lists and sorted sets are served in the same order, and with the same
+//! elements, as in Redis.
 
 use bytes::Bytes;
 use quorate_redis_data::{Command, Dataset, Outcome, UnixMs, Waiting};
@@ -103,7 +104,8 @@ impl Scene {
         }
     }
 
-    /// Runs a command on the control connection. The clients that it unblocks get the same reply on both sides.
+    /// Runs a command on the control connection. The clients that it unblocks get the same reply on
+    /// both sides.
     fn act(&mut self, line: &str) {
         self.history.push(line.to_owned());
         let theirs = self.control.send_request(&args(line));
@@ -115,7 +117,13 @@ impl Scene {
                 panic!("a served client has its reply")
             };
             let theirs = self.clients[served.client as usize].receive();
-            assert_eq!(sent(&theirs), sent(&ours), "client {} after {:?}", served.client, self.history);
+            assert_eq!(
+                sent(&theirs),
+                sent(&ours),
+                "client {} after {:?}",
+                served.client,
+                self.history
+            );
         }
         assert_eq!(blocked(&mut self.control), self.waiting.len(), "{:?}", self.history);
     }
@@ -129,12 +137,17 @@ impl Scene {
         match evaluated.outcome {
             Outcome::Reply(ours) => {
                 assert_eq!(sent(&connection.receive()), sent(&ours), "{:?}", self.history);
-                assert!(self.waiting.serve(&mut self.dataset, UnixMs(0), 0, &evaluated.effects).iter().all(
-                    |served| {
-                        let Outcome::Reply(ours) = &served.evaluated.outcome else { return false };
-                        sent(&self.clients[served.client as usize].receive()) == sent(ours)
-                    }
-                ));
+                assert!(
+                    self.waiting
+                        .serve(&mut self.dataset, UnixMs(0), 0, &evaluated.effects)
+                        .iter()
+                        .all(|served| {
+                            let Outcome::Reply(ours) = &served.evaluated.outcome else {
+                                return false;
+                            };
+                            sent(&self.clients[served.client as usize].receive()) == sent(ours)
+                        })
+                );
             }
             Outcome::WouldBlock { .. } => {
                 assert!(self.waiting.wait(&self.dataset, client, command(line)));
@@ -181,7 +194,8 @@ pub fn check(server: &Server, seed: u64) {
                 scene.act("RPUSH other x y");
             }
             if line.contains("STORE") {
-                // Redis misses clients that wait for a sorted set if that replaces a value of another type.
+                // Redis misses clients that wait for a sorted set if that replaces a value of
+                // another type.
                 scene.act(&format!("DEL {}", line.split(' ').nth(1).unwrap()));
             }
             scene.act(line);

@@ -1,5 +1,5 @@
-//! Valid, nearly valid and invalid requests: Redis and the parser read them alike, and stop at the same byte with the
-//! same error.
+//! Valid, nearly valid and invalid requests: Redis and the parser read them alike, and stop at the
+//! same byte with the same error.
 
 use quorate_redis_data::Command;
 use quorate_redis_oracle::Server;
@@ -36,8 +36,8 @@ const CHUNKS: [&str; 26] = [
     "\r",
 ];
 
-/// The bytes that a client gets for `input`, if that ends in an error. Only then does Redis close the connection, so
-/// that the test has seen all output.
+/// The bytes that a client gets for `input`, if that ends in an error. Only then does Redis close
+/// the connection, so that the test has seen all output.
 fn expected(input: &[u8]) -> Option<Vec<u8>> {
     let mut parser = RequestParser::new(RequestLimits::default());
     parser.feed(input);

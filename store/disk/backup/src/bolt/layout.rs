@@ -10,8 +10,8 @@
 //! leaf content    =  (flags u32 | position u32 | key length u32 | value length u32) per pair, then keys and values
 //! ```
 //!
-//! Positions are relative to their element. If the flags of a pair are 1, its value is a bucket. Of the two meta pages,
-//! the valid one with the newer transaction counts.
+//! Positions are relative to their element. If the flags of a pair are 1, its value is a bucket. Of
+//! the two meta pages, the valid one with the newer transaction counts.
 
 /// Identifies the format.
 pub(crate) const MAGIC: u32 = 0xED0C_DAED;
@@ -135,9 +135,9 @@ impl Meta {
 
 /// FNV-1a with 64 bits.
 fn fnv(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 #[cfg(test)]
@@ -158,7 +158,8 @@ mod tests {
         header.put(&mut out);
         assert_eq!(PageHeader::decode(&out.try_into().unwrap()), header);
 
-        let meta = Meta { page_len_bytes: 4096, root: 3, free_list: 2, page_count: 4, transaction: 1 };
+        let meta =
+            Meta { page_len_bytes: 4096, root: 3, free_list: 2, page_count: 4, transaction: 1 };
         let mut out = Vec::new();
         meta.put(&mut out);
         let whole: [u8; META_LEN_BYTES] = out.try_into().unwrap();

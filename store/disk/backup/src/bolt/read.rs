@@ -1,8 +1,9 @@
 //! Reading: from the newest meta page down to pairs in key order.
 //!
-//! **Problem:** every number in a page may be wrong, and must not lead outside the file or into a cycle. **Idea:** a
-//! page is read completely, after checking its length. Elements are checked against their page. A walk through a bucket
-//! counts its pages, and there cannot be more than the file has.
+//! **Problem:** every number in a page may be wrong, and must not lead outside the file or into a
+//! cycle. **Idea:** a page is read completely, after checking its length. Elements are checked
+//! against their page. A walk through a bucket counts its pages, and there cannot be more than the
+//! file has.
 
 use crate::bolt::ReadError;
 use crate::bolt::layout::{
@@ -16,7 +17,8 @@ use std::rc::Rc;
 const PAGE_LEN_MIN_BYTES: u64 = 1 << 10;
 /// The search for the page length ends at this value.
 const PAGE_LEN_MAX_BYTES: u64 = 1 << 16;
-/// A higher tree is invalid: with two children in each page, it would have more pages than any file.
+/// A higher tree is invalid: with two children in each page, it would have more pages than any
+/// file.
 const DEPTH_MAX: usize = 64;
 
 /// A file or memory that can be read at an offset.
@@ -38,7 +40,8 @@ impl<B: AsRef<[u8]>> Source for B {
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let from = usize::try_from(offset).ok().and_then(|offset| self.as_ref().get(offset..));
-        let bytes = from.and_then(|from| from.get(..buffer.len())).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let bytes =
+            from.and_then(|from| from.get(..buffer.len())).ok_or(io::ErrorKind::UnexpectedEof)?;
         buffer.copy_from_slice(bytes);
         Ok(())
     }
@@ -73,7 +76,10 @@ impl<S: Source> Database<S> {
         let page_len_bytes = u64::from(meta.page_len_bytes);
         let is_length = (PAGE_LEN_MIN_BYTES..=PAGE_LEN_MAX_BYTES).contains(&page_len_bytes);
         if !is_length || !page_len_bytes.is_power_of_two() {
-            return Err(damaged(meta.transaction % 2, "the length of a page is not one that bbolt uses"));
+            return Err(damaged(
+                meta.transaction % 2,
+                "the length of a page is not one that bbolt uses",
+            ));
         }
         if meta.page_count.checked_mul(page_len_bytes).is_none_or(|len| len > source.len_bytes()) {
             return Err(damaged(meta.page_count, "the file ends before its last page"));
@@ -186,7 +192,8 @@ impl Page {
 
     /// A bucket's root page that is inlined in its value.
     fn inline(bytes: Vec<u8>) -> Result<Self, ReadError> {
-        let header = bytes.first_chunk().ok_or_else(|| damaged(0, "an inline bucket is cut off"))?;
+        let header =
+            bytes.first_chunk().ok_or_else(|| damaged(0, "an inline bucket is cut off"))?;
         let header = PageHeader::decode(header);
         if header.flags != LEAF {
             return Err(damaged(0, "an inline bucket is not a leaf"));
@@ -230,8 +237,9 @@ pub struct Bucket<'a, S> {
 impl<'a, S: Source> Bucket<'a, S> {
     /// Decodes a bucket from a leaf's value.
     fn decode(database: &'a Database<S>, page: u64, value: &[u8]) -> Result<Self, ReadError> {
-        let (head, inline) =
-            value.split_at_checked(BUCKET_LEN_BYTES).ok_or_else(|| damaged(page, "a bucket is cut off"))?;
+        let (head, inline) = value
+            .split_at_checked(BUCKET_LEN_BYTES)
+            .ok_or_else(|| damaged(page, "a bucket is cut off"))?;
         let root = match u64_at(head, 0) {
             0 => Root::Inline(Rc::new(Page::inline(inline.to_vec())?)),
             page => Root::Page(page),
@@ -290,8 +298,8 @@ pub enum Value<'a, S> {
     Bucket(Bucket<'a, S>),
 }
 
-/// The entries of a bucket in key order; after an error there are no more. Holds the pages from the root to the current
-/// position.
+/// The entries of a bucket in key order; after an error there are no more. Holds the pages from the
+/// root to the current position.
 pub struct Entries<'a, S> {
     database: &'a Database<S>,
     /// From the root down, each with the position of its next element.

@@ -1,8 +1,9 @@
 //! A B+ tree that grows from sorted pairs, page by page from its leaves up.
 //!
-//! **Idea:** each level fills one page. A full page is written and never changed again. Its first key and its number
-//! become an element of the level above. **Invariant:** a page is written only after all pages below it, and a branch
-//! has two children or more unless it is the last of its level.
+//! **Idea:** each level fills one page. A full page is written and never changed again. Its first
+//! key and its number become an element of the level above. **Invariant:** a page is written only
+//! after all pages below it, and a branch has two children or more unless it is the last of its
+//! level.
 
 use crate::bolt::layout::{BRANCH, ELEMENT_LEN_BYTES, LEAF, PAGE_HEADER_LEN_BYTES, PageHeader};
 use std::io::{self, Write};
@@ -46,7 +47,8 @@ fn header(id: u64, flags: u16, count: usize, pages: usize) -> PageHeader {
 #[derive(Default)]
 struct PageBuilder {
     first_key: Vec<u8>,
-    /// For each element: the fields that do not depend on its position, and where its key begins in `data`.
+    /// For each element: the fields that do not depend on its position, and where its key begins in
+    /// `data`.
     elements: Vec<(Element, usize)>,
     data: Vec<u8>,
 }
@@ -77,8 +79,9 @@ impl PageBuilder {
         let mut out = Vec::with_capacity(elements_len + self.data.len());
         for (at, (element, start)) in self.elements.iter().enumerate() {
             let position = elements_len - at * ELEMENT_LEN_BYTES + start;
-            let position =
-                u32::try_from(position).expect("key and value are shorter than 2 GiB").to_le_bytes();
+            let position = u32::try_from(position)
+                .expect("key and value are shorter than 2 GiB")
+                .to_le_bytes();
             match element {
                 Element::Child { key_len, page } => {
                     out.extend_from_slice(&position);
@@ -131,7 +134,8 @@ impl Tree {
             let (first_key, id) = self.leaf.flush(LEAF, pages)?;
             self.add_child(0, &first_key, id, pages)?;
         }
-        let element = Element::Pair { flags, key_len: key.len() as u32, value_len: value.len() as u32 };
+        let element =
+            Element::Pair { flags, key_len: key.len() as u32, value_len: value.len() as u32 };
         self.leaf.push(element, key, value);
         let last_key = self.last_key.get_or_insert_default();
         last_key.clear();
@@ -154,8 +158,11 @@ impl Tree {
             }
             let branch = &mut self.branches[level];
             let is_full = branch.len_bytes() + ELEMENT_LEN_BYTES + key.len() > pages.page_len_bytes;
-            let full =
-                if is_full && branch.elements.len() >= 2 { Some(branch.flush(BRANCH, pages)?) } else { None };
+            let full = if is_full && branch.elements.len() >= 2 {
+                Some(branch.flush(BRANCH, pages)?)
+            } else {
+                None
+            };
             branch.push(Element::Child { key_len: key.len() as u32, page }, &key, &[]);
             let Some(above) = full else { return Ok(()) };
             (key, page) = above;
@@ -163,8 +170,8 @@ impl Tree {
         }
     }
 
-    /// The only leaf with its header, if there is only one and it has at most `max_len_bytes`. It can then be inlined
-    /// in a bucket's value.
+    /// The only leaf with its header, if there is only one and it has at most `max_len_bytes`. It
+    /// can then be inlined in a bucket's value.
     pub(crate) fn inline(&self, max_len_bytes: usize) -> Option<Vec<u8>> {
         if !self.branches.is_empty() || self.leaf.len_bytes() > max_len_bytes {
             return None;

@@ -1,7 +1,8 @@
 //! Writing a whole new file from sorted buckets and pairs.
 //!
-//! The pages of the trees are written first, in the order in which they fill. The meta pages are known only then, so
-//! the writer seeks back to the start of `out` once. Memory holds one page for each level of a tree.
+//! The pages of the trees are written first, in the order in which they fill. The meta pages are
+//! known only then, so the writer seeks back to the start of `out` once. Memory holds one page for
+//! each level of a tree.
 
 use crate::bolt::WriteError;
 use crate::bolt::layout::{
@@ -82,7 +83,8 @@ impl<W: Write + Seek> Writer<W> {
         for transaction in [0, 1] {
             PageHeader { id: transaction, flags: META, count: 0, overflow: 0 }.put(&mut head);
             let page_len_bytes = PAGE_LEN_BYTES as u32;
-            Meta { page_len_bytes, root, free_list: FREE_LIST_PAGE, page_count, transaction }.put(&mut head);
+            Meta { page_len_bytes, root, free_list: FREE_LIST_PAGE, page_count, transaction }
+                .put(&mut head);
             head.resize(PAGE_LEN_BYTES * (transaction as usize + 1), 0);
         }
         PageHeader { id: FREE_LIST_PAGE, flags: FREE_LIST, count: 0, overflow: 0 }.put(&mut head);
@@ -105,7 +107,8 @@ impl<W: Write + Seek> Writer<W> {
 }
 
 fn check_lengths(key: &[u8], value: &[u8]) -> Result<(), WriteError> {
-    let fits = !key.is_empty() && key.len() <= KEY_LEN_MAX_BYTES && value.len() <= VALUE_LEN_MAX_BYTES;
+    let fits =
+        !key.is_empty() && key.len() <= KEY_LEN_MAX_BYTES && value.len() <= VALUE_LEN_MAX_BYTES;
     if fits {
         return Ok(());
     }

@@ -1,13 +1,14 @@
 //! The interface to the disk.
 //!
-//! Code that must survive a crash cannot be tested on a disk that never crashes. So the log and the identity file use
-//! only [`Disk`]: [`RealDisk`] is the file system, [`FaultyDisk`] is in memory and loses, tears, corrupts and fills up
-//! on demand.
+//! Code that must survive a crash cannot be tested on a disk that never crashes. So the log and the
+//! identity file use only [`Disk`]: [`RealDisk`] is the file system, [`FaultyDisk`] is in memory
+//! and loses, tears, corrupts and fills up on demand.
 //!
-//! **Invariant** that callers may rely on: written bytes can be read at once, but survive a power failure only after
-//! [`DiskFile::sync`]; the name of a file survives only after [`Disk::sync_dir`] of its directory. After a failed sync,
-//! it is unknown what is on the disk, and a later successful sync proves nothing about earlier writes (Rebello et al.,
-//! "Can applications recover from fsync failures?", USENIX ATC 2020).
+//! **Invariant** that callers may rely on: written bytes can be read at once, but survive a power
+//! failure only after [`DiskFile::sync`]; the name of a file survives only after [`Disk::sync_dir`]
+//! of its directory. After a failed sync, it is unknown what is on the disk, and a later successful
+//! sync proves nothing about earlier writes (Rebello et al., "Can applications recover from fsync
+//! failures?", USENIX ATC 2020).
 
 mod faulty;
 mod real;
@@ -65,8 +66,8 @@ pub trait Disk: Send + Sync {
     /// [`DiskError`]; it is unknown what is durable.
     fn sync_dir(&self, dir: &Path) -> Result<(), DiskError>;
 
-    /// Takes the exclusive lock on a file, and creates it if needed, until the result is dropped or the process ends.
-    /// `None` if the lock is held, in this process or another.
+    /// Takes the exclusive lock on a file, and creates it if needed, until the result is dropped or
+    /// the process ends. `None` if the lock is held, in this process or another.
     ///
     /// # Errors
     /// [`DiskError`].
@@ -81,14 +82,15 @@ pub trait DiskFile: Send + Sync {
     /// [`DiskError`].
     fn len_bytes(&self) -> Result<u64, DiskError>;
 
-    /// Reads into `buffer` from `offset` on, and returns the number of bytes: less than the buffer's length only at the
-    /// end of the file.
+    /// Reads into `buffer` from `offset` on, and returns the number of bytes: less than the
+    /// buffer's length only at the end of the file.
     ///
     /// # Errors
     /// [`DiskError`].
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
 
-    /// Writes all of `bytes` at `offset`, in one system call unless the kernel splits it; extends the file as needed.
+    /// Writes all of `bytes` at `offset`, in one system call unless the kernel splits it; extends
+    /// the file as needed.
     ///
     /// # Errors
     /// [`DiskError`]; any part of `bytes` may have been written.
@@ -135,7 +137,8 @@ pub enum DiskError {
         op: &'static str,
         /// The affected file.
         path: PathBuf,
-        /// The error of the operating system. Shared, so that a stopped log can report it several times.
+        /// The error of the operating system. Shared, so that a stopped log can report it several
+        /// times.
         source: Arc<io::Error>,
     },
 }
@@ -160,7 +163,9 @@ impl DiskError {
 impl fmt::Display for DiskError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DiskError::Full { path } => write!(f, "no space is left on the disk of {}", path.display()),
+            DiskError::Full { path } => {
+                write!(f, "no space is left on the disk of {}", path.display())
+            }
             DiskError::NotFound { path } => write!(f, "{} does not exist", path.display()),
             DiskError::Failed { op, path, source } => {
                 write!(f, "cannot {op} {}: {source}", path.display())?;
@@ -187,8 +192,8 @@ impl std::error::Error for DiskError {
     }
 }
 
-/// Replaces a small file atomically: after a crash, it has either its old or its new content. The new content is first
-/// written to a file with `.new` added to the name.
+/// Replaces a small file atomically: after a crash, it has either its old or its new content. The
+/// new content is first written to a file with `.new` added to the name.
 ///
 /// # Errors
 /// [`DiskError`]; the file has its old or its new content.

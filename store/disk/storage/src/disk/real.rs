@@ -24,8 +24,10 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     fn create_dir(&self, dir: &Path) -> Result<(), DiskError> {
-        let missing: Vec<&Path> =
-            dir.ancestors().take_while(|path| !path.as_os_str().is_empty() && !path.exists()).collect();
+        let missing: Vec<&Path> = dir
+            .ancestors()
+            .take_while(|path| !path.as_os_str().is_empty() && !path.exists())
+            .collect();
         for path in missing.into_iter().rev() {
             // Only its owner may read what clients store.
             match fs::DirBuilder::new().mode(0o700).create(path) {
@@ -72,7 +74,8 @@ impl Disk for RealDisk {
     }
 
     fn lock(&self, path: &Path) -> Result<Option<DiskLock>, DiskError> {
-        let open = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
+        let open =
+            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path);
         let file = open.map_err(|e| DiskError::new("open", path, e))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(DiskLock { _holder: Box::new(file) })),
@@ -105,12 +108,13 @@ impl DiskFile for RealFile {
         self.file.write_all_at(bytes, offset).map_err(|e| DiskError::new("write", &self.path, e))
     }
 
-    /// Linux can cache a large write as one page. Each later sync of a part would then handle all of it.
+    /// Linux can cache a large write as one page. Each later sync of a part would then handle all
+    /// of it.
     fn write_zeros(&self, offset: u64, len_bytes: usize) -> Result<(), DiskError> {
         const PAGE: [u8; 4096] = [0; 4096];
-        (0..len_bytes)
-            .step_by(PAGE.len())
-            .try_for_each(|at| self.write_at(offset + at as u64, &PAGE[..PAGE.len().min(len_bytes - at)]))
+        (0..len_bytes).step_by(PAGE.len()).try_for_each(|at| {
+            self.write_at(offset + at as u64, &PAGE[..PAGE.len().min(len_bytes - at)])
+        })
     }
 
     fn sync(&self) -> Result<(), DiskError> {

@@ -31,8 +31,9 @@ impl DiskEngine {
         if self.caches.findings.is_empty() {
             return BTreeMap::new();
         }
-        let finding =
-            |name: &str, generation| self.caches.findings.of(&self.generation_dir(name, generation));
+        let finding = |name: &str, generation| {
+            self.caches.findings.of(&self.generation_dir(name, generation))
+        };
         self.spaces
             .hold()
             .iter()
@@ -40,24 +41,28 @@ impl DiskEngine {
             .collect()
     }
 
-    /// Makes the next [`open`](quorate_table::Engine::open) of `space` fail with this description, durably.
+    /// Makes the next [`open`](quorate_table::Engine::open) of `space` fail with this description,
+    /// durably.
     ///
     /// # Errors
     /// [`TableError`]; the call can be repeated.
     pub fn mark_damaged(&self, space: &str, detail: &str) -> Result<(), TableError> {
         RealDisk.create_dir(&self.space_dir(space)).map_err(disk_error)?;
-        replace_file(&RealDisk, &self.space_dir(space).join(MARK_FILE), detail.as_bytes()).map_err(disk_error)
+        replace_file(&RealDisk, &self.space_dir(space).join(MARK_FILE), detail.as_bytes())
+            .map_err(disk_error)
     }
 
     pub(super) fn check_unmarked(&self, space: &str) -> Result<(), TableError> {
-        let mark = read_file(&RealDisk, &self.space_dir(space).join(MARK_FILE)).map_err(disk_error)?;
+        let mark =
+            read_file(&RealDisk, &self.space_dir(space).join(MARK_FILE)).map_err(disk_error)?;
         mark.map_or(Ok(()), |detail| {
             Err(TableError::Corrupt { detail: String::from_utf8_lossy(&detail).into() })
         })
     }
 
-    /// Reads all files of the open spaces, for [`DiskEngine::damaged_spaces`]. `pace` gets the size of each file after
-    /// it was read, and can wait or end the pass. A complete pass returns the last error that does not mean damage.
+    /// Reads all files of the open spaces, for [`DiskEngine::damaged_spaces`]. `pace` gets the size
+    /// of each file after it was read, and can wait or end the pass. A complete pass returns the
+    /// last error that does not mean damage.
     pub fn scrub(
         &self,
         pace: &mut dyn FnMut(u64) -> ControlFlow<()>,
@@ -70,7 +75,9 @@ impl DiskEngine {
             for number in numbers {
                 // A file that is held while waiting would keep its space after a merge.
                 let file = self.files(&name).into_iter().find(|file| file.number() == number);
-                if let Some(Err(error @ TableError::Io { .. })) = file.as_ref().map(TableFile::verify) {
+                if let Some(Err(error @ TableError::Io { .. })) =
+                    file.as_ref().map(TableFile::verify)
+                {
                     outcome = Err(error);
                 }
                 pace(file.map_or(0, |file| file.len_bytes()))?;
@@ -80,7 +87,8 @@ impl DiskEngine {
     }
 
     fn files(&self, space: &str) -> Vec<TableFile> {
-        let generation = self.spaces.hold().get_mut(space).and_then(|known| known.find(known.current));
+        let generation =
+            self.spaces.hold().get_mut(space).and_then(|known| known.find(known.current));
         let version = generation.map(|generation| generation.store().newest().versions.newest());
         version.iter().flat_map(|version| version.files.files()).cloned().collect()
     }
@@ -103,7 +111,11 @@ impl DiskEngine {
         }
     }
 
-    pub(super) fn replace_damaged(&self, space: &str, salvage: Salvage<'_>) -> Result<(), TableError> {
+    pub(super) fn replace_damaged(
+        &self,
+        space: &str,
+        salvage: Salvage<'_>,
+    ) -> Result<(), TableError> {
         let dir = self.space_dir(space);
         let replacement = dir.with_extension("new");
         let first = replacement.join(FIRST_GENERATION.to_string());
@@ -122,6 +134,9 @@ impl DiskEngine {
         self.spaces.hold().remove(space);
         self.caches.findings.forget(&dir);
         set_aside(&RealDisk, &self.root, &|name| name == space).map_err(disk_error)?;
-        RealDisk.rename(&replacement, &dir).and_then(|()| RealDisk.sync_dir(&self.root)).map_err(disk_error)
+        RealDisk
+            .rename(&replacement, &dir)
+            .and_then(|()| RealDisk.sync_dir(&self.root))
+            .map_err(disk_error)
     }
 }

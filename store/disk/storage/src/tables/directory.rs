@@ -1,8 +1,10 @@
 //! The files of one generation, and the list that says which of them are valid.
 //!
-//! New files are written first. Then the list is replaced with one rename, so all tables change together.
+//! New files are written first. Then the list is replaced with one rename, so all tables change
+//! together.
 //!
-//! **Invariant:** the list names only complete files. Other files are garbage, and are removed at the next start.
+//! **Invariant:** the list names only complete files. Other files are garbage, and are removed at
+//! the next start.
 //!
 //! ```text
 //! <generation>/list          CRC-32C of the rest (4, little endian) | see `FileSet::encode`
@@ -56,8 +58,9 @@ pub(super) fn damaged(path: &Path) -> TableError {
 pub(super) fn read_list(dir: &Path) -> Result<Bytes, TableError> {
     let path = dir.join(LIST);
     let list = read_file(&RealDisk, &path).map_err(disk_error)?.ok_or_else(|| missing(&path))?;
-    let checked =
-        list.split_first_chunk().filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest));
+    let checked = list
+        .split_first_chunk()
+        .filter(|(sum, rest)| u32::from_le_bytes(**sum) == crc32c::crc32c(rest));
     checked.map(|(_, rest)| Bytes::copy_from_slice(rest)).ok_or_else(|| damaged(&path))
 }
 
@@ -77,16 +80,22 @@ impl Directory {
     }
 
     /// Opens the files in the list, and removes all others. New files get about `file_len_bytes`.
-    pub(super) fn open(dir: &Path, file_len_bytes: u64, caches: &Caches) -> Result<Directory, TableError> {
+    pub(super) fn open(
+        dir: &Path,
+        file_len_bytes: u64,
+        caches: &Caches,
+    ) -> Result<Directory, TableError> {
         let path = dir.join(LIST);
         let caches = caches.for_directory();
         let list = read_list(dir)?;
         let mut failure = damaged(&path);
-        let mut open =
-            |number| TableFile::open(&file_path(dir, number), &caches).map_err(|error| failure = error).ok();
+        let mut open = |number| {
+            TableFile::open(&file_path(dir, number), &caches).map_err(|error| failure = error).ok()
+        };
         let files = Files::decode(&mut Reader::new(list), file_len_bytes, &mut open);
         let files = files.map_err(|_| failure)?;
-        // After a failed sync, the name of this list may not be durable yet. The previous one may need other files.
+        // After a failed sync, the name of this list may not be durable yet. The previous one may
+        // need other files.
         RealDisk.sync_dir(dir).map_err(disk_error)?;
         let valid: BTreeSet<u64> = files.files().map(TableFile::number).collect();
         for number in numbers_in(dir)?.into_iter().filter(|number| !valid.contains(number)) {
@@ -105,8 +114,8 @@ impl Directory {
         &mut self.files
     }
 
-    /// Lets `change` write files and change the list, and makes the result durable unless it returns false. Files that
-    /// leave the list are removed when their last reader is done.
+    /// Lets `change` write files and change the list, and makes the result durable unless it
+    /// returns false. Files that leave the list are removed when their last reader is done.
     ///
     /// # Errors
     /// After [`TableError::Full`], the rows are unchanged, and the change can be repeated.
@@ -126,15 +135,20 @@ impl Directory {
         });
         if changed.is_err() {
             // Files that cannot be removed now are removed at the next start.
-            (first..self.next_number).for_each(|number| _ = RealDisk.remove(&file_path(&self.path, number)));
+            (first..self.next_number)
+                .for_each(|number| _ = RealDisk.remove(&file_path(&self.path, number)));
         }
         if !changed? {
             return Ok(false);
         }
-        // After an error here, it is unknown which list is valid. So the new files stay until the next start.
+        // After an error here, it is unknown which list is valid. So the new files stay until the
+        // next start.
         save_list(&self.path, &files)?;
         let valid: BTreeSet<u64> = files.files().map(TableFile::number).collect();
-        self.files.files().filter(|file| !valid.contains(&file.number())).for_each(TableFile::retire);
+        self.files
+            .files()
+            .filter(|file| !valid.contains(&file.number()))
+            .for_each(TableFile::retire);
         self.files = files;
         Ok(true)
     }

@@ -5,7 +5,8 @@ use lsm_tree::config::BloomConstructionPolicy;
 use lsm_tree::table::Writer;
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
 use lsm_tree::{
-    Cache, Checksum, CompressionType, DescriptorTable, InternalValue, SeqNo, Slice, Table, ValueType,
+    Cache, Checksum, CompressionType, DescriptorTable, InternalValue, SeqNo, Slice, Table,
+    ValueType,
 };
 use quorate_table::{Bounds, Direction, Record, Records, SortedFile, TableError, is_empty};
 use quorate_types::Bytes;
@@ -16,10 +17,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 const BLOCK_BYTES: u32 = 4096;
-/// The blocks of a file with longer rows, on average and compressed, are not cached. Such rows are mostly the pages of
-/// Redis data, which a node reads once. They would fill the cache for good.
+/// The blocks of a file with longer rows, on average and compressed, are not cached. Such rows are
+/// mostly the pages of Redis data, which a node reads once. They would fill the cache for good.
 const CACHED_ROW_MAX_BYTES: u64 = 8 << 10;
-/// A machine reads missing keys as often as existing ones, so each file has a Bloom filter in memory.
+/// A machine reads missing keys as often as existing ones, so each file has a Bloom filter in
+/// memory.
 const FILTER_BITS_PER_KEY: f32 = 10.0;
 
 /// The block cache and the open files of all spaces.
@@ -82,9 +84,12 @@ impl TableFile {
                 .use_partitioned_index();
             for (key, value) in records {
                 writer.write(match value {
-                    Some(value) => {
-                        InternalValue::from_components(key.clone(), value.clone(), 0, ValueType::Value)
-                    }
+                    Some(value) => InternalValue::from_components(
+                        key.clone(),
+                        value.clone(),
+                        0,
+                        ValueType::Value,
+                    ),
                     None => InternalValue::new_tombstone(key.clone(), 0),
                 })?;
             }
@@ -98,7 +103,16 @@ impl TableFile {
             // Each block has a checksum. That of the whole file is not used.
             let checksum = Checksum::from_raw(0);
             let files = Some(caches.files.clone());
-            Table::recover(PathBuf::from(path), checksum, 0, caches.id, blocks.clone(), files, true, true)
+            Table::recover(
+                PathBuf::from(path),
+                checksum,
+                0,
+                caches.id,
+                blocks.clone(),
+                files,
+                true,
+                true,
+            )
         };
         let table = open(&caches.blocks).and_then(|table| {
             let has_long_rows =
@@ -115,8 +129,16 @@ impl TableFile {
     /// Reads all blocks from the disk, and records the first damage.
     pub(super) fn verify(&self) -> Result<(), TableError> {
         let path = self.table.path.to_path_buf();
-        let uncached =
-            Table::recover(path, Checksum::from_raw(0), 0, 0, self.no_blocks.clone(), None, true, true);
+        let uncached = Table::recover(
+            path,
+            Checksum::from_raw(0),
+            0,
+            0,
+            self.no_blocks.clone(),
+            None,
+            true,
+            true,
+        );
         let verified = uncached.and_then(|table| table.iter().try_for_each(|row| row.map(drop)));
         verified.map_err(|failure| self.failed(failure))
     }
@@ -133,7 +155,10 @@ impl TableFile {
         self.table.is_deleted.store(true, Ordering::Release);
     }
 
-    fn records(&self, rows: impl Iterator<Item = lsm_tree::Result<InternalValue>> + 'static) -> Records {
+    fn records(
+        &self,
+        rows: impl Iterator<Item = lsm_tree::Result<InternalValue>> + 'static,
+    ) -> Records {
         let file = self.clone();
         Box::new(rows.map(move |row| row.map(record).map_err(|failure| file.failed(failure))))
     }
@@ -176,11 +201,14 @@ impl SortedFile for TableFile {
 
     fn scan(&self, from: Bound<&[u8]>) -> Records {
         let records = if is_empty((from, Bound::Included(self.keys().0))) {
-            // Only a range can start in the middle, and it uses the cache that its file was opened with.
+            // Only a range can start in the middle, and it uses the cache that its file was opened
+            // with.
             let path = self.table.path.to_path_buf();
             let blocks = self.no_blocks.clone();
-            let uncached = Table::recover(path, Checksum::from_raw(0), 0, 0, blocks, None, false, true);
-            uncached.map(|table| self.records(table.range((from.map(Slice::from), Bound::Unbounded))))
+            let uncached =
+                Table::recover(path, Checksum::from_raw(0), 0, 0, blocks, None, false, true);
+            uncached
+                .map(|table| self.records(table.range((from.map(Slice::from), Bound::Unbounded))))
         } else {
             self.table.scan().map(|rows| self.records(rows))
         };
@@ -206,7 +234,8 @@ fn error(path: &Path, error: lsm_tree::Error) -> TableError {
 fn read_error(path: &Path, failure: lsm_tree::Error) -> TableError {
     const EIO: i32 = 5;
     let is_damage = |source: &io::Error| {
-        source.raw_os_error().is_none_or(|code| code == EIO) || source.kind() == io::ErrorKind::InvalidInput
+        source.raw_os_error().is_none_or(|code| code == EIO)
+            || source.kind() == io::ErrorKind::InvalidInput
     };
     match failure {
         lsm_tree::Error::Io(source) if is_damage(&source) => {
@@ -229,7 +258,9 @@ mod tests {
         TableFile::write(&path, 1, &records, CompressionType::None).unwrap();
         let file = TableFile::open(&path, &caches).unwrap();
         for rest in [&records[..], &records[5000..]] {
-            assert!(file.scan(Bound::Included(&rest[0].0)).map(Result::unwrap).eq(rest.iter().cloned()));
+            assert!(
+                file.scan(Bound::Included(&rest[0].0)).map(Result::unwrap).eq(rest.iter().cloned())
+            );
         }
         assert_eq!(caches.blocks.size(), 0);
         assert!(file.get(b"5000").unwrap().is_some() && caches.blocks.size() > 0);

@@ -1,4 +1,5 @@
-//! One generation of a space: its rows, their directory, and the worker that writes and merges files.
+//! One generation of a space: its rows, their directory, and the worker that writes and merges
+//! files.
 
 use super::TableOptions;
 use super::directory::Directory;
@@ -28,8 +29,13 @@ pub(super) struct Generation {
 
 impl Generation {
     /// Opens the rows in `dir`.
-    pub(super) fn open(dir: &Path, options: &TableOptions, caches: &Caches) -> Result<Self, TableError> {
-        let number = dir.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse().ok());
+    pub(super) fn open(
+        dir: &Path,
+        options: &TableOptions,
+        caches: &Caches,
+    ) -> Result<Self, TableError> {
+        let number =
+            dir.file_name().and_then(|name| name.to_str()).and_then(|name| name.parse().ok());
         let directory = Directory::open(dir, options.memtable_bytes / 2, caches)?;
         let store = Arc::new(Store::new(directory.files().clone(), options.memtable_bytes));
         let worker = Worker::new(Arc::clone(&store), directory, dir.to_path_buf(), options);
@@ -54,7 +60,8 @@ impl Generation {
         self.store.as_ref().expect("open until it is dropped")
     }
 
-    /// How many bytes a cleanup may write now. A small one is always allowed: it frees more than it writes.
+    /// How many bytes a cleanup may write now. A small one is always allowed: it frees more than it
+    /// writes.
     pub(super) fn spare_len_bytes(&self) -> u64 {
         let free = FreeSpace::of(&self.dir, None);
         let buffer = self.options.memtable_bytes;

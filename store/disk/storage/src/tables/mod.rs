@@ -1,13 +1,15 @@
 //! Tables on disk.
 //!
-//! The rows of a machine may not fit in memory, and replacing all of them (with a snapshot from the leader) must be
-//! atomic. So rows are in log-structured merge trees, and each space has numbered generations of them; the file
-//! `CURRENT` names the valid one. A new generation is filled beside it, and replaces it with one rename.
+//! The rows of a machine may not fit in memory, and replacing all of them (with a snapshot from the
+//! leader) must be atomic. So rows are in log-structured merge trees, and each space has numbered
+//! generations of them; the file `CURRENT` names the valid one. A new generation is filled beside
+//! it, and replaces it with one rename.
 //!
-//! A commit does not reach the disk by itself: the write-ahead log makes writes durable, and recovery applies again
-//! what the tables lost. See [`store`] for what a crash leaves.
+//! A commit does not reach the disk by itself: the write-ahead log makes writes durable, and
+//! recovery applies again what the tables lost. See [`store`] for what a crash leaves.
 //!
-//! **Invariant:** `CURRENT` names a complete generation; every other directory of the space is garbage.
+//! **Invariant:** `CURRENT` names a complete generation; every other directory of the space is
+//! garbage.
 //!
 //! ```text
 //! <root>/<space>/CURRENT        "<generation>\n"
@@ -30,7 +32,8 @@ use directory::Directory;
 use file::Caches;
 use generation::Generation;
 use quorate_table::{
-    Batch, Bounds, Direction, Engine, Persist, Read, Rows, Salvage, Snapshot, TableError, TableId, Tables,
+    Batch, Bounds, Direction, Engine, Persist, Read, Rows, Salvage, Snapshot, TableError, TableId,
+    Tables,
 };
 use quorate_types::Bytes;
 use state::{CommittedState, ReaderState};
@@ -48,14 +51,15 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 /// Memory and threads for the tables of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TableOptions {
-    /// The newest rows of a space are written to files at this size. Under load, twice as much is in memory, and up to
-    /// five times as much if the disk is slow. A file has half this size.
+    /// The newest rows of a space are written to files at this size. Under load, twice as much is
+    /// in memory, and up to five times as much if the disk is slow. A file has half this size.
     pub memtable_bytes: u64,
     /// Block cache for all spaces together.
     pub cache_bytes: u64,
     /// Maximum number of open files for all spaces together, beside those that are being written.
     pub max_open_files: usize,
-    /// With less free space than this, all garbage is merged at once. `None`: see [`crate::FreeSpace::of`].
+    /// With less free space than this, all garbage is merged at once. `None`: see
+    /// [`crate::FreeSpace::of`].
     pub reserve_bytes: Option<u64>,
 }
 
@@ -105,8 +109,8 @@ impl fmt::Debug for DiskEngine {
 }
 
 impl DiskEngine {
-    /// Opens the tables in `root`, and creates the directory if it does not exist. The caller holds the lock of the
-    /// data directory.
+    /// Opens the tables in `root`, and creates the directory if it does not exist. The caller holds
+    /// the lock of the data directory.
     ///
     /// # Errors
     /// [`TableError`] if the directory cannot be created.
@@ -153,7 +157,8 @@ impl DiskEngine {
         RealDisk.create_dir(&dir).map_err(disk_error)?;
         let file = dir.join(CURRENT_FILE);
         let Some(content) = read_file(&RealDisk, &file).map_err(disk_error)? else {
-            // An interrupted first start leaves a generation without tables. Any other one has lost this file.
+            // An interrupted first start leaves a generation without tables. Any other one has lost
+            // this file.
             for number in generations(&dir)? {
                 if !directory::numbers_in(&self.generation_dir(space, number))?.is_empty() {
                     return Err(directory::missing(&file));
@@ -164,10 +169,11 @@ impl DiskEngine {
             write_current(&dir, FIRST_GENERATION)?;
             return Ok(FIRST_GENERATION);
         };
-        let damaged =
-            |what: String| TableError::Corrupt { detail: format!("{} {what}", file.display()).into() };
-        let current =
-            parse_current(&content).ok_or_else(|| damaged("does not name a generation".to_owned()))?;
+        let damaged = |what: String| TableError::Corrupt {
+            detail: format!("{} {what}", file.display()).into(),
+        };
+        let current = parse_current(&content)
+            .ok_or_else(|| damaged("does not name a generation".to_owned()))?;
         if !self.generation_dir(space, current).is_dir() {
             return Err(damaged(format!("names generation {current}, which does not exist")));
         }
@@ -191,7 +197,9 @@ impl Engine for DiskEngine {
         });
         let live = known.live();
         if live.iter().any(|generation| generation.number() >= current) {
-            return Err(TableError::Io { detail: format!("the tables of {space} are already open").into() });
+            return Err(TableError::Io {
+                detail: format!("the tables of {space} are already open").into(),
+            });
         }
         remove_generations(&self.space_dir(space), |number| {
             number == current || live.iter().any(|generation| generation.number() == number)
@@ -245,7 +253,8 @@ impl Engine for DiskEngine {
     }
 }
 
-/// The open tables of one space. They keep no state between calls, because it would keep flushed buffers in memory.
+/// The open tables of one space. They keep no state between calls, because it would keep flushed
+/// buffers in memory.
 struct DiskTables {
     generation: Arc<Generation>,
 }
@@ -255,7 +264,8 @@ impl DiskTables {
         DiskTables { generation }
     }
 
-    /// The state after the last commit. Only these tables commit, so it stays the newest while they are borrowed.
+    /// The state after the last commit. Only these tables commit, so it stays the newest while they
+    /// are borrowed.
     fn state(&self) -> CommittedState {
         self.generation.store().newest()
     }
@@ -344,7 +354,8 @@ fn parse_current(content: &[u8]) -> Option<u64> {
 }
 
 fn write_current(dir: &Path, number: u64) -> Result<(), TableError> {
-    replace_file(&RealDisk, &dir.join(CURRENT_FILE), format!("{number}\n").as_bytes()).map_err(disk_error)
+    replace_file(&RealDisk, &dir.join(CURRENT_FILE), format!("{number}\n").as_bytes())
+        .map_err(disk_error)
 }
 
 /// Removes every generation except those for which `keep` returns true.

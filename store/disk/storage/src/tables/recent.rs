@@ -1,9 +1,10 @@
 //! The newest rows of a table, in memory.
 //!
-//! **Problem.** A map that is always sorted compares each new key with about twenty others, but most tables are
-//! written and hardly ever read. **Idea.** A commit appends its rows. The first lookup of a key adds all rows to an
-//! index, and the first scan of a range sorts them. Later ones only add what is new. **Invariant.** Rows are never
-//! changed or removed, so a state consists of the rows up to its last commit.
+//! **Problem.** A map that is always sorted compares each new key with about twenty others, but
+//! most tables are written and hardly ever read. **Idea.** A commit appends its rows. The first
+//! lookup of a key adds all rows to an index, and the first scan of a range sorts them. Later ones
+//! only add what is new. **Invariant.** Rows are never changed or removed, so a state consists of
+//! the rows up to its last commit.
 
 use quorate_table::{Bounds, Change, Direction, Record};
 use quorate_types::Bytes;
@@ -41,7 +42,8 @@ struct Rows {
     /// Where the last row of each key is, among the first `indexed` rows.
     index: HashMap<Bytes, u32>,
     indexed: u32,
-    /// Where the first `sorted` rows are, see [`Rows::order`]. Each run has at most half the length of the one before.
+    /// Where the first `sorted` rows are, see [`Rows::order`]. Each run has at most half the length
+    /// of the one before.
     runs: Vec<Arc<Vec<u32>>>,
     sorted: u32,
 }
@@ -81,9 +83,11 @@ impl Rows {
                 one.iter().zip(key).take_while(|(left, right)| left == right).count()
             }
         });
-        let mut order: Vec<(u64, u32)> = keys().map(|key| leading(&key[common..])).zip(first..).collect();
-        order
-            .sort_unstable_by(|left, right| left.0.cmp(&right.0).then_with(|| self.compare(left.1, right.1)));
+        let mut order: Vec<(u64, u32)> =
+            keys().map(|key| leading(&key[common..])).zip(first..).collect();
+        order.sort_unstable_by(|left, right| {
+            left.0.cmp(&right.0).then_with(|| self.compare(left.1, right.1))
+        });
         order.into_iter().map(|(_, at)| at).collect()
     }
 
@@ -154,8 +158,8 @@ impl RecentRows {
         None
     }
 
-    /// The rows between the bounds in the state after `commit`, deleted rows included. Of equal keys in several parts,
-    /// the row in the last part counts.
+    /// The rows between the bounds in the state after `commit`, deleted rows included. Of equal
+    /// keys in several parts, the row in the last part counts.
     pub(super) fn range(
         self: &Arc<Self>,
         (from, to): Bounds<'_>,
@@ -182,7 +186,13 @@ impl RecentRows {
             let first = run.partition_point(|at| is_before(&rows.row(*at).key));
             let len = run[first..].partition_point(|at| !is_after(&rows.row(*at).key));
             let rest = first..first + len;
-            (len > 0).then(|| RecentRange { rows: self.clone(), run: run.clone(), rest, direction, commit })
+            (len > 0).then(|| RecentRange {
+                rows: self.clone(),
+                run: run.clone(),
+                rest,
+                direction,
+                commit,
+            })
         };
         rows.runs.iter().filter_map(part).collect()
     }
@@ -196,13 +206,14 @@ impl RecentRows {
         }
     }
 
-    /// The last row of each key, sorted by key, after [`RecentRows::close`]. A key that was written and deleted here is
-    /// left out, unless it `is_stored` elsewhere.
+    /// The last row of each key, sorted by key, after [`RecentRows::close`]. A key that was written
+    /// and deleted here is left out, unless it `is_stored` elsewhere.
     pub(super) fn last_rows(&self, is_stored: impl Fn(&[u8]) -> bool) -> Vec<Record> {
         let rows = self.read();
         let order = rows.order(0);
         let by_key = order.chunk_by(|one, other| rows.row(*one).key == rows.row(*other).key);
-        let last: Vec<(u32, bool)> = by_key.map(|versions| (versions[0], versions.len() > 1)).collect();
+        let last: Vec<(u32, bool)> =
+            by_key.map(|versions| (versions[0], versions.len() > 1)).collect();
         drop(rows);
         let record = |(at, was_written): (u32, bool)| {
             let rows = self.read();
@@ -247,7 +258,9 @@ impl Iterator for RecentRange {
             if versions.is_empty() {
                 return None;
             }
-            if let Some(row) = versions.iter().map(|at| rows.row(*at)).find(|row| row.number <= self.commit) {
+            if let Some(row) =
+                versions.iter().map(|at| rows.row(*at)).find(|row| row.number <= self.commit)
+            {
                 return Some((row.key.clone(), row.value.clone()));
             }
         }

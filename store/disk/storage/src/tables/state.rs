@@ -33,7 +33,10 @@ impl Buffer {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (TableId, &Arc<RecentRows>)> {
-        self.tables.iter().zip(0..=u8::MAX).filter_map(|(rows, table)| Some((TableId(table), rows.as_ref()?)))
+        self.tables
+            .iter()
+            .zip(0..=u8::MAX)
+            .filter_map(|(rows, table)| Some((TableId(table), rows.as_ref()?)))
     }
 
     /// The approximate memory of the rows; 0 if there are none.
@@ -56,7 +59,8 @@ impl CommittedState {
     /// Forgets buffers whose rows are in files, except for the `kept` newest full ones.
     pub(super) fn forget_written(&mut self, kept: usize) {
         let flushed = self.versions.newest().flushed;
-        let is_needed = |(at, buffer): &(usize, &Arc<Buffer>)| *at <= kept || buffer.after >= flushed;
+        let is_needed =
+            |(at, buffer): &(usize, &Arc<Buffer>)| *at <= kept || buffer.after >= flushed;
         let needed = self.buffers.iter().enumerate().filter(is_needed);
         self.buffers = Arc::new(needed.map(|(_, buffer)| buffer.clone()).collect());
     }
@@ -76,7 +80,12 @@ impl CommittedState {
         }
     }
 
-    pub(super) fn range(&self, table: TableId, keys: Bounds<'_>, direction: Direction) -> Rows<'static> {
+    pub(super) fn range(
+        &self,
+        table: TableId,
+        keys: Bounds<'_>,
+        direction: Direction,
+    ) -> Rows<'static> {
         if is_empty(keys) {
             return Box::new(std::iter::empty());
         }
@@ -92,8 +101,8 @@ impl CommittedState {
     }
 }
 
-/// The state of a registered reader. An idle keyspace keeps its last one for ever, so the worker takes its buffers
-/// away.
+/// The state of a registered reader. An idle keyspace keeps its last one for ever, so the worker
+/// takes its buffers away.
 pub(super) struct ReaderState(RwLock<CommittedState>);
 
 impl ReaderState {

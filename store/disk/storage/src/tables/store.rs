@@ -1,10 +1,12 @@
 //! The rows of a space, without a journal.
 //!
-//! **Problem.** The node's write-ahead log already contains every change, so a second journal would only cost time.
-//! **Idea.** New rows are in memory. Once they fill a buffer, or when the caller wants them to be durable, a worker
-//! writes them to files. After a crash, the tables continue from the files, and the node applies the rest of its log
-//! again. **Invariant.** The files contain the state after some commit: a buffer is closed between two commits, and the
-//! files of all tables are added together (see [`directory`](super::directory)).
+//! **Problem.** The node's write-ahead log already contains every change, so a second journal would
+//! only cost time.
+//! **Idea.** New rows are in memory. Once they fill a buffer, or when the caller wants them to be
+//! durable, a worker writes them to files. After a crash, the tables continue from the files, and
+//! the node applies the rest of its log again. **Invariant.** The files contain the state after
+//! some commit: a buffer is closed between two commits, and the files of all tables are added
+//! together (see [`directory`](super::directory)).
 
 use super::MAX_KEY_BYTES;
 use super::directory::Files;
@@ -18,12 +20,14 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// Commits wait while more full buffers than this are not written. A buffer with long rows counts as several.
+/// Commits wait while more full buffers than this are not written. A buffer with long rows counts
+/// as several.
 const MAX_FULL_BUFFERS: u64 = 3;
 
 /// Shared by the writer, the readers and the worker of a space.
 pub(super) struct Store {
-    /// The state after the last commit. Locked while a commit is incomplete. Commits add rows to its first buffer.
+    /// The state after the last commit. Locked while a commit is incomplete. Commits add rows to
+    /// its first buffer.
     newest: Mutex<CommittedState>,
     versions: Arc<Versions>,
     readers: Mutex<Vec<Weak<ReaderState>>>,
@@ -42,7 +46,8 @@ struct Work {
     full: VecDeque<(Arc<Buffer>, u64)>,
     /// The last commit that is in files.
     flushed: u64,
-    /// The number of requests to defragment, the last one that has ended, and the last one that has succeeded.
+    /// The number of requests to defragment, the last one that has ended, and the last one that has
+    /// succeeded.
     defragment_requested: u64,
     defragment_ended: u64,
     defragment_succeeded: u64,
@@ -105,7 +110,10 @@ impl Store {
     /// Makes all rows of `batch` visible at once.
     pub(super) fn commit(&self, batch: Batch) -> Result<(), TableError> {
         self.wait_until(|work| {
-            let full = work.full.iter().map(|(full, _)| full.len_bytes().div_ceil(self.buffer_bytes).max(1));
+            let full = work
+                .full
+                .iter()
+                .map(|(full, _)| full.len_bytes().div_ceil(self.buffer_bytes).max(1));
             full.sum::<u64>() <= MAX_FULL_BUFFERS
         })?;
         let mut newest = self.newest.hold();
@@ -128,7 +136,8 @@ impl Store {
         Ok(())
     }
 
-    /// Hands the newest rows to the worker. Returns the last commit that has changed rows, or a later one.
+    /// Hands the newest rows to the worker. Returns the last commit that has changed rows, or a
+    /// later one.
     fn close_buffer(&self, newest: &mut CommittedState) -> u64 {
         let full = newest.buffers[0].clone();
         if full.len_bytes() > 0 {
@@ -142,7 +151,8 @@ impl Store {
         newest.buffers[0].after
     }
 
-    /// Hands the newest rows to the worker if they delete others. Only tombstones in files free space.
+    /// Hands the newest rows to the worker if they delete others. Only tombstones in files free
+    /// space.
     pub(super) fn flush_deletes(&self) {
         if self.has_deletes.load(Ordering::Relaxed) {
             self.close_buffer(&mut self.newest.hold());
@@ -165,7 +175,11 @@ impl Store {
         };
         self.resume();
         self.wait_until(|work| work.defragment_ended >= request)?;
-        if self.work.hold().defragment_succeeded >= request { Ok(()) } else { Err(TableError::Full) }
+        if self.work.hold().defragment_succeeded >= request {
+            Ok(())
+        } else {
+            Err(TableError::Full)
+        }
     }
 
     /// Waits for the worker.
@@ -189,14 +203,18 @@ impl Store {
 
     /// Waits up to `timeout` for a job, and returns the jobs. `None` after [`Store::stop`].
     pub(super) fn jobs(&self, timeout: Duration) -> Option<Jobs> {
-        let defragment =
-            |work: &Work| Some(work.defragment_requested).filter(|last| *last > work.defragment_ended);
-        let waited = self.changed.wait_timeout_while(self.work.hold(), timeout, |work| work.is_idle());
+        let defragment = |work: &Work| {
+            Some(work.defragment_requested).filter(|last| *last > work.defragment_ended)
+        };
+        let waited =
+            self.changed.wait_timeout_while(self.work.hold(), timeout, |work| work.is_idle());
         let (work, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        (!work.is_over).then(|| Jobs { full: work.full.front().cloned(), defragment: defragment(&work) })
+        (!work.is_over)
+            .then(|| Jobs { full: work.full.front().cloned(), defragment: defragment(&work) })
     }
 
-    /// Keeps the worker until there is work, so that its thread can end. Returns it if there is work already.
+    /// Keeps the worker until there is work, so that its thread can end. Returns it if there is
+    /// work already.
     pub(super) fn park<W: Send + 'static>(&self, worker: W, run: fn(W)) -> Option<W> {
         let mut work = self.work.hold();
         if !work.is_idle() || self.has_deletes.load(Ordering::Relaxed) {
@@ -206,7 +224,8 @@ impl Store {
         None
     }
 
-    /// Wakes the worker, and gives it a thread if it is parked. If the system starts none, the tables fail.
+    /// Wakes the worker, and gives it a thread if it is parked. If the system starts none, the
+    /// tables fail.
     pub(super) fn resume(&self) {
         let mut work = self.work.hold();
         if let Some(worker) = work.parked.take() {
@@ -218,8 +237,9 @@ impl Store {
             match thread::Builder::new().name("tables".to_owned()).spawn(run) {
                 Ok(thread) => work.thread = Some(thread),
                 Err(source) => {
-                    work.failure =
-                        Some(TableError::Io { detail: format!("cannot start a thread: {source}").into() });
+                    work.failure = Some(TableError::Io {
+                        detail: format!("cannot start a thread: {source}").into(),
+                    });
                 }
             }
         }
@@ -264,8 +284,8 @@ impl Store {
         self.changed.notify_all();
     }
 
-    /// Ends the worker after its current step, and waits for that. Rows that are only in memory are lost, just as in
-    /// a crash.
+    /// Ends the worker after its current step, and waits for that. Rows that are only in memory are
+    /// lost, just as in a crash.
     pub(super) fn stop(&self) {
         let (parked, thread) = {
             let mut work = self.work.hold();

@@ -1,8 +1,8 @@
 //! Which files each reader sees.
 //!
-//! A merge changes no rows, so all readers continue with its result. A flush adds the rows of later commits, so older
-//! readers keep the files that they had. **Invariant:** a reader keeps at most one list of files, and the reader of
-//! the newest state keeps none.
+//! A merge changes no rows, so all readers continue with its result. A flush adds the rows of later
+//! commits, so older readers keep the files that they had. **Invariant:** a reader keeps at most
+//! one list of files, and the reader of the newest state keeps none.
 
 use super::directory::Files;
 use quorate_types::Lock;
@@ -55,7 +55,8 @@ impl Versions {
         drop(known);
     }
 
-    /// Keeps the state after `commit`, which must be the newest one, readable until [`Versions::remove_reader`].
+    /// Keeps the state after `commit`, which must be the newest one, readable until
+    /// [`Versions::remove_reader`].
     pub(super) fn add_reader(&self, commit: u64) {
         self.0.hold().readers.entry(commit).or_default().0 += 1;
     }

@@ -1,6 +1,7 @@
 //! Flushes and merges the files of a space. [`quorate_table::FileSet`] decides what is merged.
 //!
-//! A node can have hundreds of idle spaces, so the worker gives up its thread while it has nothing to do.
+//! A node can have hundreds of idle spaces, so the worker gives up its thread while it has nothing
+//! to do.
 
 use super::TableOptions;
 use super::directory::{Directory, Files};
@@ -15,17 +16,21 @@ use std::time::{Duration, Instant};
 
 /// How often an idle worker checks the free space.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// A worker keeps its thread while there is more garbage than this part of a buffer. A low disk needs that space.
+/// A worker keeps its thread while there is more garbage than this part of a buffer. A low disk
+/// needs that space.
 const GARBAGE_DIVISOR: u64 = 32;
-/// Deletes are flushed after this time, so that their space is freed even if nothing else is written.
+/// Deletes are flushed after this time, so that their space is freed even if nothing else is
+/// written.
 const DELETES_INTERVAL: Duration = Duration::from_secs(5);
-/// The last flushed buffer stays in memory for this time, because the next commits often read and replace its rows.
+/// The last flushed buffer stays in memory for this time, because the next commits often read and
+/// replace its rows.
 const FLUSHED_KEPT: Duration = Duration::from_secs(3);
 /// A smaller one may stay, so that the worker needs no thread for that time.
 const IDLE_BUFFER_MAX_BYTES: u64 = 16 << 10;
 /// The number of merge steps before each flush, while flushes outrun merges.
 const CATCH_UP_STEPS: usize = 8;
-/// A flush on a full disk is tried this often before the tables fail. Other threads free space meanwhile.
+/// A flush on a full disk is tried this often before the tables fail. Other threads free space
+/// meanwhile.
 const FLUSH_ATTEMPTS: usize = 20;
 const FLUSH_PAUSE: Duration = Duration::from_millis(100);
 
@@ -88,8 +93,10 @@ impl Worker {
             if !keeps_flushed {
                 self.store.forget_written();
             }
-            // The allocator returns memory after a second, and only on occasions such as the end of a thread.
-            let has_freed = self.flushed.extract_if(.., |buffer| Arc::strong_count(buffer) == 1).count() > 0;
+            // The allocator returns memory after a second, and only on occasions such as the end of
+            // a thread.
+            let has_freed =
+                self.flushed.extract_if(.., |buffer| Arc::strong_count(buffer) == 1).count() > 0;
             if self.defragmenting.is_none() && defragment.is_some() {
                 self.directory.files_mut().plan(MergeGoal::Defragment);
                 self.defragmenting = defragment;
@@ -101,8 +108,8 @@ impl Worker {
             if self.flushed_at.elapsed() >= DELETES_INTERVAL {
                 self.store.flush_deletes();
             }
-            let has_buffers =
-                keeps_flushed && self.flushed.iter().any(|buffer| buffer.len_bytes() > IDLE_BUFFER_MAX_BYTES);
+            let has_buffers = keeps_flushed
+                && self.flushed.iter().any(|buffer| buffer.len_bytes() > IDLE_BUFFER_MAX_BYTES);
             let may_free = has_freed
                 || has_buffers
                 || self.garbage_len_bytes(keeps_flushed) > self.buffer_bytes / GARBAGE_DIVISOR;
@@ -114,10 +121,15 @@ impl Worker {
         Ok(false)
     }
 
-    /// What it may be able to free later, in files and in memory. An older reader may keep the last buffer.
+    /// What it may be able to free later, in files and in memory. An older reader may keep the last
+    /// buffer.
     fn garbage_len_bytes(&self, keeps_flushed: bool) -> u64 {
-        let buffers =
-            self.flushed.iter().rev().skip(usize::from(!keeps_flushed)).map(|buffer| buffer.len_bytes());
+        let buffers = self
+            .flushed
+            .iter()
+            .rev()
+            .skip(usize::from(!keeps_flushed))
+            .map(|buffer| buffer.len_bytes());
         self.directory.files().garbage_len_bytes() + buffers.sum::<u64>()
     }
 
@@ -131,15 +143,19 @@ impl Worker {
         }
         let flush = |files: &mut Files, write: WriteFile<'_, _>| {
             for (table, rows) in buffer.iter() {
-                // A row that has lived only in this buffer needs no tombstone. Locks and queues leave many of these.
-                let records: Vec<Record> = rows.last_rows(|key| !matches!(files.get(table, key), Ok(None)));
+                // A row that has lived only in this buffer needs no tombstone. Locks and queues
+                // leave many of these.
+                let records: Vec<Record> =
+                    rows.last_rows(|key| !matches!(files.get(table, key), Ok(None)));
                 files.flush(table, &records, write)?;
             }
             Ok(true)
         };
         for attempt in 1.. {
             match self.directory.change(CompressionType::None, flush) {
-                Err(TableError::Full) if attempt < FLUSH_ATTEMPTS => std::thread::sleep(FLUSH_PAUSE),
+                Err(TableError::Full) if attempt < FLUSH_ATTEMPTS => {
+                    std::thread::sleep(FLUSH_PAUSE)
+                }
                 done => {
                     done?;
                     break;
@@ -163,13 +179,21 @@ impl Worker {
             self.end_defragmenting(true);
         }
         // Garbage must not use the space that writes need before they reach the reserve.
-        let headroom = free.map_or(u64::MAX, |free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
+        let headroom =
+            free.map_or(u64::MAX, |free| free.len_bytes.saturating_sub(free.reserve_len_bytes));
         let is_tight = is_low || self.directory.files().garbage_len_bytes() > headroom;
-        if !self.directory.files_mut().plan(if is_tight { MergeGoal::LowDisk } else { MergeGoal::Bounded }) {
+        if !self.directory.files_mut().plan(if is_tight {
+            MergeGoal::LowDisk
+        } else {
+            MergeGoal::Bounded
+        }) {
             return Ok(false);
         }
         let free_len_bytes = free.map_or(u64::MAX, |free| free.len_bytes);
-        match self.directory.change(CompressionType::Lz4, |files, write| files.merge(free_len_bytes, write)) {
+        match self
+            .directory
+            .change(CompressionType::Lz4, |files, write| files.merge(free_len_bytes, write))
+        {
             Ok(true) => {
                 self.store.on_merged(self.directory.files().clone());
                 Ok(true)

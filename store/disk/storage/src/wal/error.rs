@@ -8,7 +8,8 @@ use std::path::PathBuf;
 /// Why the log cannot be opened or written.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum WalError {
-    /// Acknowledged data is damaged or missing. From [`super::Wal::open`]: the log cannot say what it has lost.
+    /// Acknowledged data is damaged or missing. From [`super::Wal::open`]: the log cannot say what
+    /// it has lost.
     #[error("the log is damaged: {reason} ({file} at byte {offset})")]
     Corrupt { file: PathBuf, offset: u64, reason: &'static str },
     /// The log belongs to another node.
@@ -52,7 +53,11 @@ impl WalError {
             WalError::Stopped { cause } | WalError::Disk(cause) => cause,
             other => {
                 let source = std::io::Error::other(other.to_string());
-                DiskError::Failed { op: "use", path: PathBuf::from("the log"), source: source.into() }
+                DiskError::Failed {
+                    op: "use",
+                    path: PathBuf::from("the log"),
+                    source: source.into(),
+                }
             }
         }
     }

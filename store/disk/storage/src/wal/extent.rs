@@ -1,10 +1,13 @@
-//! How far the log reached: evidence against files that were truncated or removed while the node was down.
+//! How far the log reached: evidence against files that were truncated or removed while the node
+//! was down.
 //!
-//! **Problem:** a log whose end is missing looks like a shorter log. **Idea:** a small file beside the segments
-//! records, from time to time, what was durable at that moment. The log may have grown since then, but if it is
-//! shorter, acknowledged data was lost. **Invariant:** what is recorded was durable before.
+//! **Problem:** a log whose end is missing looks like a shorter log. **Idea:** a small file beside
+//! the segments records, from time to time, what was durable at that moment. The log may have grown
+//! since then, but if it is shorter, acknowledged data was lost. **Invariant:** what is recorded
+//! was durable before.
 //!
-//! The file also has an upper bound for the terms in the log. A node whose log has lost votes continues after it.
+//! The file also has an upper bound for the terms in the log. A node whose log has lost votes
+//! continues after it.
 //!
 //! ```text
 //! extent      [mirrored]: the fields of `Extent`
@@ -17,7 +20,8 @@ use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Term, layout};
 use std::path::{Path, PathBuf};
 
-/// A newer number of the next batch than that of the [`Extent`]. It survives the end of a process, and costs no sync.
+/// A newer number of the next batch than that of the [`Extent`]. It survives the end of a process,
+/// and costs no sync.
 pub(super) struct Progress(Box<dyn DiskFile>);
 
 impl Progress {
@@ -34,7 +38,11 @@ impl Progress {
         let mut content = [0; 12];
         let _ = self.0.read_at(0, &mut content);
         let (number, checksum) = content.split_first_chunk().expect("12 bytes");
-        if checksum == crc32c::crc32c(number).to_le_bytes() { u64::from_le_bytes(*number) } else { 0 }
+        if checksum == crc32c::crc32c(number).to_le_bytes() {
+            u64::from_le_bytes(*number)
+        } else {
+            0
+        }
     }
 
     pub(super) fn write(&self, next_batch: u64) {

@@ -1,8 +1,8 @@
 //! The log's bytes.
 //!
-//! Numbers in headers are little-endian; the records of a batch use the encoding of Raft messages (`raft::wire`).
-//! Headers and batches are aligned to 4096 bytes, so that writing a batch never changes a disk block with an
-//! acknowledged one.
+//! Numbers in headers are little-endian; the records of a batch use the encoding of Raft messages
+//! (`raft::wire`). Headers and batches are aligned to 4096 bytes, so that writing a batch never
+//! changes a disk block with an acknowledged one.
 //!
 //! ```text
 //! segment file   block 0   header
@@ -40,12 +40,13 @@
 //!  10 summary      true: the earlier segments are obsolete. false: this batch has described all groups
 //! ```
 //!
-//! The *outline* of a batch is its records without their commands. So a damaged batch loses no vote, and the index and
-//! term of each of its entries stay known.
+//! The *outline* of a batch is its records without their commands. So a damaged batch loses no
+//! vote, and the index and term of each of its entries stay known.
 //!
-//! Position and segment are part of the checksum. So a batch from an earlier use of a file, or one that the disk wrote
-//! to the wrong place, is invalid where it is found. Each batch also refers to the one before it, so a batch that the
-//! disk never wrote is noticed even if something valid is in its place.
+//! Position and segment are part of the checksum. So a batch from an earlier use of a file, or one
+//! that the disk wrote to the wrong place, is invalid where it is found. Each batch also refers to
+//! the one before it, so a batch that the disk never wrote is noticed even if something valid is in
+//! its place.
 
 use super::WalOptions;
 use quorate_consensus::raft::{Entry, HardState, LogWrite, Loss, Payload, SnapshotMeta};
@@ -66,7 +67,8 @@ pub(super) const BATCH_HEADER_BYTES: usize = 36;
 /// The first batch of a segment also contains what the groups need from earlier segments.
 const MAX_CLAIM_BYTES: usize = 2 * super::MAX_BATCH_BYTES;
 
-/// An outline of more entries in one record is not used, because a few bytes could claim any number.
+/// An outline of more entries in one record is not used, because a few bytes could claim any
+/// number.
 const MAX_OUTLINED_ENTRIES: usize = 1 << 20;
 
 const HARD_STATE: u8 = 1;
@@ -115,7 +117,12 @@ pub(super) enum HeaderError {
 
 impl SegmentHeader {
     pub(super) fn new(options: &WalOptions, sequence: u64, first: BatchId) -> Self {
-        SegmentHeader { cluster: options.cluster, node: options.node, sequence, first_batch: first.number }
+        SegmentHeader {
+            cluster: options.cluster,
+            node: options.node,
+            sequence,
+            first_batch: first.number,
+        }
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
@@ -145,7 +152,12 @@ impl SegmentHeader {
         }
         let cluster = ClusterId(u64_at(block, 16));
         let node = NodeId(u64_at(block, 24));
-        Ok(SegmentHeader { cluster, node, sequence: u64_at(block, 32), first_batch: u64_at(block, 40) })
+        Ok(SegmentHeader {
+            cluster,
+            node,
+            sequence: u64_at(block, 32),
+            first_batch: u64_at(block, 40),
+        })
     }
 }
 
@@ -200,10 +212,11 @@ impl Batch {
         BATCH_HEADER_BYTES + self.outline.len() + self.previous_outline.len() + self.bytes.len()
     }
 
-    /// Adds the header and pads to whole blocks. The batch is then valid only at `offset` of that segment. Returns it
-    /// with its checksum.
+    /// Adds the header and pads to whole blocks. The batch is then valid only at `offset` of that
+    /// segment. Returns it with its checksum.
     pub(super) fn finish(&mut self, segment: u64, offset: u64, id: BatchId) -> (&[u8], u32) {
-        let length = |len_bytes| u32::try_from(len_bytes).expect("a batch is limited to less").to_le_bytes();
+        let length =
+            |len_bytes| u32::try_from(len_bytes).expect("a batch is limited to less").to_le_bytes();
         let head = [
             &BATCH_MAGIC[..],
             &[0; 4],
@@ -241,14 +254,18 @@ impl Batch {
         }
         put_kind(&mut self.bytes, ENTRIES, group);
         write.entries.encode(&mut self.bytes);
-        let is_command = |entry: &Entry| matches!(entry.payload, Payload::Command(_) | Payload::Damaged);
+        let is_command =
+            |entry: &Entry| matches!(entry.payload, Payload::Command(_) | Payload::Damaged);
         let runs = || {
-            write.entries.chunk_by(|one, next| one.term == next.term && is_command(one) && is_command(next))
+            write
+                .entries
+                .chunk_by(|one, next| one.term == next.term && is_command(one) && is_command(next))
         };
         put_kind(&mut self.outline, RUNS, group);
         self.outline.put_varint(runs().count() as u64);
         for run in runs() {
-            let payload = if is_command(&run[0]) { Payload::Damaged } else { run[0].payload.clone() };
+            let payload =
+                if is_command(&run[0]) { Payload::Damaged } else { run[0].payload.clone() };
             (Entry { payload, ..run[0] }, run.len() as u64).encode(&mut self.outline);
         }
     }
@@ -304,19 +321,27 @@ pub(super) fn claim(block: &[u8]) -> Option<BatchClaim> {
     }
     let len_bytes = BATCH_HEADER_BYTES + u32_at(block, 20) as usize;
     let id = BatchId { number: u64_at(block, 8), previous: u32_at(block, 16) };
-    (len_bytes <= MAX_CLAIM_BYTES).then_some(BatchClaim { id, checksum: u32_at(block, 4), len_bytes })
+    (len_bytes <= MAX_CLAIM_BYTES).then_some(BatchClaim {
+        id,
+        checksum: u32_at(block, 4),
+        len_bytes,
+    })
 }
 
 /// Whether `batch`, header and records, was written at `offset` of that segment.
 pub(super) fn is_valid(batch: &[u8], segment: u64, offset: u64) -> bool {
-    u32_at(batch, 4) == batch_crc(segment, offset, &batch[8..]) && outlines(batch)[1].end <= batch.len()
+    u32_at(batch, 4) == batch_crc(segment, offset, &batch[8..])
+        && outlines(batch)[1].end <= batch.len()
 }
 
 /// Whether this is the header of batch `id`, even if one of its fields is damaged.
 pub(super) fn resembles(header: &[u8], id: BatchId) -> bool {
     header.len() == BATCH_HEADER_BYTES && {
-        let matches =
-            [&header[..4] == BATCH_MAGIC, u64_at(header, 8) == id.number, u32_at(header, 16) == id.previous];
+        let matches = [
+            &header[..4] == BATCH_MAGIC,
+            u64_at(header, 8) == id.number,
+            u32_at(header, 16) == id.previous,
+        ];
         matches.into_iter().filter(|matches| *matches).count() >= 2
     }
 }
@@ -372,7 +397,8 @@ pub(super) enum Record {
 /// Records, each with its place.
 pub(super) type Records = Vec<(GroupId, Record, Range<usize>)>;
 
-/// The records of a valid batch, each with its place in the batch. Payloads share the memory of `batch`.
+/// The records of a valid batch, each with its place in the batch. Payloads share the memory of
+/// `batch`.
 pub(super) fn records(batch: &Bytes) -> Result<Records, DecodeError> {
     records_from(batch, outlines(batch)[1].end.min(batch.len()))
 }
@@ -414,7 +440,9 @@ fn expand(runs: &[(Entry, u64)]) -> Result<Vec<Entry>, DecodeError> {
         if *count > (MAX_OUTLINED_ENTRIES - entries.len()) as u64 {
             return Err(DecodeError::Invalid { field: "runs" });
         }
-        entries.extend((0..*count).map(|at| Entry { index: LogIndex(first.index.0 + at), ..first.clone() }));
+        entries.extend(
+            (0..*count).map(|at| Entry { index: LogIndex(first.index.0 + at), ..first.clone() }),
+        );
     }
     Ok(entries)
 }

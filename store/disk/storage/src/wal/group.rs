@@ -1,8 +1,8 @@
-//! Summary of one group's log without its entries: enough to determine the term and members of a snapshot at any
-//! position.
+//! Summary of one group's log without its entries: enough to determine the term and members of a
+//! snapshot at any position.
 //!
-//! **Invariant:** `floor.index <= last`; `terms` contains the first position of each run of equal terms above the
-//! floor, ascending.
+//! **Invariant:** `floor.index <= last`; `terms` contains the first position of each run of equal
+//! terms above the floor, ascending.
 
 use super::replay::RecoveredGroup;
 use quorate_consensus::raft::{Configuration, Entry, HardState, Loss, Payload, SnapshotMeta};
@@ -22,7 +22,8 @@ pub(super) struct GroupLog {
 
 impl GroupLog {
     pub(super) fn restored(group: &RecoveredGroup) -> Self {
-        let mut log = GroupLog { hard_state: group.hard_state, loss: group.loss, ..GroupLog::default() };
+        let mut log =
+            GroupLog { hard_state: group.hard_state, loss: group.loss, ..GroupLog::default() };
         log.reset(group.snapshot.clone());
         log.append(&group.entries);
         log.commit = group.commit;
@@ -53,7 +54,11 @@ impl GroupLog {
     /// Replaces the log from the position of the first entry on.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first().map(|entry| entry.index) else { return };
-        assert!(first > self.floor.index, "entry {first} is at or below the floor {}", self.floor.index);
+        assert!(
+            first > self.floor.index,
+            "entry {first} is at or below the floor {}",
+            self.floor.index
+        );
         assert!(first <= self.last.next(), "entry {first} leaves a gap after {}", self.last);
         self.terms.retain(|(index, _)| *index < first);
         self.configurations.retain(|(index, _)| *index < first);
@@ -71,7 +76,8 @@ impl GroupLog {
         self.last = expected.previous();
     }
 
-    /// Raises the floor to `upto`, or to the end of the log if that is lower. Returns the new floor, if it changed.
+    /// Raises the floor to `upto`, or to the end of the log if that is lower. Returns the new
+    /// floor, if it changed.
     pub(super) fn compact(&mut self, upto: LogIndex) -> Option<&SnapshotMeta> {
         let upto = upto.min(self.last);
         if upto <= self.floor.index {
@@ -79,7 +85,8 @@ impl GroupLog {
         }
         self.floor.index = upto;
         let covered = self.terms.partition_point(|(index, _)| *index <= upto);
-        self.floor.term = self.terms[..covered].last().expect("every entry above the floor has a term").1;
+        self.floor.term =
+            self.terms[..covered].last().expect("every entry above the floor has a term").1;
         // The last covered run may continue above the floor.
         self.terms.drain(..if self.last > upto { covered - 1 } else { covered });
         let covered = self.configurations.partition_point(|(index, _)| *index <= upto);
@@ -135,6 +142,9 @@ mod tests {
         log.append(&[entry(9, 2)]);
         assert_eq!(log.last(), LogIndex(9));
         let floor = log.compact(LogIndex(20)).expect("it rose");
-        assert_eq!((floor.index, floor.term, floor.configuration.voters()), (LogIndex(9), Term(2), &[][..]));
+        assert_eq!(
+            (floor.index, floor.term, floor.configuration.voters()),
+            (LogIndex(9), Term(2), &[][..])
+        );
     }
 }

@@ -1,20 +1,21 @@
 //! The write-ahead log, which makes acknowledged writes durable.
 //!
-//! Many Raft groups append at the same time, and one `fdatasync` costs as much for one entry as for a thousand. So all
-//! groups of a node share one log: the caller collects writes, [`Wal::append`] encodes them into one buffer, and
-//! [`Wal::sync`] writes the buffer as one batch with a checksum, with one write and one sync. Batches follow one
-//! another in segment files, which are deleted once no group needs them.
+//! Many Raft groups append at the same time, and one `fdatasync` costs as much for one entry as for
+//! a thousand. So all groups of a node share one log: the caller collects writes, [`Wal::append`]
+//! encodes them into one buffer, and [`Wal::sync`] writes the buffer as one batch with a checksum,
+//! with one write and one sync. Batches follow one another in segment files, which are deleted once
+//! no group needs them.
 //!
-//! **Invariant:** a batch is written only after all earlier ones are durable. So a valid batch proves that everything
-//! before it was acknowledged. This is how recovery distinguishes a write that a power failure interrupted from damage
-//! ([`recovery`] has the rules).
+//! **Invariant:** a batch is written only after all earlier ones are durable. So a valid batch
+//! proves that everything before it was acknowledged. This is how recovery distinguishes a write
+//! that a power failure interrupted from damage ([`recovery`] has the rules).
 //!
-//! **Invariant:** the first batch of each segment repeats, for every group, what recovery needs from earlier segments.
-//! So these can be deleted as soon as all their entries are at or below the floor of their group. They stay
-//! longer if other members need their entries: see [`Wal::retain`].
+//! **Invariant:** the first batch of each segment repeats, for every group, what recovery needs
+//! from earlier segments. So these can be deleted as soon as all their entries are at or below the
+//! floor of their group. They stay longer if other members need their entries: see [`Wal::retain`].
 //!
-//! After a failed write or sync, the log stops: it is unknown what is on the disk until it is read again, so nothing
-//! may be appended (Rebello et al., USENIX ATC 2020).
+//! After a failed write or sync, the log stops: it is unknown what is on the disk until it is read
+//! again, so nothing may be appended (Rebello et al., USENIX ATC 2020).
 
 mod coverage_points;
 mod error;
@@ -54,12 +55,13 @@ use usage::Usage;
 pub const MAX_BATCH_BYTES: usize = 1 << 30;
 /// The memory of the buffer is freed after a batch that was larger than this.
 const KEPT_BUFFER_BYTES: usize = 4 << 20;
-/// How far beyond the end of the log [`Wal::maintain`] writes zeros, so that a sync need not wait for the file system
-/// to allocate blocks.
+/// How far beyond the end of the log [`Wal::maintain`] writes zeros, so that a sync need not wait
+/// for the file system to allocate blocks.
 const FILL_AHEAD_BYTES: u64 = 8 << 20;
 /// How many of these zeros one call writes.
 const FILL_STEP_BYTES: u64 = 1 << 20;
-/// With more segments than this, entries of idle groups in the oldest one are written again, so that it can be deleted.
+/// With more segments than this, entries of idle groups in the oldest one are written again, so
+/// that it can be deleted.
 const MAX_PINNED_SEGMENTS: usize = 6;
 /// Maximum number of segments that one step deletes.
 const RETIRED_AT_A_TIME: usize = 8;
@@ -133,8 +135,8 @@ impl Wal {
     /// anymore.
     ///
     /// # Panics
-    /// If the entries have gaps, among themselves or after the end of the log, or start at or below the floor of the
-    /// group.
+    /// If the entries have gaps, among themselves or after the end of the log, or start at or below
+    /// the floor of the group.
     pub fn append(&mut self, group: GroupId, write: &LogWrite) -> Result<(), WalError> {
         self.check_running()?;
         let len_bytes: usize = write.entries.iter().map(Entry::len_bytes).sum();
@@ -160,8 +162,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes what was appended, and makes it durable. Costs one write and one sync; at the end of a segment, also a
-    /// rename.
+    /// Writes what was appended, and makes it durable. Costs one write and one sync; at the end of
+    /// a segment, also a rename.
     ///
     /// # Errors
     /// [`WalError::Stopped`]: whether data appended since the last sync is durable is unknown until the log is opened
@@ -184,8 +186,8 @@ impl Wal {
         written.map_err(|error| self.stop(error))
     }
 
-    /// Entries of `group` up to and including `upto` are no longer needed. They may still exist after a restart, until
-    /// the next sync. Positions after the end of the log are ignored.
+    /// Entries of `group` up to and including `upto` are no longer needed. They may still exist
+    /// after a restart, until the next sync. Positions after the end of the log are ignored.
     ///
     /// # Errors
     /// [`WalError::Stopped`].
@@ -197,8 +199,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Records that the entries of `group` up to and including `index` are committed. This is durable with the next
-    /// sync. Positions after the end of the log are ignored.
+    /// Records that the entries of `group` up to and including `index` are committed. This is
+    /// durable with the next sync. Positions after the end of the log are ignored.
     ///
     /// # Errors
     /// [`WalError::Stopped`].
@@ -214,8 +216,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Nothing of `group` is needed any more, not even its votes. It may exist again after a restart, until the next
-    /// sync.
+    /// Nothing of `group` is needed any more, not even its votes. It may exist again after a
+    /// restart, until the next sync.
     ///
     /// # Errors
     /// [`WalError::Stopped`].
@@ -229,9 +231,10 @@ impl Wal {
         Ok(())
     }
 
-    /// Executes one short step of maintenance: syncs what was appended, deletes unneeded segments, allocates space
-    /// after the end of the log, or marks the last batch as synced. Call this after responding to clients; call it
-    /// again at once if it returns true and there is nothing else to do.
+    /// Executes one short step of maintenance: syncs what was appended, deletes unneeded segments,
+    /// allocates space after the end of the log, or marks the last batch as synced. Call this after
+    /// responding to clients; call it again at once if it returns true and there is nothing else to
+    /// do.
     ///
     /// # Errors
     /// [`WalError::Stopped`].
@@ -255,8 +258,8 @@ impl Wal {
         marked.map_err(|error| self.stop(error))
     }
 
-    /// Begins a new segment, because one of the files is damaged. The old ones are deleted as soon as this node no
-    /// longer needs their entries, even if other members do.
+    /// Begins a new segment, because one of the files is damaged. The old ones are deleted as soon
+    /// as this node no longer needs their entries, even if other members do.
     ///
     /// # Errors
     /// [`WalError::Stopped`], as [`Wal::sync`].
@@ -273,7 +276,8 @@ impl Wal {
         self.usage.oldest() <= self.damaged_upto
     }
 
-    /// The number of the next batch. It grows with each sync, and never returns to a number whose batch was lost.
+    /// The number of the next batch. It grows with each sync, and never returns to a number whose
+    /// batch was lost.
     #[must_use]
     pub fn next_batch(&self) -> u64 {
         self.next_batch.number
@@ -317,7 +321,9 @@ impl Wal {
     }
 
     fn check_running(&self) -> Result<(), WalError> {
-        self.stopped.as_ref().map_or(Ok(()), |cause| Err(WalError::Stopped { cause: cause.clone() }))
+        self.stopped
+            .as_ref()
+            .map_or(Ok(()), |cause| Err(WalError::Stopped { cause: cause.clone() }))
     }
 
     fn stop(&mut self, cause: DiskError) -> WalError {
@@ -338,7 +344,8 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes the batch as the first one of a new segment, together with what the groups need from earlier ones.
+    /// Writes the batch as the first one of a new segment, together with what the groups need from
+    /// earlier ones.
     fn roll(&mut self) -> Result<(), DiskError> {
         for (group, log) in &self.groups {
             self.batch.put_floor(*group, log.floor());
@@ -349,7 +356,11 @@ impl Wal {
             bug!(ROLL_FORGETS_HARD_STATE, continue);
             self.batch.put_write(
                 *group,
-                &LogWrite { hard_state: Some(log.hard_state), loss: Some(log.loss), ..LogWrite::default() },
+                &LogWrite {
+                    hard_state: Some(log.hard_state),
+                    loss: Some(log.loss),
+                    ..LogWrite::default()
+                },
             );
         }
         self.batch.put_summary(false);
@@ -384,7 +395,8 @@ impl Wal {
         }
         if self.usage.segment_count() > MAX_PINNED_SEGMENTS
             && self.usage.oldest() > self.damaged_upto
-            && let Some((idle, newest)) = self.usage.idle_keepers(RECENT_SEGMENTS, |group| self.floor(group))
+            && let Some((idle, newest)) =
+                self.usage.idle_keepers(RECENT_SEGMENTS, |group| self.floor(group))
         {
             self.move_entries(&idle, newest)?;
             return Ok(true);
@@ -392,9 +404,10 @@ impl Wal {
         if self.fill_ahead()? {
             return Ok(true);
         }
-        // While the recorded length is beyond the end of the log, a file that was truncated anywhere in its used part
-        // is shorter.
-        let is_grown = self.noted.len_bytes < self.active.len_bytes.min(self.end + FILL_AHEAD_BYTES / 2);
+        // While the recorded length is beyond the end of the log, a file that was truncated
+        // anywhere in its used part is shorter.
+        let is_grown =
+            self.noted.len_bytes < self.active.len_bytes.min(self.end + FILL_AHEAD_BYTES / 2);
         if (self.noted.sequence != self.active.sequence || is_grown) && self.try_note_extent()? {
             return Ok(true);
         }
@@ -409,7 +422,8 @@ impl Wal {
         let before = self.usage.segment_count();
         // Few at a time, because appends wait for this.
         while let Some(oldest) = self.usage.unneeded(|group| self.floor(group))
-            && (oldest <= self.damaged_upto || !self.usage.is_retained(&self.retentions, self.limits))
+            && (oldest <= self.damaged_upto
+                || !self.usage.is_retained(&self.retentions, self.limits))
             && before - self.usage.segment_count() < RETIRED_AT_A_TIME
         {
             let max_spare_bytes =
@@ -424,13 +438,14 @@ impl Wal {
         Ok(self.usage.segment_count() < before)
     }
 
-    /// Writes the entries of idle groups again, which have none in segments after `newest`: an idle group must not keep
-    /// every segment that was written after its last entry.
+    /// Writes the entries of idle groups again, which have none in segments after `newest`: an idle
+    /// group must not keep every segment that was written after its last entry.
     fn move_entries(&mut self, idle: &[GroupId], newest: u64) -> Result<(), DiskError> {
         coverage_points::IDLE_MOVED.reach();
         let mut logs = replay::Logs::starting_at(self.usage.oldest());
         for sequence in self.usage.oldest()..=newest {
-            let apply = |_, batch: &_| format::records(batch).map(|records| logs.apply(sequence, records));
+            let apply =
+                |_, batch: &_| format::records(batch).map(|records| logs.apply(sequence, records));
             let offsets = BLOCK_BYTES..self.usage.end_of(sequence);
             match scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, offsets, apply) {
                 Err(WalError::Corrupt { .. } | WalError::Disk(DiskError::NotFound { .. })) => {
@@ -463,7 +478,11 @@ impl Wal {
         if step == 0 || from + step > wanted {
             return Ok(false);
         }
-        match self.active.file.write_zeros(from, usize::try_from(step).expect("a step fits into memory")) {
+        match self
+            .active
+            .file
+            .write_zeros(from, usize::try_from(step).expect("a step fits into memory"))
+        {
             // The zeros only make syncs faster. Batches that still fit can free space.
             Err(DiskError::Full { .. }) => return Ok(false),
             written => written?,
@@ -473,8 +492,8 @@ impl Wal {
         Ok(true)
     }
 
-    /// Records the end of the log, once that is durable. Returns false if the disk is full; then the old record
-    /// remains, which is still true.
+    /// Records the end of the log, once that is durable. Returns false if the disk is full; then
+    /// the old record remains, which is still true.
     fn try_note_extent(&mut self) -> Result<bool, DiskError> {
         match self.note_extent() {
             // The first record cannot wait for free space: the next start would take it for lost.
@@ -485,7 +504,8 @@ impl Wal {
 
     fn note_extent(&mut self) -> Result<(), DiskError> {
         segment::sync(self.active.file.as_ref())?;
-        let term_max = self.noted.term_max.max(Term(self.newest_term.0.saturating_add(TERMS_AHEAD)));
+        let term_max =
+            self.noted.term_max.max(Term(self.newest_term.0.saturating_add(TERMS_AHEAD)));
         let Segment { sequence, len_bytes, .. } = self.active;
         let extent = Extent { sequence, len_bytes, next_batch: self.next_batch.number, term_max };
         if extent != self.noted {
@@ -495,14 +515,15 @@ impl Wal {
         Ok(())
     }
 
-    /// Writes an empty batch where the next one will be, unsynced. If the last batch is damaged later, this proves that
-    /// it had been synced.
+    /// Writes an empty batch where the next one will be, unsynced. If the last batch is damaged
+    /// later, this proves that it had been synced.
     fn mark(&mut self) -> Result<(), DiskError> {
         if self.marked {
             return Ok(());
         }
 
-        // The last mark of a segment can end after its usual size. Without it, the last batch would have one outline.
+        // The last mark of a segment can end after its usual size. Without it, the last batch would
+        // have one outline.
         let mut mark = self.batch.mark();
         let (bytes, _) = mark.finish(self.active.sequence, self.end, self.next_batch);
         match self.active.file.write_at(self.end, bytes) {

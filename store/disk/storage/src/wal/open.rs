@@ -26,7 +26,8 @@ pub enum LogFiles {
     Missing,
     /// Segments without the extent. Nothing shows whether they are complete.
     OnlySegments,
-    /// At least the extent, which bounds what the segments can have lost. Every log that was open has it.
+    /// At least the extent, which bounds what the segments can have lost. Every log that was open
+    /// has it.
     WithExtent,
 }
 
@@ -52,12 +53,17 @@ impl LogFiles {
 }
 
 impl Wal {
-    /// Opens the log in `dir`, or creates it, and returns its content. All of that is durable, including data that was
-    /// unsynced before a crash, and the records of what is damaged. The caller holds the lock of the data directory.
+    /// Opens the log in `dir`, or creates it, and returns its content. All of that is durable,
+    /// including data that was unsynced before a crash, and the records of what is damaged. The
+    /// caller holds the lock of the data directory.
     ///
     /// # Errors
     /// [`WalError`]; nothing that the log contains was lost.
-    pub fn open(disk: Arc<dyn Disk>, dir: &Path, options: WalOptions) -> Result<(Wal, Recovered), WalError> {
+    pub fn open(
+        disk: Arc<dyn Disk>,
+        dir: &Path,
+        options: WalOptions,
+    ) -> Result<(Wal, Recovered), WalError> {
         disk.create_dir(dir)?;
         let unknown = || WalError::Corrupt {
             file: Extent::path(dir),
@@ -85,8 +91,8 @@ impl Wal {
         let last = last_batch.expect("a log without damage has a batch");
         let active = Segment::open(disk.as_ref(), dir, sequences[sequences.len() - 1])?;
         coverage_points::LAST_BATCH_REWRITTEN.reach();
-        // If a sync failed before the restart, the last batch may be only in the page cache, marked as clean: writing
-        // it again makes the kernel write it.
+        // If a sync failed before the restart, the last batch may be only in the page cache, marked
+        // as clean: writing it again makes the kernel write it.
         let mut blocks = last.bytes.to_vec();
         blocks.resize((last.end() - last.offset) as usize, 0);
         active.file.write_at(last.offset, &blocks)?;
@@ -105,7 +111,11 @@ impl Wal {
             end: last.end(),
             next_batch: last.next,
             batch: Batch::after(last.outline()),
-            groups: recovered.groups.iter().map(|(id, group)| (*id, GroupLog::restored(group))).collect(),
+            groups: recovered
+                .groups
+                .iter()
+                .map(|(id, group)| (*id, GroupLog::restored(group)))
+                .collect(),
             usage,
             retentions: BTreeMap::new(),
             limits: RetentionLimits::NONE,
@@ -153,8 +163,8 @@ fn rewrite(
     let Recovered { groups, doubtful, damage, .. } = damaged.recovered;
     noted.term_max = noted.term_max.max(Term(newest_term(&groups).0.saturating_add(TERMS_AHEAD)));
     noted.write(disk, dir)?;
-    let number =
-        noted.next_batch.max(damaged.last_batch.map_or(0, |last| last.next.number)) + SKIPPED_BATCHES;
+    let number = noted.next_batch.max(damaged.last_batch.map_or(0, |last| last.next.number))
+        + SKIPPED_BATCHES;
     write_first_segment(
         disk,
         dir,
@@ -182,11 +192,17 @@ fn write_first_segment(
     batch.put_summary(true);
     for (id, group) in groups {
         let promises = group.promises();
-        batch.put_write(id, &LogWrite { reset: Some(group.snapshot), entries: group.entries, ..promises });
+        batch.put_write(
+            id,
+            &LogWrite { reset: Some(group.snapshot), entries: group.entries, ..promises },
+        );
         batch.put_commit(id, group.commit);
     }
     batch.put_summary(false);
-    let (bytes, _) =
-        batch.finish(header.sequence, BLOCK_BYTES, BatchId { number: header.first_batch, previous: 0 });
+    let (bytes, _) = batch.finish(
+        header.sequence,
+        BLOCK_BYTES,
+        BatchId { number: header.first_batch, previous: 0 },
+    );
     Segment::create(disk, dir, header, bytes).map(drop)
 }

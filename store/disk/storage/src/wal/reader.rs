@@ -1,10 +1,11 @@
 //! Keeps and reads old entries for members that are behind.
 //!
-//! All groups share the segments, so the entries of one group are scattered over them. The first read of a segment
-//! scans it, and builds an index of the records of all groups. Later reads fetch only the records of their group.
+//! All groups share the segments, so the entries of one group are scattered over them. The first
+//! read of a segment scans it, and builds an index of the records of all groups. Later reads fetch
+//! only the records of their group.
 //!
-//! **Invariant:** each record is checked against the checksum that it had in its valid batch. So a segment can be
-//! deleted or reused during a read.
+//! **Invariant:** each record is checked against the checksum that it had in its valid batch. So a
+//! segment can be deleted or reused during a read.
 
 use super::format::{self, BLOCK_BYTES, Record};
 use super::{Wal, WalError, scan, segment};
@@ -33,8 +34,8 @@ impl RetentionLimits {
         RetentionLimits { progressing_bytes: u64::MAX, stalled_bytes: u64::MAX };
 }
 
-/// A read visits at most this many segments. Beside busy groups, a quiet one has few entries in each, and a member
-/// would need a round trip and a sync for each segment.
+/// A read visits at most this many segments. Beside busy groups, a quiet one has few entries in
+/// each, and a member would need a round trip and a sync for each segment.
 const SEGMENTS_PER_READ: usize = 4;
 
 /// Where some entries of a group are.
@@ -52,7 +53,8 @@ struct InSegment {
 }
 
 impl Wal {
-    /// Keeps entries of `group` below its floor while other members need them, up to the limits. This is not durable.
+    /// Keeps entries of `group` below its floor while other members need them, up to the limits.
+    /// This is not durable.
     pub fn retain(&mut self, group: GroupId, retention: Retention) {
         self.retentions.insert(group, retention);
     }
@@ -74,7 +76,8 @@ impl Wal {
         self.written_bytes
     }
 
-    /// Where the synced entries from `first` up to at most `last` are. `None` if no segment can contain `first`.
+    /// Where the synced entries from `first` up to at most `last` are. `None` if no segment can
+    /// contain `first`.
     #[must_use]
     pub fn locate(&self, group: GroupId, first: LogIndex, last: LogIndex) -> Option<Location> {
         let find = |first| {
@@ -161,7 +164,8 @@ pub struct WalReader {
 }
 
 impl WalReader {
-    /// The first entry of `location`, and the following ones up to `max_bytes`. Empty if the log no longer has it.
+    /// The first entry of `location`, and the following ones up to `max_bytes`. Empty if the log no
+    /// longer has it.
     ///
     /// # Errors
     /// [`WalError`] if the segment cannot be read or is damaged. The log is unchanged.
@@ -186,10 +190,16 @@ impl WalReader {
         Ok(found)
     }
 
-    fn read_segment(&mut self, location: InSegment, max_bytes: usize) -> Result<Vec<Entry>, WalError> {
+    fn read_segment(
+        &mut self,
+        location: InSegment,
+        max_bytes: usize,
+    ) -> Result<Vec<Entry>, WalError> {
         let path = segment::path(&self.dir, location.sequence);
         match self.update_index(location).and_then(|()| self.read_indexed(location, max_bytes)) {
-            Err(_) if matches!(self.disk.open(&path), Err(DiskError::NotFound { .. })) => Ok(Vec::new()),
+            Err(_) if matches!(self.disk.open(&path), Err(DiskError::NotFound { .. })) => {
+                Ok(Vec::new())
+            }
             read => read,
         }
     }
@@ -200,8 +210,12 @@ impl WalReader {
     /// [`WalError`] if it is damaged, or if the log has deleted it meanwhile.
     pub fn verify(&self, (sequence, end): (u64, u64)) -> Result<(), WalError> {
         let segment = scan::SegmentReader::open(self.disk.as_ref(), &self.dir, sequence)?;
-        segment.header()?.ok_or_else(|| segment.corrupt(0, "the header of a segment is damaged"))?;
-        scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, BLOCK_BYTES..end, |_, _| Ok(()))
+        segment
+            .header()?
+            .ok_or_else(|| segment.corrupt(0, "the header of a segment is damaged"))?;
+        scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, BLOCK_BYTES..end, |_, _| {
+            Ok(())
+        })
     }
 
     /// Frees the memory of the indexes.
@@ -221,9 +235,13 @@ impl WalReader {
         let mut index = known.and_then(|at| self.indexes.remove(at)).unwrap_or_else(new);
         if index.end < end {
             let offsets = index.end..end;
-            scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, offsets, |offset, batch| {
-                index.add(offset, batch)
-            })?;
+            scan::for_each_batch(
+                self.disk.as_ref(),
+                &self.dir,
+                sequence,
+                offsets,
+                |offset, batch| index.add(offset, batch),
+            )?;
             let mut records: usize = self.indexes.iter().chain([&index]).map(Index::len).sum();
             while records > INDEXED_RECORDS_MAX
                 && let Some(oldest) = self.indexes.pop_front()
@@ -239,7 +257,8 @@ impl WalReader {
         let InSegment { group, first, last, sequence, .. } = location;
         let index = self.indexes.back().expect("the index was just updated");
         let records = index.groups.get(&group).map_or(&[][..], Vec::as_slice);
-        let Some(start) = records.partition_point(|record| record.first <= first).checked_sub(1) else {
+        let Some(start) = records.partition_point(|record| record.first <= first).checked_sub(1)
+        else {
             return Ok(Vec::new());
         };
         let path = segment::path(&self.dir, sequence);

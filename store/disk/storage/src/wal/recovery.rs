@@ -1,7 +1,7 @@
 //! Reads the log after a restart, and finds out what the disk has lost.
 //!
-//! A batch is written only after all earlier ones are durable. So a valid batch proves that all batches before it were
-//! acknowledged, and so do the records of the log's length.
+//! A batch is written only after all earlier ones are durable. So a valid batch proves that all
+//! batches before it were acknowledged, and so do the records of the log's length.
 //!
 //! | what is invalid | what is lost | what the group gets |
 //! |---|---|---|
@@ -10,10 +10,12 @@
 //! | several in the last segment, or the end of the log | anything | a [`Loss`] up to the bound for terms |
 //! | the last batch, without such a proof | nothing, if a power failure has interrupted it | a [`Loss`] that is not certain |
 //!
-//! Sectors of an interrupted batch may have reached the disk in any order. Its bytes need not be erased: the next batch
-//! has the same number and place and overwrites its start, and no part of the rest can look like a batch.
+//! Sectors of an interrupted batch may have reached the disk in any order. Its bytes need not be
+//! erased: the next batch has the same number and place and overwrites its start, and no part of
+//! the rest can look like a batch.
 //!
-//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.3; ADR 52.
+//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.3;
+//! ADR 52.
 
 use super::error::WalError;
 use super::extent::Extent;
@@ -35,9 +37,11 @@ pub struct Recovered {
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// By group, the terms up to its snapshot, as far as the segments show them.
     pub compacted_terms: BTreeMap<GroupId, CompactedTerms>,
-    /// The last batch, if it was dropped: a crash has interrupted it, or the disk has damaged it since.
+    /// The last batch, if it was dropped: a crash has interrupted it, or the disk has damaged it
+    /// since.
     pub doubtful: Option<Damage>,
-    /// The first damage to acknowledged data. The log was written again, and its old files were set aside.
+    /// The first damage to acknowledged data. The log was written again, and its old files were set
+    /// aside.
     pub damage: Option<Damage>,
 }
 
@@ -91,8 +95,8 @@ struct Replay<'a> {
     logs: Logs,
     last: Option<LastBatch>,
     tail: Tail,
-    /// Whether the last valid batch is a mark that may stand in the place of a lost write. The header of the next batch
-    /// can rule that out, even if the rest of it is damaged.
+    /// Whether the last valid batch is a mark that may stand in the place of a lost write. The
+    /// header of the next batch can rule that out, even if the rest of it is damaged.
     may_hide_batch: bool,
     damage: Option<Damage>,
 }
@@ -109,10 +113,15 @@ pub(super) fn replay(
     for sequence in sequences {
         let reader = SegmentReader::open(disk, dir, *sequence)?;
         let header = reader.header()?;
-        if let Some(other) =
-            header.as_ref().filter(|header| (header.cluster, header.node) != (options.cluster, options.node))
+        if let Some(other) = header
+            .as_ref()
+            .filter(|header| (header.cluster, header.node) != (options.cluster, options.node))
         {
-            return Err(WalError::Foreign { file: reader.path, cluster: other.cluster, node: other.node });
+            return Err(WalError::Foreign {
+                file: reader.path,
+                cluster: other.cluster,
+                node: other.node,
+            });
         }
         segments.push((reader, header.map(|header| header.first_batch)));
     }
@@ -149,7 +158,9 @@ impl Replay<'_> {
 
     /// The segment and offset after the last valid batch.
     fn end(&self) -> (u64, u64) {
-        self.last.as_ref().map_or((self.logs.usage.oldest(), BLOCK_BYTES), |last| (last.sequence, last.end()))
+        self.last
+            .as_ref()
+            .map_or((self.logs.usage.oldest(), BLOCK_BYTES), |last| (last.sequence, last.end()))
     }
 
     /// Applies the valid batches of a segment. The next segment begins with the batch `end_before`.
@@ -159,8 +170,9 @@ impl Replay<'_> {
         self.tail = Tail::Nothing;
         while offset < reader.len_bytes {
             // A mark can have the number of the next segment's first batch.
-            let is_here =
-                |(claim, _): &(BatchClaim, Bytes)| end_before.is_none_or(|end| claim.id.number < end);
+            let is_here = |(claim, _): &(BatchClaim, Bytes)| {
+                end_before.is_none_or(|end| claim.id.number < end)
+            };
             if let Some((claim, bytes)) = reader.batch_at(&mut window, offset)?.filter(is_here) {
                 let batch = LastBatch {
                     sequence: reader.sequence,
@@ -172,7 +184,9 @@ impl Replay<'_> {
                 self.apply(claim.id, batch);
                 continue;
             }
-            if let Some(last) = self.last.as_ref().filter(|_| self.end() == (reader.sequence, offset)) {
+            if let Some(last) =
+                self.last.as_ref().filter(|_| self.end() == (reader.sequence, offset))
+            {
                 self.may_hide_batch &=
                     !format::continues(window.bytes(offset, BATCH_HEADER_BYTES)?, last.next);
                 self.tail = match tail(&mut window, reader.sequence, offset, last.next)? {
@@ -186,8 +200,10 @@ impl Replay<'_> {
     }
 
     fn apply(&mut self, id: BatchId, batch: LastBatch) {
-        let is_next =
-            self.last.as_ref().map_or(self.end() == (batch.sequence, batch.offset), |last| last.next == id);
+        let is_next = self
+            .last
+            .as_ref()
+            .map_or(self.end() == (batch.sequence, batch.offset), |last| last.next == id);
         if !is_next {
             self.bridge(id, &batch);
         }
@@ -220,8 +236,10 @@ impl Replay<'_> {
                 || id.number == last.next.number && last.outline().is_empty()
         };
         let [_, previous] = format::outlines(&batch.bytes);
-        let outline =
-            batch.bytes.get(previous).map(|outline| format::records_from(&batch.bytes.slice_ref(outline), 0));
+        let outline = batch
+            .bytes
+            .get(previous)
+            .map(|outline| format::records_from(&batch.bytes.slice_ref(outline), 0));
         let outline = outline.and_then(Result::ok);
         if outline.is_none() || !self.last.as_ref().is_some_and(is_only_one) {
             self.logs.on_missing_batches();
@@ -240,12 +258,14 @@ impl Replay<'_> {
         // A file gets the name of a segment only after its first batch is durable.
         let lacks_first = self.last.is_none() || sequence < found.sequence;
         let missing = noted.missing_in(Extent { next_batch, ..found });
-        let Some(reason) = missing.or(lacks_first.then_some("the first batch of a segment is damaged"))
+        let Some(reason) =
+            missing.or(lacks_first.then_some("the first batch of a segment is damaged"))
         else {
             return;
         };
         self.note(sequence, offset, reason);
-        let is_only_one = noted.missing_in(Extent { next_batch: next_batch + 1, ..found }).is_none();
+        let is_only_one =
+            noted.missing_in(Extent { next_batch: next_batch + 1, ..found }).is_none();
         match std::mem::replace(&mut self.tail, Tail::Nothing) {
             Tail::Outlined(outline) if is_only_one => self.logs.apply(sequence, outline),
             _ => self.logs.on_missing_batches(),
@@ -263,8 +283,11 @@ impl Replay<'_> {
             let Damage { file, offset, reason } = self.damage.unwrap_or(place);
             return Err(WalError::Corrupt { file, offset, reason });
         }
-        let terms =
-            self.logs.groups.iter_mut().map(|(id, log)| (*id, std::mem::take(&mut log.compacted_terms)));
+        let terms = self
+            .logs
+            .groups
+            .iter_mut()
+            .map(|(id, log)| (*id, std::mem::take(&mut log.compacted_terms)));
         let compacted_terms = terms.collect();
         let mut groups = self.logs.finish(term_max);
         let doubtful = doubt(&mut groups, self.tail, term_max).then_some(place);
@@ -274,7 +297,12 @@ impl Replay<'_> {
 }
 
 /// What is left of the batch `id` at `offset`, where no valid one is.
-fn tail(window: &mut Window<'_>, sequence: u64, offset: u64, id: BatchId) -> Result<Tail, WalError> {
+fn tail(
+    window: &mut Window<'_>,
+    sequence: u64,
+    offset: u64,
+    id: BatchId,
+) -> Result<Tail, WalError> {
     let header = window.bytes(offset, BATCH_HEADER_BYTES)?;
     if !format::resembles(header, id) {
         return Ok(if window.unreadable.contains(&offset) { Tail::Unknown } else { Tail::Nothing });

@@ -1,7 +1,7 @@
 //! Builds the log of each group from records, some of which can be missing.
 //!
-//! **Invariant:** the result is a log that the group has had on this disk. If it may not be the last one, it has a
-//! [`Loss`], and a term in which this node has never voted.
+//! **Invariant:** the result is a log that the group has had on this disk. If it may not be the
+//! last one, it has a [`Loss`], and a term in which this node has never voted.
 
 use super::format::{Record, Records};
 use super::usage::Usage;
@@ -20,7 +20,8 @@ pub struct RecoveredGroup {
     pub snapshot: SnapshotMeta,
     /// The entries after the snapshot, without gaps.
     pub entries: Vec<Entry>,
-    /// The last [recorded commit index](super::Wal::record_commit); 0 unless it is after the snapshot.
+    /// The last [recorded commit index](super::Wal::record_commit); 0 unless it is after the
+    /// snapshot.
     pub commit: LogIndex,
     /// What the end of the log may lack.
     pub loss: Loss,
@@ -35,12 +36,15 @@ impl RecoveredGroup {
             .map_or((self.snapshot.term, self.snapshot.index), |entry| (entry.term, entry.index))
     }
 
-    /// Adds a loss. The next term begins, so that no leader counts on the lost entries, and no vote is given twice.
+    /// Adds a loss. The next term begins, so that no leader counts on the lost entries, and no vote
+    /// is given twice.
     pub fn lose(&mut self, loss: Loss) {
         self.loss = if self.loss.concerns(self.last()) { self.loss.and(loss) } else { loss };
         bug!(LOST_VOTES_REUSED, return);
-        self.hard_state =
-            HardState { term: Term(self.hard_state.term.max(loss.upto.0).0.saturating_add(1)), vote: None };
+        self.hard_state = HardState {
+            term: Term(self.hard_state.term.max(loss.upto.0).0.saturating_add(1)),
+            vote: None,
+        };
     }
 }
 
@@ -48,7 +52,8 @@ impl RecoveredGroup {
 pub(super) struct Logs {
     pub(super) groups: BTreeMap<GroupId, GroupReplay>,
     pub(super) usage: Usage,
-    /// Whether batches are missing since the last summary. They can have had any votes, and any groups.
+    /// Whether batches are missing since the last summary. They can have had any votes, and any
+    /// groups.
     pub(super) lacks_batches: bool,
 }
 
@@ -60,7 +65,8 @@ pub(super) struct GroupReplay {
     pub(super) entries: Vec<Entry>,
     commit: LogIndex,
     loss: Loss,
-    /// The entries up to here are in no batch that was read. Usually, the floor turns out to be at least this.
+    /// The entries up to here are in no batch that was read. Usually, the floor turns out to be at
+    /// least this.
     missing_upto: LogIndex,
     /// The entries after the floor from before `missing_upto` was set.
     earlier: Vec<Entry>,
@@ -99,7 +105,10 @@ impl Logs {
 
     fn apply_to(&mut self, group: GroupId, record: Record) {
         let last = (!self.lacks_batches).then(Default::default);
-        let log = self.groups.entry(group).or_insert_with(|| GroupReplay { last, ..GroupReplay::default() });
+        let log = self
+            .groups
+            .entry(group)
+            .or_insert_with(|| GroupReplay { last, ..GroupReplay::default() });
         match record {
             Record::HardState(hard_state) => log.hard_state = hard_state,
             Record::Reset(meta) => {
@@ -143,7 +152,16 @@ impl Logs {
         let mut groups = BTreeMap::new();
         for (id, log) in std::mem::take(&mut self.groups) {
             let is_connected = log.is_connected();
-            let GroupReplay { hard_state, floor: snapshot, entries, commit, loss, earlier, last, .. } = log;
+            let GroupReplay {
+                hard_state,
+                floor: snapshot,
+                entries,
+                commit,
+                loss,
+                earlier,
+                last,
+                ..
+            } = log;
             let entries = if is_connected { entries } else { earlier };
             let is_whole = is_connected && last.is_some();
             let commit = if is_whole && commit > snapshot.index { commit } else { LogIndex(0) };
@@ -177,7 +195,8 @@ impl GroupReplay {
     fn append(&mut self, entries: Vec<Entry>) {
         let first = &entries[0];
         let kept = self.entries.partition_point(|entry| entry.index < first.index);
-        // Missing batches can have replaced the previous entry, unless the same leader has written it.
+        // Missing batches can have replaced the previous entry, unless the same leader has written
+        // it.
         let is_previous = |entry: &Entry| {
             entry.index.next() == first.index && (self.last.is_some() || entry.term == first.term)
         };
@@ -207,6 +226,8 @@ impl GroupReplay {
         let is_below = |entry: &Entry| entry.index <= self.floor.index;
         self.earlier.drain(..self.earlier.partition_point(is_below));
         let dropped = self.entries.partition_point(is_below);
-        self.entries.drain(..dropped).for_each(|entry| self.compacted_terms.push(entry.index, entry.term));
+        self.entries
+            .drain(..dropped)
+            .for_each(|entry| self.compacted_terms.push(entry.index, entry.term));
     }
 }

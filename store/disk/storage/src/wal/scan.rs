@@ -67,7 +67,9 @@ impl SegmentReader {
         match SegmentHeader::decode(self.window().bytes(0, BLOCK_BYTES as usize)?) {
             Ok(header) => Ok(Some(header).filter(|header| header.sequence == self.sequence)),
             Err(HeaderError::Damaged) => Ok(None),
-            Err(HeaderError::Newer { found }) => Err(WalError::Newer { file: self.path.clone(), found }),
+            Err(HeaderError::Newer { found }) => {
+                Err(WalError::Newer { file: self.path.clone(), found })
+            }
         }
     }
 
@@ -105,7 +107,8 @@ pub(super) struct Window<'a> {
 impl Window<'_> {
     /// Returns `len` bytes from `offset` on, or fewer at the end of the file.
     pub(super) fn bytes(&mut self, offset: u64, len: usize) -> Result<&[u8], DiskError> {
-        let held = offset >= self.start && offset + len as u64 <= self.start + self.bytes.len() as u64;
+        let held =
+            offset >= self.start && offset + len as u64 <= self.start + self.bytes.len() as u64;
         if !held {
             let left = self.len_bytes.saturating_sub(offset) as usize;
             self.bytes.resize(len.max(WINDOW_BYTES).min(left), 0);
@@ -121,8 +124,10 @@ impl Window<'_> {
     }
 
     fn read_by_block(&mut self, offset: u64) {
-        for (block, at) in
-            self.bytes.chunks_mut(BLOCK_BYTES as usize).zip((offset..).step_by(BLOCK_BYTES as usize))
+        for (block, at) in self
+            .bytes
+            .chunks_mut(BLOCK_BYTES as usize)
+            .zip((offset..).step_by(BLOCK_BYTES as usize))
         {
             if self.file.read_at(at, block).is_err() {
                 block.fill(0);

@@ -1,8 +1,9 @@
 //! Segment files: their names, how they are created, and what happens to unneeded ones.
 //!
-//! A new segment is written under the name `spare`, synced, and only then gets its real name. So every file with the
-//! name of a segment has a valid header and a valid first batch. An unneeded segment becomes the next spare, because
-//! syncing is cheaper for a file whose blocks are all allocated and written.
+//! A new segment is written under the name `spare`, synced, and only then gets its real name. So
+//! every file with the name of a segment has a valid header and a valid first batch. An unneeded
+//! segment becomes the next spare, because syncing is cheaper for a file whose blocks are all
+//! allocated and written.
 
 use super::format::{BLOCK_BYTES, SegmentHeader};
 use crate::disk::{Disk, DiskError, DiskFile};
@@ -62,8 +63,8 @@ impl Segment {
     }
 }
 
-/// Removes the oldest segment from the log, durably: keeps the file as the spare, or deletes it if there is one or if
-/// it is larger than `max_spare_bytes`.
+/// Removes the oldest segment from the log, durably: keeps the file as the spare, or deletes it if
+/// there is one or if it is larger than `max_spare_bytes`.
 pub(super) fn retire(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,8 +1,8 @@
-//! Tracks which segment contains entries of which group, and up to which position: a segment can be deleted when all of
-//! them are at or below the floors of their groups.
+//! Tracks which segment contains entries of which group, and up to which position: a segment can be
+//! deleted when all of them are at or below the floors of their groups.
 //!
-//! **Invariant:** segments are numbered without gaps, the last one is the active one, and the recorded positions of a
-//! group in a segment are not replaced by those of a later segment.
+//! **Invariant:** segments are numbered without gaps, the last one is the active one, and the
+//! recorded positions of a group in a segment are not replaced by those of a later segment.
 
 use super::RetentionLimits;
 use quorate_consensus::raft::Retention;
@@ -14,7 +14,8 @@ type Last = BTreeMap<GroupId, LogIndex>;
 /// The existing segments.
 pub(super) struct Usage {
     oldest: u64,
-    /// For each segment, starting with the oldest: the last position of each group with entries there.
+    /// For each segment, starting with the oldest: the last position of each group with entries
+    /// there.
     segments: VecDeque<Last>,
     /// The size of each segment, in the same order.
     lens_bytes: VecDeque<u64>,
@@ -71,7 +72,11 @@ impl Usage {
     }
 
     pub(super) fn on_new_segment(&mut self, sequence: u64) {
-        assert_eq!(sequence, self.oldest + self.segments.len() as u64, "segments follow one another");
+        assert_eq!(
+            sequence,
+            self.oldest + self.segments.len() as u64,
+            "segments follow one another"
+        );
         self.segments.push_back(Last::new());
         self.lens_bytes.push_back(0);
     }
@@ -97,7 +102,8 @@ impl Usage {
         self.lens_bytes.iter().sum()
     }
 
-    /// Whether the oldest segment stays, because a member needs one of its entries and the limit for it allows that.
+    /// Whether the oldest segment stays, because a member needs one of its entries and the limit
+    /// for it allows that.
     pub(super) fn is_retained(
         &self,
         retentions: &BTreeMap<GroupId, Retention>,
@@ -109,13 +115,15 @@ impl Usage {
             retentions.get(group).into_iter().flat_map(|retention| &retention.0).any(|need| {
                 // The rest is useless to a member whose next entry is gone.
                 let is_useful = need.after >= retired || need.after == LogIndex(0);
-                let limit = if need.is_stalled { limits.stalled_bytes } else { limits.progressing_bytes };
+                let limit =
+                    if need.is_stalled { limits.stalled_bytes } else { limits.progressing_bytes };
                 need.after < *last && is_useful && len_bytes <= limit
             })
         })
     }
 
-    /// The segment that contains the entry at `index`, if any does, and the last valid entry of `group` there.
+    /// The segment that contains the entry at `index`, if any does, and the last valid entry of
+    /// `group` there.
     pub(super) fn find(&self, group: GroupId, index: LogIndex) -> Option<(u64, LogIndex)> {
         let mut lasts = (self.oldest..)
             .zip(&self.segments)
@@ -128,8 +136,8 @@ impl Usage {
         self.lens_bytes[(sequence - self.oldest) as usize]
     }
 
-    /// If the oldest segment is only kept by idle groups: these groups, and the newest segment with entries of them,
-    /// which is older than the newest `recent` segments.
+    /// If the oldest segment is only kept by idle groups: these groups, and the newest segment with
+    /// entries of them, which is older than the newest `recent` segments.
     pub(super) fn idle_keepers(
         &self,
         recent: usize,
@@ -157,7 +165,8 @@ mod tests {
         usage.on_entries(a, LogIndex(1), LogIndex(10));
         usage.on_entries(b, LogIndex(1), LogIndex(4));
         usage.on_batch(0);
-        let floors = |at_a, at_b| move |group| if group == a { LogIndex(at_a) } else { LogIndex(at_b) };
+        let floors =
+            |at_a, at_b| move |group| if group == a { LogIndex(at_a) } else { LogIndex(at_b) };
         assert_eq!(usage.unneeded(floors(10, 4)), None, "the active one stays");
         usage.on_new_segment(8);
         usage.on_entries(a, LogIndex(8), LogIndex(9));

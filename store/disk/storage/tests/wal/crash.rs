@@ -1,5 +1,5 @@
-//! The log on a failing disk. After any fault at any operation, all acknowledged writes are recovered, no others are
-//! invented, and the log accepts new writes.
+//! The log on a failing disk. After any fault at any operation, all acknowledged writes are
+//! recovered, no others are invented, and the log accepts new writes.
 
 use super::script::{Groups, Run, Step, draw, open, run};
 use quorate_consensus::raft::{Entry, LogWrite, Payload};
@@ -37,12 +37,14 @@ fn inject(disk: &FaultyDisk, fault: Fault) {
 fn run_from_nothing(disk: &FaultyDisk, script: &[Step]) -> Run {
     match open(disk) {
         Ok((wal, groups)) => run(wal, &groups, script),
-        Err(error) => Run { acknowledged: Groups::new(), written: Groups::new(), outcome: Err(error) },
+        Err(error) => {
+            Run { acknowledged: Groups::new(), written: Groups::new(), outcome: Err(error) }
+        }
     }
 }
 
-/// Whether the log has all that was written, or exactly the acknowledged entries. A torn batch also leaves its votes, a
-/// later term, and a loss that is not certain.
+/// Whether the log has all that was written, or exactly the acknowledged entries. A torn batch also
+/// leaves its votes, a later term, and a loss that is not certain.
 fn is_outcome_of(found: &Groups, run: &Run) -> bool {
     let is_kept = |(id, group): (&GroupId, &RecoveredGroup)| {
         let was = run.acknowledged.get(id).cloned().unwrap_or_default();
@@ -59,8 +61,8 @@ fn is_outcome_of(found: &Groups, run: &Run) -> bool {
         || run.acknowledged.keys().all(|id| found.contains_key(id)) && found.iter().all(is_kept)
 }
 
-/// Opens the log after a fault and checks its content. Then checks that it is durable, and that the log accepts new
-/// writes.
+/// Opens the log after a fault and checks its content. Then checks that it is durable, and that the
+/// log accepts new writes.
 fn assert_recovers(disk: &FaultyDisk, before: &Run, context: &str) {
     let (wal, found) = open(disk).unwrap_or_else(|error| panic!("{context}: {error}"));
     assert!(is_outcome_of(&found, before), "{context}: neither what was acknowledged nor all");
@@ -87,7 +89,8 @@ fn every_crash_point(script_seed: u64) {
     assert!(whole.operations() > 70, "the script does something: {}", whole.operations());
     for point in sample(1..=whole.operations()) {
         for (number, fault) in FAULTS.into_iter().enumerate() {
-            let context = format!("script {script_seed}, crash at {point}, fault {number} {fault:?}");
+            let context =
+                format!("script {script_seed}, crash at {point}, fault {number} {fault:?}");
             let disk = FaultyDisk::new(point * 10 + number as u64);
             match fault {
                 Fault::PowerFails(_) => disk.crash_at(point),
@@ -129,7 +132,8 @@ fn random_scripts_and_crash_points() {
                 Ok(opened) => opened,
                 Err(WalError::Disk(_)) => {
                     disk.power_cycle(Survivors::Random);
-                    open(&disk).unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"))
+                    open(&disk)
+                        .unwrap_or_else(|error| panic!("seed {seed}, round {round}: {error}"))
                 }
                 Err(error) => panic!("seed {seed}, round {round}: {error}"),
             };
@@ -177,9 +181,13 @@ fn a_full_disk_stops_the_log_until_there_is_space() {
         disk.set_capacity_bytes(Some(capacity));
         let before = run_from_nothing(&disk, &script);
         if let Err(error) = &before.outcome {
-            let full = WalError::Stopped { cause: DiskError::Full { path: "any".into() } }.to_string();
+            let full =
+                WalError::Stopped { cause: DiskError::Full { path: "any".into() } }.to_string();
             let says_full = full.split("any").all(|part| error.to_string().contains(part));
-            assert!(says_full || matches!(error, WalError::Disk(DiskError::Full { .. })), "{error}");
+            assert!(
+                says_full || matches!(error, WalError::Disk(DiskError::Full { .. })),
+                "{error}"
+            );
             stopped += 1;
         }
         disk.kill_processes();
@@ -198,7 +206,8 @@ fn a_log_can_be_opened_on_a_full_disk() {
     for index in 1..=2 {
         let payload = Payload::Command(Bytes::from(vec![1; 40_000]));
         let entry = Entry { term: Term(1), index: LogIndex(index), payload };
-        wal.append(GroupId(1), &LogWrite { entries: vec![entry], ..LogWrite::default() }).expect("it runs");
+        wal.append(GroupId(1), &LogWrite { entries: vec![entry], ..LogWrite::default() })
+            .expect("it runs");
         wal.sync().expect("there is space");
     }
     assert_eq!(wal.position().0, 2, "the newest segment");

@@ -21,7 +21,11 @@ fn closed_log(disk: &FaultyDisk, seed: u64) -> Groups {
 
 fn segments(disk: &FaultyDisk) -> Vec<PathBuf> {
     let names = quorate_storage::Disk::list(disk, Path::new(DIR)).expect("the directory exists");
-    names.iter().filter(|name| name.ends_with(".wal")).map(|name| Path::new(DIR).join(name)).collect()
+    names
+        .iter()
+        .filter(|name| name.ends_with(".wal"))
+        .map(|name| Path::new(DIR).join(name))
+        .collect()
 }
 
 /// What damage has cost.
@@ -33,7 +37,8 @@ enum Cost {
     Entries,
 }
 
-/// Opens a copy of the disk. The log must know all that it lacks, also after a power failure during its repair.
+/// Opens a copy of the disk. The log must know all that it lacks, also after a power failure during
+/// its repair.
 fn cost(disk: &FaultyDisk, whole: &Groups, context: &str) -> Cost {
     let reopen = |disk: &FaultyDisk| {
         Wal::open(Arc::new(disk.clone()), Path::new(DIR), options()).map(|(_, recovered)| recovered)
@@ -43,7 +48,8 @@ fn cost(disk: &FaultyDisk, whole: &Groups, context: &str) -> Cost {
         return Cost::Unnoticed;
     }
     let interrupted = disk.copy();
-    interrupted.crash_at(interrupted.operations() + 1 + context.bytes().map(u64::from).sum::<u64>() % 40);
+    interrupted
+        .crash_at(interrupted.operations() + 1 + context.bytes().map(u64::from).sum::<u64>() % 40);
     drop(reopen(&interrupted));
     interrupted.power_cycle(Survivors::Random);
     let again = reopen(&interrupted).unwrap_or_else(|error| panic!("{context}, again: {error}"));
@@ -90,7 +96,8 @@ fn flipped_bits_are_found() {
         let content = disk.content(file).expect("it exists");
         // Every byte of every header, and some of everything else.
         let used = |offset: usize| offset % 4096 < 48 && content[offset & !4095] != 0;
-        for offset in sample((0..content.len()).filter(|offset| used(*offset) || offset % 211 == 0)) {
+        for offset in sample((0..content.len()).filter(|offset| used(*offset) || offset % 211 == 0))
+        {
             let bit = (offset % 8) as u8;
             disk.flip_bit(file, offset, bit);
             let context = format!("bit {bit} of byte {offset} in {}", file.display());
@@ -139,7 +146,11 @@ fn a_file_that_is_missing_cut_or_zeroed_is_found() {
                 zeroed[at..content.len().min(at + 12_000)].fill(0);
                 for damaged in [&content[..at], &zeroed] {
                     disk.install(&file, damaged);
-                    costs.push(cost(&disk, &whole, &format!("seed {seed}, {} at {at}", file.display())));
+                    costs.push(cost(
+                        &disk,
+                        &whole,
+                        &format!("seed {seed}, {} at {at}", file.display()),
+                    ));
                 }
             }
             quorate_storage::Disk::remove(&disk, &file).expect("it exists");
@@ -152,7 +163,9 @@ fn a_file_that_is_missing_cut_or_zeroed_is_found() {
 /// The newest file, truncated anywhere, after a shutdown or a crash.
 #[test]
 fn a_newest_segment_cut_short_is_found() {
-    for (is_closed, percent) in [(true, 20), (true, 60), (true, 99), (false, 20), (false, 60), (false, 99)] {
+    for (is_closed, percent) in
+        [(true, 20), (true, 60), (true, 99), (false, 20), (false, 60), (false, 99)]
+    {
         let disk = FaultyDisk::new(1);
         let (mut wal, _) = open(&disk).expect("an empty disk");
         for index in 1..=9 {
@@ -171,7 +184,8 @@ fn a_newest_segment_cut_short_is_found() {
         disk.install(&newest, &content[..used_len_bytes * percent / 100]);
         let (_, groups) = open(&disk.copy()).expect("it knows a bound for its terms");
         assert!(
-            groups[&GroupId(1)].loss.is_certain && groups[&GroupId(1)].loss.concerns((Term(1), LogIndex(9)))
+            groups[&GroupId(1)].loss.is_certain
+                && groups[&GroupId(1)].loss.concerns((Term(1), LogIndex(9)))
         );
         disk.install(&newest, &content);
         assert_eq!(open(&disk).expect("it is whole").1[&GroupId(1)].entries.len(), 9);
@@ -189,7 +203,8 @@ fn another_nodes_log_is_refused() {
     closed_log(&disk, 4);
     for (cluster, node) in [(8, 9), (7, 8)] {
         let other = WalOptions { cluster: ClusterId(cluster), node: NodeId(node), ..options() };
-        let refused = Wal::open(Arc::new(disk.clone()), Path::new(DIR), other).expect_err("it is another's");
+        let refused =
+            Wal::open(Arc::new(disk.clone()), Path::new(DIR), other).expect_err("it is another's");
         let expect = "belongs to node 9 of cluster 7: choose this node's own data directory";
         assert!(refused.to_string().ends_with(expect), "{refused}");
     }

@@ -50,9 +50,13 @@ fn write_log(disk: &FaultyDisk) -> Groups {
         kept.clone(),
         entry(2, 4, Payload::Command(Bytes::from_static(b"put a 2"))),
     ];
-    wal.append(orders, &LogWrite { loss: None, reset: None, hard_state: hard_state(2, Some(1)), entries })
-        .expect("running");
-    let snapshot = SnapshotMeta { index: LogIndex(500), term: Term(7), configuration: voters(&[1, 2, 3]) };
+    wal.append(
+        orders,
+        &LogWrite { loss: None, reset: None, hard_state: hard_state(2, Some(1)), entries },
+    )
+    .expect("running");
+    let snapshot =
+        SnapshotMeta { index: LogIndex(500), term: Term(7), configuration: voters(&[1, 2, 3]) };
     let reset = LogWrite {
         loss: None,
         reset: Some(snapshot.clone()),
@@ -61,11 +65,15 @@ fn write_log(disk: &FaultyDisk) -> Groups {
     };
     wal.append(users, &reset).expect("running");
     wal.sync().expect("the disk works");
-    wal.append(users, &LogWrite { hard_state: hard_state(8, None), ..LogWrite::default() }).expect("running");
+    wal.append(users, &LogWrite { hard_state: hard_state(8, None), ..LogWrite::default() })
+        .expect("running");
     wal.sync().expect("the disk works");
-    let replaced =
-        vec![entry(3, 4, Payload::NoOp), entry(3, 5, Payload::Command(Bytes::from(vec![b'x'; 5000])))];
-    wal.append(orders, &LogWrite { entries: replaced.clone(), ..LogWrite::default() }).expect("running");
+    let replaced = vec![
+        entry(3, 4, Payload::NoOp),
+        entry(3, 5, Payload::Command(Bytes::from(vec![b'x'; 5000]))),
+    ];
+    wal.append(orders, &LogWrite { entries: replaced.clone(), ..LogWrite::default() })
+        .expect("running");
     wal.compact(orders, LogIndex(2)).expect("running");
     wal.sync().expect("the disk works");
     wal.append(users, &LogWrite { hard_state: hard_state(10, Some(3)), ..LogWrite::default() })
@@ -138,9 +146,13 @@ fn log_files() {
     whole.retain(|(name, _)| name.ends_with(".wal"));
     assert_eq!(whole.len(), 2, "two segments");
     check_golden("log-1", &whole);
-    assert!(open_golden("log-1").expect("it is whole").groups == expect, "every kind of record is read");
+    assert!(
+        open_golden("log-1").expect("it is whole").groups == expect,
+        "every kind of record is read"
+    );
 
-    // The head batch is two blocks long. The last batch follows it, and then the empty batch that marks it as synced.
+    // The head batch is two blocks long. The last batch follows it, and then the empty batch that
+    // marks it as synced.
     let torn = changed(&whole, |newest| {
         newest[3 * BLOCK + 4] ^= 1;
         newest.truncate(4 * BLOCK);
@@ -148,7 +160,10 @@ fn log_files() {
     check_golden("log-1-cut-batch", &torn);
     let recovered = open_golden("log-1-cut-batch").expect("its outline is intact");
     assert_eq!(recovered.doubtful.expect("there are traces of it").offset, 3 * BLOCK as u64);
-    assert!(recovered.damage.is_none() && recovered.groups == expect, "the vote may have been sent");
+    assert!(
+        recovered.damage.is_none() && recovered.groups == expect,
+        "the vote may have been sent"
+    );
 
     for (name, byte, offset) in
         [("log-1-damaged-batch", 3 * BLOCK + 28, 3 * BLOCK), ("log-1-damaged-header", 17, 0)]

@@ -14,7 +14,9 @@ fn read_all(wal: &Wal, group: GroupId, mut first: LogIndex, max_bytes: usize) ->
     while let Some(location) = wal.locate(group, first, wal.last_index(group)) {
         let entries = reader.read(location, max_bytes).expect("the disk works");
         let Some(last) = entries.last() else { break };
-        assert!(entries.len() == 1 || entries.iter().map(Entry::len_bytes).sum::<usize>() <= max_bytes);
+        assert!(
+            entries.len() == 1 || entries.iter().map(Entry::len_bytes).sum::<usize>() <= max_bytes
+        );
         first = last.index.next();
         all.extend(entries);
     }
@@ -34,13 +36,17 @@ fn retained_entries_are_the_last_written_ones_also_after_a_restart() {
             wal.retain(*group, Retention::unknown());
             let entries = expect.entry(*group).or_default();
             let first = write.entries.first();
-            entries
-                .retain(|entry| write.reset.is_none() && first.is_none_or(|first| entry.index < first.index));
+            entries.retain(|entry| {
+                write.reset.is_none() && first.is_none_or(|first| entry.index < first.index)
+            });
             entries.extend(write.entries.iter().cloned());
         }
         let check = |wal: &Wal, max_bytes| {
             for (group, entries) in expect.iter().filter(|(_, entries)| !entries.is_empty()) {
-                assert!(read_all(wal, *group, entries[0].index, max_bytes) == *entries, "seed {seed}");
+                assert!(
+                    read_all(wal, *group, entries[0].index, max_bytes) == *entries,
+                    "seed {seed}"
+                );
             }
         };
         check(&script::run(wal, &Groups::new(), &steps).outcome.expect("the disk works"), 1_000);
@@ -55,9 +61,13 @@ fn segments_stay_while_a_member_needs_them_and_its_limit_allows() {
     let first_kept = |needs: &[(u64, bool)], segments: (u64, u64)| {
         let (mut wal, _) = script::open(&FaultyDisk::new(1)).expect("a new log");
         for index in (1..=10).map(LogIndex) {
-            let entries =
-                vec![Entry { term: Term(1), index, payload: Payload::Command(vec![7; 50 << 10].into()) }];
-            wal.append(group, &LogWrite { entries, ..LogWrite::default() }).expect("the disk works");
+            let entries = vec![Entry {
+                term: Term(1),
+                index,
+                payload: Payload::Command(vec![7; 50 << 10].into()),
+            }];
+            wal.append(group, &LogWrite { entries, ..LogWrite::default() })
+                .expect("the disk works");
             wal.sync().expect("the disk works");
         }
         let need = |(after, is_stalled): &(u64, bool)| Need {

@@ -66,8 +66,9 @@ pub fn apply(groups: &mut Groups, step: &Step) {
             }
         }
         Step::Commit(id, index) => {
-            let has_entry =
-                |group: &&mut RecoveredGroup| group.entries.iter().any(|entry| entry.index == *index);
+            let has_entry = |group: &&mut RecoveredGroup| {
+                group.entries.iter().any(|entry| entry.index == *index)
+            };
             if let Some(group) = groups.get_mut(id).filter(has_entry) {
                 group.commit = group.commit.max(*index);
             }
@@ -107,7 +108,8 @@ fn draw_write(rng: &mut Rng, group: &RecoveredGroup) -> LogWrite {
         0..3 => LogWrite { hard_state: Some(draw_hard_state(rng, term)), ..LogWrite::default() },
         3 => {
             let index = LogIndex(last + rng.between(0, 9));
-            let configuration = Configuration::of_voters(vec![NodeId(1), NodeId(1 + rng.between(1, 9))]);
+            let configuration =
+                Configuration::of_voters(vec![NodeId(1), NodeId(1 + rng.between(1, 9))]);
             let hard_state = rng.chance(1, 2).then(|| draw_hard_state(rng, term));
             LogWrite {
                 loss: None,
@@ -137,7 +139,10 @@ fn draw_entries(rng: &mut Rng, first: u64, term: Term) -> Vec<Entry> {
     let draw_payload = |rng: &mut Rng| match rng.below(12) {
         0 => Payload::NoOp,
         1 => Payload::Configuration(Configuration::of_voters(vec![NodeId(rng.between(1, 99))])),
-        2 => Payload::Command(Bytes::from(vec![rng.next_u64() as u8; rng.between(3000, 12_000) as usize])),
+        2 => Payload::Command(Bytes::from(vec![
+            rng.next_u64() as u8;
+            rng.between(3000, 12_000) as usize
+        ])),
         _ => Payload::Command(Bytes::from(vec![rng.next_u64() as u8; rng.below(300) as usize])),
     };
     (0..rng.between(1, 5))
@@ -186,8 +191,12 @@ pub fn run(mut wal: Wal, groups: &Groups, script: &[Step]) -> Run {
 fn assert_stopped(wal: &mut Wal, error: &WalError) {
     let write = LogWrite { hard_state: Some(HardState::default()), ..LogWrite::default() };
     let group = GroupId(1);
-    let again =
-        [wal.append(group, &write), wal.compact(group, LogIndex(9)), wal.sync(), wal.maintain().map(|_| ())];
+    let again = [
+        wal.append(group, &write),
+        wal.compact(group, LogIndex(9)),
+        wal.sync(),
+        wal.maintain().map(|_| ()),
+    ];
     for result in again {
         assert_eq!(result.expect_err("the log has stopped").to_string(), error.to_string());
     }

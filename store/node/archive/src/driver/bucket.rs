@@ -2,7 +2,8 @@
 //!
 //! **Invariant:** a manifest is written only while the object `cluster` names this backup.
 //!
-//! **Invariant:** that object has all earlier keys, encrypted with the newest one. So this one opens all objects.
+//! **Invariant:** that object has all earlier keys, encrypted with the newest one. So this one
+//! opens all objects.
 
 use super::s3;
 use super::seal::{self, Seal};
@@ -60,7 +61,9 @@ pub enum BucketError {
     Invalid(String),
     #[error("cannot access {url}: {reason}")]
     Unreachable { url: String, reason: String },
-    #[error("{0} has no backup: the object `cluster` is missing. A directory must be shared by all nodes")]
+    #[error(
+        "{0} has no backup: the object `cluster` is missing. A directory must be shared by all nodes"
+    )]
     NoBackup(String),
     #[error("the object `cluster` in {0} is damaged: it was cut or altered")]
     Damaged(String),
@@ -68,7 +71,9 @@ pub enum BucketError {
     OtherCluster(String),
     #[error("the backup in {0} is encrypted: name its key with --encryption-key-file")]
     NeedsKey(String),
-    #[error("the key is wrong for the backup in {0}: no moment can be restored without the right one")]
+    #[error(
+        "the key is wrong for the backup in {0}: no moment can be restored without the right one"
+    )]
     WrongKey(String),
     #[error("the backup in {0} is not encrypted: use it without a key, or choose another path")]
     NeedsNoKey(String),
@@ -99,7 +104,8 @@ impl Bucket {
     /// [`BucketError::Invalid`].
     pub fn new(destination: &Destination, id: u64) -> Result<Bucket, BucketError> {
         let url = destination.url.trim_end_matches('/');
-        let invalid = |reason: &dyn ToString| BucketError::Invalid(format!("{url}: {}", reason.to_string()));
+        let invalid =
+            |reason: &dyn ToString| BucketError::Invalid(format!("{url}: {}", reason.to_string()));
         let is_word = |text: &str| {
             !text.is_empty()
                 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
@@ -126,14 +132,18 @@ impl Bucket {
         {
             return Err(invalid(&"the region or the access key has an invalid character"));
         }
-        let (store, path): (Box<dyn ObjectStore>, &str) =
-            match url.strip_prefix("s3://").map(|rest| rest.split_once('/').unwrap_or((rest, ""))) {
-                Some((bucket, path)) if is_word(bucket) => {
-                    (Box::new(s3::open(bucket, destination).map_err(|error| invalid(&error))?), path)
-                }
-                None if url.starts_with('/') => (Box::new(LocalFileSystem::new().with_fsync(true)), url),
-                _ => return Err(invalid(&"use s3://BUCKET/PATH, or the absolute path of a directory")),
-            };
+        let (store, path): (Box<dyn ObjectStore>, &str) = match url
+            .strip_prefix("s3://")
+            .map(|rest| rest.split_once('/').unwrap_or((rest, "")))
+        {
+            Some((bucket, path)) if is_word(bucket) => {
+                (Box::new(s3::open(bucket, destination).map_err(|error| invalid(&error))?), path)
+            }
+            None if url.starts_with('/') => {
+                (Box::new(LocalFileSystem::new().with_fsync(true)), url)
+            }
+            _ => return Err(invalid(&"use s3://BUCKET/PATH, or the absolute path of a directory")),
+        };
         let root = Path::parse(path).map_err(|error| invalid(&error))?;
         Ok(Bucket {
             url: url.to_owned(),
@@ -160,7 +170,9 @@ impl Bucket {
     ///
     /// # Errors
     /// [`BucketError`].
-    pub fn retention(destination: &Destination) -> BoxFuture<'_, Result<Option<Retention>, BucketError>> {
+    pub fn retention(
+        destination: &Destination,
+    ) -> BoxFuture<'_, Result<Option<Retention>, BucketError>> {
         Box::pin(async move {
             match Bucket::new(destination, 0)?.read_claim().await {
                 Err(BucketError::NoBackup(_)) => Ok(None),
@@ -169,11 +181,12 @@ impl Bucket {
         })
     }
 
-    /// Reserves a destination for `cluster`, unless that has it already. If one of its old keys is the present one,
-    /// the backup gets its new key. Returns the id of the backup.
+    /// Reserves a destination for `cluster`, unless that has it already. If one of its old keys is
+    /// the present one, the backup gets its new key. Returns the id of the backup.
     ///
     /// # Errors
-    /// [`BucketError`]. Only the key and the stored retention may have changed. The call can be repeated.
+    /// [`BucketError`]. Only the key and the stored retention may have changed. The call can be
+    /// repeated.
     pub fn claim<'a>(
         destination: &'a Destination,
         cluster: &'a str,
@@ -200,11 +213,10 @@ impl Bucket {
             for name in CLAIMS.into_iter().rev() {
                 if !bucket.read_copy(name).await.is_ok_and(|copy| copy == claim) {
                     bucket
-                        .call(
-                            bucket
-                                .store
-                                .put(&bucket.path(name), UNSEALED.close(CLAIM, &claim.encoded()).into()),
-                        )
+                        .call(bucket.store.put(
+                            &bucket.path(name),
+                            UNSEALED.close(CLAIM, &claim.encoded()).into(),
+                        ))
                         .await?;
                 }
             }
@@ -214,7 +226,8 @@ impl Bucket {
 
     async fn write_claim(&self, cluster: &str, retention: Retention) -> Result<(), BucketError> {
         if self.url.starts_with('/') {
-            // Only the user of the nodes may read a new directory. If this fails, so does the next step.
+            // Only the user of the nodes may read a new directory. If this fails, so does the next
+            // step.
             let _ = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.url);
         }
         let id = self.seal.id;
@@ -225,7 +238,11 @@ impl Bucket {
             &Claim { cluster: cluster.to_owned(), id, is_encrypted, proof, retention }.encoded(),
         );
         let put = async {
-            match self.store.put_opts(&self.path(CLAIM), object.into(), PutMode::Create.into()).await {
+            match self
+                .store
+                .put_opts(&self.path(CLAIM), object.into(), PutMode::Create.into())
+                .await
+            {
                 Err(Error::AlreadyExists { .. }) => Ok(()),
                 other => other.map(drop),
             }
@@ -243,8 +260,10 @@ impl Bucket {
     }
 
     async fn read_copy(&self, name: &str) -> Result<Claim, BucketError> {
-        let object = self.get_sealed(name).await?.ok_or_else(|| BucketError::NoBackup(self.url.clone()))?;
-        let claim = UNSEALED.open(CLAIM, object.into()).and_then(|content| decode_whole(content).ok());
+        let object =
+            self.get_sealed(name).await?.ok_or_else(|| BucketError::NoBackup(self.url.clone()))?;
+        let claim =
+            UNSEALED.open(CLAIM, object.into()).and_then(|content| decode_whole(content).ok());
         claim.ok_or_else(|| BucketError::Damaged(self.url.clone()))
     }
 
@@ -259,7 +278,8 @@ impl Bucket {
         Ok(())
     }
 
-    /// The keys that the backup has had before its present one. [`Bucket::new`] needs them to read older objects.
+    /// The keys that the backup has had before its present one. [`Bucket::new`] needs them to read
+    /// older objects.
     #[must_use]
     pub fn old_keys(&self) -> &[String] {
         &self.old_keys
@@ -270,7 +290,8 @@ impl Bucket {
     }
 
     fn proof_for_new_key(&self, claim: &Claim) -> Result<Bytes, BucketError> {
-        let opened = self.old_keys.iter().find_map(|key| Some((key, claim.old_keys(&self.old_seal(key))?)));
+        let opened =
+            self.old_keys.iter().find_map(|key| Some((key, claim.old_keys(&self.old_seal(key))?)));
         let (present, mut keys) = opened.ok_or_else(|| BucketError::OtherKey(self.url.clone()))?;
         // A key is usually replaced because others may know it.
         if self.seal.secret.as_ref().is_some_and(|new| keys.contains(new)) {
@@ -289,7 +310,9 @@ impl Bucket {
     /// `None` if the object is damaged.
     fn unseal(&self, name: &str, object: &[u8]) -> Option<Bytes> {
         let with_old_key = |key: &String| self.old_seal(key).open(name, object.to_vec());
-        self.seal.open(name, object.to_vec()).or_else(|| self.old_keys.iter().find_map(with_old_key))
+        self.seal
+            .open(name, object.to_vec())
+            .or_else(|| self.old_keys.iter().find_map(with_old_key))
     }
 
     /// Checks that the destination still has this backup, with this key.
@@ -303,7 +326,10 @@ impl Bucket {
                 return Err(BucketError::OtherCluster(self.url.clone()));
             }
             // Otherwise, the operator could keep only a key that restores nothing.
-            claim.old_keys(&self.seal).map(drop).ok_or_else(|| BucketError::ReplacedKey(self.url.clone()))
+            claim
+                .old_keys(&self.seal)
+                .map(drop)
+                .ok_or_else(|| BucketError::ReplacedKey(self.url.clone()))
         })
     }
 
@@ -311,7 +337,10 @@ impl Bucket {
         self.root.parts().chain(Path::from(name).parts()).collect()
     }
 
-    async fn call<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, BucketError> {
+    async fn call<T>(
+        &self,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, BucketError> {
         let reason = match tokio::time::timeout(TIMEOUT, call).await {
             Ok(Ok(done)) => return Ok(done),
             Ok(Err(error)) => error.to_string().split_whitespace().collect::<Vec<_>>().join(" "),
@@ -332,8 +361,10 @@ impl Bucket {
 
     /// The verified content of an object.
     pub async fn get(&self, name: &str) -> Result<Bytes, ObjectError> {
-        let object =
-            self.get_sealed(name).await.map_err(|error| ObjectError::Unreachable(error.to_string()))?;
+        let object = self
+            .get_sealed(name)
+            .await
+            .map_err(|error| ObjectError::Unreachable(error.to_string()))?;
         self.unseal(name, &object.ok_or(ObjectError::Missing)?).ok_or(ObjectError::Damaged)
     }
 
@@ -383,7 +414,10 @@ impl Bucket {
                 object.last_modified.timestamp(),
             )
         });
-        self.call(listed.try_filter(|(name, _)| future::ready(slot_of(name).is_some())).try_collect()).await
+        self.call(
+            listed.try_filter(|(name, _)| future::ready(slot_of(name).is_some())).try_collect(),
+        )
+        .await
     }
 
     /// The manifests of all nodes.
@@ -392,7 +426,8 @@ impl Bucket {
             let mut manifests = Vec::new();
             let mut damaged = Vec::new();
             let names = self.manifest_names().await?;
-            let read = |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
+            let read =
+                |(name, _): (String, i64)| async move { (self.get_sealed(&name).await, name) };
             let mut objects = stream::iter(names.clone()).map(read).buffered(CONCURRENT_READS);
             while let Some((object, name)) = objects.next().await {
                 let Some(object) = object? else { continue };
@@ -418,11 +453,12 @@ impl Bucket {
             let folder = self.path(before.rsplit_once('/').unwrap_or_default().0);
             let end = self.path(before);
             let names = self.store.list(Some(&folder)).map_ok(|object| object.location);
-            let deleted =
-                self.store.delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());
+            let deleted = self
+                .store
+                .delete_stream(names.try_filter(move |name| future::ready(*name < end)).boxed());
             // Another node can delete the same objects.
-            let deleted =
-                deleted.filter(|result| future::ready(!matches!(result, Err(Error::NotFound { .. }))));
+            let deleted = deleted
+                .filter(|result| future::ready(!matches!(result, Err(Error::NotFound { .. }))));
             self.call(deleted.try_for_each(|_| future::ok(()))).await
         })
     }

@@ -20,9 +20,15 @@ const RETRIES: usize = 2;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) fn open(bucket: &str, destination: &Destination) -> object_store::Result<AmazonS3> {
-    let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
-    let mut builder =
-        AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry).with_allow_http(true);
+    let retry = RetryConfig {
+        max_retries: RETRIES,
+        retry_timeout: RETRY_TIMEOUT,
+        ..RetryConfig::default()
+    };
+    let mut builder = AmazonS3Builder::from_env()
+        .with_bucket_name(bucket)
+        .with_retry(retry)
+        .with_allow_http(true);
     for (key, value) in [
         (AmazonS3ConfigKey::Endpoint, &destination.endpoint),
         (AmazonS3ConfigKey::Region, &destination.region),

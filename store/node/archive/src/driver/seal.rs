@@ -5,8 +5,9 @@
 //! encrypted  =  salt 32 B | the same block in AES-256-GCM | tag 16 B
 //! ```
 //!
-//! Checksum and tag also cover the name of the object and the id of the backup, so no object can replace another one.
-//! HKDF derives a key for each object from its salt, so the nonce can be constant.
+//! Checksum and tag also cover the name of the object and the id of the backup, so no object can
+//! replace another one. HKDF derives a key for each object from its salt, so the nonce can be
+//! constant.
 
 use quorate_types::Bytes;
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
@@ -58,16 +59,23 @@ impl Seal {
     /// `None` if the object is damaged, or has another name or key.
     pub fn open(&self, name: &str, mut object: Vec<u8>) -> Option<Bytes> {
         let block: &[u8] = match &self.secret {
-            None => object.split_last_chunk().filter(|(block, sum)| **sum == self.checksum(name, block))?.0,
+            None => {
+                object
+                    .split_last_chunk()
+                    .filter(|(block, sum)| **sum == self.checksum(name, block))?
+                    .0
+            }
             Some(secret) => {
                 let (salt, rest) = object.split_at_mut_checked(SALT_LEN_BYTES)?;
                 let (key, nonce) = key(secret, salt);
                 key.open_in_place(nonce, Aad::from(self.context(name)), rest).ok()?
             }
         };
-        let (len, block) =
-            lz4_flex::block::uncompressed_size(block).ok().filter(|(len, _)| *len <= LEN_MAX_BYTES)?;
-        // `decompress` would zero its buffer byte by byte, because this crate is optimized for size.
+        let (len, block) = lz4_flex::block::uncompressed_size(block)
+            .ok()
+            .filter(|(len, _)| *len <= LEN_MAX_BYTES)?;
+        // `decompress` would zero its buffer byte by byte, because this crate is optimized for
+        // size.
         let mut content = vec![0; len];
         (lz4_flex::decompress_into(block, &mut content).ok()? == len).then(|| content.into())
     }

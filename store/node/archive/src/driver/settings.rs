@@ -25,7 +25,8 @@ pub struct Destination {
     pub old_keys: Vec<String>,
 }
 
-/// The two times of [`Settings`]. The destination stores them, so they outlast a pause, or a backup to another one.
+/// The two times of [`Settings`]. The destination stores them, so they outlast a pause, or a backup
+/// to another one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Retention {
     pub keep_s: u32,

@@ -46,7 +46,11 @@ impl Work {
         match self {
             Work::Survey => "the other members".to_owned(),
             Work::Transfer { shard, .. } => {
-                format!("shard {} of the keyspace with the id {}", shard.number(), shard.keyspace().0)
+                format!(
+                    "shard {} of the keyspace with the id {}",
+                    shard.number(),
+                    shard.keyspace().0
+                )
             }
             Work::View { keyspace } | Work::Write { keyspace, .. } => {
                 format!("the keyspace with the id {}", keyspace.0)
@@ -59,7 +63,10 @@ impl Calls {
     pub fn send(&mut self, now: Time, call: CallId, tag: usize, work: Work, out: &mut Vec<Effect>) {
         out.push(Effect::Call { call, work: work.clone() });
         let failure = RequestFailure::NotApplied;
-        self.open.insert(call, OpenCall { tag, work, begun_at: now, pause: PAUSE, due_at: None, failure });
+        self.open.insert(
+            call,
+            OpenCall { tag, work, begun_at: now, pause: PAUSE, due_at: None, failure },
+        );
     }
 
     pub fn contains(&self, call: CallId) -> bool {

@@ -13,14 +13,18 @@ pub(super) struct Create {
 
 impl Worker for Create {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
-        let Task::Create { declaration } = &context.job.task else { unreachable!("it is this kind of job") };
+        let Task::Create { declaration } = &context.job.task else {
+            unreachable!("it is this kind of job")
+        };
         let keyspace = Keyspace::decode(declaration)?;
         if !self.holders.check(context, &keyspace)? {
             return Ok(());
         }
         Ok(match context.job.hidden {
             None => context.enter(Phase::Fencing, Some(&JobStep::Reserve { keyspace })),
-            Some(hidden) => context.enter(Phase::Done, Some(&JobStep::Publish { hidden, keyspace })),
+            Some(hidden) => {
+                context.enter(Phase::Done, Some(&JobStep::Publish { hidden, keyspace }))
+            }
         }?)
     }
 }

@@ -45,7 +45,8 @@ impl Delivery {
             match outcome {
                 Outcome::Transfer(TransferResponse::Loaded) | Outcome::Written(Ok(())) => {}
                 Outcome::Transfer(TransferResponse::Different(key)) => return Err(differs(&key)),
-                Outcome::Transfer(TransferResponse::Refused(reason)) | Outcome::Written(Err(reason)) => {
+                Outcome::Transfer(TransferResponse::Refused(reason))
+                | Outcome::Written(Err(reason)) => {
                     return Err(refused(&reason));
                 }
                 Outcome::View(view) => check_pairs(&view, &self.expected)?,

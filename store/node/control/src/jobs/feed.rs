@@ -1,7 +1,8 @@
 //! The requests of the command that sends the data of a load. Any node can plan them.
 //!
-//! **Invariant:** a request names its command and its attempt. One that is late reaches at most a hidden keyspace that
-//! nobody will see, because a command seals no attempt in which a request has had an unknown outcome.
+//! **Invariant:** a request names its command and its attempt. One that is late reaches at most a
+//! hidden keyspace that nobody will see, because a command seals no attempt in which a request has
+//! had an unknown outcome.
 
 use super::delivery::Delivery;
 use super::fences::load_quorum;
@@ -9,7 +10,9 @@ use super::stop::Stop;
 use super::worker::{change_of, undoing};
 use crate::interface::{Cluster, Work};
 use quorate_kv::{Command, Copied, KeyValue};
-use quorate_membership::{CatalogChange, Job, JobId, Load, MemberCommand, Phase, Progress, Sealed, Task};
+use quorate_membership::{
+    CatalogChange, Job, JobId, Load, MemberCommand, Phase, Progress, Sealed, Task,
+};
 use quorate_node::Quorum;
 use quorate_node::declaration::{DATABASES_MAX, Data, Keyspace};
 use quorate_redis_data::transfer::{Counts, TransferRequest, Values};
@@ -83,8 +86,10 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
         return Err(Stop::Fail(format!("job {id} belongs to another command")));
     }
     let is_current = job.epoch == request.epoch && job.phase == Phase::Loading;
-    let hidden =
-        job.hidden.filter(|_| is_current).ok_or_else(|| Stop::Again("the attempt has ended".to_owned()))?;
+    let hidden = job
+        .hidden
+        .filter(|_| is_current)
+        .ok_or_else(|| Stop::Again("the attempt has ended".to_owned()))?;
     let is_sealed = load.sealed.as_ref().is_some_and(|sealed| sealed.epoch == job.epoch);
     let progress = job.progress.clone();
     let changed = |load: Load, progress: Progress| {
@@ -99,9 +104,11 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
         _ if is_sealed => Ok(FeedPlan::Nothing),
         Feed::Seal(counts) => {
             let keys = counts.keys.iter().try_fold(0, |sum: u64, keys| sum.checked_add(*keys));
-            let keys = keys.filter(|_| counts.keys.len().max(counts.expiring.len()) <= DATABASES_MAX.into());
+            let keys = keys
+                .filter(|_| counts.keys.len().max(counts.expiring.len()) <= DATABASES_MAX.into());
             let keys = keys.ok_or_else(invalid)?;
-            let sealed = Some(Sealed { epoch: job.epoch, keys: counts.keys, expiring: counts.expiring });
+            let sealed =
+                Some(Sealed { epoch: job.epoch, keys: counts.keys, expiring: counts.expiring });
             changed(
                 Load { sealed, ..*load.clone() },
                 Progress { keys, loaded: keys, compared: keys, ..progress },
@@ -117,12 +124,13 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
                 advanced_s: cluster.unix_s(),
             }))
         }
-        _ if cluster.is_disk_low => {
-            Err(Stop::Fail("a disk of the cluster is almost full: free space, and try again".to_owned()))
-        }
+        _ if cluster.is_disk_low => Err(Stop::Fail(
+            "a disk of the cluster is almost full: free space, and try again".to_owned(),
+        )),
         data => {
             let wanted = Keyspace::decode(&load.declaration)?;
-            delivery(hidden, &wanted, load_quorum(cluster, load, &wanted), data).map(FeedPlan::Deliver)
+            delivery(hidden, &wanted, load_quorum(cluster, load, &wanted), data)
+                .map(FeedPlan::Deliver)
         }
     }
 }
@@ -131,7 +139,12 @@ fn invalid() -> Stop {
     Stop::Fail("the data is invalid: use the command of the same release".to_owned())
 }
 
-fn delivery(hidden: GroupId, wanted: &Keyspace, quorum: Quorum, data: Feed) -> Result<Delivery, Stop> {
+fn delivery(
+    hidden: GroupId,
+    wanted: &Keyspace,
+    quorum: Quorum,
+    data: Feed,
+) -> Result<Delivery, Stop> {
     match (wanted.data, data) {
         (Data::Redis, Feed::Values(values))
             if values.effects.iter().all(|effect| effect.change.key().is_some()) =>
@@ -148,7 +161,9 @@ fn delivery(hidden: GroupId, wanted: &Keyspace, quorum: Quorum, data: Feed) -> R
             let command = Box::new(Command::Copy(pairs));
             Ok(Delivery::new(vec![Work::Write { keyspace: hidden, command }], Vec::new()))
         }
-        (Data::Keys, Feed::Check(pairs)) => Ok(Delivery::new(vec![Work::View { keyspace: hidden }], pairs)),
+        (Data::Keys, Feed::Check(pairs)) => {
+            Ok(Delivery::new(vec![Work::View { keyspace: hidden }], pairs))
+        }
         _ => Err(invalid()),
     }
 }

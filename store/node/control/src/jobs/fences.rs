@@ -12,8 +12,9 @@ use quorate_types::bug;
 pub(super) const ALL: Quorum = Quorum { reads: Some(u8::MAX), writes: Some(u8::MAX) };
 pub(super) const ONE: Quorum = Quorum { reads: Some(1), writes: None };
 
-/// The replicas that get and count the keys of a load. A new keyspace does not wait for silent members. They catch up
-/// as after any write that they have missed, and no client has seen newer data there.
+/// The replicas that get and count the keys of a load. A new keyspace does not wait for silent
+/// members. They catch up as after any write that they have missed, and no client has seen newer
+/// data there.
 pub(super) fn load_quorum(cluster: &Cluster<'_>, load: &Load, wanted: &Keyspace) -> Quorum {
     if load.into.is_some() || cluster.liveness.silent(&cluster.metadata).next().is_none() {
         return ALL;
@@ -40,13 +41,18 @@ impl Round {
         quorum: Quorum,
     ) -> Option<Counts> {
         if !std::mem::replace(&mut self.is_sent, true) {
-            assert!(context.attempt.calls.is_idle(), "a round begins after the one before has ended");
+            assert!(
+                context.attempt.calls.is_idle(),
+                "a round begins after the one before has ended"
+            );
             for shard in keyspace.shards() {
                 context.transfer(0, shard, request.clone(), quorum);
             }
         }
         while let Some((_, response)) = context.take_response() {
-            let TransferResponse::Counts(counts) = response else { unreachable!("both requests count") };
+            let TransferResponse::Counts(counts) = response else {
+                unreachable!("both requests count")
+            };
             self.counts.add(&counts);
         }
         context.attempt.calls.is_idle().then(|| std::mem::take(self).counts)
@@ -67,8 +73,8 @@ impl Round {
         self.advance(context, keyspace, &TransferRequest::Count, quorum)
     }
 
-    /// Returns the keys once no shard executes anything that the catalog forbids. With `needs_all`, it first waits
-    /// until all members have that catalog in force.
+    /// Returns the keys once no shard executes anything that the catalog forbids. With `needs_all`,
+    /// it first waits until all members have that catalog in force.
     pub fn fence(
         &mut self,
         context: &mut Context<'_>,
@@ -76,7 +82,8 @@ impl Round {
         needs_all: bool,
     ) -> Option<Counts> {
         let metadata = &context.cluster.metadata;
-        let version = metadata.catalog.keyspaces.get(&keyspace.id).map_or(0, |entry| entry.gate.version);
+        let version =
+            metadata.catalog.keyspaces.get(&keyspace.id).map_or(0, |entry| entry.gate.version);
         let mut is_early = needs_all && metadata.unconfirmed(version).next().is_some();
         bug!(SWITCH_WITHOUT_MEMBERS, is_early = false);
         if is_early && !self.is_sent {
@@ -91,7 +98,8 @@ impl Round {
 /// Whether some member may serve reads of the keyspace without asking a leader.
 pub(super) fn needs_all_members(metadata: &ClusterMetadata, keyspace: &Keyspace) -> bool {
     // A member that has missed the last change may still serve a weaker level.
-    let awaited = metadata.catalog.keyspaces.get(&keyspace.id).map_or(0, |entry| entry.awaited_version);
+    let awaited =
+        metadata.catalog.keyspaces.get(&keyspace.id).map_or(0, |entry| entry.awaited_version);
     keyspace.fence_needs_all_members() || metadata.unconfirmed(awaited).next().is_some()
 }
 
@@ -99,11 +107,14 @@ pub(super) fn needs_all_members(metadata: &ClusterMetadata, keyspace: &Keyspace)
 pub(super) fn describe_delay(context: &Context<'_>, keyspace: &Keyspace) -> String {
     let cluster = context.cluster;
     let entry = cluster.metadata.catalog.keyspaces.get(&keyspace.id);
-    let behind = cluster.names_of(cluster.metadata.unconfirmed(entry.map_or(0, |entry| entry.gate.version)));
+    let behind =
+        cluster.names_of(cluster.metadata.unconfirmed(entry.map_or(0, |entry| entry.gate.version)));
     let name = &keyspace.name;
     if behind.is_empty() {
         format!("the shards of keyspace {name:?} were not ready in time")
     } else {
-        format!("the shards of keyspace {name:?} were not ready in time, and {behind} did not respond")
+        format!(
+            "the shards of keyspace {name:?} were not ready in time, and {behind} did not respond"
+        )
     }
 }

@@ -1,6 +1,7 @@
 //! Checks the database that a new keyspace takes from another one, its *holder*.
 //!
-//! **Invariant:** the new keyspace hides no key. It serves only if the database is empty after the holder is fenced.
+//! **Invariant:** the new keyspace hides no key. It serves only if the database is empty after the
+//! holder is fenced.
 
 use super::fences::{self, Round};
 use super::stop::Stop;
@@ -23,7 +24,8 @@ pub(super) struct Holders {
 }
 
 impl Holders {
-    /// Returns whether the check of this phase has ended. After the first phase, it fences the holders.
+    /// Returns whether the check of this phase has ended. After the first phase, it fences the
+    /// holders.
     ///
     /// # Errors
     /// [`Stop`] if the database has keys, or its fence is late.
@@ -31,19 +33,24 @@ impl Holders {
         let phase = context.job.phase;
         if self.phase.is_none_or(|(known, _)| known != phase) {
             let declared = Declarations::of_catalog(&context.cluster.metadata.catalog)?;
-            let is_serving = |holder: &Keyspace| declared.iter().any(|serving| serving.id == holder.id);
-            self.left =
-                declared.holders_of(keyspace).map(|holder| (holder.clone(), is_serving(holder))).collect();
+            let is_serving =
+                |holder: &Keyspace| declared.iter().any(|serving| serving.id == holder.id);
+            self.left = declared
+                .holders_of(keyspace)
+                .map(|holder| (holder.clone(), is_serving(holder)))
+                .collect();
             self.phase = Some((phase, context.now));
         }
         while let Some((holder, is_serving)) = self.left.last() {
-            // A reservation interrupts the clients of the database, so it is counted before that, too.
+            // A reservation interrupts the clients of the database, so it is counted before that,
+            // too.
             let counts = match phase {
                 Phase::Checking => self.round.count(context, holder),
                 _ => self.round.fence(context, holder, !holder.level.has_leader()),
             };
             let Some(counts) = counts else {
-                let is_late = self.phase.is_some_and(|(_, since)| context.now.since(since) >= FENCE_MAX);
+                let is_late =
+                    self.phase.is_some_and(|(_, since)| context.now.since(since) >= FENCE_MAX);
                 if is_late && phase != Phase::Checking {
                     return Err(Stop::Again(fences::describe_delay(context, holder)));
                 }
@@ -66,7 +73,10 @@ fn hides_keys(holder: &Keyspace, is_serving: bool, number: u16) -> String {
     } else {
         (
             "the deleted ",
-            format!("delete its data with `quorate keyspace delete {name} --id {} --keep 0s`", id.0),
+            format!(
+                "delete its data with `quorate keyspace delete {name} --id {} --keep 0s`",
+                id.0
+            ),
         )
     };
     format!(

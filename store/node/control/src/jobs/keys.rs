@@ -1,12 +1,15 @@
 //! Fills a hidden keyspace with etcd keys, as they are at one revision of the source.
 //!
-//! The keys keep their revisions. Those with a lease are left out: a lock must not get a holder in two keyspaces.
+//! The keys keep their revisions. Those with a lease are left out: a lock must not get a holder in
+//! two keyspaces.
 
 use super::loader::{differs, refused};
 use super::stop::Stop;
 use super::worker::Context;
 use crate::interface::{Outcome, Work};
-use quorate_kv::{Command, Copied, Cost, KeyRange, KeyValue, RangeRequest, ReadError, Refusal, View};
+use quorate_kv::{
+    Command, Copied, Cost, KeyRange, KeyValue, RangeRequest, ReadError, Refusal, View,
+};
 use quorate_types::{Bytes, GroupId};
 use std::sync::Arc;
 
@@ -31,7 +34,10 @@ impl From<ReadError> for Stop {
 }
 
 /// Some pairs from `first` on, and where the next page begins if there is one.
-pub(super) fn read_page(view: &View, first: &Bytes) -> Result<(Vec<KeyValue>, Option<Bytes>), ReadError> {
+pub(super) fn read_page(
+    view: &View,
+    first: &Bytes,
+) -> Result<(Vec<KeyValue>, Option<Bytes>), ReadError> {
     let range = KeyRange { key: first.clone().max(KeyRange::all().key), ..KeyRange::all() };
     let mut request = RangeRequest { range, limit: PAGE_KEYS, ..RangeRequest::default() };
     let budget = Cost { response_len_bytes: PAGE_LEN_MAX_BYTES, ..Cost::ANY };
@@ -43,14 +49,16 @@ pub(super) fn read_page(view: &View, first: &Bytes) -> Result<(Vec<KeyValue>, Op
             page => break page?,
         }
     };
-    let next = page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
+    let next =
+        page.kvs.last().filter(|_| page.more).map(|last| [&last.key[..], &[0]].concat().into());
     Ok((page.kvs, next))
 }
 
 /// Checks that a hidden keyspace has these pairs, with their revisions and leases.
 pub(super) fn check_pairs(view: &View, pairs: &[KeyValue]) -> Result<(), Stop> {
     for pair in pairs {
-        let request = RangeRequest { range: KeyRange::one(pair.key.clone()), ..RangeRequest::default() };
+        let request =
+            RangeRequest { range: KeyRange::one(pair.key.clone()), ..RangeRequest::default() };
         if view.range(&request)?.kvs.first() != Some(pair) {
             return Err(differs(&pair.key));
         }
@@ -95,12 +103,14 @@ impl KeysLoader {
         Ok(self.has_compared)
     }
 
-    /// The next page of the source, without the keys that have a lease. Also returns how many these are.
+    /// The next page of the source, without the keys that have a lease. Also returns how many these
+    /// are.
     fn next_page(&mut self, first: &Bytes) -> Result<(Vec<KeyValue>, u64), ReadError> {
         let source = self.source.as_ref().expect("it was read first");
         let (page, next) = read_page(source, first)?;
         self.next = next;
-        let (leased, pairs): (Vec<_>, Vec<_>) = page.into_iter().partition(|pair| pair.lease.is_some());
+        let (leased, pairs): (Vec<_>, Vec<_>) =
+            page.into_iter().partition(|pair| pair.lease.is_some());
         Ok((pairs, leased.len() as u64))
     }
 
@@ -133,7 +143,9 @@ impl KeysLoader {
             progress.keys = destination.key_count();
             self.has_compared = true;
         } else {
-            return Err(Stop::Fail("the copy has keys that the source lacks, so it was deleted".to_owned()));
+            return Err(Stop::Fail(
+                "the copy has keys that the source lacks, so it was deleted".to_owned(),
+            ));
         }
         Ok(())
     }

@@ -6,7 +6,8 @@
 //!                                                                                    └─ write etcd keys as new writes
 //! ```
 //!
-//! **Invariant:** clients see nothing of the data until all of it is in the cluster, and was compared.
+//! **Invariant:** clients see nothing of the data until all of it is in the cluster, and was
+//! compared.
 //!
 //! Source: ADR 51.
 
@@ -17,7 +18,8 @@ use super::overlap::Overlap;
 use super::replaced::Replaced;
 use super::stop::Stop;
 use super::transfer::{
-    Transfer, check_counts, check_limit, check_members, check_room, size_of_keyspace, without_overshoot,
+    Transfer, check_counts, check_limit, check_members, check_room, size_of_keyspace,
+    without_overshoot,
 };
 use super::worker::{Context, Worker};
 use crate::interface::{Cluster, Outcome, Survey, Work};
@@ -95,14 +97,20 @@ impl Worker for LoadWorker {
 
     /// Only the command writes to the hidden keyspace, until present Redis keys are added to it.
     fn can_take_over(&self, context: &Context<'_>) -> bool {
-        let is_exporting = load_of(context).into.as_ref().is_some_and(|(id, _)| context.is_exporting(*id));
+        let is_exporting =
+            load_of(context).into.as_ref().is_some_and(|(id, _)| context.is_exporting(*id));
         !is_exporting || context.job.phase == Phase::Finishing
     }
 }
 
 impl LoadWorker {
     /// Returns the next step, or the same one if it must wait.
-    fn take_step(&mut self, context: &mut Context<'_>, step: Step, wanted: &Keyspace) -> Result<Step, Stop> {
+    fn take_step(
+        &mut self,
+        context: &mut Context<'_>,
+        step: Step,
+        wanted: &Keyspace,
+    ) -> Result<Step, Stop> {
         Ok(match step {
             Step::Begin | Step::Inspect | Step::Survey | Step::Stage
                 if context.job.phase != Phase::Checking =>
@@ -114,8 +122,10 @@ impl LoadWorker {
             }
             Step::Begin | Step::Inspect | Step::Survey => self.check(context, step, wanted)?,
             Step::Stage => {
-                context
-                    .enter(Phase::Loading, Some(&receiving(context.id, load_of(context), wanted.clone())))?;
+                context.enter(
+                    Phase::Loading,
+                    Some(&receiving(context.id, load_of(context), wanted.clone())),
+                )?;
                 step
             }
             Step::Receive { advanced_s, since } => receive(context, advanced_s, since)?,
@@ -123,24 +133,28 @@ impl LoadWorker {
             Step::Count => self.count_redis(context, wanted)?,
             Step::Publish => {
                 if self.holders.check(context, wanted)? {
-                    let publish = JobStep::Publish { hidden: context.hidden(), keyspace: wanted.clone() };
+                    let publish =
+                        JobStep::Publish { hidden: context.hidden(), keyspace: wanted.clone() };
                     context.enter(Phase::Done, Some(&publish))?;
                 }
                 step
             }
-            Step::PreviewRedis(mut overlap) => match overlap.advance(context, expected(context).total()) {
-                Some(changes)
-                    if load_of(context).overwrites_nothing && changes.created < expected(context).total() =>
-                {
-                    let reason = "clients have written some of these keys meanwhile. Nothing was changed; --replace overwrites them";
-                    return Err(Stop::Fail(reason.to_owned()));
+            Step::PreviewRedis(mut overlap) => {
+                match overlap.advance(context, expected(context).total()) {
+                    Some(changes)
+                        if load_of(context).overwrites_nothing
+                            && changes.created < expected(context).total() =>
+                    {
+                        let reason = "clients have written some of these keys meanwhile. Nothing was changed; --replace overwrites them";
+                        return Err(Stop::Fail(reason.to_owned()));
+                    }
+                    Some(changes) => {
+                        let then = switch(context, wanted, overlap.replaced)?;
+                        ask(context, changes, then)
+                    }
+                    None => Step::PreviewRedis(overlap),
                 }
-                Some(changes) => {
-                    let then = switch(context, wanted, overlap.replaced)?;
-                    ask(context, changes, then)
-                }
-                None => Step::PreviewRedis(overlap),
-            },
+            }
             Step::PreviewKeys(mut merge) => match merge.preview(context)? {
                 Some(changes) => {
                     merge
@@ -155,7 +169,9 @@ impl LoadWorker {
                 true => *then,
                 false => Step::Ask { then, since },
             },
-            Step::Switch(mut transfer) => transfer.advance(context).map(|()| Step::Switch(transfer))?,
+            Step::Switch(mut transfer) => {
+                transfer.advance(context).map(|()| Step::Switch(transfer))?
+            }
             Step::Merge(keys) => merge(context, keys)?,
             Step::Finish => {
                 context.enter(Phase::Done, Some(&JobStep::Abandon { hidden: context.hidden() }))?;
@@ -165,16 +181,26 @@ impl LoadWorker {
     }
 
     /// The steps before anything is changed.
-    fn check(&mut self, context: &mut Context<'_>, step: Step, wanted: &Keyspace) -> Result<Step, Stop> {
+    fn check(
+        &mut self,
+        context: &mut Context<'_>,
+        step: Step,
+        wanted: &Keyspace,
+    ) -> Result<Step, Stop> {
         let load = load_of(context);
         if matches!(step, Step::Begin) {
             match &load.into {
                 None if !self.holders.check(context, wanted)? => return Ok(step),
                 Some((id, _)) if context.cluster.serving(*id)?.splitting.is_some() => {
-                    context.note(format!("waits until a split of keyspace {:?} is complete", wanted.name));
+                    context.note(format!(
+                        "waits until a split of keyspace {:?} is complete",
+                        wanted.name
+                    ));
                     return Ok(step);
                 }
-                Some((id, merge)) if merge.mode == MergeMode::Import && wanted.data == Data::Keys => {
+                Some((id, merge))
+                    if merge.mode == MergeMode::Import && wanted.data == Data::Keys =>
+                {
                     context.call(0, Work::View { keyspace: *id });
                     return Ok(Step::Inspect);
                 }
@@ -184,7 +210,8 @@ impl LoadWorker {
             match context.attempt.calls.take() {
                 Some((_, Outcome::View(present))) => check_empty(&present)?,
                 Some((_, Outcome::Survey(survey))) => {
-                    return check_fits(context.cluster, &survey, load, wanted).map(|()| Step::Stage);
+                    return check_fits(context.cluster, &survey, load, wanted)
+                        .map(|()| Step::Stage);
                 }
                 _ => return Ok(step),
             }
@@ -193,17 +220,21 @@ impl LoadWorker {
         Ok(Step::Survey)
     }
 
-    /// The command has checked each of its keys. Equal numbers show that the hidden keyspace has no others.
+    /// The command has checked each of its keys. Equal numbers show that the hidden keyspace has no
+    /// others.
     fn count_redis(&mut self, context: &mut Context<'_>, wanted: &Keyspace) -> Result<Step, Stop> {
         let hidden = Keyspace { id: context.hidden(), ..wanted.clone() };
         let into = &load_of(context).into;
         check_databases(context.cluster, wanted, &expected(context))?;
-        // A fence marks the point in the log from which a replica has all keys, so it comes after the last one.
+        // A fence marks the point in the log from which a replica has all keys, so it comes after
+        // the last one.
         let found = match into {
             None if wanted.level.has_leader() => self.round.fence(context, &hidden, false),
-            _ => {
-                self.round.count_all(context, &hidden, load_quorum(context.cluster, load_of(context), wanted))
-            }
+            _ => self.round.count_all(
+                context,
+                &hidden,
+                load_quorum(context.cluster, load_of(context), wanted),
+            ),
         };
         let Some(found) = found else { return Ok(Step::Count) };
         check_counts(&found, &expected(context), wanted.level.has_leader())?;
@@ -212,7 +243,12 @@ impl LoadWorker {
     }
 }
 
-fn check_fits(cluster: &Cluster<'_>, survey: &Survey, load: &Load, wanted: &Keyspace) -> Result<(), Stop> {
+fn check_fits(
+    cluster: &Cluster<'_>,
+    survey: &Survey,
+    load: &Load,
+    wanted: &Keyspace,
+) -> Result<(), Stop> {
     let Some((id, merge)) = &load.into else {
         // Nothing is fenced, and majorities suffice. The data has fit in its own limits before.
         let linearizable = Keyspace::plain(&wanted.name, wanted.data);
@@ -229,15 +265,21 @@ fn check_fits(cluster: &Cluster<'_>, survey: &Survey, load: &Load, wanted: &Keys
         (Data::Redis, MergeMode::Undo) if merge.selection.has_all() => load.len_bytes,
         (Data::Redis, MergeMode::Undo | MergeMode::Missing) => load.len_bytes.max(present_bytes),
     };
-    let counted_bytes =
-        if merge.mode == MergeMode::Import { load.len_bytes } else { without_overshoot(load.len_bytes) };
+    let counted_bytes = if merge.mode == MergeMode::Import {
+        load.len_bytes
+    } else {
+        without_overshoot(load.len_bytes)
+    };
     check_limit(counted_bytes, wanted).map_err(Stop::Fail)?;
     check_room(cluster, survey, total_bytes, wanted).map_err(Stop::Fail)
 }
 
-/// Checks that clients will reach all loaded keys. A backup can be from a time with other database numbers.
+/// Checks that clients will reach all loaded keys. A backup can be from a time with other database
+/// numbers.
 fn check_databases(cluster: &Cluster<'_>, wanted: &Keyspace, loaded: &Counts) -> Result<(), Stop> {
-    for (number, _) in (0..).zip(&loaded.keys).filter(|(_, keys)| **keys > 0 && wanted.has_numbers()) {
+    for (number, _) in
+        (0..).zip(&loaded.keys).filter(|(_, keys)| **keys > 0 && wanted.has_numbers())
+    {
         let is_taken = cluster.declarations.iter().any(|other| other.select == Some(number));
         if wanted.select != Some(number) && (is_taken || !wanted.other_databases) {
             return Err(Stop::Fail(format!(
@@ -254,7 +296,8 @@ fn check_databases(cluster: &Cluster<'_>, wanted: &Keyspace, loaded: &Counts) ->
 fn receive(context: &mut Context<'_>, advanced_s: u64, since: Time) -> Result<Step, Stop> {
     let job = context.job;
     context.attempt.progress.clone_from(&job.progress);
-    let is_sealed = load_of(context).sealed.as_ref().is_some_and(|sealed| sealed.epoch == job.epoch);
+    let is_sealed =
+        load_of(context).sealed.as_ref().is_some_and(|sealed| sealed.epoch == job.epoch);
     if is_sealed || job.phase == Phase::Finishing {
         context.attempt.progress.keys = expected(context).total();
         Ok(Step::Count)
@@ -264,7 +307,8 @@ fn receive(context: &mut Context<'_>, advanced_s: u64, since: Time) -> Result<St
         Ok(Step::Receive { advanced_s, since })
     } else {
         Err(Stop::Fail(
-            "its command has stopped sending data. Nothing was changed: run the command again".to_owned(),
+            "its command has stopped sending data. Nothing was changed: run the command again"
+                .to_owned(),
         ))
     }
 }
@@ -278,7 +322,9 @@ fn count_keys(context: &mut Context<'_>) -> Result<Step, Stop> {
     if context.attempt.calls.is_idle() {
         context.call(0, Work::View { keyspace: context.hidden() });
     }
-    let Some((_, Outcome::View(loaded))) = context.attempt.calls.take() else { return Ok(Step::Count) };
+    let Some((_, Outcome::View(loaded))) = context.attempt.calls.take() else {
+        return Ok(Step::Count);
+    };
     let is_committed = context.job.phase == Phase::Finishing;
     if !is_committed {
         check_counts(
@@ -294,7 +340,11 @@ fn count_keys(context: &mut Context<'_>) -> Result<Step, Stop> {
 
 fn switch(context: &Context<'_>, wanted: &Keyspace, replaced: Replaced) -> Result<Step, Stop> {
     let (id, _) = load_of(context).into.as_ref().expect("only a merge has a preview");
-    Ok(Step::Switch(Box::new(Transfer::onto_loaded(context.cluster.serving(*id)?, wanted.clone(), replaced))))
+    Ok(Step::Switch(Box::new(Transfer::onto_loaded(
+        context.cluster.serving(*id)?,
+        wanted.clone(),
+        replaced,
+    ))))
 }
 
 fn ask(context: &mut Context<'_>, changes: KeyChanges, then: Step) -> Step {
@@ -306,7 +356,8 @@ fn is_approved(context: &mut Context<'_>, since: Time) -> Result<bool, Stop> {
     let is_approved = load_of(context).is_approved;
     context.attempt.progress.needs_operator = !is_approved;
     context.note(
-        if is_approved { "" } else { "waits for the answer to the question of its command" }.to_owned(),
+        if is_approved { "" } else { "waits for the answer to the question of its command" }
+            .to_owned(),
     );
     if !is_approved && context.now.since(since) >= APPROVAL_MAX {
         return Err(Stop::Fail("nobody has confirmed it. Nothing was changed".to_owned()));
@@ -316,9 +367,13 @@ fn is_approved(context: &mut Context<'_>, since: Time) -> Result<bool, Stop> {
 
 fn merge(context: &mut Context<'_>, mut keys: Box<KeysMerge>) -> Result<Step, Stop> {
     if context.job.phase != Phase::Finishing {
-        // The commit point. The step tells the nodes that they should repeat the writes which the merge holds.
+        // The commit point. The step tells the nodes that they should repeat the writes which the
+        // merge holds.
         let (from, _) = load_of(context).into.as_ref().expect("a merge has a serving keyspace");
-        context.enter(Phase::Finishing, Some(&JobStep::Export { from: *from, hidden: context.hidden() }))?;
+        context.enter(
+            Phase::Finishing,
+            Some(&JobStep::Export { from: *from, hidden: context.hidden() }),
+        )?;
         return Ok(Step::Merge(keys));
     }
     let Some(changes) = keys.advance(context)? else { return Ok(Step::Merge(keys)) };

@@ -1,7 +1,7 @@
 //! Fills a hidden keyspace with Redis data, pass by pass.
 //!
-//! **Invariant:** a source shard gets its next request only after the destination has stored and checked its last page.
-//! So the changes of a key arrive in order, and little is in memory.
+//! **Invariant:** a source shard gets its next request only after the destination has stored and
+//! checked its last page. So the changes of a key arrive in order, and little is in memory.
 
 use super::fences::{ALL, ONE};
 use super::replaced::Replaced;
@@ -104,7 +104,10 @@ impl Loader {
     pub fn begin(&mut self, pass: Pass) {
         self.pass = pass;
         for shard in self.shards.values_mut() {
-            assert!(shard.counts.take().is_some() && shard.open_calls == 0, "the last pass has ended");
+            assert!(
+                shard.counts.take().is_some() && shard.open_calls == 0,
+                "the last pass has ended"
+            );
             shard.pages = 0;
         }
     }
@@ -136,15 +139,24 @@ impl Loader {
             return Ok(None);
         }
         let mut counts = Counts::default();
-        self.shards.values().flat_map(|shard| &shard.counts).for_each(|of_shard| counts.add(of_shard));
-        Ok(Some(Passed { counts, pages: self.shards.values().map(|shard| shard.pages).max().unwrap_or(0) }))
+        self.shards
+            .values()
+            .flat_map(|shard| &shard.counts)
+            .for_each(|of_shard| counts.add(of_shard));
+        Ok(Some(Passed {
+            counts,
+            pages: self.shards.values().map(|shard| shard.pages).max().unwrap_or(0),
+        }))
     }
 
     fn read(&mut self, context: &mut Context<'_>) {
-        let limit = if matches!(self.pass, Pass::Copy | Pass::Compare) { SCANS_MAX } else { FOLLOWED_MAX };
+        let limit =
+            if matches!(self.pass, Pass::Copy | Pass::Compare) { SCANS_MAX } else { FOLLOWED_MAX };
         let busy = self.shards.values().filter(|shard| shard.open_calls > 0).count();
-        let idle =
-            self.shards.iter_mut().filter(|(_, shard)| shard.open_calls == 0 && shard.counts.is_none());
+        let idle = self
+            .shards
+            .iter_mut()
+            .filter(|(_, shard)| shard.open_calls == 0 && shard.counts.is_none());
         let mut quorum = if self.pass == Pass::Final { ALL } else { ONE };
         bug!(LAST_READ_FROM_ONE, quorum = ONE);
         for (number, shard) in idle.take(limit.saturating_sub(busy)) {
@@ -155,12 +167,22 @@ impl Loader {
                 page: shard.page,
                 token: shard.token,
             };
-            context.transfer(*number, self.from.shard(*number), TransferRequest::Read(read), quorum);
+            context.transfer(
+                *number,
+                self.from.shard(*number),
+                TransferRequest::Read(read),
+                quorum,
+            );
             shard.open_calls += 1;
         }
     }
 
-    fn on_page(&mut self, context: &mut Context<'_>, number: usize, page: Page) -> Result<(), Stop> {
+    fn on_page(
+        &mut self,
+        context: &mut Context<'_>,
+        number: usize,
+        page: Page,
+    ) -> Result<(), Stop> {
         let Page { token, mut values, mut misfits, keys, counts } = page;
         if let Some(replaced) = &self.replaced {
             values.retain(|database, key| !replaced.contains(database, key));
@@ -182,8 +204,13 @@ impl Loader {
         }
         let loads = self.destination.distribute(values, number == 0);
         let shard = self.shards.get_mut(&number).expect("it has sent the page");
-        *shard =
-            Source { page: shard.page + 1, token, pages: shard.pages + 1, open_calls: loads.len(), counts };
+        *shard = Source {
+            page: shard.page + 1,
+            token,
+            pages: shard.pages + 1,
+            open_calls: loads.len(),
+            counts,
+        };
         for (to, values) in loads {
             context.transfer(number, self.to.shard(to), TransferRequest::Load(values), ALL);
         }

@@ -1,9 +1,11 @@
 //! Writes loaded etcd keys into a keyspace that serves clients, as new writes.
 //!
-//! A *pass* reads both keyspaces page by page, and writes what differs. The merge is complete when a pass finds no
-//! difference. Missing keys get a single pass, because clients keep deleting. Each of its writes is read back instead.
+//! A *pass* reads both keyspaces page by page, and writes what differs. The merge is complete when
+//! a pass finds no difference. Missing keys get a single pass, because clients keep deleting. Each
+//! of its writes is read back instead.
 //!
-//! **Invariant:** each write can be repeated or late (see `quorate_kv::MergeStep`), so any worker can continue.
+//! **Invariant:** each write can be repeated or late (see `quorate_kv::MergeStep`), so any worker
+//! can continue.
 
 use super::keys::read_page;
 use super::loader::shown;
@@ -12,7 +14,8 @@ use super::transfer::ANNOUNCE_MAX;
 use super::worker::Context;
 use crate::interface::{Outcome, Work};
 use quorate_kv::{
-    Command, Copied, KeyRange, KeyValue, MergeState, MergeStep, RangeRequest, ReadError, Refusal, View,
+    Command, Copied, KeyRange, KeyValue, MergeState, MergeStep, RangeRequest, ReadError, Refusal,
+    View,
 };
 use quorate_membership::{KeyChanges, Merge, MergeMode};
 use quorate_types::{Bytes, GroupId, LeaseId, Time, bug};
@@ -46,13 +49,15 @@ pub(super) struct KeysMerge {
     growth_bytes: i64,
     /// After the preview: the size that the keys will have, if it is larger than now.
     pub grown_bytes: Option<u64>,
-    /// The leases of an import that are not written yet, in portions. There is one even without leases.
+    /// The leases of an import that are not written yet, in portions. There is one even without
+    /// leases.
     leases: Vec<Vec<LeaseId>>,
     /// The missing keys of the last write.
     unchecked: Vec<Bytes>,
     /// Why the job fails once the keys are released.
     failure: Option<String>,
-    /// Until when the first write waits for members that do not know of the merge. They would not repeat held writes.
+    /// Until when the first write waits for members that do not know of the merge. They would not
+    /// repeat held writes.
     announced_until: Option<Time>,
 }
 
@@ -101,11 +106,15 @@ impl KeysMerge {
         while let Some(present) = self.present(context)? {
             if self.merge.mode == MergeMode::Import {
                 check_empty(&present)?;
-                return Ok(Some(KeyChanges { created: self.loaded.key_count(), ..KeyChanges::default() }));
+                return Ok(Some(KeyChanges {
+                    created: self.loaded.key_count(),
+                    ..KeyChanges::default()
+                }));
             }
             for sides in self.next_differences(context, &present)?.values() {
                 self.planned.count(sides.present.is_some(), sides.loaded.is_some());
-                self.growth_bytes += len_bytes(sides.loaded.as_ref()) - len_bytes(sides.present.as_ref());
+                self.growth_bytes +=
+                    len_bytes(sides.loaded.as_ref()) - len_bytes(sides.present.as_ref());
             }
             if self.next.is_none() {
                 self.next = self.merge.selection.skip_to(Bytes::new());
@@ -177,7 +186,10 @@ impl KeysMerge {
                 return Err(not_empty());
             } else if state.running.is_none() {
                 context.attempt.progress.unchanged_revision = Some(state.unchanged.0);
-                return self.failure.take().map_or(Ok(Some(state.changes)), |reason| Err(Stop::Fail(reason)));
+                return self
+                    .failure
+                    .take()
+                    .map_or(Ok(Some(state.changes)), |reason| Err(Stop::Fail(reason)));
             } else {
                 self.check_written(&present, &state)?;
                 self.next_step(context, &present, &state)?
@@ -212,7 +224,8 @@ impl KeysMerge {
             let pairs = differences.into_values().filter_map(|sides| sides.loaded).collect();
             return Ok(Some(MergeStep::Copy(self.copied(Vec::new(), pairs)?)));
         }
-        let changes = differences.into_iter().map(|(key, sides)| (key, sides.loaded.map(|pair| pair.value)));
+        let changes =
+            differences.into_iter().map(|(key, sides)| (key, sides.loaded.map(|pair| pair.value)));
         Ok(Some(MergeStep::Write(changes.collect())))
     }
 

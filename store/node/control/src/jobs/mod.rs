@@ -1,13 +1,16 @@
 //! Jobs: operations with several steps.
 //!
-//! **Problem:** the node that runs a job can crash in any step, or stall and continue after another one has taken over.
+//! **Problem:** the node that runs a job can crash in any step, or stall and continue after another
+//! one has taken over.
 //!
-//! **Idea:** a job is a [record](quorate_membership::Job) in the metadata. The controller of the leader runs a *worker*
-//! for it. A worker builds its result in a hidden keyspace, and publishes it with one compare-and-set. No worker
-//! continues the attempt of another one: it undoes it, and begins again under a new keyspace id. So whatever an old
-//! worker still sends goes to a keyspace that nobody will see.
+//! **Idea:** a job is a [record](quorate_membership::Job) in the metadata. The controller of the
+//! leader runs a *worker* for it. A worker builds its result in a hidden keyspace, and publishes it
+//! with one compare-and-set. No worker continues the attempt of another one: it undoes it, and
+//! begins again under a new keyspace id. So whatever an old worker still sends goes to a keyspace
+//! that nobody will see.
 //!
-//! **Invariant:** until its commit point, one compare-and-set undoes a job. After it, a job only goes forward.
+//! **Invariant:** until its commit point, one compare-and-set undoes a job. After it, a job only
+//! goes forward.
 //!
 //! | module | what it does |
 //! |---|---|
@@ -90,7 +93,8 @@ impl Jobs {
 
     pub fn on_done(&mut self, now: Time, call: CallId, outcome: Result<Outcome, RequestFailure>) {
         // The calls of an attempt that has ended belong to no worker.
-        if let Some(running) = self.running.values_mut().find(|running| running.attempt.calls.contains(call))
+        if let Some(running) =
+            self.running.values_mut().find(|running| running.attempt.calls.contains(call))
         {
             running.attempt.calls.on_done(now, call, outcome);
         }
@@ -103,7 +107,8 @@ impl Jobs {
             let same = before.remove(&id).filter(|running| running.attempt.epoch == job.epoch);
             let mut running = same.unwrap_or_else(|| self.begin(now, job));
             let attempt = &mut running.attempt;
-            let mut context = Context { now, cluster, id, job, attempt, last_call: &mut self.last_call, out };
+            let mut context =
+                Context { now, cluster, id, job, attempt, last_call: &mut self.last_call, out };
             let is_foreign = job.hidden.is_some() && job.worker != context.attempt.worker;
             if is_foreign && running.stop.is_none() && !running.worker.can_take_over(&context) {
                 bug!(ATTEMPT_NEVER_TAKEN_OVER, continue);
@@ -111,7 +116,8 @@ impl Jobs {
                 running.stop = Some(Stop::Again("another node has taken over".to_owned()));
             }
             if running.stop.is_none() && now >= running.begins_at {
-                running.stop = context.poll_calls().and_then(|()| running.worker.advance(&mut context)).err();
+                running.stop =
+                    context.poll_calls().and_then(|()| running.worker.advance(&mut context)).err();
             }
             match &running.stop {
                 Some(stop) => context.undo(stop),
@@ -130,7 +136,8 @@ impl Jobs {
             Task::Replace { .. } => Box::new(replace::Replace::default()),
             Task::Recover { .. } => Box::new(recover::Recover::new(now, self.index_gap)),
         };
-        let backoff = if job.phase == Phase::Checking { BACKOFF * job.epoch } else { Duration::ZERO };
+        let backoff =
+            if job.phase == Phase::Checking { BACKOFF * job.epoch } else { Duration::ZERO };
         Running {
             attempt: Attempt::new(now, job, self.rng.next_u64()),
             worker,

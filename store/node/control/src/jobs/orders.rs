@@ -7,8 +7,8 @@ use crate::coverage_points;
 use crate::interface::Cluster;
 use crate::removal::{Removal, RemovalRefusal};
 use quorate_membership::{
-    CatalogChange, Job, JobId, Load, Member, MemberCommand, MemberRefusal, MemberStep, MergeMode, Phase,
-    Progress, RUNNING_JOBS_MAX, Task,
+    CatalogChange, Job, JobId, Load, Member, MemberCommand, MemberRefusal, MemberStep, MergeMode,
+    Phase, Progress, RUNNING_JOBS_MAX, Task,
 };
 use quorate_node::declaration::{ChangeRefusal, Declarations, JobStep, Keyspace};
 
@@ -71,7 +71,9 @@ pub fn start(cluster: &Cluster<'_>, task: Task, user: &str) -> Result<Started, J
         advanced_s: cluster.unix_s(),
     };
     let (id, job, members) = match job.task {
-        Task::Create { .. } | Task::Copy { .. } | Task::Convert { .. } | Task::Load(_) => (id, job, None),
+        Task::Create { .. } | Task::Copy { .. } | Task::Convert { .. } | Task::Load(_) => {
+            (id, job, None)
+        }
         Task::Replace { .. } => replacement(cluster, id, job)?,
         Task::Recover { .. } => recovery(cluster, id, job),
     };
@@ -87,7 +89,11 @@ pub fn start(cluster: &Cluster<'_>, task: Task, user: &str) -> Result<Started, J
 
 fn check_applies(cluster: &Cluster<'_>, change: &CatalogChange) -> Result<(), JobRefusal> {
     let command = MemberCommand::from(change.clone());
-    command.validate().and_then(|()| cluster.metadata.apply(&command)).map(drop).map_err(JobRefusal::Members)
+    command
+        .validate()
+        .and_then(|()| cluster.metadata.apply(&command))
+        .map(drop)
+        .map_err(JobRefusal::Members)
 }
 
 /// Checks what can be checked at once. Returns the keyspaces that the job holds.
@@ -95,8 +101,9 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
     if let Task::Load(load) = task {
         return keyspaces_of_load(cluster, load);
     }
-    let (Task::Create { declaration } | Task::Copy { declaration, .. } | Task::Convert { declaration, .. }) =
-        task
+    let (Task::Create { declaration }
+    | Task::Copy { declaration, .. }
+    | Task::Convert { declaration, .. }) = task
     else {
         return Ok(Vec::new());
     };
@@ -104,9 +111,9 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
     let declared = Declarations::of_catalog(&metadata.catalog).map_err(ChangeRefusal::from)?;
     let keyspace = Keyspace::decode(declaration).map_err(ChangeRefusal::from)?;
     let source = match task {
-        Task::Copy { from, .. } | Task::Convert { from, .. } => {
-            Some(declared.iter().find(|source| source.id == *from).ok_or(ChangeRefusal::Overtaken)?)
-        }
+        Task::Copy { from, .. } | Task::Convert { from, .. } => Some(
+            declared.iter().find(|source| source.id == *from).ok_or(ChangeRefusal::Overtaken)?,
+        ),
         _ => None,
     };
     let others: Vec<&Keyspace> =
@@ -128,7 +135,9 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
             "a copy has no database number: leave out `select` and `other_databases`".to_owned(),
         ));
     } else if keyspace.data != source.data {
-        return Err(JobRefusal::NotReady("a copy has the same kind of data as its source".to_owned()));
+        return Err(JobRefusal::NotReady(
+            "a copy has the same kind of data as its source".to_owned(),
+        ));
     }
     check_members(cluster, source, &keyspace).map_err(JobRefusal::NotReady)?;
     match (JobStep::Stage { from: source.id, keyspace }).plan(metadata) {
@@ -159,7 +168,8 @@ fn keyspaces_of_load(cluster: &Cluster<'_>, load: &Load) -> Result<Vec<String>, 
     let metadata = &cluster.metadata;
     let declared = Declarations::of_catalog(&metadata.catalog).map_err(ChangeRefusal::from)?;
     let wanted = Keyspace::decode(&load.declaration).map_err(ChangeRefusal::from)?;
-    let holders: Vec<&Keyspace> = declared.holders_of(&wanted).filter(|_| load.into.is_none()).collect();
+    let holders: Vec<&Keyspace> =
+        declared.holders_of(&wanted).filter(|_| load.into.is_none()).collect();
     let names = idle_names(cluster, &wanted, &holders)?;
     check_holders(cluster, &holders)?;
     if let Some((id, merge)) = &load.into {
@@ -199,7 +209,9 @@ fn replacement(cluster: &Cluster<'_>, id: JobId, job: Job) -> Result<Planned, Jo
     let Task::Replace { old, new, peer_urls, .. } = &job.task else { unreachable!("it replaces") };
     for (other, running) in cluster.metadata.running_jobs() {
         match &running.task {
-            Task::Replace { old: same_old, new: same_new, .. } if (same_old, same_new) == (old, new) => {
+            Task::Replace { old: same_old, new: same_new, .. }
+                if (same_old, same_new) == (old, new) =>
+            {
                 // With another epoch, the report that asked for these options is void.
                 let again = Job {
                     task: job.task,
@@ -227,9 +239,11 @@ fn recovery(cluster: &Cluster<'_>, id: JobId, mut job: Job) -> Planned {
     job.phase = Phase::Finishing;
     let mut running = cluster.metadata.running_jobs();
     match running.find(|(_, other)| matches!(other.task, Task::Recover { .. })) {
-        Some((other, running)) => {
-            (other, Job { epoch: running.epoch + 1, started_s: running.started_s, ..job }, Some(lose))
-        }
+        Some((other, running)) => (
+            other,
+            Job { epoch: running.epoch + 1, started_s: running.started_s, ..job },
+            Some(lose),
+        ),
         None => (id, job, Some(lose)),
     }
 }

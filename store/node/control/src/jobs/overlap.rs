@@ -16,7 +16,8 @@ pub(super) struct Overlap {
     destination: ShardMap,
     /// The shards that are not read to their end, by number.
     left: Vec<(usize, Cursor)>,
-    /// The selected keys that are present, those of them that were loaded, and those of these with the same value.
+    /// The selected keys that are present, those of them that were loaded, and those of these with
+    /// the same value.
     present: u64,
     common: u64,
     equal: u64,
@@ -66,8 +67,15 @@ impl Overlap {
         context.attempt.progress.compared += checks.len() as u64;
         checks.retain(|check| selects(&self.replaced.merge, check.database, &check.key));
         self.present += checks.iter().filter(|check| check.database < DATABASES_MAX).count() as u64;
-        for (to, values) in self.destination.distribute(Values { checks, ..Values::default() }, number == 0) {
-            context.transfer(number, context.hidden().shard(to), TransferRequest::Match(values.checks), ALL);
+        for (to, values) in
+            self.destination.distribute(Values { checks, ..Values::default() }, number == 0)
+        {
+            context.transfer(
+                number,
+                context.hidden().shard(to),
+                TransferRequest::Match(values.checks),
+                ALL,
+            );
         }
     }
 

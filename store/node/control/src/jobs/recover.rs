@@ -1,5 +1,6 @@
-//! Continues the shards whose majority is lost. The start of the job has given up the lost members, which is its commit
-//! point. [`Recovery::plan`] derives each further step from the reports of the survivors.
+//! Continues the shards whose majority is lost. The start of the job has given up the lost members,
+//! which is its commit point. [`Recovery::plan`] derives each further step from the reports of the
+//! survivors.
 
 use super::stop::Stop;
 use super::worker::{Context, Worker};
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 /// The time between two surveys.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A shard counts as having no copy when nothing else has changed for this long. A recovered shard may still split.
+/// A shard counts as having no copy when nothing else has changed for this long. A recovered shard
+/// may still split.
 const SETTLING: Duration = Duration::from_secs(3);
 
 pub(super) struct Recover {
@@ -29,7 +31,10 @@ pub(super) struct Recover {
 pub fn describe_obstacle(cluster: &Cluster<'_>, obstacle: Obstacle) -> String {
     match obstacle {
         Obstacle::Responds(id) => {
-            format!("{} responds, so it is not lost: leave it out, or turn it off", cluster.name_of(id))
+            format!(
+                "{} responds, so it is not lost: leave it out, or turn it off",
+                cluster.name_of(id)
+            )
         }
         Obstacle::Silent(id) if cluster.metadata.removed.contains_key(&id) => format!(
             "a shard needs the vote of the removed member {} ({id}): start it, or turn it off and name it, too",
@@ -48,7 +53,13 @@ pub fn describe_obstacle(cluster: &Cluster<'_>, obstacle: Obstacle) -> String {
 
 impl Recover {
     pub fn new(now: Time, index_gap: u64) -> Recover {
-        Recover { index_gap, survey_at: now, last: Default::default(), changed_at: now, is_done: false }
+        Recover {
+            index_gap,
+            survey_at: now,
+            last: Default::default(),
+            changed_at: now,
+            is_done: false,
+        }
     }
 
     /// Whether only shards without a copy are left, for long enough.
@@ -58,7 +69,12 @@ impl Recover {
         *is_fenced && lack_copies && now.since(self.changed_at) >= SETTLING
     }
 
-    fn follow(&mut self, context: &mut Context<'_>, plan: Plan, allows_empty: bool) -> Result<(), Stop> {
+    fn follow(
+        &mut self,
+        context: &mut Context<'_>,
+        plan: Plan,
+        allows_empty: bool,
+    ) -> Result<(), Stop> {
         if (plan.is_fenced, &plan.shards) != (self.last.0, &self.last.1) {
             self.last = (plan.is_fenced, plan.shards.clone());
             self.changed_at = context.now;
@@ -109,8 +125,10 @@ impl Worker for Recover {
 
 fn named(cluster: &Cluster<'_>, plan: &Plan) -> String {
     let name = |group: &GroupId| {
-        let keyspace =
-            cluster.declarations.hosted().find(|keyspace| keyspace.id.keyspace() == group.keyspace());
+        let keyspace = cluster
+            .declarations
+            .hosted()
+            .find(|keyspace| keyspace.id.keyspace() == group.keyspace());
         format!(
             "shard {} of {}",
             group.number(),

@@ -1,7 +1,9 @@
-//! Replaces a member. The start of the job has added the new one. The removal of the old one is the commit point.
+//! Replaces a member. The start of the job has added the new one. The removal of the old one is the
+//! commit point.
 //!
-//! **Invariant:** the cluster never tolerates fewer failures than before, because the new member has its vote first.
-//! Only if the cluster has all the voters that it wants, the new member gets the vote of the old one afterwards.
+//! **Invariant:** the cluster never tolerates fewer failures than before, because the new member
+//! has its vote first. Only if the cluster has all the voters that it wants, the new member gets
+//! the vote of the old one afterwards.
 
 use super::stop::Stop;
 use super::worker::{Context, Worker};
@@ -37,7 +39,10 @@ impl Worker for Replace {
             return Err(Stop::Fail(format!("the new member was removed, and the old one {fate}")));
         };
         if !member.has_started() {
-            context.note(format!("waits until the new member is started at {}", member.peer_address()));
+            context.note(format!(
+                "waits until the new member is started at {}",
+                member.peer_address()
+            ));
             return Ok(());
         }
         let Some((_, Outcome::Survey(survey))) = context.attempt.calls.take() else {
@@ -100,12 +105,14 @@ fn next_step(
     let has_responded = survey.contains_key(&old);
     let is_last_replica = cluster.metadata.is_last_replica(old);
     if is_last_replica && (has_responded || !accepts_loss) {
-        let note = format!("no other member has all data that {name} has in a causal or eventual keyspace");
+        let note = format!(
+            "no other member has all data that {name} has in a causal or eventual keyspace"
+        );
         return Err(match has_responded {
             true => Wait::Cluster(note),
-            false => {
-                Wait::Operator(format!("{note}. Start it, or repeat the command with --accept-lost-data"))
-            }
+            false => Wait::Operator(format!(
+                "{note}. Start it, or repeat the command with --accept-lost-data"
+            )),
         });
     }
     match removal.risk_of_lost_writes().filter(|_| !has_responded && !accepts_loss) {

@@ -6,8 +6,8 @@ use quorate_redis_data::{is_service_key, key_digest};
 use quorate_types::bug;
 use std::collections::BTreeSet;
 
-/// Whether a merge concerns this Redis key. Functions, scripts and the keys of services go back only together with all
-/// others: the position of a consumer must fit the effects of its messages.
+/// Whether a merge concerns this Redis key. Functions, scripts and the keys of services go back
+/// only together with all others: the position of a consumer must fit the effects of its messages.
 #[must_use]
 pub fn selects(merge: &Merge, database: u16, key: &[u8]) -> bool {
     if database >= DATABASES_MAX || is_service_key(key) {

@@ -5,8 +5,8 @@
 //!                                            └───────── requests wait ────────┘
 //! ```
 //!
-//! **Invariant:** the fence refuses reads, too, and it is in force before the commit. So no node serves the old data
-//! once the new keyspace accepts writes, whichever catalog it has.
+//! **Invariant:** the fence refuses reads, too, and it is in force before the commit. So no node
+//! serves the old data once the new keyspace accepts writes, whichever catalog it has.
 
 use super::fences::{self, Round};
 use super::keys::KeysLoader;
@@ -26,7 +26,8 @@ use std::time::Duration;
 pub const DELETED_KEPT_S: u64 = 24 * 3600;
 /// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
 const FENCE_MAX: Duration = Duration::from_secs(3);
-/// How long the worker waits until the members that respond know of the job. Their requests fail at a fence otherwise.
+/// How long the worker waits until the members that respond know of the job. Their requests fail at
+/// a fence otherwise.
 pub(super) const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 /// The fence follows a pass in which one page had all changes of each shard, or this many passes.
 const FOLLOW_PASSES_MAX: u32 = 8;
@@ -79,7 +80,8 @@ pub(super) fn check_members(
     source: &Keyspace,
     wanted: &Keyspace,
 ) -> Result<(), String> {
-    let needs_all = fences::needs_all_members(&cluster.metadata, source) || !wanted.level.has_leader();
+    let needs_all =
+        fences::needs_all_members(&cluster.metadata, source) || !wanted.level.has_leader();
     let silent = cluster.names_of(cluster.liveness.silent(&cluster.metadata));
     if cluster.is_disk_low {
         Err("a disk of the cluster is almost full: free space, and try again".to_owned())
@@ -94,7 +96,8 @@ pub(super) fn check_members(
     }
 }
 
-/// Checks that the data fits in the limit of the new keyspace, and beside the old one on each member.
+/// Checks that the data fits in the limit of the new keyspace, and beside the old one on each
+/// member.
 fn check_size(
     cluster: &Cluster<'_>,
     survey: &Survey,
@@ -151,7 +154,8 @@ pub(super) fn check_room(
     }
 }
 
-/// Checks that each loaded shard fits in its part of the limit. Keys with the same `{tag}` can fill one of them.
+/// Checks that each loaded shard fits in its part of the limit. Keys with the same `{tag}` can fill
+/// one of them.
 fn check_shares(survey: &Survey, hidden: &Keyspace) -> Result<(), String> {
     let Some(limit) = hidden.eviction().filter(|_| hidden.may_split()) else { return Ok(()) };
     let shards = hidden.shard_set();
@@ -162,7 +166,8 @@ fn check_shares(survey: &Survey, hidden: &Keyspace) -> Result<(), String> {
         let len_bytes = size_of_shard(survey, hidden.id.shard(number));
         let buckets = shards.buckets(number).len() as u64;
         total_bytes += len_bytes;
-        excess_bytes += len_bytes.saturating_sub(limit.max_memory_bytes / u64::from(BUCKETS) * buckets);
+        excess_bytes +=
+            len_bytes.saturating_sub(limit.max_memory_bytes / u64::from(BUCKETS) * buckets);
         needed_bytes = needed_bytes.max(len_bytes.div_ceil(buckets) * u64::from(BUCKETS));
     }
     // A full cache loses a few keys whenever its shards are not exactly even.
@@ -199,20 +204,24 @@ impl Worker for Transfer {
         let (source, wanted) = match self.ends.take() {
             Some(ends) => ends,
             None => {
-                let (Task::Copy { from, declaration, .. } | Task::Convert { from, declaration, .. }) =
-                    &context.job.task
+                let (Task::Copy { from, declaration, .. }
+                | Task::Convert { from, declaration, .. }) = &context.job.task
                 else {
                     unreachable!("it is this kind of job")
                 };
                 let source = context.cluster.serving(*from)?;
                 if source.splitting.is_some() {
-                    context.note(format!("waits until a split of keyspace {:?} is complete", source.name));
+                    context.note(format!(
+                        "waits until a split of keyspace {:?} is complete",
+                        source.name
+                    ));
                     return Ok(());
                 }
                 (source, Keyspace::decode(declaration)?)
             }
         };
-        // The commit needs only the default keyspace, and so does an undo. Waiting longer is no worse.
+        // The commit needs only the default keyspace, and so does an undo. Waiting longer is no
+        // worse.
         let is_late = self.fenced_at.is_some_and(|at| context.now.since(at) >= FENCE_MAX);
         if is_late && !matches!(self.step, Step::Commit) {
             return Err(Stop::Again(fences::describe_delay(context, &source)));
@@ -231,7 +240,8 @@ impl Worker for Transfer {
 }
 
 impl Transfer {
-    /// Adds the keys of `source` that stay to those that a command has loaded, and replaces `source` by the result.
+    /// Adds the keys of `source` that stay to those that a command has loaded, and replaces
+    /// `source` by the result.
     pub fn onto_loaded(source: Keyspace, wanted: Keyspace, replaced: Replaced) -> Transfer {
         Transfer {
             ends: Some((source, wanted)),
@@ -293,7 +303,9 @@ impl Transfer {
                 true => Step::Commit,
                 false => Step::LoadKeys(loader),
             },
-            Step::Load { loader, follow_passes } => load(context, loader, follow_passes, source, wanted)?,
+            Step::Load { loader, follow_passes } => {
+                load(context, loader, follow_passes, source, wanted)?
+            }
             Step::Measure(loader) => measure(context, loader, wanted)?,
             Step::Fence(loader) => self.fence(context, loader, source)?,
             Step::Drain(mut loader) => match loader.advance(context)? {
@@ -329,7 +341,8 @@ impl Transfer {
         Ok(Step::Drain(loader))
     }
 
-    /// Each key of the source was checked in the destination. Equal numbers show that it has no others.
+    /// Each key of the source was checked in the destination. Equal numbers show that it has no
+    /// others.
     fn verify(
         &mut self,
         context: &mut Context<'_>,
@@ -344,7 +357,11 @@ impl Transfer {
         };
         // A load was counted before the present keys were added.
         if !matches!(context.job.task, Task::Load(_)) {
-            check_counts(&found, &expected, source.level.has_leader() && wanted.level.has_leader())?;
+            check_counts(
+                &found,
+                &expected,
+                source.level.has_leader() && wanted.level.has_leader(),
+            )?;
             context.attempt.progress.keys = expected.total();
         }
         Ok(Step::Commit)
@@ -357,12 +374,17 @@ impl Transfer {
         let keyspace = wanted.clone();
         let step = if matches!(context.job.task, Task::Convert { .. }) {
             coverage_points::KEYSPACE_CONVERTED.reach();
-            JobStep::Replace { hidden, keyspace, until_s: context.cluster.unix_s() + DELETED_KEPT_S }
+            JobStep::Replace {
+                hidden,
+                keyspace,
+                until_s: context.cluster.unix_s() + DELETED_KEPT_S,
+            }
         } else if let Task::Load(load) = &context.job.task {
             coverage_points::KEYSPACE_RESTORED.reach();
             context.attempt.progress.unchanged_ms.get_or_insert(context.cluster.unix_ms);
             // Only an undo discards what clients have written.
-            let is_undo = load.into.as_ref().is_some_and(|(_, merge)| merge.mode == MergeMode::Undo);
+            let is_undo =
+                load.into.as_ref().is_some_and(|(_, merge)| merge.mode == MergeMode::Undo);
             let until_s = context.cluster.unix_s() + if is_undo { DELETED_KEPT_S } else { 0 };
             JobStep::Replace { hidden, keyspace, until_s }
         } else {
@@ -373,7 +395,8 @@ impl Transfer {
     }
 }
 
-/// Unless the numbers `are_exact`, keys may have expired: without a leader, they do so even in a hidden keyspace.
+/// Unless the numbers `are_exact`, keys may have expired: without a leader, they do so even in a
+/// hidden keyspace.
 pub(super) fn check_counts(found: &Counts, expected: &Counts, are_exact: bool) -> Result<(), Stop> {
     if found.lasting().eq(expected.lasting()) && (!are_exact || found == expected) {
         return Ok(());
@@ -412,7 +435,8 @@ fn measure(context: &mut Context<'_>, mut loader: Loader, wanted: &Keyspace) -> 
     let hidden = Keyspace { id: context.hidden(), ..wanted.clone() };
     if matches!(context.job.task, Task::Load(_)) {
         // Only now is the size of the loaded and the present keys together known.
-        check_limit(without_overshoot(size_of_keyspace(&survey, &hidden)), wanted).map_err(Stop::Fail)?;
+        check_limit(without_overshoot(size_of_keyspace(&survey, &hidden)), wanted)
+            .map_err(Stop::Fail)?;
     }
     check_shares(&survey, &hidden).map_err(Stop::Fail)?;
     loader.begin(Pass::Follow);

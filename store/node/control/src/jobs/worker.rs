@@ -29,7 +29,8 @@ pub(super) trait Worker: Send {
     /// [`Stop`]. Then it is not called again.
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop>;
 
-    /// Whether it can continue the attempt of another worker, because nothing that this one still sends does harm.
+    /// Whether it can continue the attempt of another worker, because nothing that this one still
+    /// sends does harm.
     fn can_take_over(&self, _: &Context<'_>) -> bool {
         false
     }
@@ -98,7 +99,10 @@ pub(super) fn change_of(
         }
         Some(JobStep::Export { .. } | JobStep::Fence { .. }) | None => {}
     }
-    assert!(job.hidden.is_none() || !job.phase.has_ended(), "an ended job leaves no hidden keyspace");
+    assert!(
+        job.hidden.is_none() || !job.phase.has_ended(),
+        "an ended job leaves no hidden keyspace"
+    );
     job.advanced_s = cluster.unix_s();
     job.progress.note = job.progress.note.chars().take(NOTE_LEN_MAX_CHARS).collect();
     Ok(CatalogChange {
@@ -123,8 +127,12 @@ pub(super) fn undoing(
         Stop::Fail(reason) => (Phase::Failed, reason.clone()),
         // After its commit point, a job never gives up because of a fault.
         Stop::Again(reason) if job.phase == Phase::Finishing => (Phase::Finishing, reason.clone()),
-        Stop::Again(reason) if attempts < ATTEMPTS_MAX => (Phase::Checking, format!("began again: {reason}")),
-        Stop::Again(reason) => (Phase::Failed, format!("gave up after {attempts} attempts: {reason}")),
+        Stop::Again(reason) if attempts < ATTEMPTS_MAX => {
+            (Phase::Checking, format!("began again: {reason}"))
+        }
+        Stop::Again(reason) => {
+            (Phase::Failed, format!("gave up after {attempts} attempts: {reason}"))
+        }
     };
     let epoch = if phase == Phase::Failed { job.epoch } else { attempts };
     let mut progress = Progress { note, keys: job.progress.keys, ..Progress::default() };
@@ -157,7 +165,13 @@ impl Context<'_> {
         self.attempt.calls.send(self.now, *self.last_call, tag, work, self.out);
     }
 
-    pub fn transfer(&mut self, tag: usize, shard: GroupId, request: TransferRequest, quorum: Quorum) {
+    pub fn transfer(
+        &mut self,
+        tag: usize,
+        shard: GroupId,
+        request: TransferRequest,
+        quorum: Quorum,
+    ) {
         self.call(tag, Work::Transfer { shard, request, quorum });
     }
 
@@ -181,7 +195,8 @@ impl Context<'_> {
 
     fn may_propose(&mut self) -> bool {
         let version = self.cluster.metadata.catalog.version;
-        let is_pending = |(last, at): (u64, Time)| last == version && self.now.since(at) < PROPOSAL_PAUSE;
+        let is_pending =
+            |(last, at): (u64, Time)| last == version && self.now.since(at) < PROPOSAL_PAUSE;
         if self.attempt.proposed.is_some_and(is_pending) {
             return false;
         }
@@ -189,7 +204,8 @@ impl Context<'_> {
         true
     }
 
-    /// Proposes that the job enters `phase` with this step. The worker calls it until the record shows the phase.
+    /// Proposes that the job enters `phase` with this step. The worker calls it until the record
+    /// shows the phase.
     ///
     /// # Errors
     /// If the catalog does not allow the step.
@@ -241,7 +257,9 @@ impl Context<'_> {
 
     pub fn report_progress(&mut self) {
         let progress = &self.attempt.progress;
-        if *progress == self.job.progress || self.now.since(self.attempt.reported_at) < REPORT_INTERVAL {
+        if *progress == self.job.progress
+            || self.now.since(self.attempt.reported_at) < REPORT_INTERVAL
+        {
             return;
         }
         self.attempt.reported_at = self.now;

@@ -2,8 +2,8 @@
 //!
 //! **Problem:** when an operator inspects a cluster, the interesting moment is usually over.
 //!
-//! **Idea:** each node writes a [`Sample`] per second into a bounded buffer. It sends nothing. Only while a client
-//! reads the history does its node request the samples of the other members.
+//! **Idea:** each node writes a [`Sample`] per second into a bounded buffer. It sends nothing. Only
+//! while a client reads the history does its node request the samples of the other members.
 //!
 //! **Invariant:** the buffers never exceed [`OWN_LEN_MAX_BYTES`] and [`OTHERS_LEN_MAX_BYTES`].
 
@@ -27,7 +27,8 @@ const OWN_LEN_MAX_BYTES: usize = 4 << 20;
 const OTHERS_LEN_MAX_BYTES: usize = 32 << 20;
 /// Approximate maximum size of a message with samples. The next request gets the rest.
 const MESSAGE_LEN_MAX_BYTES: usize = 256 << 10;
-/// The samples of other members are requested and kept for this long after the last read of the history.
+/// The samples of other members are requested and kept for this long after the last read of the
+/// history.
 const WANTED_FOR: Duration = Duration::from_secs(30);
 /// If the clocks were set back by more than this, the older samples are dropped.
 const SET_BACK_MAX_S: u64 = 5;
@@ -111,8 +112,8 @@ impl History {
         samples.into()
     }
 
-    /// The `members` to request samples from, and the time of the last known sample of each one. Must be called once
-    /// per second.
+    /// The `members` to request samples from, and the time of the last known sample of each one.
+    /// Must be called once per second.
     pub(crate) fn requests(&self, now: Time, members: &[NodeId]) -> Vec<(NodeId, u64)> {
         let mut others = self.others.hold();
         if others.wanted_until.is_none_or(|until| until < now) {
@@ -141,13 +142,21 @@ impl History {
         }
     }
 
-    /// The samples of all members after `after_s`, oldest first. The first call only begins to request those of the
-    /// others.
-    pub(crate) fn read(&self, now: Time, me: NodeId, after_s: u64) -> BTreeMap<NodeId, Vec<Sample>> {
+    /// The samples of all members after `after_s`, oldest first. The first call only begins to
+    /// request those of the others.
+    pub(crate) fn read(
+        &self,
+        now: Time,
+        me: NodeId,
+        after_s: u64,
+    ) -> BTreeMap<NodeId, Vec<Sample>> {
         let mut others = self.others.hold();
         others.wanted_until = Some(now + WANTED_FOR);
-        let mut all: BTreeMap<_, _> =
-            others.samples.iter().map(|(id, samples)| (*id, samples.decoded_after(after_s))).collect();
+        let mut all: BTreeMap<_, _> = others
+            .samples
+            .iter()
+            .map(|(id, samples)| (*id, samples.decoded_after(after_s)))
+            .collect();
         drop(others);
         let own = self.own.hold();
         all.insert(me, own.decoded_after(after_s));
@@ -197,8 +206,10 @@ mod tests {
         let history = History::default();
         (1..=SAMPLES_MAX as u64 + 5).for_each(|unix_s| history.record(&sample(unix_s)));
         assert_eq!(times(&history, Time(0), 1).len(), SAMPLES_MAX);
-        let large =
-            |unix_s| Sample { silent: vec![NodeId(u64::MAX); OWN_LEN_MAX_BYTES / 35], ..sample(unix_s) };
+        let large = |unix_s| Sample {
+            silent: vec![NodeId(u64::MAX); OWN_LEN_MAX_BYTES / 35],
+            ..sample(unix_s)
+        };
         (5000..5009).for_each(|unix_s| history.record(&large(unix_s)));
         assert_eq!(times(&history, Time(0), 1), [5006, 5007, 5008]);
     }
@@ -208,7 +219,12 @@ mod tests {
         let history = History::default();
         [100, 99, 101].iter().for_each(|unix_s| history.record(&sample(*unix_s)));
         assert_eq!(times(&history, Time(0), 1), [100, 101]);
-        assert!(!history.is_due(101) && !history.is_due(97) && history.is_due(102) && history.is_due(50));
+        assert!(
+            !history.is_due(101)
+                && !history.is_due(97)
+                && history.is_due(102)
+                && history.is_due(50)
+        );
         history.record(&sample(50));
         assert_eq!(times(&history, Time(0), 1), [50]);
     }

@@ -26,7 +26,10 @@ pub struct OutcomeSummary {
 
 impl Outcomes {
     pub fn new() -> Outcomes {
-        Outcomes { succeeded: std::array::from_fn(|_| AtomicU32::new(0)), refused: AtomicU32::new(0) }
+        Outcomes {
+            succeeded: std::array::from_fn(|_| AtomicU32::new(0)),
+            refused: AtomicU32::new(0),
+        }
     }
 
     /// `count` requests succeeded together.

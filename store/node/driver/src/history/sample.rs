@@ -22,7 +22,8 @@ pub struct KeyspaceSample {
     pub availability: Availability,
     /// How many of its shards this node leads.
     pub leads: u64,
-    /// How stale a read on this node could be. Only in sequential keyspaces, and `None` if it is not known.
+    /// How stale a read on this node could be. Only in sequential keyspaces, and `None` if it is
+    /// not known.
     pub staleness: Option<Duration>,
     /// The number of requests of this node's clients that got a response.
     pub succeeded: u64,
@@ -95,7 +96,10 @@ mod tests {
         sample.encode(&mut bytes);
         Sample::default().encode(&mut bytes);
         let mut reader = Reader::new(bytes.into());
-        assert_eq!([(); 2].map(|()| Sample::decode(&mut reader)), [Ok(sample), Ok(Sample::default())]);
+        assert_eq!(
+            [(); 2].map(|()| Sample::decode(&mut reader)),
+            [Ok(sample), Ok(Sample::default())]
+        );
         assert_eq!(reader.remaining(), 0);
     }
 }

@@ -1,4 +1,5 @@
-//! Executes a request on the thread of its client, if one shard of this node can do that at once (ADR 54).
+//! Executes a request on the thread of its client, if one shard of this node can do that at once
+//! (ADR 54).
 //!
 //! Most reads end in [`Keyspace::begin_redis`], which needs no future.
 
@@ -38,7 +39,8 @@ enum Progress {
 }
 
 impl Keyspace {
-    /// Begins a request that has just arrived, and leaves it unchanged. Returns its response and how long that took.
+    /// Begins a request that has just arrived, and leaves it unchanged. Returns its response and
+    /// how long that took.
     ///
     /// # Errors
     /// [`Pending`] if the request must wait.
@@ -67,11 +69,13 @@ impl Keyspace {
         session: SessionPosition<'_>,
     ) -> Result<Response, Progress> {
         let SessionPosition { seen, positions, max_staleness } = session;
-        let Some(shortcut) = self.hosted.routing.shortcut(now, request, *seen, max_staleness) else {
+        let Some(shortcut) = self.hosted.routing.shortcut(now, request, *seen, max_staleness)
+        else {
             return Err(Progress::NeedsRouter);
         };
         let shard = &self.hosted.shards[shortcut.shard];
-        // During a reload, requests and cancellations pass the group. This request must not overtake them.
+        // During a reload, requests and cancellations pass the group. This request must not
+        // overtake them.
         if shard.group.is_reloading() || self.check_serving_in(shard).is_err() {
             return Err(Progress::NeedsRouter);
         }
@@ -94,12 +98,15 @@ impl Keyspace {
             Some(InlineResponse::Ready(response)) => {
                 Ok(shortcut.finish(response.body, response.seen, seen, positions))
             }
-            Some(InlineResponse::Held(body, outcome)) => Err(Progress::Held(outcome, shortcut, body)),
+            Some(InlineResponse::Held(body, outcome)) => {
+                Err(Progress::Held(outcome, shortcut, body))
+            }
             None => Err(Progress::NeedsRouter),
         }
     }
 
-    /// Waits for the turn and the ticket of a request. `None`: nothing was done, and it needs a router.
+    /// Waits for the turn and the ticket of a request. `None`: nothing was done, and it needs a
+    /// router.
     pub(super) async fn finish_inline(
         &self,
         pending: &mut Pending,
@@ -109,9 +116,12 @@ impl Keyspace {
         let SessionPosition { seen, mut positions, max_staleness } = session;
         if matches!(pending.progress, Progress::AwaitsTurn) {
             pending.begun_at = self.node.clock.at(turns::wait(self.id(), pending.arrived_at).await);
-            let session = SessionPosition { seen, positions: positions.as_deref_mut(), max_staleness };
+            let session =
+                SessionPosition { seen, positions: positions.as_deref_mut(), max_staleness };
             match self.execute_inline(pending.begun_at, request, session) {
-                Ok(body) => return Some(Ok(RoutedResponse { seen: *seen, ..RoutedResponse::new(body) })),
+                Ok(body) => {
+                    return Some(Ok(RoutedResponse { seen: *seen, ..RoutedResponse::new(body) }));
+                }
                 Err(progress) => pending.progress = progress,
             }
         }
@@ -121,7 +131,8 @@ impl Keyspace {
             return None;
         };
         let outcome = *outcome.wait().await;
-        // A replica that differs may have a wrong response, and no client can read a write to a deleted keyspace.
+        // A replica that differs may have a wrong response, and no client can read a write to a
+        // deleted keyspace.
         let has_diverged = self.hosted.shards[shortcut.shard].group.diverged().is_some();
         let is_in_doubt = has_diverged || self.is_retired() && !self.is_fenced();
         let outcome = if is_in_doubt { TicketOutcome::Unknown } else { outcome };

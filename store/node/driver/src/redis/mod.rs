@@ -1,6 +1,7 @@
 //! Requests of Redis clients.
 //!
-//! A [router](quorate_router) decides which shards get them. This module runs it, and reports the state of the data.
+//! A [router](quorate_router) decides which shards get them. This module runs it, and reports the
+//! state of the data.
 
 mod inline;
 mod routed;
@@ -16,8 +17,8 @@ use quorate_redis_data::{DatabaseSize, Request, Response, ShardResponse, ShardUs
 use quorate_resp::Reply;
 use quorate_router::Retry;
 use quorate_router::{
-    self as router, BackupFailure, BackupStep, Effect, ReplyBudget, RoutedResponse, SeenUpdates, Session,
-    ShardPositions,
+    self as router, BackupFailure, BackupStep, Effect, ReplyBudget, RoutedResponse, SeenUpdates,
+    Session, ShardPositions,
 };
 use quorate_table::Snapshot;
 use quorate_types::{LogIndex, RequestFailure, Time};
@@ -28,23 +29,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// How to execute a Redis request. By default as the keyspace declares, for a client without a session.
+/// How to execute a Redis request. By default as the keyspace declares, for a client without a
+/// session.
 #[derive(Default)]
 pub struct RedisOptions<'a> {
-    /// The log position that the client's session has [seen](RoutedResponse::seen). With a leader, the response is not
-    /// older.
+    /// The log position that the client's session has [seen](RoutedResponse::seen). With a leader,
+    /// the response is not older.
     pub seen: LogIndex,
     /// The same for each shard with a leader. The node adds what the response shows.
     pub positions: Option<&'a mut ShardPositions>,
-    /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces without a leader.
+    /// The maximum staleness of reads, if the client requests one. Ignored by keyspaces without a
+    /// leader.
     pub max_staleness: Option<Duration>,
-    /// The updates that a session has seen, if it moves between nodes of a keyspace without a leader. The node first
-    /// waits for these updates, and adds those that the response shows.
+    /// The updates that a session has seen, if it moves between nodes of a keyspace without a
+    /// leader. The node first waits for these updates, and adds those that the response shows.
     pub updates: Option<&'a mut SeenUpdates>,
     /// The quorum that the client requires, in a keyspace without a leader.
     pub quorum: Quorum,
-    /// Unblocks a [blocking command](quorate_redis_data::Spec::may_wait). Then its response is empty, unless it was
-    /// served at that moment.
+    /// Unblocks a [blocking command](quorate_redis_data::Spec::may_wait). Then its response is
+    /// empty, unless it was served at that moment.
     pub unblocked: Option<oneshot::Receiver<()>>,
     /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
     pub only_shards: Option<Vec<usize>>,
@@ -71,7 +74,8 @@ pub struct RedisShard {
     pub replica: Option<ReplicaStatus>,
 }
 
-/// A backup of a keyspace with Redis data. The shards keep their rows for it until it is dropped, at most for an hour.
+/// A backup of a keyspace with Redis data. The shards keep their rows for it until it is dropped,
+/// at most for an hour.
 pub struct Backup<'a> {
     keyspace: &'a Keyspace,
     routed: Routed<'a>,
@@ -80,14 +84,15 @@ pub struct Backup<'a> {
 }
 
 impl Backup<'_> {
-    /// The next step. With leaders, the first one pauses all shards for about two commits, and at most for a second in
-    /// each attempt. Do not call this after the last step or after an error.
+    /// The next step. With leaders, the first one pauses all shards for about two commits, and at
+    /// most for a second in each attempt. Do not call this after the last step or after an error.
     ///
     /// # Errors
     /// [`BackupFailure`]. Nothing was changed.
     pub async fn next(&mut self) -> Result<BackupStep, BackupFailure> {
         let input = std::mem::replace(&mut self.next, router::Input::Continue);
-        let Effect::Backup(step) = self.routed.run(self.keyspace.node.clock.now(), input).await else {
+        let Effect::Backup(step) = self.routed.run(self.keyspace.node.clock.now(), input).await
+        else {
             unreachable!("a backup has no response")
         };
         step
@@ -96,8 +101,9 @@ impl Backup<'_> {
 
 impl Keyspace {
     /// Executes a request on whichever node leads, and waits for the response. A [blocking
-    /// command](quorate_redis_data::Spec::may_wait) waits as long as it says, any other request as long as the node's
-    /// request timeout. To disconnect a waiting client, drop the future: what was taken for it is put back.
+    /// command](quorate_redis_data::Spec::may_wait) waits as long as it says, any other request as
+    /// long as the node's request timeout. To disconnect a waiting client, drop the future: what
+    /// was taken for it is put back.
     ///
     /// # Errors
     /// [`RequestFailure`], which says whether anything may have been changed.
@@ -124,21 +130,22 @@ impl Keyspace {
         }
     }
 
-    /// Continues after [`Keyspace::begin_redis`]. Returns the result of [`Keyspace::execute_redis`], and how long it
-    /// took.
+    /// Continues after [`Keyspace::begin_redis`]. Returns the result of
+    /// [`Keyspace::execute_redis`], and how long it took.
     pub async fn finish_redis(
         &self,
         mut pending: Pending,
         mut request: Request,
         options: &mut RedisOptions<'_>,
     ) -> (Result<RoutedResponse, RequestFailure>, Duration) {
-        let response = match self.finish_inline(&mut pending, &mut request, options.position()).await {
-            Some(response) => response,
-            None if self.hosted.routing.needs_retry(pending.begun_at, &request) => {
-                Box::pin(self.execute_across_fences(request, options)).await
-            }
-            None => self.execute_once(pending.begun_at, request, options).await,
-        };
+        let response =
+            match self.finish_inline(&mut pending, &mut request, options.position()).await {
+                Some(response) => response,
+                None if self.hosted.routing.needs_retry(pending.begun_at, &request) => {
+                    Box::pin(self.execute_across_fences(request, options)).await
+                }
+                None => self.execute_once(pending.begun_at, request, options).await,
+            };
         (response, pending.arrived_at.elapsed())
     }
 
@@ -181,7 +188,9 @@ impl Keyspace {
             let attempt = current.execute_once(clock.now(), retry.request(), options).await;
             if let Some(outcome) = retry.on_outcome(attempt) {
                 break outcome;
-            } else if clock.now() >= *refused_until.get_or_insert(self.deadline(RequestOptions::default())) {
+            } else if clock.now()
+                >= *refused_until.get_or_insert(self.deadline(RequestOptions::default()))
+            {
                 break retry.end_with(RequestFailure::Fenced);
             }
             let _ = tokio::time::timeout(Retry::PAUSE, current.retired()).await;
@@ -189,7 +198,8 @@ impl Keyspace {
                 current = successor;
                 // What the session has seen says nothing about the new logs.
                 let RedisOptions { max_staleness, quorum, unblocked, .. } = std::mem::take(options);
-                *options = RedisOptions { max_staleness, quorum, unblocked, ..RedisOptions::default() };
+                *options =
+                    RedisOptions { max_staleness, quorum, unblocked, ..RedisOptions::default() };
                 if let Some(response) = retry.on_replaced() {
                     break Ok(response);
                 }
@@ -233,13 +243,16 @@ impl Keyspace {
         response
     }
 
-    /// Adds everything to the session that a read on this node would show now, in a keyspace without a leader.
+    /// Adds everything to the session that a read on this node would show now, in a keyspace
+    /// without a leader.
     ///
     /// # Errors
     /// [`RequestFailure`] if a shard does not respond.
     pub async fn note_updates(&self, session: &mut SeenUpdates) -> Result<(), RequestFailure> {
         let mut options = RedisOptions { updates: Some(session), ..RedisOptions::default() };
-        self.route_request(self.node.clock.now(), router::Input::Observe, &mut options).await.map(drop)
+        self.route_request(self.node.clock.now(), router::Input::Observe, &mut options)
+            .await
+            .map(drop)
     }
 
     /// A backup of everything that was acknowledged before its first step.
@@ -257,7 +270,8 @@ impl Keyspace {
         Backup { keyspace: self, routed, next: router::Input::Backup { skipped, is_everywhere } }
     }
 
-    /// The rows of this node, for [`BackupStep::Local`]. Rows are written about once a second, and this waits for them.
+    /// The rows of this node, for [`BackupStep::Local`]. Rows are written about once a second, and
+    /// this waits for them.
     ///
     /// # Errors
     /// [`RequestFailure`]. Nothing was changed.
@@ -269,15 +283,16 @@ impl Keyspace {
         if is_deleted { Err(RequestFailure::NotApplied) } else { Ok(rows) }
     }
 
-    /// The rows of this node's replica of a shard with a leader, if it has one. It asks no other node, so they can lack
-    /// acknowledged writes.
+    /// The rows of this node's replica of a shard with a leader, if it has one. It asks no other
+    /// node, so they can lack acknowledged writes.
     #[must_use]
     pub fn replica_rows(&self, number: usize) -> Option<Arc<dyn Snapshot>> {
         let shard = self.opened_shards().find(|shard| shard.number == number)?;
         let group = &shard.shard().group;
         let is_member = self.has_leader() && group.status.borrow().members.contains(self.node.me);
         let stored = group.stored();
-        (is_member && shard.diverged().is_none() && stored.at.index > LogIndex(0)).then_some(stored.rows)
+        (is_member && shard.diverged().is_none() && stored.at.index > LogIndex(0))
+            .then_some(stored.rows)
     }
 
     /// The memory that this node has for the replies to commands that arrived together.
@@ -286,9 +301,10 @@ impl Keyspace {
         self.hosted.routing.reply_budget()
     }
 
-    /// Waits until `copies` other nodes have everything that a session wrote here, but no longer than a request may
-    /// take. `written` is [`RoutedResponse::seen`] of its last write. Returns how many have it. With a leader, a
-    /// majority has every acknowledged write. In a sharded keyspace, the declared number of nodes has it.
+    /// Waits until `copies` other nodes have everything that a session wrote here, but no longer
+    /// than a request may take. `written` is [`RoutedResponse::seen`] of its last write. Returns
+    /// how many have it. With a leader, a majority has every acknowledged write. In a sharded
+    /// keyspace, the declared number of nodes has it.
     ///
     /// # Errors
     /// [`RequestFailure::Overloaded`] or [`RequestFailure::Stopped`].
@@ -327,8 +343,8 @@ impl Keyspace {
         self.declaration().writes.unwrap_or(DEFAULT_WRITE_QUORUM).into()
     }
 
-    /// The size of each database on this node, in order. Empty if the keyspace holds etcd keys. On the leader, this
-    /// includes uncommitted writes.
+    /// The size of each database on this node, in order. Empty if the keyspace holds etcd keys. On
+    /// the leader, this includes uncommitted writes.
     #[must_use]
     pub fn database_sizes(&self) -> Vec<DatabaseSize> {
         let mut all = self.shard().group.redis().sizes.clone();
@@ -369,11 +385,12 @@ impl Keyspace {
         self.shard().group.persist_handle().len_bytes()
     }
 
-    /// The state of the replica, if the keyspace has no leader. If it is sharded, this covers all shards that this node
-    /// stores.
+    /// The state of the replica, if the keyspace has no leader. If it is sharded, this covers all
+    /// shards that this node stores.
     #[must_use]
     pub fn replica_status(&self) -> Option<ReplicaStatus> {
-        let shards = self.hosted.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
+        let shards =
+            self.hosted.shards.iter().filter_map(|shard| shard.group.redis().replica.clone());
         shards.reduce(ReplicaStatus::and)
     }
 
@@ -429,6 +446,10 @@ mod tests {
             )
             .await
             .expect("read");
-        assert_eq!(left.body, Response::Replies(vec![Reply::Integer(1)]), "a canceled request takes nothing");
+        assert_eq!(
+            left.body,
+            Response::Replies(vec![Reply::Integer(1)]),
+            "a canceled request takes nothing"
+        );
     }
 }

@@ -18,8 +18,8 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// A running router. If this is dropped early, the router learns that its client has disconnected, and finishes its
-/// work in a task of its own.
+/// A running router. If this is dropped early, the router learns that its client has disconnected,
+/// and finishes its work in a task of its own.
 pub(super) struct Routed<'a> {
     keyspace: &'a Keyspace,
     /// `None` only while it is dropped.
@@ -141,12 +141,17 @@ impl RouterState {
                         .for_each(|pending| keyspace.cancel(pending));
                 }
                 Effect::Publish(messages) => {
-                    messages.iter().for_each(|message| _ = keyspace.node.shared.pubsub.publish(message));
+                    messages
+                        .iter()
+                        .for_each(|message| _ = keyspace.node.shared.pubsub.publish(message));
                 }
                 Effect::Warn(warning @ Warning::UndeclaredKeys) => {
                     static ONCE: Once = Once::new();
                     ONCE.call_once(|| {
-                        tracing::warn!(keyspace = keyspace.name(), "{warning}. This is logged only once");
+                        tracing::warn!(
+                            keyspace = keyspace.name(),
+                            "{warning}. This is logged only once"
+                        );
                     });
                 }
                 Effect::Warn(warning) => tracing::warn!(keyspace = keyspace.name(), "{warning}"),
@@ -165,10 +170,13 @@ impl RouterState {
             for (at, pending) in self.pending.iter_mut().enumerate() {
                 if let Poll::Ready(completion) = Pin::new(&mut pending.completion).poll(context) {
                     if let Ok(Completion::Redis(response)) = &completion {
-                        self.executed =
-                            self.executed.saturating_add(Duration::from_micros(response.executed_us));
+                        self.executed = self
+                            .executed
+                            .saturating_add(Duration::from_micros(response.executed_us));
                     }
-                    return Poll::Ready(keyspace.input_of(&self.pending.swap_remove(at), completion.ok()));
+                    return Poll::Ready(
+                        keyspace.input_of(&self.pending.swap_remove(at), completion.ok()),
+                    );
                 }
             }
             let Some(Poll::Ready(signal)) =
@@ -187,29 +195,33 @@ impl RouterState {
     }
 
     fn forget_pending(&self, keyspace: &Keyspace) {
-        self.pending.iter().for_each(|pending| keyspace.node.shared.waiters.forget(pending.sequence));
+        self.pending
+            .iter()
+            .for_each(|pending| keyspace.node.shared.waiters.forget(pending.sequence));
     }
 }
 
 impl Keyspace {
-    /// Sends a request to the machine of its shard, which evaluates it if this node leads. Otherwise, the group sends
-    /// it to the leader.
+    /// Sends a request to the machine of its shard, which evaluates it if this node leads.
+    /// Otherwise, the group sends it to the leader.
     fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
         let ShardCall { id, shard: number, body, range_end, deadline, seen, max_staleness } = call;
         let shard = &self.hosted.shards[number];
         self.check_serving_in(shard)?;
-        if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body {
+        if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body
+        {
             self.count_load(number, commands.len(), |at| commands[at].keys().next());
         }
-        let (sequence, via_group, completion) = self.send_request(shard, quorum, |origin| RedisRequest {
-            origin,
-            body,
-            range_end: Some(range_end),
-            deadline,
-            seen,
-            max_staleness,
-            is_repeated: false,
-        })?;
+        let (sequence, via_group, completion) =
+            self.send_request(shard, quorum, |origin| RedisRequest {
+                origin,
+                body,
+                range_end: Some(range_end),
+                deadline,
+                seen,
+                max_staleness,
+                is_repeated: false,
+            })?;
         Ok(Pending { call: id, shard: number, sequence, via_group, completion })
     }
 
@@ -222,21 +234,25 @@ impl Keyspace {
         self.check_serving()?;
         let deadline = self.deadline(RequestOptions::default());
         let body = ShardRequest::Transfer(Box::new(request));
-        let (sequence, _, completion) =
-            self.send_request(self.shard(), quorum, |origin| RedisRequest::new(origin, body, deadline))?;
+        let (sequence, _, completion) = self.send_request(self.shard(), quorum, |origin| {
+            RedisRequest::new(origin, body, deadline)
+        })?;
         let completion = self.wait(completion, deadline).await;
         self.node.shared.waiters.forget(sequence);
         match completion? {
             // A replica that differs may send a wrong response.
             Completion::Redis(_) if self.diverged().is_some() => Err(RequestFailure::TimedOut),
-            Completion::Redis(RedisResponse { body: ShardResponse::Transfer(response), .. }) => Ok(response),
+            Completion::Redis(RedisResponse {
+                body: ShardResponse::Transfer(response), ..
+            }) => Ok(response),
             Completion::Failed(failure) => Err(failure),
             // The shard has refused the request, for example because it is too large.
             _ => Err(RequestFailure::NotApplied),
         }
     }
 
-    /// Returns the number of the request, whether it went to the group, and the receiver of its completion.
+    /// Returns the number of the request, whether it went to the group, and the receiver of its
+    /// completion.
     #[inline]
     fn send_request(
         &self,
@@ -252,10 +268,13 @@ impl Keyspace {
         }
         let (waiting, completion) = self.node.shared.waiters.register();
         let request = request(Origin::Here(waiting.sequence));
-        // A keyspace without a leader has no machine, and a machine takes no requests while it replaces its data.
+        // A keyspace without a leader has no machine, and a machine takes no requests while it
+        // replaces its data.
         let via_group = !has_leader || shard.group.is_reloading();
         match (via_group, has_leader) {
-            (false, _) => self.send_to_machine(shard, ToMachine::Execute { requests: vec![request] }),
+            (false, _) => {
+                self.send_to_machine(shard, ToMachine::Execute { requests: vec![request] })
+            }
             (true, false) => shard.inbox.request(Event::Redis(group, request, quorum))?,
             (true, true) => {
                 // Only the machine knows what a stale read must show to clients that cache it.
@@ -274,32 +293,42 @@ impl Keyspace {
     fn cancel(&self, pending: &Pending) {
         let shard = &self.hosted.shards[pending.shard];
         let origin = Origin::Here(pending.sequence);
-        // The cancellation takes the same way as the request, so that it does not overtake it. The group may have the
-        // request by now even if it was sent to the machine. If not, it informs the machine.
+        // The cancellation takes the same way as the request, so that it does not overtake it. The
+        // group may have the request by now even if it was sent to the machine. If not, it informs
+        // the machine.
         let via_group = pending.via_group || shard.group.is_reloading();
-        let input =
-            quorate_node::Input::FromMachine { group: shard.group.id, message: ToGroup::Cancel { origin } };
+        let input = quorate_node::Input::FromMachine {
+            group: shard.group.id,
+            message: ToGroup::Cancel { origin },
+        };
         if !(via_group && shard.inbox.request(Event::Input(input)).is_ok()) {
             self.send_to_machine(shard, ToMachine::Cancel { origin });
         }
     }
 
     fn send_to_machine(&self, shard: &ShardHandle, message: ToMachine) {
-        shard.apply.send(ApplyJob::new(MachineInput::Redis { message, unix: self.node.clock.unix() }));
+        shard
+            .apply
+            .send(ApplyJob::new(MachineInput::Redis { message, unix: self.node.clock.unix() }));
     }
 
     /// The input for a request that has ended. Without a completion, the node has stopped.
     fn input_of(&self, pending: &Pending, completion: Option<Completion>) -> Input {
         let failure = match completion {
-            // A replica that differs may send a wrong response, although the effects are in the log.
-            Some(Completion::Redis(_)) if self.hosted.shards[pending.shard].group.diverged().is_some() => {
+            // A replica that differs may send a wrong response, although the effects are in the
+            // log.
+            Some(Completion::Redis(_))
+                if self.hosted.shards[pending.shard].group.diverged().is_some() =>
+            {
                 RequestFailure::TimedOut
             }
             Some(Completion::Redis(RedisResponse { body, seen, .. })) => {
                 return Input::Response { call: pending.call, body, seen };
             }
             Some(Completion::Failed(failure)) => failure,
-            Some(Completion::Write(_) | Completion::ReadReady) => unreachable!("request numbers are unique"),
+            Some(Completion::Write(_) | Completion::ReadReady) => {
+                unreachable!("request numbers are unique")
+            }
             None => RequestFailure::Stopped,
         };
         Input::Failed { call: pending.call, failure }
@@ -322,8 +351,9 @@ mod tests {
         let declarations = Declarations::default().with_redis().expect("room for it");
         let store = Quorate::open_with(None, declarations).expect("a store");
         let keyspace = store.handle().keyspace(REDIS_KEYSPACE).expect("it is declared");
-        let mut waiting =
-            Box::pin(keyspace.execute_redis(request(&["BLPOP", "list", "0"]), RedisOptions::default()));
+        let mut waiting = Box::pin(
+            keyspace.execute_redis(request(&["BLPOP", "list", "0"]), RedisOptions::default()),
+        );
         let response = tokio::time::timeout(Duration::from_millis(1), &mut waiting).await;
         assert!(response.is_err(), "the list is empty");
         keyspace

@@ -1,10 +1,13 @@
 //! How a joining node finds the cluster and its own identity.
 //!
-//! The cluster's list of members contains the peer address of each member. So a node that was added finds itself by its
-//! own address. It gets its id and the id of the cluster from a list that a member confirms. If the member at that
-//! address has been started before, the node gets a successor of it.
+//! The cluster's list of members contains the peer address of each member. So a node that was added
+//! finds itself by its own address. It gets its id and the id of the cluster from a list that a
+//! member confirms. If the member at that address has been started before, the node gets a
+//! successor of it.
 
-use super::handshake::{Found, HandshakeError, Hello, Host, Refused, Seeker, accept_handshake, find};
+use super::handshake::{
+    Found, HandshakeError, Hello, Host, Refused, Seeker, accept_handshake, find,
+};
 use super::security::PeerSecurity;
 use super::socket::in_time;
 use quorate_membership::Member;
@@ -50,8 +53,8 @@ pub struct Discovery {
     pub members: Vec<Member>,
 }
 
-/// Queries the members at `addresses` until one of them lists a member with the address `own`. Blocks the calling
-/// thread for up to half a minute.
+/// Queries the members at `addresses` until one of them lists a member with the address `own`.
+/// Blocks the calling thread for up to half a minute.
 ///
 /// # Errors
 /// [`DiscoveryError`].
@@ -67,15 +70,21 @@ pub fn discover(
 
 /// This needs its own thread, because the caller may be in a runtime, where no other one can run.
 fn block_on<T: Send>(task: impl AsyncFnOnce() -> T + Send) -> io::Result<T> {
-    let run = || Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(task()));
+    let run =
+        || Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(task()));
     std::thread::scope(|scope| scope.spawn(run).join().expect("discovery does not panic"))
 }
 
-/// Listens on `address` for up to `duration`. Returns the address of a member that takes this node for its peer.
+/// Listens on `address` for up to `duration`. Returns the address of a member that takes this node
+/// for its peer.
 ///
 /// # Errors
 /// Those of listening.
-pub fn overhear(address: &str, duration: Duration, security: &PeerSecurity) -> io::Result<Option<String>> {
+pub fn overhear(
+    address: &str,
+    duration: Duration,
+    security: &PeerSecurity,
+) -> io::Result<Option<String>> {
     block_on(async || {
         let listener = TcpListener::bind(address).await?;
         let visitor = Visitor::default();
@@ -102,7 +111,8 @@ impl Visitor {
         security: &PeerSecurity,
     ) -> Result<Option<Hello>, HandshakeError> {
         let Some(tls) = security.tls_for(&stream).await? else {
-            return accept_handshake(&mut stream, ClusterId(0), NodeId(0), self, security.proof()).await;
+            return accept_handshake(&mut stream, ClusterId(0), NodeId(0), self, security.proof())
+                .await;
         };
         let mut stream = tls.acceptor.accept(stream, PAUSE).await?.stream;
         let proof = security.proof_inside(stream.get_ref().1)?;

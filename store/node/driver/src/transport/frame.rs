@@ -8,7 +8,8 @@ use tokio_util::bytes::{Buf, BytesMut};
 
 /// Maximum size of a message. A frame with a larger size is damaged or belongs to another protocol.
 pub const MAX_MESSAGE_LEN_BYTES: usize = 64 << 20;
-/// Reading, encoding and writing a message of this size takes so long that heartbeats must not wait for it.
+/// Reading, encoding and writing a message of this size takes so long that heartbeats must not wait
+/// for it.
 pub const LONG_LEN_BYTES: usize = 1 << 20;
 /// A message with less data is always within the limit.
 pub const MAX_DATA_LEN_BYTES: usize = MAX_MESSAGE_LEN_BYTES - (1 << 20);
@@ -68,8 +69,8 @@ pub fn encode(group: GroupId, message: &PeerMessage, sent: Sent) -> Vec<u8> {
     frame
 }
 
-/// Appends a frame with the bootstrap id of the sender's cluster, which the sender did not know when it introduced
-/// itself.
+/// Appends a frame with the bootstrap id of the sender's cluster, which the sender did not know
+/// when it introduced itself.
 pub fn append_ping(bootstrap_id: u64, next_batch: u64, out: &mut Vec<u8>) {
     let encode = |out: &mut Vec<u8>| {
         out.push(NO_GROUP);
@@ -79,7 +80,8 @@ pub fn append_ping(bootstrap_id: u64, next_batch: u64, out: &mut Vec<u8>) {
     append_body(encode, out);
 }
 
-/// The bootstrap id and the next batch of the sender's log, in a frame of [`append_ping`]; `None` for any other frame.
+/// The bootstrap id and the next batch of the sender's log, in a frame of [`append_ping`]; `None`
+/// for any other frame.
 pub fn ping(body: &[u8]) -> Option<(u64, u64)> {
     let (bootstrap_id, next_batch) = body.strip_prefix(&[NO_GROUP])?.split_first_chunk()?;
     Some((u64::from_le_bytes(*bootstrap_id), u64::from_le_bytes(next_batch.try_into().ok()?)))
@@ -104,7 +106,8 @@ pub fn append_body(encode: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) -> bool
 
 /// Whether the buffer begins with a long message that is not complete.
 pub fn begins_long(buffer: &[u8]) -> bool {
-    let len_bytes = buffer.first_chunk().map_or(0, |len_bytes| u32::from_le_bytes(*len_bytes) as usize);
+    let len_bytes =
+        buffer.first_chunk().map_or(0, |len_bytes| u32::from_le_bytes(*len_bytes) as usize);
     len_bytes >= LONG_LEN_BYTES && buffer.len() < HEADER_LEN_BYTES + len_bytes
 }
 
@@ -124,8 +127,8 @@ pub fn take(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         return Ok(None);
     }
     buffer.advance(HEADER_LEN_BYTES);
-    // Entries are slices of their message, and those of a quiet keyspace stay in memory for long. If short messages
-    // shared the buffer, each of these entries would keep a whole buffer alive.
+    // Entries are slices of their message, and those of a quiet keyspace stay in memory for long.
+    // If short messages shared the buffer, each of these entries would keep a whole buffer alive.
     let body = if len_bytes < LONG_LEN_BYTES {
         let body = Bytes::copy_from_slice(&buffer[..len_bytes]);
         buffer.advance(len_bytes);
@@ -150,7 +153,11 @@ mod tests {
     const SENT: Sent = Sent { at: Time(7), receiver_time: Time(u64::MAX) };
 
     fn message() -> PeerMessage {
-        PeerMessage::Checkpoint { index: LogIndex(7), hash: StateHash(9), version: ClusterVersion::SUPPORTED }
+        PeerMessage::Checkpoint {
+            index: LogIndex(7),
+            hash: StateHash(9),
+            version: ClusterVersion::SUPPORTED,
+        }
     }
 
     #[test]
@@ -193,7 +200,11 @@ mod tests {
     fn only_long_messages_that_are_incomplete_are_read_elsewhere() {
         let check = |len_bytes: usize, received: usize, expect| {
             let header = [&(len_bytes as u32).to_le_bytes()[..], &[0; 4]].concat();
-            assert_eq!(begins_long(&[&header[..], &vec![0; received]].concat()), expect, "{len_bytes}");
+            assert_eq!(
+                begins_long(&[&header[..], &vec![0; received]].concat()),
+                expect,
+                "{len_bytes}"
+            );
         };
         check(LONG_LEN_BYTES, 10, true);
         check(LONG_LEN_BYTES, LONG_LEN_BYTES, false);
@@ -207,6 +218,9 @@ mod tests {
         assert!(append(GroupId(1), &message(), SENT, &mut bytes));
         *bytes.last_mut().expect("not empty") ^= 1;
         assert_eq!(take(&mut BytesMut::from(&bytes[..])), Err(FrameError::Damaged));
-        assert!(matches!(take(&mut BytesMut::from(&[0xff; 8][..])), Err(FrameError::TooLong { .. })));
+        assert!(matches!(
+            take(&mut BytesMut::from(&[0xff; 8][..])),
+            Err(FrameError::TooLong { .. })
+        ));
     }
 }

@@ -1,4 +1,5 @@
-//! The parsers of the peer protocol, without a connection. The fuzz targets in `testing/fuzz` call them.
+//! The parsers of the peer protocol, without a connection. The fuzz targets in `testing/fuzz` call
+//! them.
 
 use super::frame;
 use super::handshake::{self, Hello, Host, Refused};
@@ -17,10 +18,14 @@ pub fn peer_messages(bytes: &[u8]) -> Vec<PeerMessage> {
     std::iter::from_fn(next).collect()
 }
 
-/// Reads the bytes as the other side of a handshake: once as the accepting node, and once as a joining node.
+/// Reads the bytes as the other side of a handshake: once as the accepting node, and once as a
+/// joining node.
 pub fn handshake(bytes: &[u8]) {
     let stream = || tokio::io::join(bytes, tokio::io::sink());
-    drop(handshake::accept_handshake(&mut stream(), ClusterId(0), NodeId(0), &AdmitAll, None).now_or_never());
+    drop(
+        handshake::accept_handshake(&mut stream(), ClusterId(0), NodeId(0), &AdmitAll, None)
+            .now_or_never(),
+    );
     drop(handshake::find(&mut stream(), "", handshake::Seeker::Moved, None).now_or_never());
 }
 

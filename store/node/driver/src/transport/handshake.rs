@@ -11,11 +11,12 @@
 //!
 //! A dialer without a secret sends zeros in place of its random bytes.
 //!
-//! An initial member of a new cluster first connects with "QRINIT", and with the id of its data directory in place of
-//! the bootstrap id. The connection ends with the response.
+//! An initial member of a new cluster first connects with "QRINIT", and with the id of its data
+//! directory in place of the bootstrap id. The connection ends with the response.
 //!
-//! A joining node first connects with "QRFIND", and with 0 in the fields that it does not know. If it rejoins, `from`
-//! is its former id. The response comes before the acceptor's proof, and the connection ends with it:
+//! A joining node first connects with "QRFIND", and with 0 in the fields that it does not know. If
+//! it rejoins, `from` is its former id. The response comes before the acceptor's proof, and the
+//! connection ends with it:
 //!
 //! ```text
 //! acceptor: 8 B LE cluster, 4 B LE len, len bytes: a count, and the members
@@ -68,7 +69,8 @@ impl Purpose {
 /// The number of bytes that [`dialer`] needs.
 pub const DIALER_LEN_BYTES: usize = HEAD_LEN_BYTES + 8 + 8;
 
-/// The node that opened a connection without TLS, according to its first bytes. For proxies between nodes.
+/// The node that opened a connection without TLS, according to its first bytes. For proxies between
+/// nodes.
 #[must_use]
 pub fn dialer(first_bytes: &[u8; DIALER_LEN_BYTES]) -> NodeId {
     NodeId(number(&first_bytes[HEAD_LEN_BYTES + 8..]))
@@ -86,13 +88,15 @@ pub struct Hello {
     pub to: NodeId,
     /// The cluster's [`quorate_membership::ClusterMetadata::bootstrap_id`]; 0 if unknown.
     pub bootstrap_id: u64,
-    /// The active cluster version, as far as the dialer knows. It may send messages that older releases cannot decode.
+    /// The active cluster version, as far as the dialer knows. It may send messages that older
+    /// releases cannot decode.
     pub cluster_version: ClusterVersion,
     /// The [number of the connection](crate::lanes::LaneKind::connection).
     pub lane: u8,
     /// The address for peers; empty if there is none.
     pub peer_address: String,
-    /// The URLs for clients, comma-separated. URLs that start with `redis://` are for Redis clients.
+    /// The URLs for clients, comma-separated. URLs that start with `redis://` are for Redis
+    /// clients.
     pub client_urls: String,
     /// The runs of the dialer's data directory, the current one last.
     pub runs: Vec<Run>,
@@ -114,7 +118,9 @@ pub enum Refused {
     #[error("a different node responds at this address: check the peer addresses")]
     Receiver,
     /// The acceptor does not know the dialer as a member.
-    #[error("the other node does not know this node as a member: give all nodes the same member list")]
+    #[error(
+        "the other node does not know this node as a member: give all nodes the same member list"
+    )]
     Sender,
     #[error(
         "this node was removed from the cluster: stop it, and let a new node with an empty directory join instead"
@@ -135,7 +141,9 @@ pub enum Refused {
     )]
     SecondProcess,
     /// The acceptor cannot confirm that its list of members is up to date.
-    #[error("the other node cannot confirm its list of members: a majority of the cluster must be running")]
+    #[error(
+        "the other node cannot confirm its list of members: a majority of the cluster must be running"
+    )]
     NoQuorum,
     /// One of the two nodes has a different secret or none.
     #[error("the two nodes have different secrets: give all members the same --peer-secret-file")]
@@ -195,7 +203,10 @@ impl Refused {
         match code {
             0 => Ok(()),
             PROVE => Err(Refused::Secret),
-            code => Err(known.into_iter().find(|known| known.code() == code).unwrap_or(Refused::Protocol)),
+            code => Err(known
+                .into_iter()
+                .find(|known| known.code() == code)
+                .unwrap_or(Refused::Protocol)),
         }
     }
 }
@@ -256,8 +267,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
         if is_good { Ok(()) } else { Err(Refused::Secret.into()) }
     }
 
-    /// Introduces this node and returns the decision of the other side. It is only valid after the other side has
-    /// proved its identity.
+    /// Introduces this node and returns the decision of the other side. It is only valid after the
+    /// other side has proved its identity.
     async fn introduce(
         &mut self,
         purpose: Purpose,
@@ -271,10 +282,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
             return Ok(Refused::check(code));
         }
         if code != PROVE {
-            // Only these rejections can come before the proof, because the other side could not decode the rest. Any
-            // other response needs a proof.
+            // Only these rejections can come before the proof, because the other side could not
+            // decode the rest. Any other response needs a proof.
             let early = Refused::check(code).err();
-            let is_early = |refused: &Refused| matches!(refused, Refused::Version | Refused::Protocol);
+            let is_early =
+                |refused: &Refused| matches!(refused, Refused::Version | Refused::Protocol);
             return Err(early.filter(is_early).unwrap_or(Refused::Secret).into());
         }
         self.receive(PROOF_LEN_BYTES).await?;
@@ -288,8 +300,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Exchange<'_, S> {
 
 fn encode(purpose: Purpose, hello: &Hello, nonce: &[u8; PROOF_LEN_BYTES]) -> Vec<u8> {
     let places = [&*hello.peer_address, &*hello.client_urls].join(",");
-    let urls =
-        if places.len() <= MAX_URLS_LEN_BYTES { places.as_bytes() } else { hello.peer_address.as_bytes() };
+    let urls = if places.len() <= MAX_URLS_LEN_BYTES {
+        places.as_bytes()
+    } else {
+        hello.peer_address.as_bytes()
+    };
     let mut bytes = Vec::with_capacity(HEAD_LEN_BYTES + FIXED_LEN_BYTES + urls.len());
     bytes.extend_from_slice(purpose.magic());
     bytes.extend_from_slice(&hello.version.to_le_bytes());
@@ -330,8 +345,13 @@ pub async fn register(
     directory: DirectoryId,
     proof: Option<Proof>,
 ) -> Result<(), HandshakeError> {
-    introduce(stream, Purpose::Registration, &Hello { bootstrap_id: directory.0, ..hello.clone() }, proof)
-        .await
+    introduce(
+        stream,
+        Purpose::Registration,
+        &Hello { bootstrap_id: directory.0, ..hello.clone() },
+        proof,
+    )
+    .await
 }
 
 async fn introduce(
@@ -418,8 +438,8 @@ fn respond(cluster: ClusterId, members: &[u8]) -> Vec<u8> {
 
 /// The information about the cluster that the acceptor needs. By default, it is in none yet.
 pub trait Host {
-    /// Checks that the certificate, if one is required, belongs to node `from`. `peer_address` is the address that this
-    /// node claims to have.
+    /// Checks that the certificate, if one is required, belongs to node `from`. `peer_address` is
+    /// the address that this node claims to have.
     ///
     /// # Errors
     /// [`Refused::Certificate`].
@@ -438,11 +458,13 @@ pub trait Host {
     fn register(&self, _from: NodeId, _directory: DirectoryId) -> Result<(), Refused> {
         Err(Refused::Pending)
     }
-    /// Whether this is the id that a member without data gives this cluster, because it was restored from a backup.
+    /// Whether this is the id that a member without data gives this cluster, because it was
+    /// restored from a backup.
     fn was_restored_as(&self, _cluster: ClusterId) -> bool {
         false
     }
-    /// The members, for a joining node. Must be up to date, because it shows whether that node was started before.
+    /// The members, for a joining node. Must be up to date, because it shows whether that node was
+    /// started before.
     ///
     /// # Errors
     /// [`Refused::NoQuorum`] or [`Refused::SecondProcess`].
@@ -451,8 +473,9 @@ pub trait Host {
     }
 }
 
-/// Accepts a connection. Returns `None` if the connection ends here, because the dialer requested the list of members
-/// or registered its data directory. With a `proof`, both sides must have the same secret.
+/// Accepts a connection. Returns `None` if the connection ends here, because the dialer requested
+/// the list of members or registered its data directory. With a `proof`, both sides must have the
+/// same secret.
 ///
 /// # Errors
 /// [`HandshakeError`]. The connection must not be used any more.
@@ -521,7 +544,9 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
         return Ok(Err(Refused::Version));
     }
     let fixed = exchange.receive(FIXED_LEN_BYTES).await?;
-    exchange.proof.take_if(|proof| proof.is_optional && fixed[..FIXED_LEN_BYTES - 2].ends_with(&NO_SECRET));
+    exchange
+        .proof
+        .take_if(|proof| proof.is_optional && fixed[..FIXED_LEN_BYTES - 2].ends_with(&NO_SECRET));
     let urls_len_bytes = number(&fixed[FIXED_LEN_BYTES - 2..]) as usize;
     if urls_len_bytes > MAX_URLS_LEN_BYTES {
         return Ok(Err(Refused::Protocol));
@@ -551,8 +576,8 @@ async fn read_hello<S: AsyncRead + AsyncWrite + Unpin>(
 #[cfg(test)]
 mod tests {
     use super::{
-        HandshakeError, Hello, Host, PROTOCOL_VERSION, Purpose, Refused, accept_handshake, dial, dialer,
-        encode, find, register,
+        HandshakeError, Hello, Host, PROTOCOL_VERSION, Purpose, Refused, accept_handshake, dial,
+        dialer, encode, find, register,
     };
     use crate::peer_auth::PeerSecret;
     use quorate_membership::{ClusterVersion, Member};
@@ -613,7 +638,8 @@ mod tests {
             let proof = acceptor.map(|secret| secret.begin(b""));
             accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof).await
         };
-        let dial = async move { dial(&mut one, hello, dialer.map(|secret| secret.begin(b""))).await };
+        let dial =
+            async move { dial(&mut one, hello, dialer.map(|secret| secret.begin(b""))).await };
         tokio::join!(dial, accept)
     }
 
@@ -640,7 +666,8 @@ mod tests {
                 let (dialed, accepted) = shake(&hello, [secret; 2]).await;
                 match expect {
                     None => assert!(
-                        dialed.is_ok() && accepted.is_ok_and(|accepted| accepted.as_ref() == Some(&hello))
+                        dialed.is_ok()
+                            && accepted.is_ok_and(|accepted| accepted.as_ref() == Some(&hello))
                     ),
                     expect => assert_eq!((refused(&dialed), refused(&accepted)), (expect, expect)),
                 }
@@ -668,7 +695,10 @@ mod tests {
                 register(&mut one, &hello, DirectoryId(directory), proof()),
                 accept_handshake(&mut other, ClusterId(7), NodeId(2), &TestHost, proof())
             );
-            assert_eq!((refused(&response), matches!(accepted, Ok(None))), (expect, expect.is_none()));
+            assert_eq!(
+                (refused(&response), matches!(accepted, Ok(None))),
+                (expect, expect.is_none())
+            );
         };
         check(7, 9, None).await;
         check(7, 8, Some(Refused::StartedBefore)).await;
@@ -698,7 +728,14 @@ mod tests {
     async fn a_recorded_handshake_cannot_be_replayed() {
         let secret = PeerSecret::generate().expect("random");
         let accept = async |mut stream: DuplexStream| {
-            accept_handshake(&mut stream, ClusterId(7), NodeId(2), &TestHost, Some(secret.begin(b""))).await
+            accept_handshake(
+                &mut stream,
+                ClusterId(7),
+                NodeId(2),
+                &TestHost,
+                Some(secret.begin(b"")),
+            )
+            .await
         };
         let (mut one, mut wire) = tokio::io::duplex(1024);
         let (mut far, other) = tokio::io::duplex(1024);
@@ -723,8 +760,11 @@ mod tests {
                 }
             }
         };
-        let (dialed, accepted, ()) =
-            tokio::join!(async move { dial(&mut one, &hello, Some(proof)).await }, accept(other), listen);
+        let (dialed, accepted, ()) = tokio::join!(
+            async move { dial(&mut one, &hello, Some(proof)).await },
+            accept(other),
+            listen
+        );
         assert!(dialed.is_ok() && accepted.is_ok());
         let (mut replayer, other) = tokio::io::duplex(1024);
         replayer.write_all(&recorded).await.expect("room");

@@ -34,11 +34,13 @@ use tokio_util::bytes::BytesMut;
 
 /// How often a silent connection checks whether the other node still belongs to the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Time limit for confirming the list of members for a joining node. It needs two round trips between members.
+/// Time limit for confirming the list of members for a joining node. It needs two round trips
+/// between members.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of open connections for each member: two per lane, and some for reconnects.
 const CONNECTIONS_PER_MEMBER: usize = 256;
-/// A connection that is silent for this long is probed, because the other node may have lost power or abandoned it.
+/// A connection that is silent for this long is probed, because the other node may have lost power
+/// or abandoned it.
 const KEEPALIVE_TIME: Duration = Duration::from_secs(15);
 /// The interval between keepalive probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -64,8 +66,8 @@ pub struct Accepted {
     pub lanes: Arc<Lanes>,
 }
 
-/// Accepts connections until the task is dropped. Beyond `handshakes_max` handshakes at a time, a new connection
-/// replaces the oldest one. Must run inside a `LocalSet`.
+/// Accepts connections until the task is dropped. Beyond `handshakes_max` handshakes at a time, a
+/// new connection replaces the oldest one. Must run inside a `LocalSet`.
 pub async fn accept_peers(listener: TcpListener, handshakes_max: usize, accepted: Accepted) {
     let accepted = Arc::new(accepted);
     let handshakes = Rc::new(Incomplete::new(handshakes_max));
@@ -88,7 +90,8 @@ pub async fn accept_peers(listener: TcpListener, handshakes_max: usize, accepted
     }
 }
 
-/// Whether another warning may be logged. This keeps connections from outside from filling the disk with warnings.
+/// Whether another warning may be logged. This keeps connections from outside from filling the disk
+/// with warnings.
 fn may_warn(warned_at: &Cell<Option<Instant>>) -> bool {
     let is_due = warned_at.get().is_none_or(|at| at.elapsed() >= WARNING_INTERVAL);
     if is_due {
@@ -113,16 +116,19 @@ impl Host for ConnectionCheck<'_> {
             // The node was added while this one was down, or is about to join.
             known.push(peer_address.to_owned());
         }
-        let is_member = known.iter().any(|address| certificate.is_good_for(certificate_host(address)));
+        let is_member =
+            known.iter().any(|address| certificate.is_good_for(certificate_host(address)));
         if is_member { Ok(()) } else { Err(Refused::Certificate) }
     }
 
     fn admit(&self, hello: &Hello) -> Result<(), Refused> {
         admit(self.peer_directory, hello)?;
         let now = self.default_keyspace.node.clock.now();
-        self.peer_directory.runs.hold().admit(now, hello.from, &hello.runs).map_err(|refusal| match refusal {
-            RunRefusal::SecondProcess => Refused::SecondProcess,
-            RunRefusal::OlderDisk => Refused::StartedBefore,
+        self.peer_directory.runs.hold().admit(now, hello.from, &hello.runs).map_err(|refusal| {
+            match refusal {
+                RunRefusal::SecondProcess => Refused::SecondProcess,
+                RunRefusal::OlderDisk => Refused::StartedBefore,
+            }
         })
     }
 
@@ -163,7 +169,8 @@ impl Host for ConnectionCheck<'_> {
 
 impl ConnectionCheck<'_> {
     async fn confirmed_metadata(&self) -> Result<Arc<ClusterMetadata>, Refused> {
-        let options = RequestOptions { timeout: Some(CONFIRMATION_TIMEOUT), ..RequestOptions::default() };
+        let options =
+            RequestOptions { timeout: Some(CONFIRMATION_TIMEOUT), ..RequestOptions::default() };
         let view = self.default_keyspace.view(Freshness::Linearizable, options).await;
         view.map(|view| view.members().clone()).map_err(|_| Refused::NoQuorum)
     }
@@ -187,7 +194,11 @@ impl<'a> OpenRun<'a> {
     fn on_heard(&self, now: Time, next_batch: u64) -> Result<(), HandshakeError> {
         let mut runs = self.runs.hold();
         runs.on_heard(now, self.from, self.token, next_batch);
-        if runs.is_latest(self.from, self.token) { Ok(()) } else { Err(Refused::SecondProcess.into()) }
+        if runs.is_latest(self.from, self.token) {
+            Ok(())
+        } else {
+            Err(Refused::SecondProcess.into())
+        }
     }
 }
 
@@ -201,12 +212,13 @@ fn admit(peer_directory: &PeerDirectory, hello: &Hello) -> Result<Access, Refuse
     if peer_directory.bootstrapping.is_pending() {
         return Err(Refused::Pending);
     }
-    // The old disk of a member can return, for example after a failed mount. The node then rejoins once more.
+    // The old disk of a member can return, for example after a failed mount. The node then rejoins
+    // once more.
     let has_successor = |list: &ClusterMetadata| {
         list.is_replaced(hello.from) && list.member_at(&hello.peer_address).is_some()
     };
-    peer_directory.known(|known| known.access(hello.from, hello.bootstrap_id)).map_err(
-        |refusal| match refusal {
+    peer_directory.known(|known| known.access(hello.from, hello.bootstrap_id)).map_err(|refusal| {
+        match refusal {
             AccessRefusal::OtherCluster => Refused::Cluster,
             AccessRefusal::Removed if peer_directory.known(|known| has_successor(known.list())) => {
                 Refused::StartedBefore
@@ -214,8 +226,8 @@ fn admit(peer_directory: &PeerDirectory, hello: &Hello) -> Result<Access, Refuse
             AccessRefusal::Removed => Refused::Removed,
             AccessRefusal::Lost => Refused::Lost,
             AccessRefusal::Unknown => Refused::Sender,
-        },
-    )
+        }
+    })
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -248,13 +260,17 @@ async fn serve(
     permits: &Semaphore,
 ) -> Result<(), ServeError> {
     stream.set_nodelay(true)?;
-    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive =
+        socket2::TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_INTERVAL);
     socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive.with_retries(KEEPALIVE_PROBES))?;
     let security = &accepted.security;
-    let Some(tls) = handshakes.run(security.tls_for(&stream)).await.ok_or(ServeError::Evicted)?? else {
+    let Some(tls) =
+        handshakes.run(security.tls_for(&stream)).await.ok_or(ServeError::Evicted)??
+    else {
         let mut stream = stream;
         let pending_handshake = run_handshake(&mut stream, accepted, security.proof(), None);
-        let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)?? else {
+        let Some(hello) = handshakes.run(pending_handshake).await.ok_or(ServeError::Evicted)??
+        else {
             return Ok(());
         };
         return listen_on_lane(stream, |stream| stream, accepted, hello, permits).await;
@@ -274,8 +290,8 @@ async fn serve(
     }
 }
 
-/// Performs the handshake. `None` if the connection ends here, because the dialer only requested the list of members
-/// or connected too early.
+/// Performs the handshake. `None` if the connection ends here, because the dialer only requested
+/// the list of members or connected too early.
 async fn run_handshake<S>(
     stream: &mut S,
     accepted: &Accepted,
@@ -287,8 +303,12 @@ where
 {
     let Accepted { peer_directory, default_keyspace, .. } = accepted;
     let connection_check = ConnectionCheck { peer_directory, default_keyspace, certificate };
-    let pending_handshake = accept_handshake(stream, accepted.cluster, accepted.me, &connection_check, proof);
-    match tokio::time::timeout(HANDSHAKE_TIMEOUT, pending_handshake).await.map_err(|_| ServeError::Silent)? {
+    let pending_handshake =
+        accept_handshake(stream, accepted.cluster, accepted.me, &connection_check, proof);
+    match tokio::time::timeout(HANDSHAKE_TIMEOUT, pending_handshake)
+        .await
+        .map_err(|_| ServeError::Silent)?
+    {
         // This is normal while the initial members start. The other node tries again.
         Err(HandshakeError::Refused(Refused::Pending)) => Ok(None),
         greeted => Ok(greeted?),
@@ -302,7 +322,8 @@ struct LongMessage<S> {
     body: Bytes,
 }
 
-/// Reads the rest of a long message on another thread, so that heartbeats do not wait. `None` if the connection ends.
+/// Reads the rest of a long message on another thread, so that heartbeats do not wait. `None` if
+/// the connection ends.
 async fn read_long<S>(
     mut stream: S,
     mut buffer: BytesMut,
@@ -325,7 +346,9 @@ where
         }
     };
     let runtime = Handle::current();
-    tokio::task::spawn_blocking(move || runtime.block_on(read)).await.map_err(std::io::Error::from)?
+    tokio::task::spawn_blocking(move || runtime.block_on(read))
+        .await
+        .map_err(std::io::Error::from)?
 }
 
 /// Lets the thread of a lane [`listen`]. `socket_of` finds the socket below TLS.
@@ -375,7 +398,8 @@ where
         tokio::select! {
             read = stream.read_buf(&mut buffer) => match read {
                 Ok(0) => return Ok(()),
-                // The TLS session ended without a close message. The frames show which messages are complete.
+                // The TLS session ended without a close message. The frames show which messages are
+                // complete.
                 Err(error) if error.kind() == std::io::ErrorKind::UnexpectedEof => return Ok(()),
                 read => {
                     traffic.received_len_bytes.fetch_add(read? as u64, Ordering::Relaxed);
@@ -392,12 +416,16 @@ where
         }
         let mut long = None;
         if frame::begins_long(&buffer) {
-            let Some(read) = read_long(stream, buffer, traffic.clone()).await? else { return Ok(()) };
+            let Some(read) = read_long(stream, buffer, traffic.clone()).await? else {
+                return Ok(());
+            };
             stream = read.stream;
             buffer = read.buffer;
             long = Some(read.body);
         }
-        while let Some(body) = long.take().map_or_else(|| frame::take(&mut buffer), |body| Ok(Some(body)))? {
+        while let Some(body) =
+            long.take().map_or_else(|| frame::take(&mut buffer), |body| Ok(Some(body)))?
+        {
             if let Some((bootstrap_id, next_batch)) = frame::ping(&body) {
                 run.on_heard(clock.now(), next_batch)?;
                 hello.bootstrap_id = bootstrap_id;
@@ -412,7 +440,11 @@ where
                     let from = hello.from;
                     let priority = received.1.priority();
                     accepted
-                        .on_message(Origin { from, neighbor: from, priority, access }, &traffic, received)
+                        .on_message(
+                            Origin { from, neighbor: from, priority, access },
+                            &traffic,
+                            received,
+                        )
                         .await;
                 }
             }
@@ -432,14 +464,17 @@ struct Origin {
 }
 
 impl Accepted {
-    /// `sent_at` is on the clock of this node. This waits while a queue is full, which slows down the sender.
+    /// `sent_at` is on the clock of this node. This waits while a queue is full, which slows down
+    /// the sender.
     async fn deliver(&self, from: NodeId, group: GroupId, message: PeerMessage, sent_at: Time) {
         let node = &self.default_keyspace.node;
         let input = |message| Input::Peer { from, group, message, sent_at };
         match message {
             PeerMessage::PubSub(message) => node.shared.pubsub.receive(from, message),
             PeerMessage::Lane { lane, .. } => {
-                for own in self.lanes.of(LaneKind::Raft).iter().filter(|local| local.lane.overlaps(lane)) {
+                for own in
+                    self.lanes.of(LaneKind::Raft).iter().filter(|local| local.lane.overlaps(lane))
+                {
                     own.inbox.message(Event::Input(input(message.clone()))).await;
                 }
             }
@@ -458,8 +493,13 @@ impl Accepted {
         let incarnation = node.shared.monitor.with(|monitor| monitor.links().incarnation());
         match envelope.handling(self.me, incarnation, neighbor) {
             Handling::Relay => {
-                self.deliver(neighbor, DEFAULT_GROUP, PeerMessage::Envelope(envelope), node.clock.now())
-                    .await;
+                self.deliver(
+                    neighbor,
+                    DEFAULT_GROUP,
+                    PeerMessage::Envelope(envelope),
+                    node.clock.now(),
+                )
+                .await;
             }
             Handling::Open => {
                 let Envelope { from, bootstrap_id, priority, body, .. } = envelope;
@@ -467,7 +507,12 @@ impl Accepted {
                 // The relay is not to blame for the content, so its connection stays open.
                 if let (Ok(access), Ok(received)) = (access, frame::message(body)) {
                     let traffic = self.traffic.with(from);
-                    self.on_message(Origin { from, neighbor, priority, access }, &traffic, received).await;
+                    self.on_message(
+                        Origin { from, neighbor, priority, access },
+                        &traffic,
+                        received,
+                    )
+                    .await;
                 }
             }
             Handling::Drop => {}
@@ -490,13 +535,13 @@ impl Accepted {
         let sent_at = match message {
             _ if access == Access::AsLeader && !message.is_of_leader() => return,
             PeerMessage::Envelope(_) => return,
-            // A report has no effects, and the queue of a busy executor must not make a link look broken.
+            // A report has no effects, and the queue of a busy executor must not make a link look
+            // broken.
             PeerMessage::Links(_) => {
                 let unix = node.clock.unix();
-                return node
-                    .shared
-                    .monitor
-                    .with(|monitor| monitor.on_message(now, unix, from, now, message, &mut Vec::new()));
+                return node.shared.monitor.with(|monitor| {
+                    monitor.on_message(now, unix, from, now, message, &mut Vec::new())
+                });
             }
             PeerMessage::Introduction { client_urls } => {
                 return self.peer_directory.introduce_relayed(from, &client_urls);

@@ -1,7 +1,7 @@
 //! An outgoing connection with or without TLS. Writes never block.
 //!
-//! With TLS, accepted data may still be an encrypted record in the session if the socket is full. [`Link::try_flush`]
-//! sends it, and reports whether there is more.
+//! With TLS, accepted data may still be an encrypted record in the session if the socket is full.
+//! [`Link::try_flush`] sends it, and reports whether there is more.
 
 use quorate_tls::{ClientConnection, DialledStream};
 use quorate_types::Lock;
@@ -28,7 +28,8 @@ impl Link {
         }
     }
 
-    /// Accepts a part of `bytes` now. Fails with [`io::ErrorKind::WouldBlock`] if it cannot accept any.
+    /// Accepts a part of `bytes` now. Fails with [`io::ErrorKind::WouldBlock`] if it cannot accept
+    /// any.
     pub(super) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
             Link::Plain(socket) => socket.try_write(bytes),
@@ -44,7 +45,8 @@ impl Link {
         }
     }
 
-    /// Sends accepted data that is still in the session. Fails with [`io::ErrorKind::WouldBlock`] while there is more.
+    /// Sends accepted data that is still in the session. Fails with [`io::ErrorKind::WouldBlock`]
+    /// while there is more.
     pub(super) fn try_flush(&self) -> io::Result<()> {
         match self {
             Link::Plain(_) => Ok(()),

@@ -1,8 +1,9 @@
 //! Messages between nodes over TCP.
 //!
-//! Each lane connects twice to every other node, with one connection per [`Priority`](quorate_node::Priority). It sends
-//! only on the connections that it opened. So a heartbeat never waits behind a megabyte of log entries. A connection
-//! starts with a handshake that contains the protocol version, the cluster, the sender and the receiver. So nodes of
+//! Each lane connects twice to every other node, with one connection per
+//! [`Priority`](quorate_node::Priority). It sends only on the connections that it opened. So a
+//! heartbeat never waits behind a megabyte of log entries. A connection starts with a handshake
+//! that contains the protocol version, the cluster, the sender and the receiver. So nodes of
 //! different clusters or versions never exchange messages. After it, there are frames:
 //!
 //! ```text
@@ -12,17 +13,18 @@
 //! └────────────────────┴───────────────────────┴─────────────────────────────────┘
 //! ```
 //!
-//! If the dialer did not know the bootstrap id of its cluster during the handshake, it sends the id later, in place
-//! of a message. It repeats this frame every second, with the progress of its log, so that no connection is idle
-//! (`socket`).
+//! If the dialer did not know the bootstrap id of its cluster during the handshake, it sends the id
+//! later, in place of a message. It repeats this frame every second, with the progress of its log,
+//! so that no connection is idle (`socket`).
 //!
-//! Members prove their membership with certificates, a shared secret, or both (`security`). With certificates, TLS
-//! covers the whole connection. The handshake still identifies the nodes.
+//! Members prove their membership with certificates, a shared secret, or both (`security`). With
+//! certificates, TLS covers the whole connection. The handshake still identifies the nodes.
 //!
-//! If the link to a peer is broken, messages travel in envelopes through another member ([`quorate_node::links`]).
+//! If the link to a peer is broken, messages travel in envelopes through another member
+//! ([`quorate_node::links`]).
 //!
-//! Delivery is not guaranteed. Messages are dropped if a queue is full or a connection fails, and the protocols above
-//! handle that.
+//! Delivery is not guaranteed. Messages are dropped if a queue is full or a connection fails, and
+//! the protocols above handle that.
 
 mod discovery;
 mod frame;

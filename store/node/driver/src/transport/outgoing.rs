@@ -1,14 +1,14 @@
 //! Sends messages to one peer on one connection.
 //!
-//! The executor appends frames to a queue and flushes it after each iteration of its loop. The socket takes as much as
-//! it can without waking up a task. The task of the connection writes the rest. Without a connection, messages are
-//! dropped, because they would be outdated later.
+//! The executor appends frames to a queue and flushes it after each iteration of its loop. The
+//! socket takes as much as it can without waking up a task. The task of the connection writes the
+//! rest. Without a connection, messages are dropped, because they would be outdated later.
 //!
-//! A long message is encoded and written on another thread. This can take a tenth of a second, and heartbeats must not
-//! wait for it.
+//! A long message is encoded and written on another thread. This can take a tenth of a second, and
+//! heartbeats must not wait for it.
 //!
-//! Other threads can send short messages through a [`PeerSender`]. So the log thread can acknowledge entries without
-//! waking up the executor first.
+//! Other threads can send short messages through a [`PeerSender`]. So the log thread can
+//! acknowledge entries without waking up the executor first.
 
 use super::frame::{self, LONG_LEN_BYTES};
 use super::handshake::{HandshakeError, Hello, Refused, dial};
@@ -36,10 +36,12 @@ use tokio::time::Instant;
 const MAX_QUEUED_LEN_BYTES: usize = 96 << 20;
 /// Published messages are dropped earlier, so that replication does not wait behind them.
 const MAX_QUEUED_FOR_PUBSUB_LEN_BYTES: usize = 16 << 20;
-/// A connection sends something at least this often. Only then does the system notice that the link is dead, and the
-/// first message after a repair is not lost on a connection that the peer has closed.
+/// A connection sends something at least this often. Only then does the system notice that the link
+/// is dead, and the first message after a repair is not lost on a connection that the peer has
+/// closed.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-/// A process is a copy if a peer hears from another one for this long. The earlier run of a member is silent sooner.
+/// A process is a copy if a peer hears from another one for this long. The earlier run of a member
+/// is silent sooner.
 const SECOND_PROCESS_TIMEOUT: Duration = quorate_recovery::SILENCE.saturating_mul(3);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -69,12 +71,14 @@ struct Queue {
     /// In order.
     earlier: VecDeque<PendingFrames>,
     frames: Vec<u8>,
-    /// Whether the task of the connection is writing. Then a flush must not write, because it could mix up the frames.
+    /// Whether the task of the connection is writing. Then a flush must not write, because it could
+    /// mix up the frames.
     task_writes: bool,
 }
 
 impl Queue {
-    /// Takes the next data for the connection's task. `None` if the data is in `chunk`, which was empty.
+    /// Takes the next data for the connection's task. `None` if the data is in `chunk`, which was
+    /// empty.
     fn take(&mut self, chunk: &mut Vec<u8>) -> Option<PendingFrames> {
         self.task_writes = true;
         let earlier = self.earlier.pop_front();
@@ -85,7 +89,8 @@ impl Queue {
     }
 
     fn has_capacity(&self, max_len_bytes: usize) -> bool {
-        let len_bytes = self.frames.len() + self.earlier.iter().map(PendingFrames::len_bytes).sum::<usize>();
+        let len_bytes =
+            self.frames.len() + self.earlier.iter().map(PendingFrames::len_bytes).sum::<usize>();
         self.connection.is_some() && len_bytes < max_len_bytes
     }
 
@@ -125,8 +130,9 @@ impl Drop for Outgoing {
 }
 
 impl Outgoing {
-    /// Keeps a connection to one of the `addresses`, which are tried in turn, until this is dropped. If the peer
-    /// reports that this node was removed from the cluster, the `peer_directory` is informed.
+    /// Keeps a connection to one of the `addresses`, which are tried in turn, until this is
+    /// dropped. If the peer reports that this node was removed from the cluster, the
+    /// `peer_directory` is informed.
     #[must_use]
     pub fn start(
         addresses: Vec<String>,
@@ -140,7 +146,8 @@ impl Outgoing {
         let wake = Notify::new();
         let runtime = Handle::current();
         let shared = Arc::new(Shared { queue, wake, runtime, traffic, clock });
-        let connecting = keep_connected(addresses.clone(), hello, security, shared.clone(), peer_directory);
+        let connecting =
+            keep_connected(addresses.clone(), hello, security, shared.clone(), peer_directory);
         let task = tokio::task::spawn_local(connecting);
         Outgoing { sender: PeerSender(shared), addresses, task }
     }
@@ -168,15 +175,22 @@ impl Outgoing {
         }
     }
 
-    /// Queues a message, or drops it if there is no connection or the queue is full. Returns whether it was queued.
+    /// Queues a message, or drops it if there is no connection or the queue is full. Returns
+    /// whether it was queued.
     pub fn send(&self, group: GroupId, message: &PeerMessage) -> bool {
         let shared = &*self.sender.0;
         let mut queue = shared.queue.hold();
-        let max = if message.is_pubsub() { MAX_QUEUED_FOR_PUBSUB_LEN_BYTES } else { MAX_QUEUED_LEN_BYTES };
+        let max = if message.is_pubsub() {
+            MAX_QUEUED_FOR_PUBSUB_LEN_BYTES
+        } else {
+            MAX_QUEUED_LEN_BYTES
+        };
         let has_capacity = queue.has_capacity(max);
         let len_bytes = message.data_len_bytes();
         let sent = self.sender.stamp();
-        let is_queued = if has_capacity && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes) {
+        let is_queued = if has_capacity
+            && (LONG_LEN_BYTES..frame::MAX_DATA_LEN_BYTES).contains(&len_bytes)
+        {
             let frames = std::mem::take(&mut queue.frames);
             queue.earlier.push_back(PendingFrames::Encoded(frames));
             let message = message.clone();
@@ -217,8 +231,12 @@ impl PeerSender {
         self.0.traffic.clock.on_send(self.0.clock.now())
     }
 
-    /// Sends short messages immediately. Returns whether it sent all; otherwise, the executor must send them.
-    pub fn send_now<'a>(&self, messages: impl IntoIterator<Item = (GroupId, &'a PeerMessage)>) -> bool {
+    /// Sends short messages immediately. Returns whether it sent all; otherwise, the executor must
+    /// send them.
+    pub fn send_now<'a>(
+        &self,
+        messages: impl IntoIterator<Item = (GroupId, &'a PeerMessage)>,
+    ) -> bool {
         let mut queue = self.0.queue.hold();
         let has_capacity = queue.connection.is_some() && queue.frames.len() < MAX_QUEUED_LEN_BYTES;
         let sent = self.stamp();
@@ -245,8 +263,8 @@ impl Shared {
             match connection.try_write(&queue.frames[written..]) {
                 Ok(len) => written += len,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                // The socket is full or has failed. The connection's task waits until it can write, or gets the error
-                // too.
+                // The socket is full or has failed. The connection's task waits until it can write,
+                // or gets the error too.
                 Err(_) => break,
             }
         }
@@ -305,7 +323,9 @@ async fn keep_connected(
                 began_at = Instant::now();
             }
             // Another member now has this address. The next address may be right.
-            Err(HandshakeError::Refused(Refused::Receiver)) if !attempt.is_multiple_of(addresses.len()) => {
+            Err(HandshakeError::Refused(Refused::Receiver))
+                if !attempt.is_multiple_of(addresses.len()) =>
+            {
                 continue;
             }
             Err(error) => {
@@ -336,7 +356,8 @@ fn on_refused(
         Refused::Removed => peer_directory.known(KnownMembers::on_removal_notice),
         Refused::Lost => peer_directory.known(KnownMembers::on_loss_notice),
         Refused::SecondProcess
-            if second_since.get_or_insert_with(Instant::now).elapsed() < SECOND_PROCESS_TIMEOUT => {}
+            if second_since.get_or_insert_with(Instant::now).elapsed() < SECOND_PROCESS_TIMEOUT => {
+        }
         Refused::SecondProcess | Refused::StartedBefore => {
             peer_directory.on_superseded(format!("{address}: {refused}"));
         }
@@ -344,7 +365,11 @@ fn on_refused(
     }
 }
 
-async fn connect(address: &str, hello: &Hello, security: &PeerSecurity) -> Result<Link, HandshakeError> {
+async fn connect(
+    address: &str,
+    hello: &Hello,
+    security: &PeerSecurity,
+) -> Result<Link, HandshakeError> {
     let stream = socket::open(address).await?;
     let handshake = async {
         match security.secure(address, stream).await? {
@@ -360,7 +385,11 @@ async fn connect(address: &str, hello: &Hello, security: &PeerSecurity) -> Resul
 }
 
 /// Writes the data that flushes left in the queue, until the connection fails.
-async fn write_queued(shared: &Shared, connection: &Arc<Link>, peer_directory: &PeerDirectory) -> io::Error {
+async fn write_queued(
+    shared: &Shared,
+    connection: &Arc<Link>,
+    peer_directory: &PeerDirectory,
+) -> io::Error {
     let mut chunk = Vec::new();
     let mut ping = tokio::time::interval_at(Instant::now() + PING_INTERVAL, PING_INTERVAL);
     loop {
@@ -380,14 +409,18 @@ async fn write_queued(shared: &Shared, connection: &Arc<Link>, peer_directory: &
                 Some(PendingFrames::LongMessage { frame, .. }) => {
                     match write_long(frame, connection.clone()).await {
                         Ok(len_bytes) => {
-                            shared.traffic.sent_len_bytes.fetch_add(len_bytes as u64, Ordering::Relaxed);
+                            shared
+                                .traffic
+                                .sent_len_bytes
+                                .fetch_add(len_bytes as u64, Ordering::Relaxed);
                         }
                         Err(error) => return error,
                     }
                 }
                 None => {}
             }
-            // Without new data, this still waits for data that the connection has accepted but not sent.
+            // Without new data, this still waits for data that the connection has accepted but not
+            // sent.
             if let Err(error) = write_all(connection, &chunk).await {
                 return error;
             }
@@ -474,8 +507,14 @@ mod tests {
         let run = async {
             let traffic = Arc::default();
             let clock = Clock::start();
-            let lane =
-                Outgoing::start(addresses, hello, PeerSecurity::default(), peer_directory, traffic, clock);
+            let lane = Outgoing::start(
+                addresses,
+                hello,
+                PeerSecurity::default(),
+                peer_directory,
+                traffic,
+                clock,
+            );
             tokio::time::timeout(TIMEOUT, peer(listener)).await.expect("the lane connects");
             drop(lane);
         };

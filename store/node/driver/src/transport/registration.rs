@@ -1,4 +1,5 @@
-//! The initial members of a new cluster record each other's data directories before any of them participates.
+//! The initial members of a new cluster record each other's data directories before any of them
+//! participates.
 
 use super::handshake::{HandshakeError, Hello, Refused, register};
 use super::security::PeerSecurity;
@@ -16,8 +17,8 @@ const FIRST_REPORT: Duration = Duration::from_secs(1);
 /// The interval between further reports of a missing member.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Sends the id of this node's data directory to the other initial members until the bootstrap is complete. Must run
-/// inside a `LocalSet`.
+/// Sends the id of this node's data directory to the other initial members until the bootstrap is
+/// complete. Must run inside a `LocalSet`.
 ///
 /// # Errors
 /// The name of a member that has recorded a different directory of this node.
@@ -45,8 +46,8 @@ pub async fn register_with_all(
     while peer_directory.bootstrapping.is_pending() {
         tokio::select! {
             Some(ended) = tasks.join_next() => ended.unwrap_or(Ok(()))?,
-            // A missing member may have sent its own request. The timeout covers a change between the check and the
-            // wait.
+            // A missing member may have sent its own request. The timeout covers a change between
+            // the check and the wait.
             _ = tokio::time::timeout(RETRY_PAUSE, peer_directory.bootstrapping.changed()) => {}
         }
     }
@@ -68,7 +69,9 @@ async fn register_with(
         let address = addresses.next().unwrap_or_default();
         match attempt(address, hello, directory, security).await {
             Ok(()) if peer_directory.bootstrapping.on_recorded(member.id) => return Ok(()),
-            Err(HandshakeError::Refused(Refused::StartedBefore)) => return Err(member.name.clone()),
+            Err(HandshakeError::Refused(Refused::StartedBefore)) => {
+                return Err(member.name.clone());
+            }
             Err(error) if Instant::now() >= report_at => {
                 report_at = Instant::now() + REPORT_INTERVAL;
                 tracing::warn!(

@@ -4,8 +4,8 @@ use super::handshake::HandshakeError;
 use super::socket;
 use crate::peer_auth::{PeerSecret, PeerTransition, Proof};
 use quorate_tls::{
-    AcceptedStream, Acceptor, Connector, DialerCertificate, DialledStream, Session, TlsError, TlsOptions,
-    certificate_host, channel_binding,
+    AcceptedStream, Acceptor, Connector, DialerCertificate, DialledStream, Session, TlsError,
+    TlsOptions, certificate_host, channel_binding,
 };
 use std::io;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -105,7 +105,9 @@ impl PeerSecurity {
                 let proof = self.proof_inside(stream.get_ref().1)?;
                 Ok((Dialed::Secure(Box::new(stream)), proof))
             }
-            Err(_) if self.transition.tls => Ok((Dialed::Plain(socket::open(address).await?), self.proof())),
+            Err(_) if self.transition.tls => {
+                Ok((Dialed::Plain(socket::open(address).await?), self.proof()))
+            }
             Err(error) => Err(error.into()),
         }
     }
@@ -114,7 +116,10 @@ impl PeerSecurity {
     ///
     /// # Errors
     /// [`HandshakeError`].
-    pub async fn connect(&self, address: &str) -> Result<(Box<dyn Duplex>, Option<Proof>), HandshakeError> {
+    pub async fn connect(
+        &self,
+        address: &str,
+    ) -> Result<(Box<dyn Duplex>, Option<Proof>), HandshakeError> {
         Ok(match self.secure(address, socket::open(address).await?).await? {
             (Dialed::Plain(stream), proof) => (Box::new(stream), proof),
             (Dialed::Secure(stream), proof) => (stream, proof),
@@ -130,14 +135,20 @@ impl PeerSecurity {
     ///
     /// # Errors
     /// [`HandshakeError`] if the TLS handshake is not complete.
-    pub fn proof_inside<Side>(&self, session: &Session<Side>) -> Result<Option<Proof>, HandshakeError> {
+    pub fn proof_inside<Side>(
+        &self,
+        session: &Session<Side>,
+    ) -> Result<Option<Proof>, HandshakeError> {
         let Some(secret) = &self.secret else { return Ok(None) };
         Ok(Some(secret.begin(&channel_binding(session)?).optional_if(self.transition.secret)))
     }
 
-    /// The certificate that must belong to a member, if the dialer has no other proof. The authority may also have
-    /// issued certificates for clients.
-    pub async fn certificate_to_verify<S>(&self, stream: &AcceptedStream<S>) -> Option<DialerCertificate> {
+    /// The certificate that must belong to a member, if the dialer has no other proof. The
+    /// authority may also have issued certificates for clients.
+    pub async fn certificate_to_verify<S>(
+        &self,
+        stream: &AcceptedStream<S>,
+    ) -> Option<DialerCertificate> {
         let tls = self.tls.as_ref().filter(|tls| tls.demands_certificates && !tls.allows_names)?;
         if self.demands_secret() { None } else { Some(tls.connector.dialer(stream).await) }
     }

@@ -1,11 +1,12 @@
-//! Nodes with an injected bug die at one log entry, name it, and get past it as `docs/operating/crash-loops.md`
-//! describes.
+//! Nodes with an injected bug die at one log entry, name it, and get past it as
+//! `docs/operating/crash-loops.md` describes.
 //!
 //! A node records nothing as it dies, so a panic here is the same as a kill for lack of memory.
 
 use super::configs;
 use quorate_driver::{
-    EntryId, Keyspace, NodeConfig, OpenError, RedisOptions, RequestOptions, Running, StartError, start,
+    EntryId, Keyspace, NodeConfig, OpenError, RedisOptions, RequestOptions, Running, StartError,
+    start,
 };
 use quorate_kv::{By, Command as KvCommand, Envelope, KeyRange, PutRequest, RangeRequest};
 use quorate_node::declaration::{Data, Declarations};
@@ -42,7 +43,10 @@ async fn write(keyspace: &Keyspace, key: &'static str) -> Result<(), RequestFail
     if keyspace.data() == Data::Keys {
         let put = KvCommand::Put(PutRequest { key: key.into(), ..PutRequest::default() });
         let by = Some(By::User { name: "ann".to_owned(), auth_revision: 0 });
-        return keyspace.execute(Envelope { by, ..put.into() }, RequestOptions::default()).await.map(drop);
+        return keyspace
+            .execute(Envelope { by, ..put.into() }, RequestOptions::default())
+            .await
+            .map(drop);
     }
     let set = Command::parse(["SET", key, "1"].map(Bytes::from).to_vec(), 0).expect("a command");
     keyspace.execute_redis(Request::Commands(vec![set]), RedisOptions::default()).await.map(drop)
@@ -74,7 +78,8 @@ async fn works(nodes: &[Running], key: &'static str, keys: usize) {
     until("equal replicas", async || nodes.iter().all(|node| count(node) == keys)).await;
 }
 
-/// Sends the poison through the first node, and restarts nodes that die until one names the entry. Returns the report.
+/// Sends the poison through the first node, and restarts nodes that die until one names the entry.
+/// Returns the report.
 async fn crash(configs: &[NodeConfig], nodes: &mut Vec<Running>) -> (String, EntryId) {
     let first = keyspace(&nodes[0]);
     let mut report = None;
@@ -85,8 +90,8 @@ async fn crash(configs: &[NodeConfig], nodes: &mut Vec<Running>) -> (String, Ent
         }
     });
     until("a report", async || {
-        // A node names the entry when it opens the keyspace. That is after its start if it must first replay the
-        // catalog.
+        // A node names the entry when it opens the keyspace. That is after its start if it must
+        // first replay the catalog.
         report = nodes.iter().find_map(|node| node.crash_reports().pop());
         let failed = nodes.iter().position(|node| node.handle().failure().borrow().is_some());
         if let Some(at) = failed.filter(|_| report.is_none()) {
@@ -98,7 +103,8 @@ async fn crash(configs: &[NodeConfig], nodes: &mut Vec<Running>) -> (String, Ent
     })
     .await;
     let report = report.expect("it was awaited");
-    let id = report.split("--skip-entry ").nth(1).and_then(|rest| rest.split(',').next()?.parse().ok());
+    let id =
+        report.split("--skip-entry ").nth(1).and_then(|rest| rest.split(',').next()?.parse().ok());
     assert!(report.contains("keyspace a") && report.contains("keys ['poison']"), "{report}");
     (report, id.expect("the report names the entry"))
 }
@@ -160,7 +166,10 @@ async fn a_node_fetches_a_snapshot_with_an_entry_that_only_others_can_apply() {
         works(&nodes, "after", 4).await;
         drop(nodes);
         let refused = start(&with_skip(&configs, id)[2]).err();
-        assert!(matches!(refused, Some(StartError::Open(OpenError::EntryApplied { .. }))), "{refused:?}");
+        assert!(
+            matches!(refused, Some(StartError::Open(OpenError::EntryApplied { .. }))),
+            "{refused:?}"
+        );
     }
 }
 
@@ -185,7 +194,9 @@ async fn skip_update(declared: &str) {
     // The writer takes part only if its tables do not contain the update yet.
     match start(&configs[0]) {
         Ok(node) => nodes.push(node),
-        Err(error) => assert!(matches!(error, StartError::Open(OpenError::EntryApplied { .. })), "{error}"),
+        Err(error) => {
+            assert!(matches!(error, StartError::Open(OpenError::EntryApplied { .. })), "{error}")
+        }
     }
     works(&nodes, "later", 3).await;
 }

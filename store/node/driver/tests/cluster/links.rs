@@ -2,8 +2,8 @@
 
 use super::{configs, count, default_of, leader_position};
 use quorate_driver::{
-    DIALER_LEN_BYTES, Freshness, NodeConfig, PeerSecret, RequestFailure, RequestOptions, Running, dialer,
-    start,
+    DIALER_LEN_BYTES, Freshness, NodeConfig, PeerSecret, RequestFailure, RequestOptions, Running,
+    dialer, start,
 };
 use quorate_kv::{Command, PutRequest};
 use quorate_types::{Bytes, NodeId};
@@ -65,7 +65,11 @@ async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 }
 
 async fn put(node: &Running, key: &'static str, len_bytes: usize) -> Result<(), RequestFailure> {
-    let put = PutRequest { key: key.into(), value: Bytes::from(vec![0; len_bytes]), ..PutRequest::default() };
+    let put = PutRequest {
+        key: key.into(),
+        value: Bytes::from(vec![0; len_bytes]),
+        ..PutRequest::default()
+    };
     default_of(node).execute(Command::Put(put), RequestOptions::default()).await.map(drop)
 }
 
@@ -75,7 +79,8 @@ async fn a_follower_serves_clients_while_its_link_to_the_leader_is_broken() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut configs = configs(dir.path(), 3);
     let cut = behind_proxies(&mut configs).await;
-    let mut nodes: Vec<_> = configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
+    let mut nodes: Vec<_> =
+        configs.iter().map(|config| Some(start(config).expect("starts"))).collect();
     let leader = leader_position(&nodes).await;
     let at = (leader + 1) % 3;
     let [leader, me, third] = [0, 1, 2].map(|step| configs[0].members[(leader + step) % 3].id);
@@ -113,10 +118,14 @@ async fn a_node_without_a_majority_refuses_what_needs_one() {
     until("a report", async || node.handle().links().contains_key(&other)).await;
 
     cut.send_replace(vec![(me, other)]);
-    let read = async |freshness| default_of(node).view(freshness, RequestOptions::default()).await.map(drop);
+    let read = async |freshness| {
+        default_of(node).view(freshness, RequestOptions::default()).await.map(drop)
+    };
     until("it knows", async || node.handle().cut_off_for().is_some()).await;
-    until("a refused read", async || read(Freshness::Linearizable).await == Err(RequestFailure::NoMajority))
-        .await;
+    until("a refused read", async || {
+        read(Freshness::Linearizable).await == Err(RequestFailure::NoMajority)
+    })
+    .await;
     assert_eq!(put(node, "refused", 1).await, Err(RequestFailure::NoMajority));
     assert_eq!(read(Freshness::Local).await, Ok(()));
 

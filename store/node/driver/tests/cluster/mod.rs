@@ -51,17 +51,24 @@ fn default_of(node: &Running) -> Keyspace {
 }
 
 async fn put(node: &Running, key: String, value: String) {
-    let put = PutRequest { key: Bytes::from(key), value: Bytes::from(value), ..PutRequest::default() };
-    let response =
-        default_of(node).execute(Command::Put(put), RequestOptions::default()).await.expect("an outcome");
+    let put =
+        PutRequest { key: Bytes::from(key), value: Bytes::from(value), ..PutRequest::default() };
+    let response = default_of(node)
+        .execute(Command::Put(put), RequestOptions::default())
+        .await
+        .expect("an outcome");
     response.outcome.expect("not refused");
 }
 
 async fn count(node: &Running) -> i64 {
-    let view =
-        default_of(node).view(Freshness::Linearizable, RequestOptions::default()).await.expect("a view");
+    let view = default_of(node)
+        .view(Freshness::Linearizable, RequestOptions::default())
+        .await
+        .expect("a view");
     let range = KeyRange { key: Bytes::from_static(b"\0"), end: Bytes::from_static(b"\0") };
-    view.range(&RangeRequest { range, count_only: true, ..RangeRequest::default() }).expect("read").count
+    view.range(&RangeRequest { range, count_only: true, ..RangeRequest::default() })
+        .expect("read")
+        .count
 }
 
 async fn leader_position(nodes: &[Option<Running>]) -> usize {
@@ -69,8 +76,11 @@ async fn leader_position(nodes: &[Option<Running>]) -> usize {
     let mut status = default_of(node).status();
     let alive = |id| nodes.iter().flatten().any(|node| node.handle().node_id() == id);
     let known = status.wait_for(|status| status.leader.is_some_and(alive));
-    let leader =
-        tokio::time::timeout(Duration::from_secs(10), known).await.expect("in time").expect("runs").leader;
+    let leader = tokio::time::timeout(Duration::from_secs(10), known)
+        .await
+        .expect("in time")
+        .expect("runs")
+        .leader;
     nodes
         .iter()
         .position(|node| node.as_ref().is_some_and(|node| Some(node.handle().node_id()) == leader))
@@ -103,13 +113,15 @@ async fn a_failed_leader_is_replaced_without_losing_acknowledged_writes() {
         nodes[leader] = Some(again);
     }
     drop(nodes);
-    let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts again")).collect();
+    let nodes: Vec<Running> =
+        configs.iter().map(|config| start(config).expect("starts again")).collect();
     for node in &nodes {
         assert_eq!(count(node).await, written);
     }
 }
 
-/// The messages of the failure detector must reach the executor that runs it, whatever keyspaces exist.
+/// The messages of the failure detector must reach the executor that runs it, whatever keyspaces
+/// exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_failure_detector_gets_messages_of_the_other_member() {
     let dir = tempfile::tempdir().expect("a directory");
@@ -163,7 +175,8 @@ async fn peers_communicate_over_mutual_tls() {
     for n in 0..50 {
         put(other, format!("small/{n}"), "v".to_owned()).await;
     }
-    // More data than a session or a socket can buffer, so that the tasks of the lanes must write a part.
+    // More data than a session or a socket can buffer, so that the tasks of the lanes must write a
+    // part.
     for n in 0..LARGE_COUNT {
         put(other, format!("large/{n}"), "v".repeat(LARGE_LEN_BYTES)).await;
     }
@@ -210,7 +223,8 @@ async fn reads_are_within_the_declared_staleness_or_fail() {
     for config in &mut configs {
         config.declarations = Declarations::parse(text).expect("a declaration");
     }
-    let mut nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
+    let mut nodes: Vec<Running> =
+        configs.iter().map(|config| start(config).expect("starts")).collect();
     let young_enough = async |node: &Running, max_wait| {
         let options = RequestOptions { timeout: Some(max_wait), ..RequestOptions::default() };
         let keyspace = crate::served(node, "a");
@@ -224,19 +238,26 @@ async fn reads_are_within_the_declared_staleness_or_fail() {
     assert!(alone.is_err(), "the staleness of its view is unknown");
 }
 
-/// Waits until a node has stopped because the other ones have recorded a different data directory of it.
+/// Waits until a node has stopped because the other ones have recorded a different data directory
+/// of it.
 async fn is_refused(node: &Running) {
     let mut failure = node.handle().failure();
     let refused = failure.wait_for(|failure| matches!(failure, Some(NodeFailure::Restart { .. })));
-    tokio::time::timeout(Duration::from_secs(60), refused).await.expect("in time").expect("it runs");
+    tokio::time::timeout(Duration::from_secs(60), refused)
+        .await
+        .expect("in time")
+        .expect("it runs");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_lost_its_disk_does_not_vote() {
     let dir = tempfile::tempdir().expect("a directory");
     let configs = configs(dir.path(), 3);
-    let lose = |at: usize| std::fs::remove_dir_all(dir.path().join(&configs[at].name)).expect("it was there");
-    let mut nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
+    let lose = |at: usize| {
+        std::fs::remove_dir_all(dir.path().join(&configs[at].name)).expect("it was there")
+    };
+    let mut nodes: Vec<Running> =
+        configs.iter().map(|config| start(config).expect("starts")).collect();
     put(&nodes[2], "before".to_owned(), "v".to_owned()).await;
     drop(nodes.pop());
     put(&nodes[0], "after".to_owned(), "v".to_owned()).await;

@@ -58,7 +58,9 @@ async fn a_message_reaches_the_subscribers_of_all_nodes_once_and_in_order() {
         assert_eq!(publish(&nodes[2], "news", &number.to_string()), 3);
     }
     assert_eq!(publish(&nodes[2], "other", "x"), 0);
-    let next = |received: &Receiver<Bytes>| received.recv_timeout(Duration::from_secs(10)).expect("in time");
+    let next = |received: &Receiver<Bytes>| {
+        received.recv_timeout(Duration::from_secs(10)).expect("in time")
+    };
     for number in 0..100 {
         let expect = number.to_string();
         assert_eq!([next(&first), next(&first), next(&second)], [&*expect; 3]);

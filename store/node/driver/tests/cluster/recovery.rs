@@ -9,7 +9,8 @@ use quorate_resp::Reply;
 use quorate_types::Bytes;
 use std::time::{Duration, Instant};
 
-const DECLARED: &str = "[[keyspace]]\nname = 'players'\nlevel = 'linearizable'\ndata = 'redis'\nreplicas = 3";
+const DECLARED: &str =
+    "[[keyspace]]\nname = 'players'\nlevel = 'linearizable'\ndata = 'redis'\nreplicas = 3";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn until(what: &str, is_true: impl AsyncFn() -> bool) {
@@ -27,10 +28,12 @@ async fn expect(node: &Running, line: &str, reply: Reply) {
     let expected = [reply];
     let players = crate::served(node, "players");
     until(line, async || {
-        let response =
-            players.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default()).await;
-        response
-            .is_ok_and(|response| matches!(response.body, Response::Replies(replies) if replies == expected))
+        let response = players
+            .execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default())
+            .await;
+        response.is_ok_and(
+            |response| matches!(response.body, Response::Replies(replies) if replies == expected),
+        )
     })
     .await;
 }
@@ -58,11 +61,14 @@ async fn a_copy_from_before_two_splits_gives_its_keys_to_all_three_shards() {
         // All shards stay on the last three nodes.
         config.members[2..].iter_mut().for_each(|member| member.weight = 1000);
     }
-    let mut nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
+    let mut nodes: Vec<Running> =
+        configs.iter().map(|config| start(config).expect("starts")).collect();
     let keys: Vec<String> = (0..64).map(|key| format!("key{key}")).collect();
     expect(&nodes[0], &format!("MSET {} 1", keys.join(" 1 ")), Reply::OK).await;
-    until("the copy is complete", async || crate::served(&nodes[4], "players").redis_shard().keys == 64)
-        .await;
+    until("the copy is complete", async || {
+        crate::served(&nodes[4], "players").redis_shard().keys == 64
+    })
+    .await;
     nodes.truncate(4);
     for at in [128, 192] {
         until("the split is complete", async || {

@@ -20,7 +20,11 @@ fn command(line: &str) -> Command {
 
 pub async fn send_request(node: &Running, lines: &[&str]) -> Result<Vec<Reply>, RequestFailure> {
     let commands = lines.iter().map(|line| command(line)).collect();
-    match redis(node).execute_redis(Request::Commands(commands), RedisOptions::default()).await?.body {
+    match redis(node)
+        .execute_redis(Request::Commands(commands), RedisOptions::default())
+        .await?
+        .body
+    {
         Response::Replies(replies) => Ok(replies),
         _ => unreachable!("nothing was watched"),
     }
@@ -30,7 +34,9 @@ async fn number(node: &Running, line: &str) -> Result<i64, RequestFailure> {
     let replies = send_request(node, &[line]).await?;
     match &replies[..] {
         [Reply::Integer(number)] => Ok(*number),
-        [Reply::Bulk(text)] => Ok(std::str::from_utf8(text).expect("digits").parse().expect("a number")),
+        [Reply::Bulk(text)] => {
+            Ok(std::str::from_utf8(text).expect("digits").parse().expect("a number"))
+        }
         other => panic!("{other:?}"),
     }
 }
@@ -43,8 +49,7 @@ async fn a_failover_loses_and_repeats_no_increment() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_failover_loses_and_repeats_no_increment_with_durability_in_memory() {
-    let text =
-        "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\ndurability = \"memory\"";
+    let text = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\ndurability = \"memory\"";
     count_while_leaders_go(&Declarations::parse(text).expect("a declaration")).await;
 }
 
@@ -61,8 +66,9 @@ async fn a_failover_loses_and_repeats_no_increment_with_several_leaders() {
 async fn each_node_leads_some_shards_and_serves_all_keys() {
     let dir = tempfile::tempdir().expect("a directory");
     let nodes = start_sharded(dir.path()).await;
-    let leads =
-        |node: &Running| redis(node).shards().filter(|shard| shard.status().borrow().is_leader()).count();
+    let leads = |node: &Running| {
+        redis(node).shards().filter(|shard| shard.status().borrow().is_leader()).count()
+    };
     let spread = async {
         while nodes.iter().any(|node| leads(node) == 0) {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -119,8 +125,10 @@ async fn transfers_between_shards_keep_the_sum_while_leaders_go() {
         }
         let running: Vec<&Running> = nodes.iter().flatten().collect();
         let names = ["a", "b", "c", "d"];
-        let moves =
-            [format!("DECRBY {} 5", names[n % 4]), format!("INCRBY {} 5", names[(n + 1 + n / 4 % 3) % 4])];
+        let moves = [
+            format!("DECRBY {} 5", names[n % 4]),
+            format!("INCRBY {} 5", names[(n + 1 + n / 4 % 3) % 4]),
+        ];
         let transfer = |node| {
             let commands = moves.iter().map(|line| command(line)).collect();
             let request = Request::Transaction { watched: Vec::new(), commands, is_strict: false };
@@ -189,7 +197,8 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
         "EVAL return(redis.call('DBSIZE')) 2 a b",
         "RENAME c a",
     ];
-    let mut expect = vec![Reply::OK, Reply::Integer(2), text("x"), Reply::Integer(1), Reply::Integer(1)];
+    let mut expect =
+        vec![Reply::OK, Reply::Integer(2), text("x"), Reply::Integer(1), Reply::Integer(1)];
     expect.extend([Reply::Integer(4_000_000_000), Reply::Integer(1)]);
     expect.push(Reply::Array(vec![text("1"), text("2"), Reply::Null]));
     for node in &nodes {
@@ -199,7 +208,8 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
         let refused = replies.split_off(expect.len());
         assert_eq!(replies, expect);
         assert!(refused.iter().all(Reply::is_error), "{refused:?}");
-        let commands = ["RENAME a c", "RENAME nothing a", "INCR c", "LRANGE d 0 -1"].map(command).to_vec();
+        let commands =
+            ["RENAME a c", "RENAME nothing a", "INCR c", "LRANGE d 0 -1"].map(command).to_vec();
         let transaction = Request::Transaction { watched: Vec::new(), commands, is_strict: false };
         let response = redis(node).execute_redis(transaction, RedisOptions::default()).await;
         let Ok(Response::Replies(replies)) = response.map(|response| response.body) else {
@@ -217,7 +227,8 @@ async fn scripts_and_other_commands_use_values_of_several_shards() {
     let mut done = 0;
     for _ in 0..20 {
         let lines = [add];
-        let (one, other) = tokio::join!(send_request(&nodes[0], &lines), send_request(&nodes[1], &lines));
+        let (one, other) =
+            tokio::join!(send_request(&nodes[0], &lines), send_request(&nodes[1], &lines));
         done += [one, other].iter().flatten().filter(|replies| !replies[0].is_error()).count();
     }
     let counts = send_request(&nodes[2], &["MGET one two"]).await.expect("read");
@@ -283,43 +294,58 @@ async fn scripts_and_functions_belong_to_all_shards() {
         "GET a",
     ];
     let no_script = Refusal::MissingScript(Bytes::new()).reply();
-    let expect =
-        vec![number(5), Reply::Array(vec![number(1), number(0)]), no_script.clone(), Reply::text("2")];
+    let expect = vec![
+        number(5),
+        Reply::Array(vec![number(1), number(0)]),
+        no_script.clone(),
+        Reply::text("2"),
+    ];
     assert_eq!(send_request(&nodes[2], &lines).await, Ok(expect));
     assert_eq!(
         send_request(&nodes[0], &["SCRIPT FLUSH", &by_name("c")]).await,
         Ok(vec![Reply::OK, no_script])
     );
-    let library =
-        "#!lua name=l\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)";
-    let load = Command::parse(["FUNCTION", "LOAD", library].map(Bytes::from).to_vec(), 0).expect("a command");
+    let library = "#!lua name=l\nredis.register_function('f', function(keys) return redis.call('INCR', keys[1]) end)";
+    let load = Command::parse(["FUNCTION", "LOAD", library].map(Bytes::from).to_vec(), 0)
+        .expect("a command");
     let commands = vec![load.clone(), load, command("FCALL f 1 a"), command("FCALL f 1 b")];
-    let response = redis(&nodes[0]).execute_redis(Request::Commands(commands), RedisOptions::default()).await;
-    let expect = vec![Reply::text("l"), Reply::error("ERR Library 'l' already exists"), number(3), number(2)];
+    let response =
+        redis(&nodes[0]).execute_redis(Request::Commands(commands), RedisOptions::default()).await;
+    let expect = vec![
+        Reply::text("l"),
+        Reply::error("ERR Library 'l' already exists"),
+        number(3),
+        number(2),
+    ];
     assert_eq!(response.map(|response| response.body), Ok(Response::Replies(expect)));
     let all = multi(&["DBSIZE", "FLUSHDB", "SET c 1", "DBSIZE", "FUNCTION DELETE l"]).await;
     assert_eq!(all, Reply::Array(vec![number(4), Reply::OK, Reply::OK, number(1), Reply::OK]));
     let expect = vec![Reply::error("ERR Function not found"), number(1), Reply::text("1")];
-    assert_eq!(send_request(&nodes[0], &["FCALL f 1 c", "COPY c d DB 1", "GET c"]).await, Ok(expect));
+    assert_eq!(
+        send_request(&nodes[0], &["FCALL f 1 c", "COPY c d DB 1", "GET c"]).await,
+        Ok(expect)
+    );
 }
 
 async fn execute(node: &Running, request: Request) -> Response {
     redis(node).execute_redis(request, RedisOptions::default()).await.expect("a response").body
 }
 
-/// Watches keys and executes a transaction. Returns it with its reply. A watch ends with its leader, so this begins
-/// again if a shard was handed over meanwhile.
+/// Watches keys and executes a transaction. Returns it with its reply. A watch ends with its
+/// leader, so this begins again if a shard was handed over meanwhile.
 async fn after_watch(node: &Running, keys: &[&'static str], lines: &[&str]) -> (Request, Reply) {
     let watch = async || {
         let response =
-            execute(node, Request::Watch(keys.iter().map(|key| (0, Bytes::from(*key))).collect())).await;
+            execute(node, Request::Watch(keys.iter().map(|key| (0, Bytes::from(*key))).collect()))
+                .await;
         let Response::Watching(watched) = response else { panic!("{response:?}") };
         watched
     };
     loop {
         let watched = watch().await;
         let commands = lines.iter().copied().map(command).collect();
-        let transaction = Request::Transaction { watched: watched.clone(), commands, is_strict: false };
+        let transaction =
+            Request::Transaction { watched: watched.clone(), commands, is_strict: false };
         let Response::Replies(mut replies) = execute(node, transaction.clone()).await else {
             panic!("no replies")
         };
@@ -335,8 +361,10 @@ async fn after_watch(node: &Running, keys: &[&'static str], lines: &[&str]) -> (
 async fn start_sharded(dir: &Path) -> Vec<Running> {
     let declarations = Declarations::parse(SHARDED).expect("a declaration");
     let declared = |config| NodeConfig { declarations: declarations.clone(), ..config };
-    let nodes: Vec<Running> =
-        configs(dir, 3).into_iter().map(|config| start(&declared(config)).expect("starts")).collect();
+    let nodes: Vec<Running> = configs(dir, 3)
+        .into_iter()
+        .map(|config| start(&declared(config)).expect("starts"))
+        .collect();
     for node in &nodes {
         until_done(node, "MSET a 1 b 2 c 3 d 4").await;
     }
@@ -350,7 +378,8 @@ async fn scripts_use_keys_of_other_shards_without_declaring_them() {
     let nodes = start_sharded(dir.path()).await;
     let number = Reply::Integer;
     let text = Reply::text;
-    let add = "EVAL redis.call('INCR',KEYS[1])redis.pcall('INCR','b')return(redis.call('INCR','c')) 1 a";
+    let add =
+        "EVAL redis.call('INCR',KEYS[1])redis.pcall('INCR','b')return(redis.call('INCR','c')) 1 a";
     for node in &nodes {
         until_done(node, "MSET a 1 b 2 c 3 d 4").await;
         let replies = send_request(node, &["INCR a", add, "GET a", add, "INCR a"]).await;
@@ -364,7 +393,10 @@ async fn scripts_use_keys_of_other_shards_without_declaring_them() {
     assert_eq!(send_request(&nodes[0], &["DEL b", drain]).await, Ok(vec![number(1), number(1)]));
     let many = "EVAL for\ti=1,1000\tdo\tredis.call('INCR',i)end\treturn(1) 1 a";
     assert_eq!(send_request(&nodes[0], &[many]).await, Ok(vec![number(1)]));
-    assert_eq!(send_request(&nodes[0], &["GET 1", "GET 1000"]).await, Ok(vec![text("1"), text("1")]));
+    assert_eq!(
+        send_request(&nodes[0], &["GET 1", "GET 1000"]).await,
+        Ok(vec![text("1"), text("1")])
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -383,14 +415,16 @@ async fn a_flush_deletes_the_keys_of_all_shards_at_one_moment() {
             send_request(&nodes[2], &count)
         );
         assert!(flushed.is_err() || flushed == Ok(vec![Reply::OK]), "{flushed:?}");
-        complete += usize::from(flushed.is_ok() && written == Ok(vec![Reply::OK]) && during.is_ok());
+        complete +=
+            usize::from(flushed.is_ok() && written == Ok(vec![Reply::OK]) && during.is_ok());
         for replies in [during, send_request(&nodes[2], &count).await].into_iter().flatten() {
             assert!(matches!(replies[..], [Reply::Integer(0 | 4)]), "{replies:?}");
         }
     }
     assert!(complete > 30, "all three requests succeed in most rounds: {complete} of 60");
     let replies =
-        send_request(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"]).await;
+        send_request(&nodes[0], &["SET a 1", "FLUSHALL NOW", "EXISTS a", "FLUSHALL", "DBSIZE"])
+            .await;
     let number = Reply::Integer;
     let refusal = Reply::error("ERR syntax error");
     assert_eq!(replies, Ok(vec![Reply::OK, refusal, number(1), Reply::OK, number(0)]));
@@ -431,9 +465,13 @@ async fn count_while_leaders_go(declarations: &Declarations) {
         }
     }
     drop(nodes);
-    let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts again")).collect();
+    let nodes: Vec<Running> =
+        configs.iter().map(|config| start(config).expect("starts again")).collect();
     let counted = number(&nodes[0], "GET counter").await.expect("a quorum runs");
-    assert!((done..=done + unknown).contains(&counted), "after a restart: {counted}, {done}, {unknown}");
+    assert!(
+        (done..=done + unknown).contains(&counted),
+        "after a restart: {counted}, {done}, {unknown}"
+    );
     assert!(done > 150, "only requests during a failover may time out: {done} of 180 were done");
 }
 
@@ -446,12 +484,17 @@ async fn a_blocking_client_gets_an_element_from_another_node() {
     }
     let nodes: Vec<Running> = configs.iter().map(|config| start(config).expect("starts")).collect();
     assert_eq!(
-        send_request(&nodes[0], &["SET k v", "GET k", "APPEND k w", "STRLEN k"]).await.unwrap().len(),
+        send_request(&nodes[0], &["SET k v", "GET k", "APPEND k w", "STRLEN k"])
+            .await
+            .unwrap()
+            .len(),
         4
     );
     for (waiting, pushing) in [(0, 1), (1, 2), (2, 0)] {
-        let gone =
-            tokio::time::timeout(Duration::from_millis(50), send_request(&nodes[waiting], &["BLPOP list 0"]));
+        let gone = tokio::time::timeout(
+            Duration::from_millis(50),
+            send_request(&nodes[waiting], &["BLPOP list 0"]),
+        );
         assert!(gone.await.is_err(), "the list is empty");
         // The cancellation of the disconnected client arrives before this request.
         send_request(&nodes[waiting], &["GET k"]).await.unwrap();
@@ -496,7 +539,8 @@ fn script(text: &str, rest: &[&str]) -> Command {
     Command::parse(words.map(|word| word.to_owned().into()).collect(), 0).expect("a command")
 }
 
-/// Some commands as a transaction, as a script that declares none of their keys, or only the first one.
+/// Some commands as a transaction, as a script that declares none of their keys, or only the first
+/// one.
 fn request_across(rng: &mut quorate_types::Rng) -> Request {
     let all: Vec<&str> = ACROSS.split('|').collect();
     let lines = [(); 4].map(|()| all[rng.below(all.len() as u64) as usize]);
@@ -507,7 +551,9 @@ fn request_across(rng: &mut quorate_types::Rng) -> Request {
             commands: lines.map(command).into(),
             is_strict: false,
         },
-        1 => Request::Commands(vec![script(&format!("return {{{}}}", calls.join(",")), &["1", "z"])]),
+        1 => {
+            Request::Commands(vec![script(&format!("return {{{}}}", calls.join(",")), &["1", "z"])])
+        }
         _ => Request::Commands(vec![command(lines[0])]),
     }
 }
@@ -516,16 +562,19 @@ fn request_across(rng: &mut quorate_types::Rng) -> Request {
 #[ignore = "slow"]
 async fn replies_do_not_depend_on_the_number_of_shards() {
     let dir = tempfile::tempdir().expect("a directory");
-    let text =
-        format!("{SHARDED}\n[[keyspace]]\nname = \"plain\"\nlevel = \"linearizable\"\ndata = \"redis\"");
+    let text = format!(
+        "{SHARDED}\n[[keyspace]]\nname = \"plain\"\nlevel = \"linearizable\"\ndata = \"redis\""
+    );
     let declarations = Declarations::parse(&text).expect("a declaration");
-    let node = start(&NodeConfig { declarations, ..configs(dir.path(), 1).remove(0) }).expect("starts");
+    let node =
+        start(&NodeConfig { declarations, ..configs(dir.path(), 1).remove(0) }).expect("starts");
     until_done(&node, "FLUSHDB").await;
     let compare = async |request: Request| {
         let mut encoded = [Vec::new(), Vec::new()];
         for (name, out) in ["plain", REDIS_KEYSPACE].into_iter().zip(&mut encoded) {
-            let response =
-                crate::served(&node, name).execute_redis(request.clone(), RedisOptions::default()).await;
+            let response = crate::served(&node, name)
+                .execute_redis(request.clone(), RedisOptions::default())
+                .await;
             let Response::Replies(replies) = response.expect("it responds").body else {
                 unreachable!("nothing was watched")
             };
@@ -534,7 +583,8 @@ async fn replies_do_not_depend_on_the_number_of_shards() {
         let [plain, sharded] = encoded.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         assert_eq!(plain, sharded, "{request:?}");
     };
-    compare(Request::Commands(vec![script(FILL, &["0"]), command("LB.CREATE top TIES time")])).await;
+    compare(Request::Commands(vec![script(FILL, &["0"]), command("LB.CREATE top TIES time")]))
+        .await;
     let mut rng = quorate_types::Rng::new(1);
     for _ in 0..300 {
         compare(request_across(&mut rng)).await;
@@ -560,9 +610,13 @@ async fn clients_that_wait_in_several_shards_get_each_element_once() {
         tokio::time::sleep(Duration::from_millis(100)).await;
         send_request(&nodes[0], &["RPUSH c 1", "RPUSH b 2 3"]).await.expect("it pushes");
     };
-    let (first, second, third, ()) = tokio::join!(pop(&nodes[0]), pop(&nodes[1]), pop(&nodes[2]), push);
+    let (first, second, third, ()) =
+        tokio::join!(pop(&nodes[0]), pop(&nodes[1]), pop(&nodes[2]), push);
     let popped = [first, second, third];
     for pair in [["c", "1"], ["b", "2"], ["b", "3"]] {
-        assert!(popped.contains(&Ok(vec![Reply::Array(pair.map(Reply::text).into())])), "{popped:?}");
+        assert!(
+            popped.contains(&Ok(vec![Reply::Array(pair.map(Reply::text).into())])),
+            "{popped:?}"
+        );
     }
 }

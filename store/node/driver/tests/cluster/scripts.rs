@@ -67,12 +67,18 @@ async fn a_rate_limiter_stays_exact_during_a_failover() {
     let count = |response| responses.iter().filter(|other| **other == response).count();
     let admitted = count(Some(true));
     let unknown = count(None);
-    assert!((admitted..=admitted + unknown).contains(&LIMIT), "{admitted} admitted, {unknown} unknown");
-    assert!(admitted > REQUESTS[0], "the new leader admits requests: {admitted} admitted, {unknown} unknown");
+    assert!(
+        (admitted..=admitted + unknown).contains(&LIMIT),
+        "{admitted} admitted, {unknown} unknown"
+    );
+    assert!(
+        admitted > REQUESTS[0],
+        "the new leader admits requests: {admitted} admitted, {unknown} unknown"
+    );
 }
 
-/// An endless script of a follower's client runs until somebody stops it, although the request has timed out long
-/// before.
+/// An endless script of a follower's client runs until somebody stops it, although the request has
+/// timed out long before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow"]
 async fn a_long_script_makes_others_busy_until_it_is_killed() {
@@ -93,7 +99,9 @@ async fn a_long_script_makes_others_busy_until_it_is_killed() {
     assert_eq!(send_request(node(1), &["SET a 1"]).await, Ok(vec![Reply::OK]));
 
     let began_at = Instant::now();
-    let script = async { send_request(node(1), &["EVAL redis.call('SET','a',2)while(true)do\tend 0"]).await };
+    let script = async {
+        send_request(node(1), &["EVAL redis.call('SET','a',2)while(true)do\tend 0"]).await
+    };
     let others = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         let (here, there) =

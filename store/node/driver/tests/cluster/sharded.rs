@@ -1,8 +1,10 @@
-//! A keyspace whose data is distributed over the nodes. Each node responds, whichever ones have the key.
+//! A keyspace whose data is distributed over the nodes. Each node responds, whichever ones have the
+//! key.
 
 use super::{configs, default_of};
 use quorate_driver::{
-    BackupStep, Keyspace, Member, NodeConfig, RedisOptions, RequestOptions, Running, SeenUpdates, start,
+    BackupStep, Keyspace, Member, NodeConfig, RedisOptions, RequestOptions, Running, SeenUpdates,
+    start,
 };
 use quorate_kv::Command as KvCommand;
 use quorate_membership::MemberCommand;
@@ -22,9 +24,12 @@ fn visits(node: &Running) -> Keyspace {
 
 /// The replies to commands that are sent together, after all shards have their nodes.
 async fn send_request(node: &Running, lines: &[String]) -> Vec<Reply> {
-    let args = |line: &String| line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
-    let commands = lines.iter().map(|line| Command::parse(args(line), 0).expect("a command")).collect();
-    let response = visits(node).execute_redis(Request::Commands(commands), RedisOptions::default()).await;
+    let args =
+        |line: &String| line.split(' ').map(|arg| Bytes::copy_from_slice(arg.as_bytes())).collect();
+    let commands =
+        lines.iter().map(|line| Command::parse(args(line), 0).expect("a command")).collect();
+    let response =
+        visits(node).execute_redis(Request::Commands(commands), RedisOptions::default()).await;
     match response.expect("an answer").body {
         Response::Replies(replies) => replies,
         _ => unreachable!("these are commands"),
@@ -38,7 +43,9 @@ async fn placed(nodes: &[Running], copies: usize) {
         replicas.shards * usize::from(replicas.has_data)
     };
     let settled = async {
-        while nodes.iter().map(kept).sum::<usize>() != copies || nodes.iter().any(|node| kept(node) == 0) {
+        while nodes.iter().map(kept).sum::<usize>() != copies
+            || nodes.iter().any(|node| kept(node) == 0)
+        {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
@@ -67,13 +74,17 @@ async fn a_new_node_takes_its_share_and_no_key_is_lost() {
     let join = vec![configs[0].members[0].peer_address().to_owned()];
     let unnamed = Member { name: String::new(), client_urls: Vec::new(), ..new.clone() };
     let add = KvCommand::Members(MemberCommand::Add { member: unnamed });
-    let added = default_of(&nodes[0]).execute(add, RequestOptions::default()).await.expect("an outcome");
+    let added =
+        default_of(&nodes[0]).execute(add, RequestOptions::default()).await.expect("an outcome");
     assert!(added.outcome.is_ok());
-    nodes.push(start(&NodeConfig { members: vec![new], join, ..configs[3].clone() }).expect("joins"));
+    nodes.push(
+        start(&NodeConfig { members: vec![new], join, ..configs[3].clone() }).expect("joins"),
+    );
     placed(&nodes, 16).await;
     for node in &nodes {
         assert_eq!(send_request(node, &["DBSIZE".to_owned()]).await, [Reply::Integer(120)]);
-        let lines: Vec<String> = (0..120).map(|key| format!("GET {}:{}", key / 40, key % 40)).collect();
+        let lines: Vec<String> =
+            (0..120).map(|key| format!("GET {}:{}", key / 40, key % 40)).collect();
         let expect = (0..120).map(|key| Reply::Bulk((key % 40).to_string().into()));
         assert!(send_request(node, &lines).await.into_iter().eq(expect));
     }
@@ -85,15 +96,21 @@ async fn a_new_node_takes_its_share_and_no_key_is_lost() {
 async fn check_session(nodes: &[Running]) {
     let mut seen = SeenUpdates::new();
     for (round, node) in nodes.iter().cycle().take(40).enumerate() {
-        for (line, expect) in
-            [("INCR counter", Reply::Integer(round as i64 + 1)), ("EXISTS counter", Reply::Integer(1))]
-        {
+        for (line, expect) in [
+            ("INCR counter", Reply::Integer(round as i64 + 1)),
+            ("EXISTS counter", Reply::Integer(1)),
+        ] {
             let args = line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
             let request = Request::Commands(vec![Command::parse(args, 0).expect("a command")]);
             let quorum = Quorum { reads: Some(1), writes: Some(1) };
-            let options = RedisOptions { quorum, updates: Some(&mut seen), ..RedisOptions::default() };
+            let options =
+                RedisOptions { quorum, updates: Some(&mut seen), ..RedisOptions::default() };
             let response = visits(node).execute_redis(request, options).await;
-            assert_eq!(response.expect("an answer").body, Response::Replies(vec![expect]), "{line}");
+            assert_eq!(
+                response.expect("an answer").body,
+                Response::Replies(vec![expect]),
+                "{line}"
+            );
         }
     }
 }
@@ -102,7 +119,9 @@ async fn check_session(nodes: &[Running]) {
 async fn check_backup(nodes: &[Running]) {
     for keyspace in nodes.iter().map(visits) {
         let mut backup = keyspace.backup();
-        for expected in keyspace.shards().map(|shard| shard.number()).collect::<Vec<_>>().into_iter().rev() {
+        for expected in
+            keyspace.shards().map(|shard| shard.number()).collect::<Vec<_>>().into_iter().rev()
+        {
             let step = backup.next().await.expect("a node has it");
             let BackupStep::Rows { shard, rows, is_first: true, is_last: true } = step else {
                 panic!("{step:?}")

@@ -3,7 +3,9 @@
 use super::configs;
 use quorate_driver::{NodeConfig, RedisOptions, Running, start};
 use quorate_node::declaration::Declarations;
-use quorate_redis_data::pubsub::{Broker, CachingClient, Delivery, Kind, Notifications, Subscriber, Topic};
+use quorate_redis_data::pubsub::{
+    Broker, CachingClient, Delivery, Kind, Notifications, Subscriber, Topic,
+};
 use quorate_redis_data::{Command, Request, Response};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Lock};
@@ -11,8 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-const DECLARED: &str =
-    "[[keyspace]]\nname = \"data\"\nlevel = \"linearizable\"\ndata = \"redis\"\nreplicas = 3\nshards = 4";
+const DECLARED: &str = "[[keyspace]]\nname = \"data\"\nlevel = \"linearizable\"\ndata = \"redis\"\nreplicas = 3\nshards = 4";
 /// One in each shard.
 const KEYS: [&str; 4] = ["b", "c", "d", "a"];
 const SCRIPT: &str = "return 1";
@@ -26,7 +27,8 @@ struct Client {
 }
 
 impl CachingClient for Client {
-    /// Ignores invalidations of all keys. They are allowed, but would hide that single keys are missing.
+    /// Ignores invalidations of all keys. They are allowed, but would hide that single keys are
+    /// missing.
     fn invalidate(&self, key: Option<&Bytes>) {
         self.invalidated.hold().extend(key.cloned());
     }
@@ -54,12 +56,13 @@ async fn until(what: &str, mut attempt: impl AsyncFnMut() -> bool) {
 
 /// Repeats a command until it gets a reply.
 async fn call(node: &Running, args: &[&'static str]) -> Reply {
-    let command = Command::parse(args.iter().copied().map(Bytes::from).collect(), 0).expect("a command");
+    let command =
+        Command::parse(args.iter().copied().map(Bytes::from).collect(), 0).expect("a command");
     let keyspace = crate::served(node, "data");
     let mut reply = None;
     until("a reply", async || {
-        let response =
-            keyspace.execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default());
+        let response = keyspace
+            .execute_redis(Request::Commands(vec![command.clone()]), RedisOptions::default());
         let response = response.await.ok().filter(|response| response.failures.is_empty());
         if let Some(Response::Replies(mut replies)) = response.map(|response| response.body) {
             reply = replies.pop();
@@ -89,7 +92,9 @@ async fn check_informed(nodes: &[Running]) {
         for key in KEYS {
             call(&nodes[0], &["SET", key, "new"]).await;
         }
-        clients.iter().all(|client| *client.invalidated.hold() == all && *client.notified.hold() == all)
+        clients
+            .iter()
+            .all(|client| *client.invalidated.hold() == all && *client.notified.hold() == all)
     })
     .await;
 }
@@ -100,7 +105,8 @@ async fn every_node_reports_all_shards_and_a_restart_loses_nothing() {
     let declarations = Declarations::parse(DECLARED).expect("valid");
     let declared = |config| NodeConfig { declarations: declarations.clone(), ..config };
     let configs: Vec<NodeConfig> = configs(dir.path(), 4).into_iter().map(declared).collect();
-    let start_all = || configs.iter().map(|config| start(config).expect("starts")).collect::<Vec<_>>();
+    let start_all =
+        || configs.iter().map(|config| start(config).expect("starts")).collect::<Vec<_>>();
     let nodes = start_all();
     for key in KEYS {
         assert_eq!(call(&nodes[1], &["EVAL", SCRIPT, "1", key]).await, Reply::Integer(1));
@@ -109,7 +115,9 @@ async fn every_node_reports_all_shards_and_a_restart_loses_nothing() {
     nodes[2].handle().pubsub().set_notifications(notifications).await;
     let lacks_a_shard = |node: &Running| {
         let keyspace = crate::served(node, "data");
-        keyspace.shards().any(|shard| !shard.status().borrow().members.contains(node.handle().node_id()))
+        keyspace
+            .shards()
+            .any(|shard| !shard.status().borrow().members.contains(node.handle().node_id()))
     };
     until("the shards have their nodes", async || nodes.iter().all(lacks_a_shard)).await;
     check_informed(&nodes).await;
@@ -118,6 +126,10 @@ async fn every_node_reports_all_shards_and_a_restart_loses_nothing() {
     for (node, key) in nodes.iter().zip(KEYS) {
         assert_eq!(call(node, &["EVALSHA", SCRIPT_NAME, "1", key]).await, Reply::Integer(1));
     }
-    assert!(nodes.iter().all(|node| node.handle().pubsub().broker(Broker::notifications) == notifications));
+    assert!(
+        nodes
+            .iter()
+            .all(|node| node.handle().pubsub().broker(Broker::notifications) == notifications)
+    );
     check_informed(&nodes).await;
 }

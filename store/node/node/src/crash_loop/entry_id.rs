@@ -45,9 +45,11 @@ impl EntryId {
         let group = GroupId(parts.first()?.parse().ok()?);
         let number = parts.last()?.parse().ok()?;
         match parts[..] {
-            [_, term, _] => {
-                Some(EntryId::Raft { group, term: Term(term.parse().ok()?), index: LogIndex(number) })
-            }
+            [_, term, _] => Some(EntryId::Raft {
+                group,
+                term: Term(term.parse().ok()?),
+                index: LogIndex(number),
+            }),
             [_, node, incarnation, _] => {
                 let node = NodeId(u64::from_str_radix(node, 16).ok()?);
                 let replica = ReplicaId { node, incarnation: incarnation.parse().ok()? };

@@ -1,14 +1,15 @@
 //! Finds and skips a log entry at which a node dies.
 //!
-//! **Problem:** a node replays its log at each start. If an entry kills it, because of a bug or for lack of memory, it
-//! dies again and again. It may have no chance to write anything as it dies.
+//! **Problem:** a node replays its log at each start. If an entry kills it, because of a bug or for
+//! lack of memory, it dies again and again. It may have no chance to write anything as it dies.
 //!
-//! **Idea:** after a crash, the node *watches* the entries near the end of its log. It applies them one at a time, and
-//! records each one first. If it dies again, the record names the entry. An operator can then make all replicas skip
-//! it. A node that has not crashed watches nothing, so it pays nothing.
+//! **Idea:** after a crash, the node *watches* the entries near the end of its log. It applies them
+//! one at a time, and records each one first. If it dies again, the record names the entry. An
+//! operator can then make all replicas skip it. A node that has not crashed watches nothing, so it
+//! pays nothing.
 //!
-//! **Invariant:** a node never skips an entry by itself, and a record never stops it. So a wrong suspicion does no
-//! harm.
+//! **Invariant:** a node never skips an entry by itself, and a record never stops it. So a wrong
+//! suspicion does no harm.
 
 pub(crate) mod entry_id;
 pub(crate) mod summary;
@@ -59,7 +60,8 @@ impl CrashRecovery {
     /// The guard of a shard that has `replayed` log entries to replay.
     #[must_use]
     pub fn guard(&self, group: GroupId, replayed: u64) -> EntryGuard {
-        let unwatched = if self.watches_whole_log { 0 } else { replayed.saturating_sub(WATCHED_COUNT) };
+        let unwatched =
+            if self.watches_whole_log { 0 } else { replayed.saturating_sub(WATCHED_COUNT) };
         EntryGuard {
             group,
             recorder: self.recorder.clone().filter(|_| self.has_crashed),
@@ -91,8 +93,9 @@ impl EntryGuard {
         self.left > 0 || !self.skipped.is_empty() || self.injected_bug.is_some()
     }
 
-    /// Takes the next committed entry of a Raft group, and empties it if it is skipped. If this returns a value, apply
-    /// the entry alone, between [`EntryGuard::enter`] and [`EntryGuard::leave`].
+    /// Takes the next committed entry of a Raft group, and empties it if it is skipped. If this
+    /// returns a value, apply the entry alone, between [`EntryGuard::enter`] and
+    /// [`EntryGuard::leave`].
     pub fn screen(&mut self, entry: &mut Entry) -> Option<(EntryId, Bytes)> {
         let id = EntryId::Raft { group: self.group, term: entry.term, index: entry.index };
         let is_watched = self.count();
@@ -164,6 +167,10 @@ mod tests {
         let crashed = CrashRecovery { has_crashed: true, ..CrashRecovery::default() };
         check(&crashed, 100, 0..100 + WATCHED_COUNT);
         check(&crashed, 20_000, 20_000 - WATCHED_COUNT..20_000 + WATCHED_COUNT);
-        check(&CrashRecovery { watches_whole_log: true, ..crashed }, 20_000, 0..20_000 + WATCHED_COUNT);
+        check(
+            &CrashRecovery { watches_whole_log: true, ..crashed },
+            20_000,
+            0..20_000 + WATCHED_COUNT,
+        );
     }
 }

@@ -1,4 +1,5 @@
-//! Describes the sender of a log entry and its changes. A summary contains names of keys, but no values.
+//! Describes the sender of a log entry and its changes. A summary contains names of keys, but no
+//! values.
 
 use crate::machine::redis::{RedisEntry, take_senders};
 use quorate_crdt::DecodedUpdate;
@@ -57,25 +58,31 @@ impl EntrySummary {
         let content = match &command {
             Command::Put(put) => with_keys("a put", [&put.key[..]]),
             Command::Delete(delete) => with_keys("a delete", [&delete.range.key[..]]),
-            Command::Txn(txn) => {
-                with_keys("a transaction", txn.success.iter().chain(&txn.failure).filter_map(key_of))
-            }
+            Command::Txn(txn) => with_keys(
+                "a transaction",
+                txn.success.iter().chain(&txn.failure).filter_map(key_of),
+            ),
             Command::Compact { revision } => format!("a compaction at revision {}", revision.0),
             Command::LeaseGrant { id, .. } => format!("the grant of lease {:x}", id.0),
             Command::LeaseRevoke { id } => format!("the revocation of lease {:x}", id.0),
             Command::LeaseRenew { .. } => "a renewal of leases".to_owned(),
             Command::LeaseExpire { .. } => "the expiry of leases".to_owned(),
-            Command::Copy(copied) => with_keys("a copy", copied.pairs.iter().map(|pair| &pair.key[..])),
+            Command::Copy(copied) => {
+                with_keys("a copy", copied.pairs.iter().map(|pair| &pair.key[..]))
+            }
             Command::Tick => "the log time".to_owned(),
             Command::Merge { job, .. } => format!("a step of job {job}"),
             Command::Fence { .. } => "a fence".to_owned(),
             Command::BackupSettings(_) => "the settings of the backup".to_owned(),
-            Command::SessionOpen | Command::SessionClose { .. } => "a change of a session".to_owned(),
+            Command::SessionOpen | Command::SessionClose { .. } => {
+                "a change of a session".to_owned()
+            }
             Command::Alarm(_) => "a change of an alarm".to_owned(),
             Command::Members(_) => "a change of members".to_owned(),
             Command::Auth(_) => "a change of users or roles".to_owned(),
         };
-        let user = if let Some(By::User { name, .. }) = by { Some(shown(name.as_bytes())) } else { None };
+        let user =
+            if let Some(By::User { name, .. }) = by { Some(shown(name.as_bytes())) } else { None };
         EntrySummary { nodes: vec![id.origin], user, content, ..EntrySummary::default() }
     }
 }
@@ -115,7 +122,8 @@ mod tests {
     fn names_are_few_short_and_escaped() {
         let long = [b'x'; 1000];
         let keys: [&[u8]; 5] = [b"a\n", b"a\n", &long, b"b", b"c"];
-        let expect = format!("a put, keys ['a\\n', '{}...', 'b', ...]", "x".repeat(KEY_LEN_MAX_BYTES));
+        let expect =
+            format!("a put, keys ['a\\n', '{}...', 'b', ...]", "x".repeat(KEY_LEN_MAX_BYTES));
         assert_eq!(with_keys("a put", keys), expect);
     }
 }

@@ -18,7 +18,8 @@ pub(crate) struct Admission {
 }
 
 impl Keyspace {
-    /// Checks a command for etcd keys before it is proposed, and notes in it which catalog has allowed it.
+    /// Checks a command for etcd keys before it is proposed, and notes in it which catalog has
+    /// allowed it.
     ///
     /// # Errors
     /// [`RequestFailure::ReadOnly`].
@@ -31,7 +32,11 @@ impl Keyspace {
     }
 
     pub(crate) fn admission(&self) -> Admission {
-        Admission { gate: self.gate, is_read_only: self.read_only, lost_databases: self.lost_databases }
+        Admission {
+            gate: self.gate,
+            is_read_only: self.read_only,
+            lost_databases: self.lost_databases,
+        }
     }
 
     /// Identifies the keyspace for its clients. A conversion changes its id, but not this.
@@ -51,7 +56,8 @@ impl Admission {
     /// Why the request of a client is not executed. Nothing is done for it.
     #[inline]
     pub fn refusal(&self, request: &ShardRequest) -> Option<RequestFailure> {
-        let is_restricted = self.gate.stage.is_closed() || self.is_read_only || self.lost_databases != 0;
+        let is_restricted =
+            self.gate.stage.is_closed() || self.is_read_only || self.lost_databases != 0;
         if is_restricted { self.restricted_refusal(request) } else { None }
     }
 
@@ -85,12 +91,15 @@ impl Admission {
     }
 
     fn uses_lost_database(&self, command: &Command) -> bool {
-        let is_lost = |number: i64| (0..16).contains(&number) && self.lost_databases >> number & 1 == 1;
+        let is_lost =
+            |number: i64| (0..16).contains(&number) && self.lost_databases >> number & 1 == 1;
         let has_keys = || command.keys().next().is_some() || command.runs_script();
-        is_lost(command.database().into()) && has_keys() || command.other_database().is_some_and(is_lost)
+        is_lost(command.database().into()) && has_keys()
+            || command.other_database().is_some_and(is_lost)
     }
 
-    /// Whether the catalog of this node is recent enough for the request of a job, and agrees with it.
+    /// Whether the catalog of this node is recent enough for the request of a job, and agrees with
+    /// it.
     pub fn allows(&self, request: &TransferRequest) -> bool {
         match (request, self.gate.stage) {
             (
@@ -101,7 +110,9 @@ impl Admission {
                 _,
             ) => true,
             (TransferRequest::Fence { version }, _) => self.gate.version >= *version,
-            (TransferRequest::Read(read), Stage::Copying { to }) => to == read.to && read.pass != Pass::Final,
+            (TransferRequest::Read(read), Stage::Copying { to }) => {
+                to == read.to && read.pass != Pass::Final
+            }
             (TransferRequest::Read(read), Stage::Fenced { to }) => to == read.to,
             (TransferRequest::Read(_), Stage::Open | Stage::Loading) => false,
             (TransferRequest::Load(_), stage) => stage == Stage::Loading,

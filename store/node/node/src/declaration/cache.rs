@@ -26,8 +26,9 @@ impl<'de> Deserialize<'de> for Policy {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Policy, D::Error> {
         let name = String::deserialize(deserializer)?;
         let names = || EvictionPolicy::ALL.map(EvictionPolicy::name).join(", ");
-        let unknown =
-            || de::Error::custom(format!("unknown eviction policy `{name}`: use one of {}", names()));
+        let unknown = || {
+            de::Error::custom(format!("unknown eviction policy `{name}`: use one of {}", names()))
+        };
         Policy::parse(&name).ok_or_else(unknown)
     }
 }

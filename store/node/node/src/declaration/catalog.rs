@@ -15,7 +15,9 @@ pub struct Hidden {
 
 /// The catalog has a declaration that this release cannot read.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("this release cannot read the declaration {declaration} in the catalog: start a newer release")]
+#[error(
+    "this release cannot read the declaration {declaration} in the catalog: start a newer release"
+)]
 pub struct UnreadableCatalog {
     declaration: String,
 }
@@ -36,7 +38,11 @@ impl Keyspace {
             .map_err(|_| UnreadableCatalog { declaration: declaration.to_owned() })
     }
 
-    pub(super) fn entry(&self, state: KeyspaceState, awaited_version: u64) -> (GroupId, CatalogEntry) {
+    pub(super) fn entry(
+        &self,
+        state: KeyspaceState,
+        awaited_version: u64,
+    ) -> (GroupId, CatalogEntry) {
         let entry = CatalogEntry {
             declaration: self.encoded(),
             state,
@@ -62,7 +68,9 @@ impl Declarations {
     pub fn of_catalog(catalog: &Catalog) -> Result<Declarations, UnreadableCatalog> {
         let mut declared = Declarations { version: catalog.version, ..Declarations::default() };
         declared.last_id = declared.last_id.max(catalog.last_id);
-        for (id, CatalogEntry { declaration, state, splits, splitting, gate, .. }) in &catalog.keyspaces {
+        for (id, CatalogEntry { declaration, state, splits, splitting, gate, .. }) in
+            &catalog.keyspaces
+        {
             let keyspace = Keyspace {
                 id: *id,
                 splits: *splits,
@@ -71,7 +79,9 @@ impl Declarations {
                 ..Keyspace::decode(declaration)?
             };
             match *state {
-                KeyspaceState::Serving => drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace)),
+                KeyspaceState::Serving => {
+                    drop(declared.keyspaces.insert(keyspace.name.clone(), keyspace))
+                }
                 state => declared.hidden.push(Hidden { keyspace, state }),
             }
         }
@@ -80,14 +90,19 @@ impl Declarations {
     }
 
     fn find_lost_databases(&mut self) {
-        let listed =
-            self.keyspaces.values_mut().chain(self.hidden.iter_mut().map(|hidden| &mut hidden.keyspace));
-        let (holders, others): (Vec<_>, Vec<_>) = listed.partition(|keyspace| keyspace.other_databases);
-        let taken = others.iter().filter_map(|other| other.select).fold(0, |all, number| all | 1 << number);
+        let listed = self
+            .keyspaces
+            .values_mut()
+            .chain(self.hidden.iter_mut().map(|hidden| &mut hidden.keyspace));
+        let (holders, others): (Vec<_>, Vec<_>) =
+            listed.partition(|keyspace| keyspace.other_databases);
+        let taken =
+            others.iter().filter_map(|other| other.select).fold(0, |all, number| all | 1 << number);
         holders.into_iter().for_each(|holder| holder.lost_databases = taken);
     }
 
-    /// The version of the catalog that these come from; 0 if they come from a file, or if there is no catalog yet.
+    /// The version of the catalog that these come from; 0 if they come from a file, or if there is
+    /// no catalog yet.
     #[must_use]
     pub fn version(&self) -> u64 {
         self.version
@@ -99,17 +114,22 @@ impl Declarations {
         &self.hidden
     }
 
-    /// The keyspaces whose shards run on the nodes: also those that are being created, and those that were deleted but
-    /// still have their data.
+    /// The keyspaces whose shards run on the nodes: also those that are being created, and those
+    /// that were deleted but still have their data.
     pub fn hosted(&self) -> impl Iterator<Item = &Keyspace> {
         let hidden = self.hidden.iter().filter(|hidden| hidden.state != KeyspaceState::Purged);
         self.iter().chain(hidden.map(|hidden| &hidden.keyspace))
     }
 
-    /// The first keyspaces of a cluster. `self` has those of a backup, if any. `file` adds others, and can change their
-    /// settings. Also returns the names in `file` that contradict the backup, and are ignored.
+    /// The first keyspaces of a cluster. `self` has those of a backup, if any. `file` adds others,
+    /// and can change their settings. Also returns the names in `file` that contradict the backup,
+    /// and are ignored.
     #[must_use]
-    pub fn seed(&self, file: &Declarations, first_candidate: NodeId) -> (CatalogChange, Vec<String>) {
+    pub fn seed(
+        &self,
+        file: &Declarations,
+        first_candidate: NodeId,
+    ) -> (CatalogChange, Vec<String>) {
         let mut all = self.clone();
         let mut ignored = Vec::new();
         let mut declared: Vec<&Keyspace> = file.iter().collect();
@@ -128,7 +148,12 @@ impl Declarations {
         let keyspaces: BTreeMap<_, _> =
             all.iter().map(|keyspace| keyspace.entry(KeyspaceState::Serving, 0)).collect();
         (
-            CatalogChange { version: self.version, keyspaces, first_candidate, ..CatalogChange::default() },
+            CatalogChange {
+                version: self.version,
+                keyspaces,
+                first_candidate,
+                ..CatalogChange::default()
+            },
             ignored,
         )
     }

@@ -1,31 +1,37 @@
 //! Changes of the catalog: whether they are allowed, and whose confirmation they need.
 //!
-//! **Problem:** nodes learn of a change at different times. Until then, a node serves the old level, and sends the
-//! requests for a name or a database number to the old keyspace.
+//! **Problem:** nodes learn of a change at different times. Until then, a node serves the old
+//! level, and sends the requests for a name or a database number to the old keyspace.
 //!
-//! **Idea:** a change that clients will rely on is complete only when all members have confirmed it. A name or number
-//! gets another keyspace only after all members have stopped accepting writes for it.
+//! **Idea:** a change that clients will rely on is complete only when all members have confirmed
+//! it. A name or number gets another keyspace only after all members have stopped accepting writes
+//! for it.
 
 use super::{
-    DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength, UnreadableCatalog,
+    DEFAULT_KEYSPACE, Data, DeclarationError, Declarations, Keyspace, Level, Strength,
+    UnreadableCatalog,
 };
-use quorate_membership::{CatalogChange, CatalogEntry, ClusterMetadata, Gate, JobId, KeyspaceState, Stage};
+use quorate_membership::{
+    CatalogChange, CatalogEntry, ClusterMetadata, Gate, JobId, KeyspaceState, Stage,
+};
 use quorate_types::{GroupId, NodeId, bug, reach};
 
 /// A change of one keyspace. Times are Unix times in seconds.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// Adds a keyspace. One that takes a database number from [another](Declarations::holders_of) needs a job.
+    /// Adds a keyspace. One that takes a database number from [another](Declarations::holders_of)
+    /// needs a job.
     Create { keyspace: Keyspace },
     /// Replaces the declaration of the keyspace with this name.
     Alter { keyspace: Keyspace },
-    /// The shard that owns bucket `at` gives the buckets from there on to a new shard. Its leader does that when it
-    /// learns of this change. The split is complete when [`Keyspace::splitting`] is `None` again.
+    /// The shard that owns bucket `at` gives the buckets from there on to a new shard. Its leader
+    /// does that when it learns of this change. The split is complete when [`Keyspace::splitting`]
+    /// is `None` again.
     Split { name: String, at: u8 },
     /// The keyspace stops serving, and keeps its data until `until_s`.
     Delete { name: String, until_s: u64 },
-    /// The deleted keyspace with this name and this id serves again. By default, it is the newest one, unless a
-    /// conversion has replaced that.
+    /// The deleted keyspace with this name and this id serves again. By default, it is the newest
+    /// one, unless a conversion has replaced that.
     Undelete { name: String, id: Option<GroupId> },
     /// Removes the data of a deleted keyspace.
     Purge { id: GroupId },
@@ -59,7 +65,9 @@ pub enum ChangeRefusal {
         "keyspace {name:?} belongs to job {job}: wait until it has ended, or cancel it with `quorate job cancel {job}`"
     )]
     Busy { name: String, job: JobId },
-    #[error("keyspace {name:?} takes a database number from another keyspace, so a job must create it")]
+    #[error(
+        "keyspace {name:?} takes a database number from another keyspace, so a job must create it"
+    )]
     NeedsJob { name: String },
     #[error(
         "no deleted keyspace {name:?} matches: `quorate keyspace list` shows those that still have their data, with their \
@@ -75,7 +83,9 @@ pub enum ChangeRefusal {
         "keyspace {other:?} is a conversion of the same data, and the two cannot serve at once: delete it first"
     )]
     SameLineage { other: String },
-    #[error("keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be deleted")]
+    #[error(
+        "keyspace {DEFAULT_KEYSPACE:?} contains the members and the users, so it cannot be deleted"
+    )]
     Default,
     #[error(
         "the keyspace was changed by someone else meanwhile: look at `quorate keyspace list`, and try again"
@@ -107,7 +117,8 @@ pub enum ChangeRefusal {
 }
 
 impl Change {
-    /// The entries that make this change to the catalog in `list`. `first_candidate` should lead new groups.
+    /// The entries that make this change to the catalog in `list`. `first_candidate` should lead
+    /// new groups.
     ///
     /// # Errors
     /// [`ChangeRefusal`].
@@ -135,7 +146,8 @@ impl Change {
         }
         let id = entries[0].0;
         let version = list.catalog.version;
-        let is_news = entries.iter().any(|(id, entry)| list.catalog.keyspaces.get(id) != Some(entry));
+        let is_news =
+            entries.iter().any(|(id, entry)| list.catalog.keyspaces.get(id) != Some(entry));
         if is_news {
             entries.iter().try_for_each(|(id, entry)| planner.check_idle(*id, entry))?;
         }
@@ -152,7 +164,8 @@ impl Change {
     }
 }
 
-/// The names of the members without whose confirmation the last change of keyspace `id` is not complete.
+/// The names of the members without whose confirmation the last change of keyspace `id` is not
+/// complete.
 #[must_use]
 pub fn awaited_members(list: &ClusterMetadata, id: GroupId) -> Vec<String> {
     let version = list.catalog.keyspaces.get(&id).map_or(0, |entry| entry.awaited_version);
@@ -194,7 +207,11 @@ impl Planner<'_> {
     pub fn assert_transition(&self, id: GroupId, new: &CatalogEntry) {
         let Some(old) = self.list.catalog.keyspaces.get(&id) else { return };
         if new.state == KeyspaceState::Purged {
-            assert_ne!(old.state, KeyspaceState::Serving, "a keyspace stops serving before it is purged");
+            assert_ne!(
+                old.state,
+                KeyspaceState::Serving,
+                "a keyspace stops serving before it is purged"
+            );
             assert_eq!(
                 new.awaited_version, old.awaited_version,
                 "a purged keyspace stays listed until all members have stopped serving it"
@@ -219,14 +236,18 @@ impl Planner<'_> {
         }
     }
 
-    /// Checks that no member uses the name or the databases of `keyspace` for a keyspace that is hidden.
+    /// Checks that no member uses the name or the databases of `keyspace` for a keyspace that is
+    /// hidden.
     fn check_free(&self, keyspace: &Keyspace) -> Result<(), ChangeRefusal> {
-        for hidden in self.declared.hidden().iter().filter(|hidden| hidden.keyspace.id != keyspace.id) {
+        for hidden in
+            self.declared.hidden().iter().filter(|hidden| hidden.keyspace.id != keyspace.id)
+        {
             let other = &hidden.keyspace;
             let is_same = other.name == keyspace.name || other.shares_databases_with(keyspace);
             // It cannot be fenced any more.
-            let is_purged_holder =
-                hidden.state == KeyspaceState::Purged && other.other_databases && keyspace.select.is_some();
+            let is_purged_holder = hidden.state == KeyspaceState::Purged
+                && other.other_databases
+                && keyspace.select.is_some();
             if is_same && hidden.state == KeyspaceState::Creating {
                 return Err(ChangeRefusal::BeingCreated { name: other.name.clone() });
             } else if is_same || is_purged_holder {
@@ -272,15 +293,19 @@ impl Planner<'_> {
         if now.read_only && !was.read_only {
             now.gate.version = self.next_version();
         }
-        let mut is_stronger =
-            was.differences(&now).iter().any(|difference| difference.strength == Strength::Stronger);
-        // An eventual keyspace always waits for its write quorum. A causal one waits only for reachable nodes.
+        let mut is_stronger = was
+            .differences(&now)
+            .iter()
+            .any(|difference| difference.strength == Strength::Stronger);
+        // An eventual keyspace always waits for its write quorum. A causal one waits only for
+        // reachable nodes.
         let mut is_stricter = (was.level, now.level) == (Level::Causal, Level::Eventual);
         reach!("node: a causal keyspace became eventual", if is_stricter);
         bug!(STRICT_QUORUM_UNAWAITED, is_stricter = false);
         is_stronger |= is_stricter;
         bug!(STRONGER_UNAWAITED, is_stronger = false);
-        let awaited_version = if is_stronger { self.next_version() } else { self.awaited_version(was.id) };
+        let awaited_version =
+            if is_stronger { self.next_version() } else { self.awaited_version(was.id) };
         Ok(now.entry(KeyspaceState::Serving, awaited_version))
     }
 
@@ -308,16 +333,20 @@ impl Planner<'_> {
     }
 
     fn undelete(&self, name: &str, id: Option<GroupId>) -> Result<Entry, ChangeRefusal> {
-        let is_wanted = |keyspace: &Keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id);
+        let is_wanted =
+            |keyspace: &Keyspace| keyspace.name == name && id.is_none_or(|id| id == keyspace.id);
         let hidden = self.declared.hidden().iter().filter(|hidden| is_wanted(&hidden.keyspace));
         let deleted = hidden.filter(|hidden| matches!(hidden.state, KeyspaceState::Deleted { .. }));
         let newest = deleted.max_by_key(|hidden| self.awaited_version(hidden.keyspace.id));
-        let keyspace = &newest.ok_or_else(|| ChangeRefusal::NotDeleted { name: name.to_owned() })?.keyspace;
+        let keyspace =
+            &newest.ok_or_else(|| ChangeRefusal::NotDeleted { name: name.to_owned() })?.keyspace;
         if id.is_none() && keyspace.gate.stage.is_closed() {
             return Err(ChangeRefusal::OnlyReplaced { name: name.to_owned(), id: keyspace.id });
         }
         // They would share their subscribers.
-        if let Some(other) = self.declared.iter().find(|other| other.lineage() == keyspace.lineage()) {
+        if let Some(other) =
+            self.declared.iter().find(|other| other.lineage() == keyspace.lineage())
+        {
             return Err(ChangeRefusal::SameLineage { other: other.name.clone() });
         }
         self.declared.check_conflicts(keyspace)?;

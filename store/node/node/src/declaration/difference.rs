@@ -29,10 +29,12 @@ pub enum Strength {
 }
 
 impl Keyspace {
-    /// This declaration for the data that was written with `was`. It gets its id, its splits and its other databases.
+    /// This declaration for the data that was written with `was`. It gets its id, its splits and
+    /// its other databases.
     ///
     /// # Errors
-    /// [`DeclarationError`] if it is invalid, or changes a setting that decides where and how data is stored.
+    /// [`DeclarationError`] if it is invalid, or changes a setting that decides where and how data
+    /// is stored.
     pub fn replacing(&self, was: &Keyspace) -> Result<Keyspace, DeclarationError> {
         let other_databases = self.other_databases || was.other_databases && self.select.is_none();
         let now = Keyspace {
@@ -55,7 +57,10 @@ impl Keyspace {
         }
         let of_storage = [
             ("level", now.level.has_leader() == was.level.has_leader()),
-            ("replicas", now.replicas.is_some() == was.replicas.is_some() || now.splits_by_itself()),
+            (
+                "replicas",
+                now.replicas.is_some() == was.replicas.is_some() || now.splits_by_itself(),
+            ),
             (
                 "shards",
                 now.first_shard_count() == was.first_shard_count()
@@ -63,7 +68,9 @@ impl Keyspace {
             ),
         ];
         match of_storage.into_iter().find(|(_, is_same)| !is_same) {
-            Some((setting, _)) => Err(DeclarationError::NeedsConversion { name: now.name, setting }),
+            Some((setting, _)) => {
+                Err(DeclarationError::NeedsConversion { name: now.name, setting })
+            }
             None => Ok(now),
         }
     }
@@ -77,7 +84,8 @@ impl Keyspace {
             Ok(_) | Err(DeclarationError::NeedsConversion { .. }) => {}
             Err(error) => return Err(error),
         }
-        let mut now = Keyspace { id: GroupId(0), other_databases: was.other_databases, ..self.clone() };
+        let mut now =
+            Keyspace { id: GroupId(0), other_databases: was.other_databases, ..self.clone() };
         now.forget_history();
         Ok(now)
     }
@@ -85,8 +93,10 @@ impl Keyspace {
     /// The settings that are different in `now`, sorted by name.
     #[must_use]
     pub fn differences(&self, now: &Keyspace) -> Vec<Difference> {
-        let [before, after] = [self, now].map(|keyspace| serde_json::to_value(keyspace).unwrap_or_default());
-        let settings = [&before, &after].into_iter().filter_map(Value::as_object).flat_map(|all| all.keys());
+        let [before, after] =
+            [self, now].map(|keyspace| serde_json::to_value(keyspace).unwrap_or_default());
+        let settings =
+            [&before, &after].into_iter().filter_map(Value::as_object).flat_map(|all| all.keys());
         let difference = |setting: &String| Difference {
             setting: setting.clone(),
             was: before[setting].clone(),
@@ -111,10 +121,12 @@ impl Keyspace {
             "writes" => self.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into(),
             "reads" => self.reads.unwrap_or(1).into(),
             "replicas" => self.replicas.unwrap_or(u8::MAX).into(),
-            "eviction" => match self.eviction.map(|policy| policy.0).filter(|policy| policy.evicts()) {
-                None => 2,
-                Some(policy) => (!policy.takes_any()).into(),
-            },
+            "eviction" => {
+                match self.eviction.map(|policy| policy.0).filter(|policy| policy.evicts()) {
+                    None => 2,
+                    Some(policy) => (!policy.takes_any()).into(),
+                }
+            }
             // The size up to which all keys stay.
             "quota_bytes" => {
                 let evicting = self.eviction().filter(|eviction| eviction.policy.evicts());

@@ -2,8 +2,8 @@
 
 use super::shards::VOTERS;
 use super::{
-    DATABASES_MAX, DEFAULT_KEYSPACE, Level, MAX_KEYSPACES, MAX_LEADERLESS_SHARDS, MAX_NAME_LEN_BYTES,
-    MAX_RAFT_SHARDS, MAX_SHARDS,
+    DATABASES_MAX, DEFAULT_KEYSPACE, Level, MAX_KEYSPACES, MAX_LEADERLESS_SHARDS,
+    MAX_NAME_LEN_BYTES, MAX_RAFT_SHARDS, MAX_SHARDS,
 };
 
 /// Why a declaration was refused. In a file, none of the declarations takes effect.
@@ -46,7 +46,9 @@ pub enum DeclarationError {
         "keyspace {name:?}: with less than {VOTERS} replicas, a single lost node stops a part of the data: use {VOTERS} or more for `replicas`"
     )]
     TooFewVoters { name: String },
-    #[error("keyspace {name:?}: with one replica, a lost disk loses data: use 2 or more for `replicas`")]
+    #[error(
+        "keyspace {name:?}: with one replica, a lost disk loses data: use 2 or more for `replicas`"
+    )]
     OneReplica { name: String },
     #[error(
         "keyspace {name:?}: {quorum} nodes cannot have a copy, because there are {replicas} `replicas`: use lower numbers for `writes` and `reads`"
@@ -69,13 +71,17 @@ pub enum DeclarationError {
         "keyspace {name:?}: `split_bytes` must be at least \"1mb\", and needs a linearizable keyspace with `replicas`"
     )]
     BadSplitSize { name: String },
-    #[error("keyspace {name:?}: a keyspace with level {level} has no leader: remove `leader_region`")]
+    #[error(
+        "keyspace {name:?}: a keyspace with level {level} has no leader: remove `leader_region`"
+    )]
     NoLeader { name: String, level: Level },
     #[error(
         "keyspace {name:?}: {region:?} is not a region: use lowercase letters, digits and '-', as for `quorate serve --region`"
     )]
     BadRegion { name: String, region: String },
-    #[error("keyspace {name:?}: `eviction` is only for keyspaces with `data = \"redis\"`: remove it")]
+    #[error(
+        "keyspace {name:?}: `eviction` is only for keyspaces with `data = \"redis\"`: remove it"
+    )]
     CacheWithoutRedis { name: String },
     #[error(
         "keyspace {name:?}: `eviction` needs a limit for the size of the data: declare `quota_bytes` too, such as \"500mb\""
@@ -117,7 +123,9 @@ pub enum DeclarationError {
     #[error("keyspace {name:?}: `select` must be from 0 to {}", DATABASES_MAX - 1)]
     SelectTooHigh { name: String },
     /// Two keyspaces have the same number, or both have all that are left.
-    #[error("keyspaces {name:?} and {other:?} have the same `select` number: give each keyspace its own")]
+    #[error(
+        "keyspaces {name:?} and {other:?} have the same `select` number: give each keyspace its own"
+    )]
     SelectedTwice { name: String, other: String },
     #[error(
         "keyspace {name:?}: `other_databases` is only for a keyspace with `data = \"redis\"` and without `select`"
@@ -127,6 +135,8 @@ pub enum DeclarationError {
         "a cluster has at most {MAX_KEYSPACES} keyspaces, including deleted ones that still have their data"
     )]
     TooMany,
-    #[error("the keyspaces would have more than {MAX_SHARDS} shards together: declare fewer `shards`")]
+    #[error(
+        "the keyspaces would have more than {MAX_SHARDS} shards together: declare fewer `shards`"
+    )]
     TooManyShards,
 }

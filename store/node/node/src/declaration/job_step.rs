@@ -5,14 +5,18 @@ use super::{ChangeRefusal, Declarations, Durability, Keyspace, Level};
 use quorate_membership::{CatalogEntry, ClusterMetadata, Gate, KeyspaceState, Stage};
 use quorate_types::{GroupId, bug};
 
-/// One step of a job. `from` is the id of a keyspace that serves clients, and `hidden` that of a reserved one.
+/// One step of a job. `from` is the id of a keyspace that serves clients, and `hidden` that of a
+/// reserved one.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum JobStep {
-    /// Reserves the name and the database number of a new keyspace. The keyspaces that had the number lose it.
+    /// Reserves the name and the database number of a new keyspace. The keyspaces that had the
+    /// number lose it.
     Reserve { keyspace: Keyspace },
-    /// Adds a hidden keyspace that will be declared like `keyspace`, and lets `from` export its keys to it.
+    /// Adds a hidden keyspace that will be declared like `keyspace`, and lets `from` export its
+    /// keys to it.
     Stage { from: GroupId, keyspace: Keyspace },
-    /// Adds a hidden keyspace that a command fills. Unless it `replaces` one, it reserves its name and database number.
+    /// Adds a hidden keyspace that a command fills. Unless it `replaces` one, it reserves its name
+    /// and database number.
     Receive { keyspace: Keyspace, replaces: Option<GroupId> },
     /// Lets `from` export its keys to a hidden keyspace that exists.
     Export { from: GroupId, hidden: GroupId },
@@ -27,11 +31,15 @@ pub enum JobStep {
 }
 
 impl JobStep {
-    /// The entries that make this change to the catalog in `list`. The first one is the subject of the step.
+    /// The entries that make this change to the catalog in `list`. The first one is the subject of
+    /// the step.
     ///
     /// # Errors
     /// [`ChangeRefusal`].
-    pub fn plan(&self, list: &ClusterMetadata) -> Result<Vec<(GroupId, CatalogEntry)>, ChangeRefusal> {
+    pub fn plan(
+        &self,
+        list: &ClusterMetadata,
+    ) -> Result<Vec<(GroupId, CatalogEntry)>, ChangeRefusal> {
         let planner = Planner::new(list)?;
         let entries = match self {
             JobStep::Reserve { keyspace } => planner.reserve(keyspace)?,
@@ -43,7 +51,9 @@ impl JobStep {
                 let published = planner.published(*hidden, keyspace)?;
                 [published].into_iter().chain(planner.reopened(*hidden)).collect()
             }
-            JobStep::Replace { hidden, keyspace, until_s } => planner.replace(*hidden, keyspace, *until_s)?,
+            JobStep::Replace { hidden, keyspace, until_s } => {
+                planner.replace(*hidden, keyspace, *until_s)?
+            }
             JobStep::Abandon { hidden } => {
                 [planner.purge(*hidden)?].into_iter().chain(planner.reopened(*hidden)).collect()
             }
@@ -54,30 +64,36 @@ impl JobStep {
 }
 
 impl Declarations {
-    /// The keyspaces that may have keys in the database that `keyspace` selects. A deleted one can return with them.
+    /// The keyspaces that may have keys in the database that `keyspace` selects. A deleted one can
+    /// return with them.
     pub fn holders_of<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = &'a Keyspace> {
         self.hosted().filter(|holder| holder.other_databases && keyspace.select.is_some())
     }
 }
 
 impl Keyspace {
-    /// Whether a fence is complete only when all members have confirmed it, because each one serves reads alone.
+    /// Whether a fence is complete only when all members have confirmed it, because each one serves
+    /// reads alone.
     #[must_use]
     pub fn fence_needs_all_members(&self) -> bool {
         self.level != Level::Linearizable
     }
 
-    /// The declaration of a keyspace that gets its data: it starts with as many shards as this one has now.
+    /// The declaration of a keyspace that gets its data: it starts with as many shards as this one
+    /// has now.
     #[must_use]
     pub fn for_new_shards(&self) -> Keyspace {
         let has_split = self.shard_count() != self.first_shard_count();
-        let mut keyspace =
-            Keyspace { shards: has_split.then(|| self.shard_count()).or(self.shards), ..self.clone() };
+        let mut keyspace = Keyspace {
+            shards: has_split.then(|| self.shard_count()).or(self.shards),
+            ..self.clone()
+        };
         keyspace.forget_history();
         keyspace
     }
 
-    /// The declaration while a job fills it: it loses no key, and acknowledges only what is on disk.
+    /// The declaration while a job fills it: it loses no key, and acknowledges only what is on
+    /// disk.
     fn while_hidden(&self) -> Keyspace {
         Keyspace {
             // A causal keyspace would not wait for replicas that it cannot reach.
@@ -110,8 +126,9 @@ impl Planner<'_> {
 
     /// The entries of the keyspaces that lose a database to this one.
     fn restricted_holders(&self, keyspace: &Keyspace) -> Vec<Entry> {
-        let restricted =
-            |holder: &Keyspace| self.with_gate(holder, Gate { version: self.next_version(), ..holder.gate });
+        let restricted = |holder: &Keyspace| {
+            self.with_gate(holder, Gate { version: self.next_version(), ..holder.gate })
+        };
         self.declared.holders_of(keyspace).map(restricted).collect()
     }
 
@@ -122,13 +139,24 @@ impl Planner<'_> {
         Ok(entries)
     }
 
-    fn receive(&self, wanted: &Keyspace, replaces: Option<GroupId>) -> Result<Vec<Entry>, ChangeRefusal> {
+    fn receive(
+        &self,
+        wanted: &Keyspace,
+        replaces: Option<GroupId>,
+    ) -> Result<Vec<Entry>, ChangeRefusal> {
         let replaced = replaces.map(|id| self.with_id(id)).transpose()?;
-        let added = replaced.map_or_else(|| self.added(wanted), |source| self.beside(source, wanted))?;
+        let added =
+            replaced.map_or_else(|| self.added(wanted), |source| self.beside(source, wanted))?;
         let origin = replaced.map(Keyspace::lineage);
-        let gate =
-            Gate { stage: Stage::Loading, version: self.next_version(), is_loaded: true, origin, returns: 0 };
-        let mut entries = vec![Keyspace { gate, ..added.while_hidden() }.entry(KeyspaceState::Creating, 0)];
+        let gate = Gate {
+            stage: Stage::Loading,
+            version: self.next_version(),
+            is_loaded: true,
+            origin,
+            returns: 0,
+        };
+        let mut entries =
+            vec![Keyspace { gate, ..added.while_hidden() }.entry(KeyspaceState::Creating, 0)];
         if replaces.is_none() {
             entries.extend(self.restricted_holders(wanted));
         }
@@ -148,7 +176,9 @@ impl Planner<'_> {
     fn beside(&self, source: &Keyspace, wanted: &Keyspace) -> Result<Keyspace, ChangeRefusal> {
         let mut declared = self.declared.clone();
         declared.keyspaces.remove(&source.name);
-        declared.hidden.push(super::Hidden { keyspace: source.clone(), state: KeyspaceState::Creating });
+        declared
+            .hidden
+            .push(super::Hidden { keyspace: source.clone(), state: KeyspaceState::Creating });
         let added = declared.add(wanted.clone())?.clone();
         declared.check_size()?;
         Ok(added)
@@ -185,7 +215,12 @@ impl Planner<'_> {
         Ok(Keyspace { id: hidden, gate, ..wanted.clone() }.entry(KeyspaceState::Serving, 0))
     }
 
-    fn replace(&self, hidden: GroupId, wanted: &Keyspace, until_s: u64) -> Result<Vec<Entry>, ChangeRefusal> {
+    fn replace(
+        &self,
+        hidden: GroupId,
+        wanted: &Keyspace,
+        until_s: u64,
+    ) -> Result<Vec<Entry>, ChangeRefusal> {
         let source = self.source_of(hidden).ok_or(ChangeRefusal::Overtaken)?;
         assert!(source.gate.stage.is_closed(), "only a fenced keyspace is replaced");
         let deleted = source.entry(KeyspaceState::Deleted { until_s }, self.next_version());

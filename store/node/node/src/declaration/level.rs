@@ -11,9 +11,11 @@ quorate_types::named! {
     pub enum Level (name, named) {
         /// Each operation takes effect at one point between its request and its response.
         Linearizable = "linearizable",
-        /// All clients see the same order of writes, which preserves the order of each session. Reads may be stale.
+        /// All clients see the same order of writes, which preserves the order of each session.
+        /// Reads may be stale.
         Sequential = "sequential",
-        /// A write becomes visible only after the writes that it may depend on. Concurrent writes are merged.
+        /// A write becomes visible only after the writes that it may depend on. Concurrent writes
+        /// are merged.
         Causal = "causal",
         /// Replicas that have received the same writes have the same state.
         Eventual = "eventual",
@@ -21,7 +23,8 @@ quorate_types::named! {
 }
 
 impl Level {
-    /// Whether a leader orders all writes. Otherwise, every replica accepts writes, and they are merged.
+    /// Whether a leader orders all writes. Otherwise, every replica accepts writes, and they are
+    /// merged.
     #[must_use]
     pub fn has_leader(self) -> bool {
         matches!(self, Level::Linearizable | Level::Sequential)
@@ -33,8 +36,8 @@ impl Level {
         self == Level::Linearizable
     }
 
-    /// Whether a read in this keyspace can request the level `requested`. A request can weaken the level of its
-    /// keyspace, but not strengthen it.
+    /// Whether a read in this keyspace can request the level `requested`. A request can weaken the
+    /// level of its keyspace, but not strengthen it.
     #[must_use]
     pub fn allows_read_at(self, requested: Level) -> bool {
         self <= requested

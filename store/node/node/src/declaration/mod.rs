@@ -1,14 +1,14 @@
 //! Keyspace declarations: the guarantees for each kind of data.
 //!
-//! **Problem:** the guarantees of a store are usually in its manual, and are found long after the code that relies on
-//! them was written.
+//! **Problem:** the guarantees of a store are usually in its manual, and are found long after the
+//! code that relies on them was written.
 //!
-//! **Idea:** each keyspace declares its consistency level in the catalog of the cluster. Everything that violates
-//! the declaration is rejected: an unsupported level when it is declared, and an unsupported operation when it is
-//! requested.
+//! **Idea:** each keyspace declares its consistency level in the catalog of the cluster. Everything
+//! that violates the declaration is rejected: an unsupported level when it is declared, and an
+//! unsupported operation when it is requested.
 //!
-//! **Invariant:** a [`Declarations`] value contains only keyspaces that this version can serve as declared, each with
-//! its own group. `default` is always one of them.
+//! **Invariant:** a [`Declarations`] value contains only keyspaces that this version can serve as
+//! declared, each with its own group. `default` is always one of them.
 //!
 //! ```toml
 //! [[keyspace]]
@@ -68,7 +68,8 @@ use std::collections::BTreeMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
-/// The keyspace of requests that name none. It always exists and is linearizable, because etcd clients rely on that.
+/// The keyspace of requests that name none. It always exists and is linearizable, because etcd
+/// clients rely on that.
 pub const DEFAULT_KEYSPACE: &str = "default";
 /// The default keyspace of Redis clients.
 pub const REDIS_KEYSPACE: &str = "redis";
@@ -126,7 +127,8 @@ quorate_types::named! {
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "Declaration")]
 pub struct Keyspace {
-    /// The group of its first shard. [`Declarations`] assigns it, and never uses it for another keyspace.
+    /// The group of its first shard. [`Declarations`] assigns it, and never uses it for another
+    /// keyspace.
     #[serde(skip)]
     pub id: GroupId,
     /// Lowercase letters, digits and `-`, starting with a letter.
@@ -140,7 +142,8 @@ pub struct Keyspace {
     /// Kind of data: etcd keys, which is the default, or Redis data.
     #[serde(default)]
     pub data: Data,
-    /// Database number for Redis clients. Without one, they reach the keyspace by its name or as their home.
+    /// Database number for Redis clients. Without one, they reach the keyspace by its name or as
+    /// their home.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub select: Option<u16>,
     /// Give the keyspace all database numbers that no other keyspace has.
@@ -161,14 +164,16 @@ pub struct Keyspace {
     /// Number of nodes that an eventual read queries; the default is 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reads: Option<u8>,
-    /// Let the contacted node of a causal or eventual keyspace decide conditions such as SET NX. Two nodes can both
-    /// succeed.
+    /// Let the contacted node of a causal or eventual keyspace decide conditions such as SET NX.
+    /// Two nodes can both succeed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local_conditions: bool,
-    /// Number of nodes that store each linearizable or eventual shard; the default is all, or five with a leader.
+    /// Number of nodes that store each linearizable or eventual shard; the default is all, or five
+    /// with a leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u8>,
-    /// Number of shards at the start. Without it and without `replicas`, the keyspace is not sharded.
+    /// Number of shards at the start. Without it and without `replicas`, the keyspace is not
+    /// sharded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u16>,
     /// The shards that splits have added. The catalog sets it.
@@ -180,20 +185,22 @@ pub struct Keyspace {
     /// What jobs and fences demand of it. The catalog sets it.
     #[serde(skip)]
     pub gate: Gate,
-    /// With `other_databases`: a bit for each number that another keyspace has. The catalog sets it.
+    /// With `other_databases`: a bit for each number that another keyspace has. The catalog sets
+    /// it.
     #[serde(skip)]
     pub lost_databases: u16,
     /// Size at which a shard of a linearizable keyspace with `replicas` splits; the default is 1gb.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub split_bytes: Option<MemorySize>,
-    /// Size of the data at which writes are refused, or with `eviction`, keys are evicted, such as 500mb. Redis calls
-    /// it maxmemory.
+    /// Size of the data at which writes are refused, or with `eviction`, keys are evicted, such as
+    /// 500mb. Redis calls it maxmemory.
     #[serde(default, alias = "maxmemory", skip_serializing_if = "Option::is_none")]
     pub quota_bytes: Option<MemorySize>,
     /// Which keys are evicted at `quota_bytes`; the default is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub eviction: Option<Policy>,
-    /// Which changes of Redis keys are published, such as Ex; the default is what CONFIG SET has set for the cluster.
+    /// Which changes of Redis keys are published, such as Ex; the default is what CONFIG SET has
+    /// set for the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "Option<String>")]
     pub notify_keyspace_events: Option<Events>,
@@ -274,16 +281,20 @@ impl Keyspace {
     /// The declaration in one line, for logs: the name, and then the settings as in a file.
     #[must_use]
     pub fn line(&self) -> String {
-        let settings = toml::to_string(self).unwrap_or_default().replace(" = ", "=").replace('"', "");
+        let settings =
+            toml::to_string(self).unwrap_or_default().replace(" = ", "=").replace('"', "");
         settings.lines().skip(1).fold(self.name.clone(), |line, setting| line + " " + setting)
     }
 
-    /// The keyspaces in the TOML text of a declaration file, as they are written. They are not checked.
+    /// The keyspaces in the TOML text of a declaration file, as they are written. They are not
+    /// checked.
     ///
     /// # Errors
     /// [`DeclarationError::NotADeclaration`].
     pub fn parse_all(text: &str) -> Result<Vec<Keyspace>, DeclarationError> {
-        toml::from_str(text).map(|file: File| file.keyspace).map_err(DeclarationError::NotADeclaration)
+        toml::from_str(text)
+            .map(|file: File| file.keyspace)
+            .map_err(DeclarationError::NotADeclaration)
     }
 
     /// Whether clients select it with a database number.
@@ -297,13 +308,15 @@ impl Keyspace {
     }
 
     fn shares_databases_with(&self, other: &Keyspace) -> bool {
-        self.select.is_some() && self.select == other.select || self.other_databases && other.other_databases
+        self.select.is_some() && self.select == other.select
+            || self.other_databases && other.other_databases
     }
 
-    /// Whether each read contacts a node with the newest acknowledged write. This is only known with `replicas`.
-    /// Otherwise, it depends on the number of nodes.
+    /// Whether each read contacts a node with the newest acknowledged write. This is only known
+    /// with `replicas`. Otherwise, it depends on the number of nodes.
     pub(crate) fn reads_meet_writes(&self) -> bool {
-        let needed = self.reads.unwrap_or(1).saturating_add(self.writes.unwrap_or(DEFAULT_WRITE_QUORUM));
+        let needed =
+            self.reads.unwrap_or(1).saturating_add(self.writes.unwrap_or(DEFAULT_WRITE_QUORUM));
         self.replicas.is_some_and(|replicas| needed > replicas)
     }
 }
@@ -336,9 +349,9 @@ impl Default for Declarations {
 }
 
 impl Declarations {
-    /// Parses the TOML text of a declaration file for a new cluster. Unless the file says otherwise, the keyspace
-    /// with Redis data and without `select` gets [the other databases](Keyspace::other_databases). Of several, that is
-    /// [`REDIS_KEYSPACE`].
+    /// Parses the TOML text of a declaration file for a new cluster. Unless the file says
+    /// otherwise, the keyspace with Redis data and without `select` gets [the other
+    /// databases](Keyspace::other_databases). Of several, that is [`REDIS_KEYSPACE`].
     ///
     /// # Errors
     /// The first invalid or unsupported declaration.
@@ -346,7 +359,9 @@ impl Declarations {
         let mut keyspaces = Keyspace::parse_all(text)?;
         let count = keyspaces.iter().filter(|keyspace| keyspace.may_have_other_databases()).count();
         if !keyspaces.iter().any(|keyspace| keyspace.other_databases) {
-            for keyspace in keyspaces.iter_mut().filter(|keyspace| keyspace.may_have_other_databases()) {
+            for keyspace in
+                keyspaces.iter_mut().filter(|keyspace| keyspace.may_have_other_databases())
+            {
                 keyspace.other_databases = count == 1 || keyspace.name == REDIS_KEYSPACE;
             }
         }
@@ -394,22 +409,30 @@ impl Declarations {
         if self.selected(0).is_none()
             && self.get(REDIS_KEYSPACE).is_none_or(|declared| declared.data != Data::Redis)
         {
-            self.add(Keyspace { other_databases: true, ..Keyspace::plain(REDIS_KEYSPACE, Data::Redis) })?;
+            self.add(Keyspace {
+                other_databases: true,
+                ..Keyspace::plain(REDIS_KEYSPACE, Data::Redis)
+            })?;
         }
         self.check_size()?;
         Ok(self)
     }
 
-    /// The keyspace that has the Redis database `number`, if there is one. The number of a [hidden](Self::hidden)
-    /// keyspace has none, so that its clients do not write to another keyspace.
+    /// The keyspace that has the Redis database `number`, if there is one. The number of a
+    /// [hidden](Self::hidden) keyspace has none, so that its clients do not write to another
+    /// keyspace.
     #[must_use]
     pub fn selected(&self, number: u16) -> Option<&Keyspace> {
-        let is_reserved = || self.hidden.iter().any(|hidden| hidden.keyspace.select == Some(number));
-        let other = || self.holder_of_other_databases().filter(|_| number < DATABASES_MAX && !is_reserved());
+        let is_reserved =
+            || self.hidden.iter().any(|hidden| hidden.keyspace.select == Some(number));
+        let other = || {
+            self.holder_of_other_databases().filter(|_| number < DATABASES_MAX && !is_reserved())
+        };
         self.iter().find(|keyspace| keyspace.select == Some(number)).or_else(other)
     }
 
-    /// The databases of a keyspace that serves clients. With Redis data and without numbers, it has all for itself.
+    /// The databases of a keyspace that serves clients. With Redis data and without numbers, it has
+    /// all for itself.
     pub fn databases_of<'a>(&'a self, keyspace: &'a Keyspace) -> impl Iterator<Item = u16> + 'a {
         (0..DATABASES_MAX).filter(|number| match keyspace.has_numbers() {
             true => self.selected(*number).is_some_and(|selected| selected.id == keyspace.id),
@@ -437,8 +460,11 @@ impl Declarations {
     fn add(&mut self, mut keyspace: Keyspace) -> Result<&Keyspace, DeclarationError> {
         keyspace.check()?;
         self.check_conflicts(&keyspace)?;
-        keyspace.id =
-            if keyspace.name == DEFAULT_KEYSPACE { DEFAULT_GROUP } else { Catalog::id_after(self.last_id) };
+        keyspace.id = if keyspace.name == DEFAULT_KEYSPACE {
+            DEFAULT_GROUP
+        } else {
+            Catalog::id_after(self.last_id)
+        };
         keyspace.forget_history();
         self.last_id = self.last_id.max(keyspace.id);
         Ok(self.keyspaces.entry(keyspace.name.clone()).or_insert(keyspace))
@@ -564,7 +590,10 @@ mod tests {
             &both,
             "catalogue level=sequential durability=disk data=keys\ndefault level=linearizable durability=disk data=keys\norders level=linearizable durability=disk data=keys\n",
         );
-        check(&one("default", "linearizable"), "default level=linearizable durability=disk data=keys\n");
+        check(
+            &one("default", "linearizable"),
+            "default level=linearizable durability=disk data=keys\n",
+        );
     }
 
     #[test]
@@ -612,7 +641,10 @@ mod tests {
     fn names_are_checked() {
         let rule = "use 1 to 63 lowercase letters, digits and '-', and start with a letter";
         for name in ["", "Orders", "1st", "a b", "a/b", "..", &"a".repeat(64)] {
-            check(&one(name, "linearizable"), &format!("keyspace name {name:?} is invalid: {rule}\n"));
+            check(
+                &one(name, "linearizable"),
+                &format!("keyspace name {name:?} is invalid: {rule}\n"),
+            );
         }
         let twice = one("orders", "linearizable") + &one("orders", "sequential");
         check(&twice, "keyspace \"orders\" is declared twice\n");
@@ -644,7 +676,8 @@ mod tests {
 
     #[test]
     fn each_redis_database_belongs_to_a_keyspace() {
-        let redis = |name: &str, more: &str| one(name, "linearizable") + "data = \"redis\"\n" + more;
+        let redis =
+            |name: &str, more: &str| one(name, "linearizable") + "data = \"redis\"\n" + more;
         let players = Declarations::parse(&redis("players", "select = 1\n")).unwrap();
         check(
             &redis("players", "select = 1\n"),
@@ -679,13 +712,17 @@ mod tests {
         for (text, shard) in [
             ("[[keyspace]]\nname = \"a\"\n", "missing field `level`"),
             ("[[keyspace]]\nname = \"a\"\nlevel = \"strong\"\n", "unknown variant `strong`"),
-            ("[[keyspace]]\nname = \"a\"\nlevel = \"causal\"\ncopies = 3\n", "unknown field `copies`"),
+            (
+                "[[keyspace]]\nname = \"a\"\nlevel = \"causal\"\ncopies = 3\n",
+                "unknown field `copies`",
+            ),
             ("keyspaces = 1\n", "unknown field `keyspaces`"),
             ("[[keyspace", "line 1"),
         ] {
             let error = Declarations::parse(text).unwrap_err().to_string();
             assert!(
-                error.starts_with("this is not a valid declaration file: ") && error.contains(shard),
+                error.starts_with("this is not a valid declaration file: ")
+                    && error.contains(shard),
                 "{text}: {error}"
             );
         }
@@ -714,7 +751,8 @@ mod tests {
         assert_eq!(ab, ba);
         let groups: Vec<_> = ab.iter().flat_map(super::Keyspace::shards).collect();
         assert!(
-            groups[0] != groups[1] && groups.iter().filter(|group| **group == DEFAULT_GROUP).count() == 1
+            groups[0] != groups[1]
+                && groups.iter().filter(|group| **group == DEFAULT_GROUP).count() == 1
         );
     }
 
@@ -723,7 +761,8 @@ mod tests {
         assert!(Level::Linearizable.allows_read_at(Level::Sequential));
         assert!(!Level::Sequential.allows_read_at(Level::Linearizable));
         assert!(
-            Level::Linearizable.allows_conditional_writes() && !Level::Sequential.allows_conditional_writes()
+            Level::Linearizable.allows_conditional_writes()
+                && !Level::Sequential.allows_conditional_writes()
         );
     }
 }

@@ -1,7 +1,7 @@
 //! The settings of a keyspace by their names.
 //!
-//! A setting is a field of [`Keyspace`]. Its flag, its entry in the OpenAPI description and its entry in the schema of
-//! the Helm chart are generated from that field.
+//! A setting is a field of [`Keyspace`]. Its flag, its entry in the OpenAPI description and its
+//! entry in the schema of the Helm chart are generated from that field.
 
 use super::Keyspace;
 use schemars::generate::SchemaSettings;
@@ -35,7 +35,9 @@ fn list_names(schema: &mut Schema) {
 fn add_names(schema: &Value, names: &mut Vec<Value>) {
     names.extend(schema.get("const").cloned());
     names.extend(schema["enum"].as_array().into_iter().flatten().cloned());
-    for alternative in ["anyOf", "oneOf"].iter().filter_map(|kind| schema[kind].as_array()).flatten() {
+    for alternative in
+        ["anyOf", "oneOf"].iter().filter_map(|kind| schema[kind].as_array()).flatten()
+    {
         add_names(alternative, names);
     }
 }
@@ -48,7 +50,10 @@ impl Settings {
     /// The name and the JSON Schema of each setting. The name of a keyspace is none.
     pub fn all() -> impl Iterator<Item = (&'static str, &'static Value)> {
         let fields = SCHEMA["properties"].as_object().expect("a struct has fields");
-        fields.iter().map(|(name, schema)| (name.as_str(), schema)).filter(|(name, _)| *name != "name")
+        fields
+            .iter()
+            .map(|(name, schema)| (name.as_str(), schema))
+            .filter(|(name, _)| *name != "name")
     }
 
     /// `was` with these changes. Whether they fit together is not checked.
@@ -86,8 +91,11 @@ impl JsonSchema for Settings {
             let mut schema = schema.clone();
             // A missing setting stays as it is.
             schema.as_object_mut().and_then(|schema| schema.remove("default"));
-            let field =
-                if is_required(name) { schema } else { json!({ "anyOf": [schema, { "type": "null" }] }) };
+            let field = if is_required(name) {
+                schema
+            } else {
+                json!({ "anyOf": [schema, { "type": "null" }] })
+            };
             fields.insert(name.to_owned(), field);
         }
         json_schema!({

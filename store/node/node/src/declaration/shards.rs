@@ -1,20 +1,20 @@
 //! The shards of a keyspace.
 //!
-//! Each shard has its own members and replication. A keyspace that is not sharded has a single one. A shard owns a
-//! range of Redis Cluster hash slots.
+//! Each shard has its own members and replication. A keyspace that is not sharded has a single one.
+//! A shard owns a range of Redis Cluster hash slots.
 
 use super::{DEFAULT_WRITE_QUORUM, Data, DeclarationError, Keyspace, Level};
 use quorate_router::ShardMap;
 use quorate_types::{GroupId, ShardSet, bug};
 
-/// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard sends its own
-/// messages.
+/// The default of [`Keyspace::shards`]. More shards distribute the data more evenly, but each shard
+/// sends its own messages.
 pub const DEFAULT_LEADERLESS_SHARDS: u16 = 32;
 
 /// The maximum number of shards of a keyspace without a leader.
 pub const MAX_LEADERLESS_SHARDS: u16 = 64;
-/// The maximum number of shards of a keyspace with a leader. Each one is a Raft group. The ids of 256 groups belong to
-/// a keyspace.
+/// The maximum number of shards of a keyspace with a leader. Each one is a Raft group. The ids of
+/// 256 groups belong to a keyspace.
 pub const MAX_RAFT_SHARDS: u16 = 256;
 /// The minimum of [`Keyspace::replicas`] with a leader. With fewer, it could not lose any node.
 pub(super) const VOTERS: u8 = 3;
@@ -42,8 +42,8 @@ impl Keyspace {
         self.is_sharded() && self.level.has_leader()
     }
 
-    /// Whether its shards split when they are large or busy. Without `replicas`, all nodes have all shards, so they
-    /// split only on command.
+    /// Whether its shards split when they are large or busy. Without `replicas`, all nodes have all
+    /// shards, so they split only on command.
     #[must_use]
     pub fn splits_by_itself(&self) -> bool {
         self.may_split() && self.replicas.is_some()
@@ -61,14 +61,15 @@ impl Keyspace {
         }
     }
 
-    /// The size above which a shard splits, if the keyspace [splits by itself](Keyspace::splits_by_itself).
+    /// The size above which a shard splits, if the keyspace [splits by
+    /// itself](Keyspace::splits_by_itself).
     #[must_use]
     pub fn split_len_bytes(&self) -> u64 {
         self.split_bytes.map_or(DEFAULT_SPLIT_BYTES, |size| size.0)
     }
 
-    /// How many nodes have each acknowledged write, if a session cannot wait for more: its position says nothing about
-    /// the other shards.
+    /// How many nodes have each acknowledged write, if a session cannot wait for more: its position
+    /// says nothing about the other shards.
     #[must_use]
     pub fn fixed_write_quorum(&self) -> Option<usize> {
         self.is_sharded().then(|| self.writes.unwrap_or(DEFAULT_WRITE_QUORUM).into())
@@ -93,7 +94,8 @@ impl Keyspace {
         if self.is_sharded() { self.shards.unwrap_or(default) } else { 1 }
     }
 
-    /// The group ids of the keyspace, one per shard. Each shard has its own members and replication.
+    /// The group ids of the keyspace, one per shard. Each shard has its own members and
+    /// replication.
     #[must_use]
     pub fn shards(&self) -> Vec<GroupId> {
         self.shard_set().iter().map(|shard| self.id.shard(shard)).collect()
@@ -104,10 +106,9 @@ impl Keyspace {
 pub(super) fn check(keyspace: &Keyspace) -> Result<(), DeclarationError> {
     let name = keyspace.name.clone();
     let level = keyspace.level;
-    if keyspace
-        .split_bytes
-        .is_some_and(|size| !keyspace.splits_by_itself() || size.0 < quorate_membership::Usage::LEN_MIN_BYTES)
-    {
+    if keyspace.split_bytes.is_some_and(|size| {
+        !keyspace.splits_by_itself() || size.0 < quorate_membership::Usage::LEN_MIN_BYTES
+    }) {
         return Err(DeclarationError::BadSplitSize { name });
     }
     if level.has_leader() {
@@ -178,22 +179,27 @@ mod tests {
 
     #[test]
     fn a_linearizable_keyspace_can_have_a_group_for_each_shard() {
-        let players =
-            |level: &str, more: &str| one("players", level) + "data = \"redis\"\nselect = 0\n" + more;
+        let players = |level: &str, more: &str| {
+            one("players", level) + "data = \"redis\"\nselect = 0\n" + more
+        };
         let declared = Declarations::parse(&players("linearizable", "shards = 256\n")).unwrap();
         let keyspace = declared.get("players").unwrap();
         let shards = keyspace.shards();
         assert!(shards.len() == 256 && shards.is_sorted_by(|previous, next| previous < next));
         for shards in [None, Some(128)] {
             let other = Keyspace { shards, ..keyspace.clone() };
-            assert!(other.replacing(keyspace).is_err() && keyspace.replacing(&other).is_err(), "{other:?}");
+            assert!(
+                other.replacing(keyspace).is_err() && keyspace.replacing(&other).is_err(),
+                "{other:?}"
+            );
         }
         let check = |text: &str, expect: &str| {
             let error = Declarations::parse(text).unwrap_err().to_string();
             assert!(error.contains(expect), "{text}: {error}");
         };
         let placed = |replicas: u8| {
-            let declared = Declarations::parse(&players("linearizable", &format!("replicas = {replicas}\n")));
+            let declared =
+                Declarations::parse(&players("linearizable", &format!("replicas = {replicas}\n")));
             declared.map(|declared| declared.get("players").unwrap().clone())
         };
         let three = placed(3).unwrap();

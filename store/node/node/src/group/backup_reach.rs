@@ -1,4 +1,5 @@
-//! Keeps the leadership away from members that cannot write the continuous backup, because only leaders do that.
+//! Keeps the leadership away from members that cannot write the continuous backup, because only
+//! leaders do that.
 //!
 //! **Invariant:** no leadership moves while the bucket is gone for most members.
 
@@ -40,7 +41,8 @@ impl BackupReach {
         if !self.avoids(me, voters) || now < self.next_at {
             return None;
         }
-        let successor = voters.iter().copied().find(|id| !self.cut_off.contains(id) && can_lead(*id))?;
+        let successor =
+            voters.iter().copied().find(|id| !self.cut_off.contains(id) && can_lead(*id))?;
         self.next_at = now + PATIENCE;
         Some(successor)
     }
@@ -53,11 +55,13 @@ mod tests {
     #[test]
     fn a_leader_hands_over_only_if_most_others_reach_the_bucket() {
         let voters = [1, 2, 3].map(NodeId);
-        for (cut_off, expect) in [(0..0, None), (0..1, Some(NodeId(2))), (1..2, None), (0..2, None)] {
+        for (cut_off, expect) in [(0..0, None), (0..1, Some(NodeId(2))), (1..2, None), (0..2, None)]
+        {
             let mut reach = BackupReach::default();
             reach.set(Time(0), &voters[cut_off].iter().copied().collect());
             let later = Time(0) + PATIENCE;
-            let found = [Time(0), later, later].map(|now| reach.successor(now, voters[0], &voters, |_| true));
+            let found = [Time(0), later, later]
+                .map(|now| reach.successor(now, voters[0], &voters, |_| true));
             assert_eq!(found, [None, expect, None]);
         }
     }

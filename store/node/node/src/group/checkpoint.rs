@@ -1,10 +1,10 @@
 //! Replicas compare their states while they are running.
 //!
-//! **Problem:** a bug or a damaged disk can change the state of one replica, and nobody notices until it becomes the
-//! leader.
+//! **Problem:** a bug or a damaged disk can change the state of one replica, and nobody notices
+//! until it becomes the leader.
 //!
-//! **Idea:** all replicas record their state hashes at the same log indexes. The leader sends its own. A replica with a
-//! different hash at the same index stops serving requests.
+//! **Idea:** all replicas record their state hashes at the same log indexes. The leader sends its
+//! own. A replica with a different hash at the same index stops serving requests.
 //!
 //! **Invariant:** two replicas that applied the same log up to an index have the same hash there.
 
@@ -58,8 +58,8 @@ impl Checkpoints {
         self.compare(index)
     }
 
-    /// Records the hash of the leader at `index`. Ignored if the leader's release supports another `version`, because
-    /// it may hash the same data differently.
+    /// Records the hash of the leader at `index`. Ignored if the leader's release supports another
+    /// `version`, because it may hash the same data differently.
     ///
     /// # Errors
     /// [`Diverged`] if this replica had another hash there.
@@ -113,7 +113,10 @@ mod tests {
         assert_eq!(checkpoints.record_of_leader(LogIndex(1), StateHash(1), version), Ok(()));
         assert_eq!(checkpoints.agreed(), LogIndex(1));
         assert_eq!(checkpoints.record_of_leader(LogIndex(2), StateHash(2), version), Ok(()));
-        assert_eq!(checkpoints.record_own(LogIndex(2), StateHash(3)), Err(Diverged { index: LogIndex(2) }));
+        assert_eq!(
+            checkpoints.record_own(LogIndex(2), StateHash(3)),
+            Err(Diverged { index: LogIndex(2) })
+        );
     }
 
     #[test]

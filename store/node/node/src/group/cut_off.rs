@@ -1,9 +1,9 @@
 //! Refuses requests while this node cannot reach a majority of the group.
 //!
-//! **Problem:** a request waits for a leader until its deadline. On the minority side of a partition, each one would
-//! wait for seconds in vain. **Idea:** once the node has known for seconds that it is cut off, waiting requests fail at
-//! their next periodic check, so their clients can use another node. This short delay also slows down clients that
-//! retry without a pause.
+//! **Problem:** a request waits for a leader until its deadline. On the minority side of a
+//! partition, each one would wait for seconds in vain. **Idea:** once the node has known for
+//! seconds that it is cut off, waiting requests fail at their next periodic check, so their clients
+//! can use another node. This short delay also slows down clients that retry without a pause.
 //!
 //! **Invariant:** a write is refused only if no leader can have it.
 
@@ -38,7 +38,9 @@ impl Group {
 
     pub(super) fn refuse_if_cut_off(&mut self, out: &mut Vec<Effect>) {
         if self.is_cut_off() {
-            for sequence in self.pending.take_unsent().into_iter().chain(self.reads.expire(Time(u64::MAX))) {
+            for sequence in
+                self.pending.take_unsent().into_iter().chain(self.reads.expire(Time(u64::MAX)))
+            {
                 coverage_points::REFUSED_NO_MAJORITY.reach();
                 out.push(Effect::Fail { sequence, failure: RequestFailure::NoMajority });
             }

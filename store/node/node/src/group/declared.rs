@@ -13,7 +13,8 @@ impl Group {
     /// The settings of a group of this keyspace, from those of its node.
     #[must_use]
     pub fn raft_config(of_node: Config, keyspace: &Keyspace) -> Config {
-        // Followers serve watches and sequential reads without asking the leader, so these need each commit at once.
+        // Followers serve watches and sequential reads without asking the leader, so these need
+        // each commit at once.
         let followers_ask = keyspace.data == Data::Redis && keyspace.level == Level::Linearizable;
         Config {
             batching_delay: if followers_ask { ROUND_MAX } else { Duration::ZERO },
@@ -37,7 +38,9 @@ impl Group {
     pub(crate) fn declare(&mut self, now: Time, keyspace: &Keyspace) {
         self.raft.set_batching(&Group::raft_config(self.raft.config().clone(), keyspace));
         self.unsynced = match keyspace.durability {
-            Durability::Memory => self.unsynced.take().or_else(|| Some(Unsynced::after_other_writes())),
+            Durability::Memory => {
+                self.unsynced.take().or_else(|| Some(Unsynced::after_other_writes()))
+            }
             Durability::Disk => None,
         };
         if self.preferred_leader.as_ref().and_then(PreferredLeader::region)
@@ -46,13 +49,20 @@ impl Group {
         {
             self.preferred_leader = self.preference(keyspace);
             let leads = self.raft.role() == Role::Leader;
-            self.preferred_leader.iter_mut().for_each(|preferred| preferred.on_new_leader(now, leads));
+            self.preferred_leader
+                .iter_mut()
+                .for_each(|preferred| preferred.on_new_leader(now, leads));
         }
     }
 
     fn preference(&self, keyspace: &Keyspace) -> Option<PreferredLeader> {
-        let shard = keyspace.shards().iter().position(|id| *id == self.id).filter(|_| keyspace.is_sharded());
+        let shard = keyspace
+            .shards()
+            .iter()
+            .position(|id| *id == self.id)
+            .filter(|_| keyspace.is_sharded());
         let region = keyspace.leader_region.clone();
-        (shard.is_some() || region.is_some()).then(|| PreferredLeader::new(region, shard, self.turns.clone()))
+        (shard.is_some() || region.is_some())
+            .then(|| PreferredLeader::new(region, shard, self.turns.clone()))
     }
 }

@@ -1,24 +1,26 @@
 //! Forwards requests of Redis clients to the leader, and returns the responses.
 //!
-//! **Problem:** clients connect to any node, and only the leader executes commands. **Idea:** a follower forwards each
-//! request once, to the leader of the term that it knows. The leader accepts it in that term only, and only once.
-//! **Invariant:** no command is executed twice. If the leader is lost, the log shows whether it has executed a request
-//! ([`Outcomes`]). If not, the next leader gets it. Only if that cannot be known in time, the client gets "outcome
-//! unknown". Reads are sent again at once.
+//! **Problem:** clients connect to any node, and only the leader executes commands. **Idea:** a
+//! follower forwards each request once, to the leader of the term that it knows. The leader accepts
+//! it in that term only, and only once.
+//! **Invariant:** no command is executed twice. If the leader is lost, the log shows whether it has
+//! executed a request ([`Outcomes`]). If not, the next leader gets it. Only if that cannot be known
+//! in time, the client gets "outcome unknown". Reads are sent again at once.
 //!
-//! A request could be the reason why its leader is lost. So it gets only one more leader, and cannot stop one member
-//! after the other.
+//! A request could be the reason why its leader is lost. So it gets only one more leader, and
+//! cannot stop one member after the other.
 //!
-//! A blocking command can last for hours, while messages get lost and members stop. So the leader lets a client of
-//! another member wait for a few seconds at a time ([`WAIT_MAX`]), and the follower renews the request. If the follower
-//! does not respond to the leader any more, its clients stop waiting at once, so that no element is taken for them.
+//! A blocking command can last for hours, while messages get lost and members stop. So the leader
+//! lets a client of another member wait for a few seconds at a time ([`WAIT_MAX`]), and the
+//! follower renews the request. If the follower does not respond to the leader any more, its
+//! clients stop waiting at once, so that no element is taken for them.
 //!
-//! A script can run for long after the deadline of its request. Meanwhile the leader confirms that it runs. Without
-//! this, a lost request or response would look the same.
+//! A script can run for long after the deadline of its request. Meanwhile the leader confirms that
+//! it runs. Without this, a lost request or response would look the same.
 //!
-//! A client that disconnects gets a response nevertheless: the leader may have taken an element for it before it
-//! learned of that. If nobody is there to receive the response, the element is put back
-//! ([`quorate_redis_data::ShardRequest::Requeue`]).
+//! A client that disconnects gets a response nevertheless: the leader may have taken an element for
+//! it before it learned of that. If nobody is there to receive the response, the element is put
+//! back ([`quorate_redis_data::ShardRequest::Requeue`]).
 
 use super::nearby_reads::NearbyReads;
 use crate::coverage_points;
@@ -38,16 +40,18 @@ use std::time::Duration;
 const LATE_RESPONSE: Duration = Duration::from_millis(300);
 /// How long a blocking command waits for the next leader after it should have been renewed.
 const OUTCOME_MAX: Duration = Duration::from_secs(30);
-/// How long a leader lets a client of another member wait for elements before the request must be renewed.
+/// How long a leader lets a client of another member wait for elements before the request must be
+/// renewed.
 const WAIT_MAX: Duration = Duration::from_secs(3);
 /// How late the response may arrive that a blocking command found no elements.
 const LATE_EMPTY_RESPONSE: Duration = Duration::from_secs(2);
-/// How long the response to a script may take after the leader has confirmed that it runs. It waits for the commit, as
-/// any other one.
+/// How long the response to a script may take after the leader has confirmed that it runs. It waits
+/// for the commit, as any other one.
 const SCRIPT_RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// How long the response to a script may take after the leader is lost.
 const SCRIPT_OUTCOME_MAX: Duration = Duration::from_secs(2);
-/// How many canceled requests of other members are remembered, because a cancellation can overtake its request.
+/// How many canceled requests of other members are remembered, because a cancellation can overtake
+/// its request.
 const CANCELED_MAX: usize = 256;
 /// How often requests are checked while there is no leader, or a response is overdue.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -56,8 +60,8 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 struct Sent {
     request: RedisRequest,
     term: Term,
-    /// When to give up: at its deadline, sooner once another member leads and this is a read, or later while the leader
-    /// runs this script.
+    /// When to give up: at its deadline, sooner once another member leads and this is a read, or
+    /// later while the leader runs this script.
     until: Time,
     /// Whether the log cannot show its outcome. Only its leader can still respond.
     is_untraceable: bool,
@@ -84,7 +88,8 @@ pub(crate) struct Context {
 
 pub(crate) struct Forwarding {
     forwarder: Forwarder<Sent>,
-    /// The last request whose entry may have come with a snapshot. Its response is not in the log of this node.
+    /// The last request whose entry may have come with a snapshot. Its response is not in the log
+    /// of this node.
     last_in_snapshot: u64,
     waiting: Vec<RedisRequest>,
     pub nearby: NearbyReads,
@@ -141,7 +146,12 @@ impl Forwarding {
     }
 
     /// Takes requests that this node's machine does not execute.
-    pub fn forward(&mut self, context: Context, requests: Vec<RedisRequest>, out: &mut Vec<Effect>) {
+    pub fn forward(
+        &mut self,
+        context: Context,
+        requests: Vec<RedisRequest>,
+        out: &mut Vec<Effect>,
+    ) {
         for request in requests {
             if request.is_canceled() {
                 fail(context.group, request.origin, RequestFailure::NotApplied, out);
@@ -156,7 +166,13 @@ impl Forwarding {
     }
 
     /// Sends a read that may be stale to the replica `to`.
-    pub fn read_nearby(&mut self, context: Context, to: NodeId, read: RedisRequest, out: &mut Vec<Effect>) {
+    pub fn read_nearby(
+        &mut self,
+        context: Context,
+        to: NodeId,
+        read: RedisRequest,
+        out: &mut Vec<Effect>,
+    ) {
         if self.len() >= REQUESTS_MAX {
             return fail(context.group, read.origin, RequestFailure::Overloaded, out);
         }
@@ -168,7 +184,10 @@ impl Forwarding {
         let Some(leader) = context.leader.filter(|_| !self.waiting.is_empty()) else { return };
         let requests = std::mem::take(&mut self.waiting);
         if leader == context.me {
-            out.push(Effect::Redis { group: context.group, message: ToMachine::Execute { requests } });
+            out.push(Effect::Redis {
+                group: context.group,
+                message: ToMachine::Execute { requests },
+            });
             return;
         }
         coverage_points::REQUESTS_FORWARDED.reach();
@@ -197,16 +216,16 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) {
         let leads = batch.term == context.term && context.leader == Some(context.me);
-        // Only the node that has led that term knows that no earlier copy was accepted. Otherwise, the sender learns
-        // that there is another leader, and decides.
+        // Only the node that has led that term knows that no earlier copy was accepted. Otherwise,
+        // the sender learns that there is another leader, and decides.
         if !leads && !self.forwarder.remembers(batch.term) {
             return;
         }
         let Some(mut requests) = self.forwarder.receive(from, sent_at, batch) else { return };
         if !leads {
-            return requests
-                .iter()
-                .for_each(|request| fail(context.group, request.origin, RequestFailure::NoLeader, out));
+            return requests.iter().for_each(|request| {
+                fail(context.group, request.origin, RequestFailure::NoLeader, out)
+            });
         }
         requests.retain(|RedisRequest { origin, body, deadline, .. }| {
             let is_canceled = body.waiting().is_some() && self.canceled.contains(origin);
@@ -242,7 +261,8 @@ impl Forwarding {
             self.waiting.push(request);
             self.send(context, out);
         } else if response == Err(RequestFailure::NoLeader) {
-            // Another member leads by now, and nothing was done: the next check sends the request again.
+            // Another member leads by now, and nothing was done: the next check sends the request
+            // again.
             self.waiting.push(request);
         } else {
             respond(context.group, request.origin, response, out);
@@ -252,7 +272,8 @@ impl Forwarding {
     /// The leader still runs the script of this request.
     pub fn on_script_runs(&mut self, context: Context, number: u64) {
         // The log decides about requests to earlier leaders.
-        if let Some(sent) = self.forwarder.get_mut(number).filter(|sent| sent.term == context.term) {
+        if let Some(sent) = self.forwarder.get_mut(number).filter(|sent| sent.term == context.term)
+        {
             sent.until = sent.until.max(context.now + SCRIPT_RESPONSE_MAX);
         }
     }
@@ -262,8 +283,8 @@ impl Forwarding {
         self.last_in_snapshot = self.forwarder.last_number();
     }
 
-    /// The first entry of `term` is applied. So all requests to earlier leaders have an outcome, whose log position is
-    /// given. It is unknown for those from before `since`.
+    /// The first entry of `term` is applied. So all requests to earlier leaders have an outcome,
+    /// whose log position is given. It is unknown for those from before `since`.
     pub fn on_outcomes(
         &mut self,
         context: Context,
@@ -274,12 +295,16 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) {
         bug!(DUPLICATE_COMMAND_EXECUTED, outcomes = Outcomes::default());
-        // A leader that succeeds itself sends no outcomes. It returns late requests, even the first one of a term.
+        // A leader that succeeds itself sends no outcomes. It returns late requests, even the first
+        // one of a term.
         if context.leader == Some(context.me) {
             self.forwarder.remember(context.term);
         }
-        let earlier =
-            self.forwarder.sent().iter().filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
+        let earlier = self
+            .forwarder
+            .sent()
+            .iter()
+            .filter(|(_, sent)| sent.term < term && !sent.is_untraceable);
         let unknown_upto = outcomes.unknown_upto.max(self.last_in_snapshot);
         for number in earlier.map(|(number, _)| *number).collect::<Vec<u64>>() {
             let Sent { term, request, .. } = &self.forwarder.sent()[&number];
@@ -293,7 +318,8 @@ impl Forwarding {
                 }
                 None if is_lost => {
                     coverage_points::FORWARDED_AGAIN.reach();
-                    let request = self.forwarder.take(number).expect("it was there a moment ago").request;
+                    let request =
+                        self.forwarder.take(number).expect("it was there a moment ago").request;
                     self.repeat(context.group, request, out);
                 }
                 response => {
@@ -310,7 +336,8 @@ impl Forwarding {
 
     /// Sends a request again that a lost leader had, if it is the first one.
     fn repeat(&mut self, group: GroupId, mut request: RedisRequest, out: &mut Vec<Effect>) {
-        // A blocking command can lose many leaders while it waits. Reads are mostly executed by this node.
+        // A blocking command can lose many leaders while it waits. Reads are mostly executed by
+        // this node.
         if request.is_repeated && !request.may_wait() && !request.body.is_read() {
             return fail(group, request.origin, RequestFailure::TimedOut, out);
         }
@@ -318,9 +345,13 @@ impl Forwarding {
         self.waiting.push(request);
     }
 
-    /// Removes the members whose clients have stopped waiting here, and the members that do not respond. Returns the
-    /// latter.
-    pub fn take_lost_members(&mut self, now: Time, responds: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+    /// Removes the members whose clients have stopped waiting here, and the members that do not
+    /// respond. Returns the latter.
+    pub fn take_lost_members(
+        &mut self,
+        now: Time,
+        responds: impl Fn(NodeId) -> bool,
+    ) -> Vec<NodeId> {
         let mut lost = Vec::new();
         self.waiting_members.retain(|id, until| {
             let is_there = responds(*id);
@@ -359,17 +390,19 @@ impl Forwarding {
         }
     }
 
-    /// Refuses the requests that no leader has, because this node is cut off. An element that must be put back waits.
+    /// Refuses the requests that no leader has, because this node is cut off. An element that must
+    /// be put back waits.
     pub fn refuse_waiting(&mut self, group: GroupId, out: &mut Vec<Effect>) {
-        let is_refused = |request: &mut RedisRequest| !matches!(request.body, ShardRequest::Requeue { .. });
+        let is_refused =
+            |request: &mut RedisRequest| !matches!(request.body, ShardRequest::Requeue { .. });
         for request in self.waiting.extract_if(.., is_refused) {
             coverage_points::REFUSED_NO_MAJORITY.reach();
             fail(group, request.origin, RequestFailure::NoMajority, out);
         }
     }
 
-    /// Handles requests whose deadline has passed or whose leader is gone. To be called every [`CHECK_INTERVAL`] while
-    /// there are requests.
+    /// Handles requests whose deadline has passed or whose leader is gone. To be called every
+    /// [`CHECK_INTERVAL`] while there are requests.
     pub fn check(&mut self, context: Context, out: &mut Vec<Effect>) {
         let Context { now, group, .. } = context;
         self.waiting.extend(self.nearby.take_late(now));
@@ -421,16 +454,23 @@ mod tests {
     fn a_cancellation_can_overtake_its_request() {
         let me = NodeId(1);
         let other = NodeId(2);
-        let context =
-            Context { now: Time::from_millis(1), me, group: GroupId(1), term: Term(1), leader: Some(me) };
+        let context = Context {
+            now: Time::from_millis(1),
+            me,
+            group: GroupId(1),
+            term: Term(1),
+            leader: Some(me),
+        };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
         forwarding.on_cancel(context.group, other, 7, &mut Vec::new());
         let body = command(&["BLPOP", "queue", "0"]);
-        let request = ForwardedRequest { range_end: None, body, timeout_ms: 3_000, seen: LogIndex(0) };
+        let request =
+            ForwardedRequest { range_end: None, body, timeout_ms: 3_000, seen: LogIndex(0) };
         let forward = ForwardId { incarnation: 1, number: 1 };
         // The client of the second request is still there.
         let quorum = Quorum::default();
-        let batch = RequestBatch { term: Term(1), forward, first: 7, quorum, requests: vec![request; 2] };
+        let batch =
+            RequestBatch { term: Term(1), forward, first: 7, quorum, requests: vec![request; 2] };
         let mut effects = Vec::new();
         forwarding.on_requests(context, other, Time(0), batch, &mut effects);
         let [Effect::Send { to, message: refusal, .. }, Effect::Redis { message: accepted, .. }] =
@@ -460,8 +500,8 @@ mod tests {
         ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()])
     }
 
-    /// A member forwards a read if it cannot prove that its data is recent enough. This leader may be partitioned, and
-    /// not know that it was replaced.
+    /// A member forwards a read if it cannot prove that its data is recent enough. This leader may
+    /// be partitioned, and not know that it was replaced.
     #[test]
     fn a_forwarded_read_needs_a_new_proof() {
         let me = NodeId(1);
@@ -476,21 +516,32 @@ mod tests {
         };
         let forward = ForwardId { incarnation: 1, number: 1 };
         let quorum = Quorum::default();
-        let batch = RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
+        let batch =
+            RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
         let mut effects = Vec::new();
-        Forwarding::new(1, SoleLeader::default()).on_requests(context, other, now, batch, &mut effects);
+        Forwarding::new(1, SoleLeader::default()).on_requests(
+            context,
+            other,
+            now,
+            batch,
+            &mut effects,
+        );
         let [Effect::Redis { message: ToMachine::Execute { requests }, .. }] = &effects[..] else {
             panic!("{effects:?}");
         };
         let declared = "[[keyspace]]\nname = \"a\"\ndata = \"redis\"\nlevel = \"sequential\"";
         let mut reads = LocalReads::new(Declarations::parse(declared).unwrap().get("a").unwrap());
         reads.on_proved(now, now);
-        assert!(reads.are_allowed(now, Some(Duration::from_secs(1))), "the data is new enough for that");
+        assert!(
+            reads.are_allowed(now, Some(Duration::from_secs(1))),
+            "the data is new enough for that"
+        );
         assert!(reads.are_allowed(now, None), "clients of this member get any data");
         assert!(!reads.are_allowed(now, requests[0].max_staleness));
     }
 
-    /// The leaders of terms 1 and 2 are lost while they have a write, perhaps because of it. A read does no harm.
+    /// The leaders of terms 1 and 2 are lost while they have a write, perhaps because of it. A read
+    /// does no harm.
     #[test]
     fn a_request_cannot_stop_one_leader_after_the_other() {
         let check = |args: &[&'static str], is_sent_to_third: bool| {
@@ -527,7 +578,11 @@ mod tests {
                     &mut out,
                 );
             }
-            assert_eq!(forwarding.forwarder.sent().len(), usize::from(is_sent_to_third), "{args:?}");
+            assert_eq!(
+                forwarding.forwarder.sent().len(),
+                usize::from(is_sent_to_third),
+                "{args:?}"
+            );
             let failure = Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut };
             assert_eq!(out.contains(&failure), !is_sent_to_third, "{args:?}");
         };
@@ -542,11 +597,20 @@ mod tests {
         let me = NodeId(1);
         let other = NodeId(2);
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
-        let elected = Context { now: Time(1), me, group: GroupId(1), term: Term(2), leader: Some(me) };
-        forwarding.on_outcomes(elected, Term(0), Term(2), LogIndex(1), Outcomes::default(), &mut Vec::new());
+        let elected =
+            Context { now: Time(1), me, group: GroupId(1), term: Term(2), leader: Some(me) };
+        forwarding.on_outcomes(
+            elected,
+            Term(0),
+            Term(2),
+            LogIndex(1),
+            Outcomes::default(),
+            &mut Vec::new(),
+        );
         let mut is_returned = |now_term: u64, term, number| {
             let leader = Some(if now_term.is_multiple_of(2) { me } else { other });
-            let context = Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
+            let context =
+                Context { now: Time(1), me, group: GroupId(1), term: Term(now_term), leader };
             let request = ForwardedRequest {
                 range_end: None,
                 body: command(&["INCR", "a"]),
@@ -556,8 +620,13 @@ mod tests {
             let forward = ForwardId { incarnation: 1, number };
             let quorum = Quorum::default();
             let mut out = Vec::new();
-            let batch =
-                RequestBatch { term: Term(term), forward, first: number, quorum, requests: vec![request] };
+            let batch = RequestBatch {
+                term: Term(term),
+                forward,
+                first: number,
+                quorum,
+                requests: vec![request],
+            };
             forwarding.on_requests(context, other, Time(0), batch, &mut out);
             matches!(out[..], [Effect::Send { .. }])
         };
@@ -570,7 +639,10 @@ mod tests {
         assert!(is_returned(6, 4, 6), "a request of the next term has overtaken it");
         for term in (6..20).step_by(2) {
             assert!(!is_returned(term, term, 10 + term), "it is accepted");
-            assert!(!is_returned(term, 4, 2), "it may have been executed, even if its term is forgotten");
+            assert!(
+                !is_returned(term, 4, 2),
+                "it may have been executed, even if its term is forgotten"
+            );
         }
     }
 
@@ -585,12 +657,20 @@ mod tests {
         };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
         let mut out = Vec::new();
-        let request =
-            |client| RedisRequest::new(Origin::Here(client), command(&["INCR", "a"]), Time(u64::MAX));
+        let request = |client| {
+            RedisRequest::new(Origin::Here(client), command(&["INCR", "a"]), Time(u64::MAX))
+        };
         forwarding.forward(context(0, 1), vec![request(1)], &mut out);
         forwarding.on_snapshot();
         forwarding.forward(context(0, 1), vec![request(2)], &mut out);
-        forwarding.on_outcomes(context(0, 2), Term(0), Term(2), LogIndex(9), Outcomes::default(), &mut out);
+        forwarding.on_outcomes(
+            context(0, 2),
+            Term(0),
+            Term(2),
+            LogIndex(9),
+            Outcomes::default(),
+            &mut out,
+        );
         assert!(
             forwarding.forwarder.sent().values().map(|sent| sent.term.0).eq([1, 2]),
             "the second one is sent again"
@@ -604,8 +684,13 @@ mod tests {
     fn nothing_is_taken_for_clients_of_a_member_that_does_not_respond() {
         let me = NodeId(1);
         let other = NodeId(2);
-        let context =
-            Context { now: Time::from_millis(1), me, group: GroupId(1), term: Term(1), leader: Some(me) };
+        let context = Context {
+            now: Time::from_millis(1),
+            me,
+            group: GroupId(1),
+            term: Term(1),
+            leader: Some(me),
+        };
         let mut forwarding = Forwarding::new(1, SoleLeader::default());
         let send = |forwarding: &mut Forwarding, number, args: &[&'static str]| {
             let request = ForwardedRequest {
@@ -616,8 +701,13 @@ mod tests {
             };
             let forward = ForwardId { incarnation: 1, number };
             let quorum = Quorum::default();
-            let batch =
-                RequestBatch { term: Term(1), forward, first: number, quorum, requests: vec![request] };
+            let batch = RequestBatch {
+                term: Term(1),
+                forward,
+                first: number,
+                quorum,
+                requests: vec![request],
+            };
             forwarding.on_requests(context, other, Time(0), batch, &mut Vec::new());
         };
         send(&mut forwarding, 1, &["LPOP", "queue"]);
@@ -665,7 +755,11 @@ mod tests {
                 forwarding.check(context, &mut out);
                 if !out.is_empty() {
                     let failure = Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut };
-                    assert_eq!((now_ms, &out[..]), (ends_at_ms, &[failure][..]), "{confirmed_ms:?}");
+                    assert_eq!(
+                        (now_ms, &out[..]),
+                        (ends_at_ms, &[failure][..]),
+                        "{confirmed_ms:?}"
+                    );
                     return;
                 }
             }
@@ -706,7 +800,11 @@ mod tests {
             };
             forwarding.forward(context(1, 1, 2), (1..=3).map(request).collect(), &mut out);
             forwarding.check(context(2_000, 2, 3), &mut out);
-            assert_eq!(forwarding.forwarder.sent().len(), 3, "the log has not shown their outcome yet");
+            assert_eq!(
+                forwarding.forwarder.sent().len(),
+                3,
+                "the log has not shown their outcome yet"
+            );
             out.clear();
             let response = ShardResponse::Replies(vec![Reply::Integer(1)]);
             let outcomes = Outcomes {
@@ -726,14 +824,18 @@ mod tests {
             // The former leader does not respond either.
             forwarding.check(context(2_301, 2, 3), &mut out);
             for (sequence, failure) in (2..).zip(expect) {
-                let is_failed =
-                    failure.is_some_and(|failure| out.contains(&Effect::Fail { sequence, failure }));
+                let is_failed = failure
+                    .is_some_and(|failure| out.contains(&Effect::Fail { sequence, failure }));
                 let is_sent = forwarding
                     .forwarder
                     .sent()
                     .values()
                     .any(|sent| sent.request.origin == Origin::Here(sequence));
-                assert_eq!((is_failed, is_sent), (failure.is_some(), failure.is_none()), "{sequence}");
+                assert_eq!(
+                    (is_failed, is_sent),
+                    (failure.is_some(), failure.is_none()),
+                    "{sequence}"
+                );
             }
         };
         check((0, 1), [None, None]);

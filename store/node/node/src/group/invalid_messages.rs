@@ -1,10 +1,12 @@
 //! Ignores messages that no correct member sends.
 //!
-//! **Problem:** a term never decreases, and a committed entry is permanent. A single message with the highest possible
-//! term would make elections impossible forever, and an invalid forwarded command would reach every member.
+//! **Problem:** a term never decreases, and a committed entry is permanent. A single message with
+//! the highest possible term would make elections impossible forever, and an invalid forwarded
+//! command would reach every member.
 //!
-//! **Idea:** such messages are reported and ignored before the Raft core gets them. The same applies to forwarded
-//! commands that were delayed for longer than a client waits, because they would overwrite newer data.
+//! **Idea:** such messages are reported and ignored before the Raft core gets them. The same
+//! applies to forwarded commands that were delayed for longer than a client waits, because they
+//! would overwrite newer data.
 
 use crate::coverage_points;
 use crate::group::Group;
@@ -14,7 +16,8 @@ use quorate_kv::Envelope;
 use quorate_types::{NodeId, Time};
 use std::time::Duration;
 
-/// Each election increases the term by one. With ten elections per second, this many take thirteen years.
+/// Each election increases the term by one. With ten elections per second, this many take thirteen
+/// years.
 pub(super) const TERM_STEP_MAX: u64 = 1 << 32;
 /// About as long as a client waits. Older forwarded commands are dropped.
 const FORWARD_AGE_MAX: Duration = Duration::from_secs(5);
@@ -42,9 +45,14 @@ impl Group {
         self.raft_step(now, raft::Input::Message { from, message }, out);
     }
 
-    /// Members have lost writes or votes. If this replica has what its leader lacks, their data differs, and only this
-    /// one may be complete.
-    pub(crate) fn on_contradiction(&mut self, from: NodeId, what: Contradiction, out: &mut Vec<Effect>) {
+    /// Members have lost writes or votes. If this replica has what its leader lacks, their data
+    /// differs, and only this one may be complete.
+    pub(crate) fn on_contradiction(
+        &mut self,
+        from: NodeId,
+        what: Contradiction,
+        out: &mut Vec<Effect>,
+    ) {
         let group = self.id;
         let differs_at = match what {
             Contradiction::Committed(_) if !self.checkpoints.diverge() => return,
@@ -79,12 +87,12 @@ fn is_of(from: NodeId, proposal: &Proposal) -> bool {
 mod tests {
     use super::{FORWARD_AGE_MAX, TERM_STEP_MAX};
     use crate::{
-        Effect, Group, Input, InvalidMessage, KeysMachine, MachineEffect, MachineInput, PeerMessage,
-        TableSpace,
+        Effect, Group, Input, InvalidMessage, KeysMachine, MachineEffect, MachineInput,
+        PeerMessage, TableSpace,
     };
     use quorate_consensus::raft::{
-        Body, Config, Configuration, Entry, ForwardId, Message, Payload, Proposal, ProposalId, Raft,
-        Restored, Role, SnapshotMeta,
+        Body, Config, Configuration, Entry, ForwardId, Message, Payload, Proposal, ProposalId,
+        Raft, Restored, Role, SnapshotMeta,
     };
     use quorate_kv::watch::{HubOptions, WatchHub};
     use quorate_kv::{Command, Envelope, Kv};
@@ -100,7 +108,8 @@ mod tests {
     fn group(voters: &[NodeId]) -> Group {
         let configuration = Configuration::of_voters(voters.to_vec());
         let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-        let raft = Raft::new(Config::new(ME), Restored { snapshot, ..Restored::default() }, Time(0), 1);
+        let raft =
+            Raft::new(Config::new(ME), Restored { snapshot, ..Restored::default() }, Time(0), 1);
         Group::new(GROUP, raft)
     }
 
@@ -175,7 +184,8 @@ mod tests {
             let mut group = led();
             let id = ProposalId { origin: OTHER, sequence: 1 };
             let proposals = vec![Proposal { id, command: command(OTHER, 1) }];
-            let body = Body::Forward { forward: ForwardId { incarnation: 1, number: 1 }, proposals };
+            let body =
+                Body::Forward { forward: ForwardId { incarnation: 1, number: 1 }, proposals };
             let last = group.raft().last_index();
             let term = group.raft().term();
             receive_after(held_up, &mut group, term, body);
@@ -189,7 +199,8 @@ mod tests {
         let mut check = |command: Bytes, is_taken: bool| {
             let mut group = led();
             number += 1;
-            let proposals = vec![Proposal { id: ProposalId { origin: OTHER, sequence: 1 }, command }];
+            let proposals =
+                vec![Proposal { id: ProposalId { origin: OTHER, sequence: 1 }, command }];
             let body = Body::Forward { forward: ForwardId { incarnation: 1, number }, proposals };
             let last = group.raft().last_index();
             let term = group.raft().term();
@@ -215,9 +226,13 @@ mod tests {
         let entries = vec![Entry { term: Term(1), index: LogIndex(1), payload }];
         let mut effects = Vec::new();
         machine.step(Time(1), MachineInput::Apply { entries }, &mut effects).expect("it continues");
-        let is_report =
-            |effect: &MachineEffect| matches!(effect, MachineEffect::Skipped { index: LogIndex(1), .. });
+        let is_report = |effect: &MachineEffect| {
+            matches!(effect, MachineEffect::Skipped { index: LogIndex(1), .. })
+        };
         assert!(effects.iter().any(is_report));
-        assert_eq!((machine.view().applied().0, machine.view().state_hash()), (LogIndex(1), before));
+        assert_eq!(
+            (machine.view().applied().0, machine.view().state_hash()),
+            (LogIndex(1), before)
+        );
     }
 }

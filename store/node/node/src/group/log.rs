@@ -9,12 +9,13 @@ use quorate_consensus::raft::{self, LogWrite, WriteId};
 use quorate_types::{NodeId, Time};
 use std::time::Duration;
 
-/// The log gets the commit index this long after an entry is applied. A log without other writes needs a sync for it.
+/// The log gets the commit index this long after an entry is applied. A log without other writes
+/// needs a sync for it.
 const COMMIT_RECORD_DELAY: Duration = Duration::from_millis(250);
 
 impl Group {
-    /// Sends a write to the log. If the write is acknowledged immediately, the messages that wait for it are sent at
-    /// once.
+    /// Sends a write to the log. If the write is acknowledged immediately, the messages that wait
+    /// for it are sent at once.
     pub(crate) fn append(
         &mut self,
         now: Time,
@@ -28,7 +29,8 @@ impl Group {
             then.into_iter().map(|(to, message)| (to, PeerMessage::Raft(message))).collect();
         let mut sent = Vec::new();
         let has_learners = !self.raft.configuration().learners().is_empty();
-        let acknowledges = |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log, has_learners);
+        let acknowledges =
+            |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log, has_learners);
         let is_acknowledged = self.unsynced.as_mut().is_some_and(acknowledges);
         if is_acknowledged {
             coverage_points::ACKNOWLEDGED_FROM_MEMORY.reach();
@@ -46,7 +48,8 @@ impl Group {
         }
     }
 
-    /// Informs the log if its first entries are no longer needed, or if other members need other ones.
+    /// Informs the log if its first entries are no longer needed, or if other members need other
+    /// ones.
     pub(crate) fn compact_log(&mut self, out: &mut Vec<Effect>) {
         let upto = self.raft.droppable_index().max(self.compacted.0);
         let retention = self.raft.retention();
@@ -56,7 +59,8 @@ impl Group {
         }
     }
 
-    /// Entries were applied. With their commit index in the log, a restart applies them again without a majority.
+    /// Entries were applied. With their commit index in the log, a restart applies them again
+    /// without a majority.
     pub(super) fn plan_commit_record(&mut self, now: Time) {
         // A majority can lose what it has acknowledged from memory.
         if self.unsynced.is_none() {
@@ -67,7 +71,8 @@ impl Group {
     /// Passes the commit index to the log, if that is due.
     pub(super) fn record_commit(&mut self, now: Time, out: &mut Vec<Effect>) {
         let is_due = self.record_commit_at.take_if(|at| *at <= now).is_some();
-        // After a failure, the log on disk can have other entries. A forced recovery counts only with its snapshot.
+        // After a failure, the log on disk can have other entries. A forced recovery counts only
+        // with its snapshot.
         if is_due && self.unsynced.is_none() && !self.disk_failed && !self.raft.is_installing() {
             out.push(Effect::RecordCommit { group: self.id, index: self.raft.commit() });
         }

@@ -9,7 +9,12 @@ use quorate_types::Time;
 use std::sync::Arc;
 
 impl Group {
-    pub(super) fn on_members(&mut self, now: Time, list: &Arc<ClusterMetadata>, out: &mut Vec<Effect>) {
+    pub(super) fn on_members(
+        &mut self,
+        now: Time,
+        list: &Arc<ClusterMetadata>,
+        out: &mut Vec<Effect>,
+    ) {
         self.lost.extend(&list.lost);
         self.backup_reach.set(now, &list.backup.cut_off);
         self.set_non_members(now, list);
@@ -35,7 +40,8 @@ impl Group {
 
     /// Does the next step of a membership change, if one is due.
     pub(super) fn reconcile_members(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let applies_own_term = self.raft.role() == Role::Leader && self.applied_term == self.raft.term();
+        let applies_own_term =
+            self.raft.role() == Role::Leader && self.applied_term == self.raft.term();
         if let Some(target) = self.reconciler.step(now, applies_own_term, self.raft.configuration())
             && !self.splits.is_unsettled()
         {

@@ -29,7 +29,9 @@ use crate::group::non_members::NonMembers;
 use crate::group::pending::Pending;
 use crate::group::reads::Reads;
 use crate::group::unsynced::Unsynced;
-use crate::input::{ChunkRequest, Effect, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest};
+use crate::input::{
+    ChunkRequest, Effect, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
+};
 use crate::lane::Topic;
 use crate::peer::PeerMessage;
 use crate::status::ShardStatus;
@@ -58,8 +60,8 @@ pub struct Group {
     checkpoints: Checkpoints,
     disk_failed: bool,
     applied_term: Term,
-    /// Log time minus this node's time, in ns. The leader of this term knows it after its machine has applied an
-    /// entry of the term.
+    /// Log time minus this node's time, in ns. The leader of this term knows it after its machine
+    /// has applied an entry of the term.
     pub(crate) clock_offset_ns: Option<(Term, i64)>,
     /// A time of this node and the wall clock then, while there is a continuous backup.
     wall_clock: Option<(Time, i64)>,
@@ -146,7 +148,12 @@ impl Group {
             applied: self.raft.applied(),
             pending_requests: self.pending.len() + self.reads.len(),
             agreed: self.checkpoints.agreed(),
-            caught_up: members.learners().iter().copied().filter(|id| self.raft.has_caught_up(*id)).collect(),
+            caught_up: members
+                .learners()
+                .iter()
+                .copied()
+                .filter(|id| self.raft.has_caught_up(*id))
+                .collect(),
             members,
             followers: self.raft.followers(),
             damage: self.damage(),
@@ -166,7 +173,8 @@ impl Group {
             forwarding,
             self.reconciler.next_deadline(),
         ];
-        let announcement = self.non_members.next_deadline().filter(|_| !self.is_quiescent(Topic::Leaders));
+        let announcement =
+            self.non_members.next_deadline().filter(|_| !self.is_quiescent(Topic::Leaders));
         let others = [self.raft_deadline(), announcement, self.splits.due_at];
         own.into_iter().chain(others).flatten().min()
     }
@@ -198,7 +206,10 @@ impl Group {
                 self.on_redis_message(now, from, sent_at, message, out);
             }
             // For shards without a leader.
-            Input::Peer { .. } | Input::Wait { .. } | Input::Suspected { .. } | Input::LogGrown { .. } => {}
+            Input::Peer { .. }
+            | Input::Wait { .. }
+            | Input::Suspected { .. }
+            | Input::LogGrown { .. } => {}
             Input::FromMachine { message, .. } => self.on_machine_message(now, message, out),
             Input::Redis { requests, .. } => self.on_redis_requests(now, requests, out),
             Input::Requests { writes, reads, .. } => self.on_requests(now, writes, reads, out),
@@ -217,12 +228,13 @@ impl Group {
                 self.raft_step(now, raft::Input::LogRead { to, first, entries }, out);
             }
             Input::SnapshotRead { to, chunk, .. } => {
-                let input = match chunk.filter(|chunk| chunk.sequence > 0 || !self.splits.is_unsettled()) {
-                    Some(SnapshotChunk { meta, sequence, data, last }) => {
-                        raft::Input::SnapshotRead { to, meta, sequence, data, last }
-                    }
-                    None => raft::Input::SnapshotReadFailed { to },
-                };
+                let input =
+                    match chunk.filter(|chunk| chunk.sequence > 0 || !self.splits.is_unsettled()) {
+                        Some(SnapshotChunk { meta, sequence, data, last }) => {
+                            raft::Input::SnapshotRead { to, meta, sequence, data, last }
+                        }
+                        None => raft::Input::SnapshotReadFailed { to },
+                    };
                 self.raft_step(now, input, out);
             }
             Input::SnapshotStored { index, sequence, .. } => {
@@ -243,7 +255,9 @@ impl Group {
                 }
             }
             Input::Unreachable { members } => self.on_unreachable(now, members, out),
-            Input::Stalled { duration } => self.raft_step(now, raft::Input::Stalled { duration }, out),
+            Input::Stalled { duration } => {
+                self.raft_step(now, raft::Input::Stalled { duration }, out)
+            }
             Input::Tick { .. } => self.on_tick(now, out),
         }
     }
@@ -255,9 +269,9 @@ impl Group {
         reads: Vec<ReadRequest>,
         out: &mut Vec<Effect>,
     ) {
-        writes
-            .iter_mut()
-            .for_each(|write| write.envelope.unix_ms = self.unix_ms(now).or(write.envelope.unix_ms));
+        writes.iter_mut().for_each(|write| {
+            write.envelope.unix_ms = self.unix_ms(now).or(write.envelope.unix_ms)
+        });
         let refusal = |this: &Self, require_leader: bool| {
             if this.checkpoints.has_diverged() {
                 Some(RequestFailure::Corrupt)
@@ -275,7 +289,10 @@ impl Group {
         };
         for WriteRequest { envelope, deadline, require_leader } in writes {
             let ProposalId { origin, sequence } = envelope.id;
-            assert!(origin == self.me && sequence != NO_WAITER, "the outcome of a write needs its request");
+            assert!(
+                origin == self.me && sequence != NO_WAITER,
+                "the outcome of a write needs its request"
+            );
             if let Some(failure) = refusal(self, require_leader) {
                 out.push(Effect::Fail { sequence, failure });
                 continue;
@@ -341,7 +358,9 @@ impl Group {
         self.report_acknowledged(now, out);
         if leader_changed {
             let leads = self.raft.role() == Role::Leader;
-            self.preferred_leader.iter_mut().for_each(|preferred| preferred.on_new_leader(now, leads));
+            self.preferred_leader
+                .iter_mut()
+                .for_each(|preferred| preferred.on_new_leader(now, leads));
             self.on_new_leader(now, out);
             self.check_forwarded(now, out);
             bug!(RETRY_WITHOUT_PROOF, self.pending.requeue_before(self.raft.term()));
@@ -366,10 +385,15 @@ impl Group {
                     self.serve_reads(sequences, out);
                 }
             }
-            raft::Effect::ReadRejected { id, reason } => self.on_read_rejected(now, id, reason, out),
+            raft::Effect::ReadRejected { id, reason } => {
+                self.on_read_rejected(now, id, reason, out)
+            }
             raft::Effect::Rejected { ids, reason } => self.on_rejected(now, &ids, reason, out),
             raft::Effect::ReadLog { to, first, last, max_bytes } => {
-                out.push(Effect::ReadLog { group, request: LogRequest { to, first, last, max_bytes } });
+                out.push(Effect::ReadLog {
+                    group,
+                    request: LogRequest { to, first, last, max_bytes },
+                });
             }
             raft::Effect::ReadSnapshot { to, index, sequence } => {
                 let members = self.raft.first_configuration();
@@ -388,7 +412,13 @@ impl Group {
         }
     }
 
-    fn on_rejected(&mut self, now: Time, ids: &[ProposalId], reason: Rejection, out: &mut Vec<Effect>) {
+    fn on_rejected(
+        &mut self,
+        now: Time,
+        ids: &[ProposalId],
+        reason: Rejection,
+        out: &mut Vec<Effect>,
+    ) {
         if ids.iter().any(|id| id.sequence == NO_WAITER) {
             self.on_internal_rejected(out);
         }
@@ -397,7 +427,10 @@ impl Group {
                 Rejection::Overloaded => {
                     coverage_points::REFUSED_OVERLOADED.reach();
                     if self.pending.remove(id.sequence) {
-                        out.push(Effect::Fail { sequence: id.sequence, failure: RequestFailure::Overloaded });
+                        out.push(Effect::Fail {
+                            sequence: id.sequence,
+                            failure: RequestFailure::Overloaded,
+                        });
                     }
                 }
                 Rejection::NotLeader { .. } | Rejection::Transferring | Rejection::DiskFailed => {
@@ -437,13 +470,19 @@ impl Group {
         self.delete_data(now, out);
     }
 
-    fn on_checkpoint(&mut self, index: LogIndex, hash: quorate_types::StateHash, out: &mut Vec<Effect>) {
+    fn on_checkpoint(
+        &mut self,
+        index: LogIndex,
+        hash: quorate_types::StateHash,
+        out: &mut Vec<Effect>,
+    ) {
         let verdict = self.checkpoints.record_own(index, hash);
         self.on_comparison(verdict, out);
         if self.raft.role() == Role::Leader {
             let group = self.id;
             let me = self.me;
-            let message = PeerMessage::Checkpoint { index, hash, version: ClusterVersion::SUPPORTED };
+            let message =
+                PeerMessage::Checkpoint { index, hash, version: ClusterVersion::SUPPORTED };
             let others = self.raft.configuration().members().filter(|to| *to != me);
             out.extend(others.map(|to| Effect::Send { to, group, message: message.clone() }));
         }
@@ -468,11 +507,22 @@ impl Group {
         let id = ProposalId { origin: self.me, sequence: NO_WAITER };
         let log_time_ns = self.log_time_ns(now).unwrap_or(0);
         let command =
-            Envelope { id, log_time_ns, unix_ms: self.unix_ms(now), ..Envelope::by_node(command) }.encode();
-        self.raft_step(now, raft::Input::Propose { proposals: vec![Proposal { id, command }] }, out);
+            Envelope { id, log_time_ns, unix_ms: self.unix_ms(now), ..Envelope::by_node(command) }
+                .encode();
+        self.raft_step(
+            now,
+            raft::Input::Propose { proposals: vec![Proposal { id, command }] },
+            out,
+        );
     }
 
-    fn on_archived(&mut self, now: Time, upto: Option<LogIndex>, unix_ms: i64, out: &mut Vec<Effect>) {
+    fn on_archived(
+        &mut self,
+        now: Time,
+        upto: Option<LogIndex>,
+        unix_ms: i64,
+        out: &mut Vec<Effect>,
+    ) {
         self.wall_clock = upto.map(|_| (now, unix_ms));
         self.raft.set_archived(upto);
         self.compact_log(out);
@@ -487,7 +537,13 @@ impl Group {
         self.compact_log(out);
     }
 
-    fn on_snapshot_stored(&mut self, now: Time, index: LogIndex, sequence: u64, out: &mut Vec<Effect>) {
+    fn on_snapshot_stored(
+        &mut self,
+        now: Time,
+        index: LogIndex,
+        sequence: u64,
+        out: &mut Vec<Effect>,
+    ) {
         let applied = self.raft.applied();
         self.raft_step(now, raft::Input::SnapshotStored { index, sequence }, out);
         if self.raft.applied() > applied {
@@ -505,8 +561,9 @@ impl Group {
         }
     }
 
-    /// Without a disk, this member cannot accept entries, so it cannot learn the outcome of any request, even if
-    /// another leader executes it. The same applies if the machine has failed: the log would grow without limit.
+    /// Without a disk, this member cannot accept entries, so it cannot learn the outcome of any
+    /// request, even if another leader executes it. The same applies if the machine has failed: the
+    /// log would grow without limit.
     fn on_failed(&mut self, now: Time, out: &mut Vec<Effect>) {
         self.disk_failed = true;
         self.raft_step(now, raft::Input::DiskFailed, out);
@@ -515,7 +572,8 @@ impl Group {
 
     /// Ends the requests whose deadline has passed.
     fn expire(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let unsent = if self.disk_failed { RequestFailure::DiskFailed } else { RequestFailure::NotApplied };
+        let unsent =
+            if self.disk_failed { RequestFailure::DiskFailed } else { RequestFailure::NotApplied };
         for expired in self.pending.expire(now) {
             let (failure, coverage_point) = if expired.may_be_done {
                 (RequestFailure::TimedOut, coverage_points::EXPIRED_MAYBE_DONE)

@@ -1,7 +1,8 @@
 //! Stale reads on a node that has no replica of their shard (ADR 0048).
 //!
-//! **Problem:** the leader can be far away, although a neighbor has the data. **Idea:** the read goes to the nearest
-//! replica, together with its bound. If that one refuses or does not respond, the leader gets the read.
+//! **Problem:** the leader can be far away, although a neighbor has the data. **Idea:** the read
+//! goes to the nearest replica, together with its bound. If that one refuses or does not respond,
+//! the leader gets the read.
 //!
 //! **Invariant:** only the machine of a replica decides whether its data is fresh enough.
 
@@ -30,7 +31,8 @@ struct SentRead {
 #[derive(Default)]
 pub(crate) struct NearbyReads {
     pub proximity: Proximity,
-    /// The other nodes that should have a replica, and until when each is avoided. Each node starts with another one.
+    /// The other nodes that should have a replica, and until when each is avoided. Each node starts
+    /// with another one.
     replicas: Vec<(NodeId, Time)>,
     sent: BTreeMap<u64, SentRead>,
 }
@@ -53,17 +55,21 @@ impl NearbyReads {
         self.sent.len()
     }
 
-    /// The nearest replica that probably responds. A follower is better than an equally near leader, whose reads wait
-    /// for the writes before them.
+    /// The nearest replica that probably responds. A follower is better than an equally near
+    /// leader, whose reads wait for the writes before them.
     pub fn nearest(
         &self,
         now: Time,
         leader: Option<NodeId>,
         is_reached: impl Fn(NodeId) -> bool,
     ) -> Option<NodeId> {
-        let usable =
-            self.replicas.iter().filter(|(id, avoided_until)| *avoided_until <= now && is_reached(*id));
-        usable.map(|(id, _)| *id).min_by_key(|id| (self.proximity.distance(*id), Some(*id) == leader))
+        let usable = self
+            .replicas
+            .iter()
+            .filter(|(id, avoided_until)| *avoided_until <= now && is_reached(*id));
+        usable
+            .map(|(id, _)| *id)
+            .min_by_key(|id| (self.proximity.distance(*id), Some(*id) == leader))
     }
 
     pub fn send(
@@ -101,9 +107,15 @@ impl NearbyReads {
     /// Takes the reads whose replicas have not responded in time.
     pub fn take_late(&mut self, now: Time) -> Vec<RedisRequest> {
         let mut late = Vec::new();
-        let numbers: Vec<u64> =
-            self.sent.iter().filter(|(_, sent)| sent.until <= now).map(|(number, _)| *number).collect();
-        for SentRead { request, to, .. } in numbers.iter().filter_map(|number| self.sent.remove(number)) {
+        let numbers: Vec<u64> = self
+            .sent
+            .iter()
+            .filter(|(_, sent)| sent.until <= now)
+            .map(|(number, _)| *number)
+            .collect();
+        for SentRead { request, to, .. } in
+            numbers.iter().filter_map(|number| self.sent.remove(number))
+        {
             self.replicas
                 .iter_mut()
                 .filter(|(id, _)| *id == to)

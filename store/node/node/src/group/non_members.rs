@@ -1,9 +1,10 @@
 //! Nodes that have no copy of a group.
 //!
-//! **Problem:** clients connect to any node, but a group can be on a few nodes only. The others cannot learn its leader
-//! from the log, nor the outcomes of requests to a lost leader. **Idea:** the leader notifies them, at once and then
-//! every second. They forward requests to it, as followers do. They also respond, so that the leader knows whether
-//! their clients still wait. Once all agree, the [heartbeats of their lanes](crate::heartbeats) replace these messages.
+//! **Problem:** clients connect to any node, but a group can be on a few nodes only. The others
+//! cannot learn its leader from the log, nor the outcomes of requests to a lost leader. **Idea:**
+//! the leader notifies them, at once and then every second. They forward requests to it, as
+//! followers do. They also respond, so that the leader knows whether their clients still wait. Once
+//! all agree, the [heartbeats of their lanes](crate::heartbeats) replace these messages.
 
 use super::Group;
 use crate::forwarded::send;
@@ -106,8 +107,8 @@ impl Group {
         let placement = list.placement(self.id);
         self.non_members.list = placement.map(|_| list.clone());
         self.non_members.responded_at.retain(|id, _| list.present.contains_key(id));
-        self.non_members.placed_on =
-            placement.map(|placement| Configuration::of_voters(placement.nodes.iter().copied().collect()));
+        self.non_members.placed_on = placement
+            .map(|placement| Configuration::of_voters(placement.nodes.iter().copied().collect()));
         self.non_members.is_one = placement.is_some_and(|placement| !placement.contains(self.me));
         self.non_members.announce_at = placement.map(|_| now);
     }
@@ -118,16 +119,19 @@ impl Group {
         self.non_members.is_one && !self.raft.possible_members().contains(&self.me)
     }
 
-    /// The nodes that this one must reach although it has no copy: the members that the leader has announced. Without a
-    /// leader, any removed node may still keep the group.
+    /// The nodes that this one must reach although it has no copy: the members that the leader has
+    /// announced. Without a leader, any removed node may still keep the group.
     pub(crate) fn needed_elsewhere(&self) -> Vec<NodeId> {
         match &self.non_members.hint {
             Some(hint) => hint.members.members().chain([hint.leader]).collect(),
-            None => self.non_members.list.iter().flat_map(|list| list.removed.keys().copied()).collect(),
+            None => {
+                self.non_members.list.iter().flat_map(|list| list.removed.keys().copied()).collect()
+            }
         }
     }
 
-    /// Deletes the copy of this node if other nodes keep the group now, and no quorum needs this one.
+    /// Deletes the copy of this node if other nodes keep the group now, and no quorum needs this
+    /// one.
     pub(super) fn delete_data(&mut self, now: Time, out: &mut Vec<Effect>) {
         let raft = &self.raft;
         let has_applied_all = raft.applied() == raft.commit() && raft.commit() > LogIndex(0);
@@ -138,19 +142,26 @@ impl Group {
         }
     }
 
-    /// The newest known term, and its leader. The term of a core that is not a member says nothing about the group.
+    /// The newest known term, and its leader. The term of a core that is not a member says nothing
+    /// about the group.
     #[must_use]
     pub fn leader(&self) -> (Term, Option<NodeId>) {
         let term = self.raft.term();
         let leader = self.raft.leader();
         let is_newer = |hint: &LeaderHint| leader.is_none() || hint.term > term;
-        match self.non_members.hint.as_ref().filter(|hint| !self.is_voter(self.me) && is_newer(hint)) {
+        match self
+            .non_members
+            .hint
+            .as_ref()
+            .filter(|hint| !self.is_voter(self.me) && is_newer(hint))
+        {
             Some(hint) => (hint.term, Some(hint.leader)),
             None => (term, leader),
         }
     }
 
-    /// The newest members that this node knows; none if it has no copy, and no leader has announced them.
+    /// The newest members that this node knows; none if it has no copy, and no leader has announced
+    /// them.
     pub(super) fn members(&self) -> Configuration {
         let own = self.raft.configuration();
         match &self.non_members.hint {
@@ -164,25 +175,28 @@ impl Group {
         self.raft.configuration().is_voter(id)
     }
 
-    /// The next step of this leader towards these members. While a shard moves, the old members stay until the new ones
-    /// have caught up. A leader that is to leave stays a voter until it has tried to hand over. During its own
-    /// removal, it accepts no writes.
+    /// The next step of this leader towards these members. While a shard moves, the old members
+    /// stay until the new ones have caught up. A leader that is to leave stays a voter until it has
+    /// tried to hand over. During its own removal, it accepts no writes.
     pub(super) fn step_towards(&mut self, target: Configuration) -> raft::Input {
         let present = self.raft.configuration();
         let has_caught_up = |id: &NodeId| self.raft.has_caught_up(*id);
         if self.non_members.list.is_none() {
             return raft::Input::ChangeMembers { target };
         }
-        let mut successors = target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
+        let mut successors =
+            target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
         let term = Some(self.raft.term());
-        let mut must_hand_over = !target.voters().contains(&self.me) && self.non_members.handed_over != term;
+        let mut must_hand_over =
+            !target.voters().contains(&self.me) && self.non_members.handed_over != term;
         if must_hand_over && let Some(to) = successors.next().copied() {
             self.non_members.handed_over = term;
             return raft::Input::TransferLeadership { to };
         }
         bug!(LEADER_REMOVES_ITSELF, must_hand_over = false);
         if target.voters().iter().all(|id| present.is_voter(*id) || has_caught_up(id)) {
-            let voters = target.voters().iter().copied().chain(must_hand_over.then_some(self.me)).collect();
+            let voters =
+                target.voters().iter().copied().chain(must_hand_over.then_some(self.me)).collect();
             let target = Configuration::new(voters, Vec::new(), target.learners().to_vec());
             return raft::Input::ChangeMembers { target };
         }
@@ -198,7 +212,8 @@ impl Group {
         nodes.filter(|id| *id != self.me && !self.is_voter(*id)).collect()
     }
 
-    /// What this leader has announced, or what this node has accepted. `None` if the next announcement has an effect.
+    /// What this leader has announced, or what this node has accepted. `None` if the next
+    /// announcement has an effect.
     pub(super) fn claim_about_leader(&self) -> Option<Claim> {
         self.non_members.list.as_ref()?;
         if self.raft.role() == Role::Leader {
@@ -239,7 +254,8 @@ impl Group {
         }
     }
 
-    /// A member that has just left gets no more heartbeats. Its clients must not wait for the next announcement.
+    /// A member that has just left gets no more heartbeats. Its clients must not wait for the next
+    /// announcement.
     pub(super) fn announce_members(&mut self, now: Time, out: &mut Vec<Effect>) {
         reach!(
             "node: a leader announced its members because one has left",
@@ -247,7 +263,9 @@ impl Group {
                 && self.non_members.announced.members().any(|id| !self.raft.configuration().contains(id))
         );
         bug!(LEAVER_UNINFORMED, return);
-        if self.raft.role() == Role::Leader && self.raft.configuration() != &self.non_members.announced {
+        if self.raft.role() == Role::Leader
+            && self.raft.configuration() != &self.non_members.announced
+        {
             self.on_new_leader(now, out);
         }
     }
@@ -279,16 +297,24 @@ impl Group {
         self.delete_data(now, out);
     }
 
-    /// A node without a copy has responded. If it still believes that it is a member, it gets the entry without it.
-    pub(super) fn on_present(&mut self, now: Time, from: NodeId, is_uninformed: bool, out: &mut Vec<Effect>) {
+    /// A node without a copy has responded. If it still believes that it is a member, it gets the
+    /// entry without it.
+    pub(super) fn on_present(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        is_uninformed: bool,
+        out: &mut Vec<Effect>,
+    ) {
         self.non_members.on_response(from, now);
         if is_uninformed {
             self.raft_step(now, raft::Input::InformRemoved { id: from }, out);
         }
     }
 
-    /// Sends the nodes without a copy the outcomes of their requests to earlier leaders. They do not learn them from
-    /// any other member. If the message is lost, they report an unknown outcome.
+    /// Sends the nodes without a copy the outcomes of their requests to earlier leaders. They do
+    /// not learn them from any other member. If the message is lost, they report an unknown
+    /// outcome.
     pub(super) fn send_outcomes(
         &self,
         seen: LogIndex,
@@ -325,20 +351,25 @@ mod tests {
         let term = Term(1);
         let configuration = Configuration::of_voters(vec![me, leader]);
         let snapshot = SnapshotMeta { configuration, ..SnapshotMeta::default() };
-        let raft = Raft::new(Config::new(me), Restored { snapshot, ..Restored::default() }, Time(0), 1);
+        let raft =
+            Raft::new(Config::new(me), Restored { snapshot, ..Restored::default() }, Time(0), 1);
         let mut group = Group::new(id, raft);
         group.non_members.is_one = true;
         let mut deletes = |input| {
             let mut effects = Vec::new();
             group.step(Time(1), input, &mut effects);
-            effects
-                .iter()
-                .any(|effect| matches!(effect, Effect::Redis { message: ToMachine::DeleteData { .. }, .. }))
+            effects.iter().any(|effect| {
+                matches!(effect, Effect::Redis { message: ToMachine::DeleteData { .. }, .. })
+            })
         };
         let payload = Payload::Configuration(Configuration::of_voters(vec![leader]));
         let entries = vec![Entry { index, term, payload }];
-        let body =
-            Body::Append { previous_index: LogIndex(0), previous_term: Term(0), entries, commit: index };
+        let body = Body::Append {
+            previous_index: LogIndex(0),
+            previous_term: Term(0),
+            entries,
+            commit: index,
+        };
         let message = PeerMessage::Raft(Message { term, body });
         assert!(!deletes(Input::Peer { from: leader, group: id, message, sent_at: Time(1) }));
         assert!(deletes(Input::Applied {

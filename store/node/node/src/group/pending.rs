@@ -1,13 +1,14 @@
 //! The writes of this node's clients that wait for their log entries.
 //!
-//! **Problem:** a leader can fail while proposals are on their way. Their clients must neither lose a write nor have it
-//! executed twice.
+//! **Problem:** a leader can fail while proposals are on their way. Their clients must neither lose
+//! a write nor have it executed twice.
 //!
 //! **Idea:** a proposal can enter the log only in the term for which it was sent (see
-//! [`Body::Forward`](quorate_consensus::raft::Body::Forward)). So if this node has applied an entry of a later term,
-//! but not the proposal, then no log contains it, and it can be sent again. Until then, its outcome is unknown. After a
-//! snapshot, this is no longer certain: the snapshot may contain the effect of a proposal, but not its outcome. So the
-//! proposals sent before it end with an unknown outcome.
+//! [`Body::Forward`](quorate_consensus::raft::Body::Forward)). So if this node has applied an entry
+//! of a later term, but not the proposal, then no log contains it, and it can be sent again. Until
+//! then, its outcome is unknown. After a snapshot, this is no longer certain: the snapshot may
+//! contain the effect of a proposal, but not its outcome. So the proposals sent before it end with
+//! an unknown outcome.
 //!
 //! **Invariant:** a proposal is sent again only if no log can contain it, or after a rejection.
 
@@ -79,14 +80,15 @@ impl Pending {
         }
         self.len_bytes += command.len();
         self.unsent += 1;
-        let before =
-            self.requests.insert(sequence, Request { command, deadline, sent: None, is_stamped: false });
+        let before = self
+            .requests
+            .insert(sequence, Request { command, deadline, sent: None, is_stamped: false });
         assert!(before.is_none(), "sequence {sequence} is used twice");
         true
     }
 
-    /// Marks all unsent requests as sent in `term`, and returns them in order. They contain the log time if it is
-    /// known.
+    /// Marks all unsent requests as sent in `term`, and returns them in order. They contain the log
+    /// time if it is known.
     pub fn send_all(&mut self, term: Term, log_time_ns: Option<u64>) -> Vec<Proposal> {
         let mut proposals = Vec::with_capacity(self.unsent);
         if self.unsent == 0 {
@@ -96,8 +98,8 @@ impl Pending {
         for (sequence, request) in self.requests.iter_mut().rev() {
             if request.sent.is_none() {
                 request.sent = Some(term);
-                // The time of an earlier leadership must not be used again, because another leader's clock may have
-                // been ahead.
+                // The time of an earlier leadership must not be used again, because another
+                // leader's clock may have been ahead.
                 let mut must_stamp = log_time_ns.is_some() || request.is_stamped;
                 reach!(
                     "node: a request had the time of an earlier leadership",
@@ -130,8 +132,8 @@ impl Pending {
         }
     }
 
-    /// This node has applied an entry of `term`. No log contains the remaining requests that were sent in earlier
-    /// terms.
+    /// This node has applied an entry of `term`. No log contains the remaining requests that were
+    /// sent in earlier terms.
     pub fn requeue_before(&mut self, term: Term) {
         for request in self.requests.values_mut() {
             if request.sent.is_some_and(|sent| sent < term) {
@@ -142,8 +144,8 @@ impl Pending {
         }
     }
 
-    /// A snapshot has replaced the state of this node and may have skipped entries. Removes all sent requests, because
-    /// their outcomes can no longer be known.
+    /// A snapshot has replaced the state of this node and may have skipped entries. Removes all
+    /// sent requests, because their outcomes can no longer be known.
     pub fn take_sent(&mut self) -> Vec<u64> {
         self.take(|request| request.sent.is_some())
     }
@@ -177,7 +179,10 @@ impl Pending {
             .requests
             .iter()
             .filter(|(_, request)| due(request))
-            .map(|(sequence, request)| Expired { sequence: *sequence, may_be_done: request.sent.is_some() })
+            .map(|(sequence, request)| Expired {
+                sequence: *sequence,
+                may_be_done: request.sent.is_some(),
+            })
             .collect();
         for request in &expired {
             self.remove(request.sequence);
@@ -224,7 +229,8 @@ mod tests {
         let mut sent = |term, time_ns| {
             pending.requeue_before(Term(term));
             let proposals = pending.send_all(Term(term), time_ns);
-            let envelopes = proposals.into_iter().map(|proposal| Envelope::decode(proposal.command).unwrap());
+            let envelopes =
+                proposals.into_iter().map(|proposal| Envelope::decode(proposal.command).unwrap());
             envelopes.map(|envelope| envelope.log_time_ns).collect::<Vec<_>>()
         };
         assert_eq!(sent(1, None), [0]);
@@ -261,7 +267,10 @@ mod tests {
         assert!(pending.insert(2, Bytes::new(), Time(2)));
         assert_eq!(
             pending.expire(Time(2)),
-            [Expired { sequence: 1, may_be_done: true }, Expired { sequence: 2, may_be_done: false }]
+            [
+                Expired { sequence: 1, may_be_done: true },
+                Expired { sequence: 2, may_be_done: false }
+            ]
         );
         assert!(pending.is_empty() && !pending.has_unsent());
     }

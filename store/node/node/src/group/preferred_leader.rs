@@ -8,7 +8,8 @@ use quorate_types::{Time, bug, reach};
 impl Group {
     /// Whether this leader will hand over when its turn comes.
     pub(super) fn has_better_leader(&self) -> bool {
-        let mut better = self.preferred_leader.iter().flat_map(|preferred| preferred.better_than(self.me));
+        let mut better =
+            self.preferred_leader.iter().flat_map(|preferred| preferred.better_than(self.me));
         self.backup_reach.avoids(self.me, self.raft.configuration().voters())
             || better.any(|id| self.raft.configuration().is_voter(*id) && self.raft.is_active(*id))
     }
@@ -19,8 +20,9 @@ impl Group {
             return;
         }
         let voters = self.raft.configuration().voters();
-        if let Some(to) =
-            self.backup_reach.successor(now, self.me, voters, |member| self.raft.has_caught_up(member))
+        if let Some(to) = self
+            .backup_reach
+            .successor(now, self.me, voters, |member| self.raft.has_caught_up(member))
         {
             return self.raft_step(now, raft::Input::TransferLeadership { to }, out);
         }

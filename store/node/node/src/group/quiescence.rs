@@ -1,6 +1,7 @@
 //! When a group can leave its periodic messages to the [heartbeats of its lane](crate::heartbeats).
 //!
-//! **Invariant:** before a group takes a step that depends on when it has heard its partners, it gets those times.
+//! **Invariant:** before a group takes a step that depends on when it has heard its partners, it
+//! gets those times.
 
 use super::Group;
 use crate::coverage_points;
@@ -12,15 +13,17 @@ use crate::redis_messages::ToGroup;
 use quorate_consensus::raft::{Body, Entry, Message, Payload, Role};
 use quorate_types::{NodeId, Time, bug, reach};
 
-/// A group is idle after this many of the longest election timeouts without requests. So claims rarely change.
+/// A group is idle after this many of the longest election timeouts without requests. So claims
+/// rarely change.
 const IDLE_AFTER_TIMEOUTS: u32 = 2;
-/// A quiescent leader still gets a tick after this many times `snapshot_retry`. It then renews the retention of the
-/// log.
+/// A quiescent leader still gets a tick after this many times `snapshot_retry`. It then renews the
+/// retention of the log.
 const TICK_AFTER_RETRIES: u32 = 15;
 
 #[derive(Default)]
 pub(super) struct Quiescence {
-    /// When it last had a request or a command. An election does not count, so that many of them leave no load behind.
+    /// When it last had a request or a command. An election does not count, so that many of them
+    /// leave no load behind.
     active_at: Option<Time>,
     /// For each [`Topic`].
     topics: [Standing; 2],
@@ -68,15 +71,26 @@ impl Group {
     }
 
     /// Call this before each step.
-    pub(crate) fn prepare_step(&mut self, now: Time, input: &Input, heartbeats: &mut [Heartbeats; 2]) {
+    pub(crate) fn prepare_step(
+        &mut self,
+        now: Time,
+        input: &Input,
+        heartbeats: &mut [Heartbeats; 2],
+    ) {
         let mut needs_contact = self.quiescence.topics[Topic::Replication as usize].claim.is_some();
         match input {
             Input::Requests { .. }
-            | Input::FromMachine { message: ToGroup::Propose { .. } | ToGroup::ConfirmRead { .. }, .. } => {
+            | Input::FromMachine {
+                message: ToGroup::Propose { .. } | ToGroup::ConfirmRead { .. },
+                ..
+            } => {
                 self.quiescence.active_at = Some(now);
             }
             Input::Peer {
-                message: PeerMessage::Raft(Message { body: Body::PreVote { .. } | Body::Vote { .. }, .. }),
+                message:
+                    PeerMessage::Raft(Message {
+                        body: Body::PreVote { .. } | Body::Vote { .. }, ..
+                    }),
                 ..
             } => needs_contact = true,
             Input::Tick { .. } | Input::Members { .. } => {
@@ -111,7 +125,12 @@ impl Group {
         }
     }
 
-    pub(crate) fn set_claim(&mut self, topic: Topic, claim: Option<Claim>, heartbeats: &mut [Heartbeats; 2]) {
+    pub(crate) fn set_claim(
+        &mut self,
+        topic: Topic,
+        claim: Option<Claim>,
+        heartbeats: &mut [Heartbeats; 2],
+    ) {
         let partners = if claim.is_some() { self.partners(topic) } else { Vec::new() };
         let standing = &mut self.quiescence.topics[topic as usize];
         let heartbeats = &mut heartbeats[topic as usize];
@@ -125,8 +144,9 @@ impl Group {
             return self.claim_about_leader();
         }
         let idle_after = self.raft.config().election_timeout_max * IDLE_AFTER_TIMEOUTS;
-        (self.quiescence.active_at.is_none_or(|at| at + idle_after <= now) && self.raft.is_settled())
-            .then(|| Claim { term: self.raft.term(), state: self.raft.last_index().0 })
+        (self.quiescence.active_at.is_none_or(|at| at + idle_after <= now)
+            && self.raft.is_settled())
+        .then(|| Claim { term: self.raft.term(), state: self.raft.last_index().0 })
     }
 
     fn partners(&self, topic: Topic) -> Vec<NodeId> {
@@ -146,7 +166,9 @@ impl Group {
 
     /// Counts the last claim of a peer as a message of this group.
     pub(crate) fn hear(&mut self, now: Time, topic: Topic, from: NodeId, heard: Option<Heard>) {
-        let Some(Heard { claim: Some(claim), at, .. }) = heard.filter(|_| !self.lost.contains(&from)) else {
+        let Some(Heard { claim: Some(claim), at, .. }) =
+            heard.filter(|_| !self.lost.contains(&from))
+        else {
             return;
         };
         match topic {
@@ -155,7 +177,8 @@ impl Group {
         }
     }
 
-    /// Decides whether the group is quiescent. A leader ignores dead members, if the others are a quorum.
+    /// Decides whether the group is quiescent. A leader ignores dead members, if the others are a
+    /// quorum.
     pub(crate) fn review(&mut self, now: Time, topic: Topic, heartbeats: &[Heartbeats; 2]) {
         self.hear_partners(now, topic, heartbeats);
         let Standing { claim: claim @ Some(_), partners, is_quiescent: was_quiescent } =
@@ -172,9 +195,9 @@ impl Group {
         let mut partners = partners.iter().copied();
         let is_quiescent = match (topic, self.leads()) {
             (_, false) => partners.all(agrees),
-            (Topic::Leaders, true) => {
-                partners.all(|id| agrees(id) || heard(id).is_none() && !self.non_members.is_active(now, id))
-            }
+            (Topic::Leaders, true) => partners.all(|id| {
+                agrees(id) || heard(id).is_none() && !self.non_members.is_active(now, id)
+            }),
             (Topic::Replication, true) => {
                 let is_dead = |id| heard(id).is_none() && !self.raft.is_active(id);
                 partners.all(|id| agrees(id) && self.raft.has_replicated_to(id) || is_dead(id))
@@ -189,7 +212,8 @@ impl Group {
         self.quiescence.topics[topic as usize].is_quiescent = is_quiescent;
     }
 
-    /// Confirms a round of the leader without a step. Returns false if it must be handled as a heartbeat.
+    /// Confirms a round of the leader without a step. Returns false if it must be handled as a
+    /// heartbeat.
     pub(crate) fn confirm(&mut self, now: Time, from: NodeId, round: ReadRound) -> bool {
         let mut confirms =
             self.raft.only_confirms(from, round.term, round.commit) && !self.lost.contains(&from);

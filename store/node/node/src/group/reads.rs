@@ -1,7 +1,8 @@
 //! The reads of this node's clients that wait until this replica is known to be recent enough.
 //!
-//! The Raft core confirms many reads at once: all that arrived while the driver collected its inputs are one batch. The
-//! result is also valid for later reads that accept some staleness. While there are such reads, it is renewed in time.
+//! The Raft core confirms many reads at once: all that arrived while the driver collected its
+//! inputs are one batch. The result is also valid for later reads that accept some staleness. While
+//! there are such reads, it is renewed in time.
 
 use crate::coverage_points;
 use crate::group::{Group, RETRY_INTERVAL};
@@ -48,7 +49,8 @@ impl Reads {
         }
         coverage_points::STALE_READ_SERVED.reach();
         let newest = self.rounds.starts().next_back().map(|(_, at)| at);
-        self.must_renew |= !self.staleness.is_fresh(now, max) && !Staleness::of(newest).is_fresh(now, max);
+        self.must_renew |=
+            !self.staleness.is_fresh(now, max) && !Staleness::of(newest).is_fresh(now, max);
         true
     }
 
@@ -104,7 +106,11 @@ impl Reads {
 impl Group {
     /// The newest view is recent enough for these reads.
     pub(super) fn serve_reads(&self, sequences: Vec<u64>, out: &mut Vec<Effect>) {
-        out.push(Effect::ReadReady { group: self.id, sequences, staleness: self.reads.staleness() });
+        out.push(Effect::ReadReady {
+            group: self.id,
+            sequences,
+            staleness: self.reads.staleness(),
+        });
     }
 
     pub(super) fn on_read_rejected(
@@ -173,7 +179,10 @@ mod tests {
         assert!(reads.is_ready(Time(51), &stale), "no read waits for the next confirmation");
         let second = reads.next_batch(Time(51)).expect("a confirmation is needed");
         assert!(reads.is_ready(Time(100), &stale) && reads.next_batch(Time(100)).is_none());
-        assert!(!reads.is_ready(Time(101), &stale), "the age counts from the request for the confirmation");
+        assert!(
+            !reads.is_ready(Time(101), &stale),
+            "the age counts from the request for the confirmation"
+        );
         assert!(reads.serve(Time(110), second).is_empty());
         assert!(reads.is_ready(Time(150), &stale) && !reads.is_ready(Time(151), &stale));
     }

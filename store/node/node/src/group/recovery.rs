@@ -43,9 +43,12 @@ impl Group {
     pub(super) fn on_recover(&mut self, now: Time, order: Order, out: &mut Vec<Effect>) {
         let own = self.report();
         let (term, index) = order.start;
-        let mut is_valid = own.is_stranded && own.last == order.last && own.term < term && own.last.1 < index;
+        let mut is_valid =
+            own.is_stranded && own.last == order.last && own.term < term && own.last.1 < index;
         bug!(LATE_RECOVERY_ORDER, is_valid = true);
-        let Some(forwarding) = self.forwarding.as_mut().filter(|_| is_valid && order.node == self.me) else {
+        let Some(forwarding) =
+            self.forwarding.as_mut().filter(|_| is_valid && order.node == self.me)
+        else {
             return;
         };
         forwarding.on_snapshot();

@@ -1,5 +1,5 @@
-//! The Raft group's side of its Redis machine: it proposes entries, confirms that this node leads, and exchanges
-//! requests with other members.
+//! The Raft group's side of its Redis machine: it proposes entries, confirms that this node leads,
+//! and exchanges requests with other members.
 
 use super::nearby_reads::{may_be_stale, received};
 use crate::coverage_points;
@@ -16,15 +16,15 @@ use quorate_types::{NO_WAITER, NodeId, RequestFailure, Term, Time};
 const ROUND: u64 = 1 << 63;
 
 impl Group {
-    /// The group serves Redis clients, and its machine has the same `sole_leader` and `range_end`. `seed` differs from
-    /// start to start.
+    /// The group serves Redis clients, and its machine has the same `sole_leader` and `range_end`.
+    /// `seed` differs from start to start.
     pub fn serve_redis(&mut self, seed: u64, sole_leader: SoleLeader, range_end: crate::RangeEnd) {
         self.splits.range_end = range_end;
         self.forwarding = Some(Forwarding::new(seed, sole_leader));
     }
 
-    /// Call this after each step of the core, before its effects let other nodes vote. From then on, the machine must
-    /// know that this node is not the only voter any more.
+    /// Call this after each step of the core, before its effects let other nodes vote. From then
+    /// on, the machine must know that this node is not the only voter any more.
     pub(crate) fn update_sole_leader(&self) {
         if let Some(forwarding) = &self.forwarding {
             forwarding.sole_leader.set(self.raft.leads_alone().then(|| self.raft.term()));
@@ -33,11 +33,19 @@ impl Group {
 
     fn forwarding_context(&self, now: Time) -> Context {
         let (term, leader) = self.leader();
-        Context { now, me: self.me, group: self.id, term, leader: leader.filter(|_| !self.is_cut_off()) }
+        Context {
+            now,
+            me: self.me,
+            group: self.id,
+            term,
+            leader: leader.filter(|_| !self.is_cut_off()),
+        }
     }
 
     pub(super) fn leads_in(&self, term: Term) -> bool {
-        self.raft.role() == Role::Leader && self.raft.term() == term && !self.checkpoints.has_diverged()
+        self.raft.role() == Role::Leader
+            && self.raft.term() == term
+            && !self.checkpoints.has_diverged()
     }
 
     /// Requests that this node's machine does not execute, because another node leads.
@@ -48,8 +56,9 @@ impl Group {
         out: &mut Vec<Effect>,
     ) {
         let context = self.forwarding_context(now);
-        let is_stale =
-            |request: &RedisRequest| matches!(request.origin, Origin::Here(_)) && may_be_stale(request);
+        let is_stale = |request: &RedisRequest| {
+            matches!(request.origin, Origin::Here(_)) && may_be_stale(request)
+        };
         // With a replica here, the machine has tried that one.
         let reads_nearby = requests.iter().any(is_stale) && self.is_elsewhere();
         let Some(forwarding) = &mut self.forwarding else { return };
@@ -65,12 +74,19 @@ impl Group {
         self.schedule_forwarding_check(now);
     }
 
-    pub(crate) fn on_machine_message(&mut self, now: Time, message: ToGroup, out: &mut Vec<Effect>) {
+    pub(crate) fn on_machine_message(
+        &mut self,
+        now: Time,
+        message: ToGroup,
+        out: &mut Vec<Effect>,
+    ) {
         let context = self.forwarding_context(now);
-        if let ToGroup::Propose { term, .. } | ToGroup::ConfirmRead { term: Some(term), .. } = message
+        if let ToGroup::Propose { term, .. } | ToGroup::ConfirmRead { term: Some(term), .. } =
+            message
             && !self.leads_in(term)
         {
-            // The machine will learn of the new term or leader, and then knows that this was too late.
+            // The machine will learn of the new term or leader, and then knows that this was too
+            // late.
             return;
         }
         let Some(forwarding) = &mut self.forwarding else { return };
@@ -86,12 +102,16 @@ impl Group {
                 forwarded::send(self.id, to, RedisMessage::ScriptRuns { number }, out);
             }
             ToGroup::Persist { index } => out.push(Effect::Persist { group: self.id, index }),
-            ToGroup::Offered => out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer }),
+            ToGroup::Offered => {
+                out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer })
+            }
             ToGroup::Accepted { at, campaigns } => self.on_accepted(now, at, campaigns, out),
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {
                 forwarding.on_outcomes(context, Term(0), term, seen, outcomes, out);
-                of_others.into_iter().for_each(|outcomes| self.send_outcomes(seen, term, outcomes, out));
+                of_others
+                    .into_iter()
+                    .for_each(|outcomes| self.send_outcomes(seen, term, outcomes, out));
                 self.schedule_forwarding_check(now);
             }
             ToGroup::Propose { entry, number, .. } => {
@@ -100,7 +120,8 @@ impl Group {
                 let proposals = vec![Proposal { id, command: entry }];
                 self.raft_step(now, raft::Input::Propose { proposals }, out);
                 if let Some(forwarding) = &mut self.forwarding {
-                    forwarding.appended = forwarding.proposing.take().unwrap_or(forwarding.appended);
+                    forwarding.appended =
+                        forwarding.proposing.take().unwrap_or(forwarding.appended);
                 }
             }
             ToGroup::ConfirmRead { round, .. } => {
@@ -143,7 +164,9 @@ impl Group {
             RedisMessage::Cancel { number } => forwarding.on_cancel(self.id, from, number, out),
             RedisMessage::ScriptRuns { number } => forwarding.on_script_runs(context, number),
             RedisMessage::Leads { term, members } => self.on_leads(now, from, term, members, out),
-            RedisMessage::Present { is_uninformed } => self.on_present(now, from, is_uninformed, out),
+            RedisMessage::Present { is_uninformed } => {
+                self.on_present(now, from, is_uninformed, out)
+            }
             RedisMessage::Outcomes { term, since, seen, outcomes } => {
                 forwarding.on_outcomes(context, since, term, seen, outcomes, out);
                 self.schedule_forwarding_check(now);
@@ -151,9 +174,12 @@ impl Group {
         }
     }
 
-    /// The core rejected an entry that has no request number. If the machine proposed it, it must know.
+    /// The core rejected an entry that has no request number. If the machine proposed it, it must
+    /// know.
     pub(crate) fn on_internal_rejected(&mut self, out: &mut Vec<Effect>) {
-        if let Some(number) = self.forwarding.as_mut().and_then(|forwarding| forwarding.proposing.take()) {
+        if let Some(number) =
+            self.forwarding.as_mut().and_then(|forwarding| forwarding.proposing.take())
+        {
             out.push(Effect::Redis { group: self.id, message: ToMachine::Rejected { number } });
         }
     }
@@ -168,7 +194,8 @@ impl Group {
         true
     }
 
-    /// Returns whether the read belongs to the machine. The newest round is repeated, and counts for the earlier ones.
+    /// Returns whether the read belongs to the machine. The newest round is repeated, and counts
+    /// for the earlier ones.
     pub(crate) fn on_round_rejected(&mut self, now: Time, id: ReadId, reason: Rejection) -> bool {
         if id.0 & ROUND == 0 {
             return false;

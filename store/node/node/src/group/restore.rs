@@ -1,10 +1,10 @@
 //! Combines the log and the tables on disk into the state with which a group starts.
 //!
-//! Log and tables are synced at different times, so either can be ahead after a crash. The log is kept until the tables
-//! are durable, so missing entries can always be applied again. But the tables can also be ahead of the whole log,
-//! because entries are applied as soon as a quorum has them, and a leader's snapshot is installed before the log is
-//! reset. For the same reason, the log can still contain entries that were replaced: the write that replaced them was
-//! lost.
+//! Log and tables are synced at different times, so either can be ahead after a crash. The log is
+//! kept until the tables are durable, so missing entries can always be applied again. But the
+//! tables can also be ahead of the whole log, because entries are applied as soon as a quorum has
+//! them, and a leader's snapshot is installed before the log is reset. For the same reason, the log
+//! can still contain entries that were replaced: the write that replaced them was lost.
 
 use crate::coverage_points;
 use quorate_consensus::raft::{Entry, HardState, LogWrite, Restored, SnapshotMeta};
@@ -23,9 +23,9 @@ pub struct RecoveredLog {
     pub commit: LogIndex,
 }
 
-/// The state with which a core starts, for this log and [the position of the tables](crate::StoredState::at). If there
-/// is also a [`LogWrite`], it must be written before the core starts. It resets the log, so the tables must be durable
-/// before that.
+/// The state with which a core starts, for this log and [the position of the
+/// tables](crate::StoredState::at). If there is also a [`LogWrite`], it must be written before the
+/// core starts. It resets the log, so the tables must be durable before that.
 #[must_use]
 pub fn restore(log: RecoveredLog, stored: SnapshotMeta) -> (Restored, Option<LogWrite>) {
     let RecoveredLog { mut hard_state, snapshot, entries, commit } = log;
@@ -35,9 +35,11 @@ pub fn restore(log: RecoveredLog, stored: SnapshotMeta) -> (Restored, Option<Log
     // Tables that end before the log starts are lost. The core fetches them.
     if applied <= snapshot.index || entries.iter().any(agrees) {
         bug!(APPLY_TWICE_AFTER_RESTART, applied = snapshot.index);
-        // The log and the machine agree up to this position. It is committed, so no leader can replace it.
+        // The log and the machine agree up to this position. It is committed, so no leader can
+        // replace it.
         let committed = applied.max(commit);
-        let restored = Restored { hard_state, snapshot, entries, applied, committed, ..Restored::default() };
+        let restored =
+            Restored { hard_state, snapshot, entries, applied, committed, ..Restored::default() };
         return (restored, None);
     }
     coverage_points::LOG_RESET.reach();
@@ -55,7 +57,8 @@ pub fn restore(log: RecoveredLog, stored: SnapshotMeta) -> (Restored, Option<Log
         hard_state: Some(hard_state),
         entries: Vec::new(),
     };
-    let restored = Restored { hard_state, snapshot, applied, committed: applied, ..Restored::default() };
+    let restored =
+        Restored { hard_state, snapshot, applied, committed: applied, ..Restored::default() };
     (restored, Some(reset))
 }
 
@@ -67,19 +70,27 @@ mod tests {
     };
     use quorate_types::{LogIndex, NodeId, Term};
 
-    /// The log has term 5 and the entries 11 and 12 of term 3. The tables are at `applied` of term `term`. Checks the
-    /// start and the length of the restored log, its term, and whether it is reset.
+    /// The log has term 5 and the entries 11 and 12 of term 3. The tables are at `applied` of term
+    /// `term`. Checks the start and the length of the restored log, its term, and whether it is
+    /// reset.
     fn check(applied: u64, term: u64, expect: (u64, usize, u64, bool)) {
         let entry = |index| Entry { term: Term(3), index: LogIndex(index), payload: Payload::NoOp };
         let log = RecoveredLog {
             hard_state: HardState { term: Term(5), vote: Some(NodeId(1)) },
-            snapshot: SnapshotMeta { index: LogIndex(10), term: Term(3), ..SnapshotMeta::default() },
+            snapshot: SnapshotMeta {
+                index: LogIndex(10),
+                term: Term(3),
+                ..SnapshotMeta::default()
+            },
             entries: vec![entry(11), entry(12)],
             commit: LogIndex(11),
         };
-        let stored = SnapshotMeta { index: LogIndex(applied), term: Term(term), ..SnapshotMeta::default() };
+        let stored =
+            SnapshotMeta { index: LogIndex(applied), term: Term(term), ..SnapshotMeta::default() };
         let (restored, write) = restore(log, stored);
-        let Restored { hard_state, snapshot, entries, applied: restored_applied, committed, .. } = restored;
+        let Restored {
+            hard_state, snapshot, entries, applied: restored_applied, committed, ..
+        } = restored;
         assert_eq!((restored_applied, committed), (LogIndex(applied), LogIndex(applied.max(11))));
         assert_eq!(hard_state.vote.is_some(), hard_state.term == Term(5), "a new term has no vote");
         if let Some(write) = &write {

@@ -1,11 +1,14 @@
 //! The part of a Raft group in a split, as its parent or its child.
 //!
-//! **Problem:** when the parent commits a split, only its leader may have applied it. If the other replicas then
-//! skipped the entry with a snapshot, or left the group, the data of the child would have one copy.
+//! **Problem:** when the parent commits a split, only its leader may have applied it. If the other
+//! replicas then skipped the entry with a snapshot, or left the group, the data of the child would
+//! have one copy.
 //!
-//! **Idea:** the child reports to the catalog that it has committed an entry. Then a quorum has its data on disk.
+//! **Idea:** the child reports to the catalog that it has committed an entry. Then a quorum has its
+//! data on disk.
 //!
-//! **Invariant:** until then, a parent that has applied the split begins no snapshot and no change of members.
+//! **Invariant:** until then, a parent that has applied the split begins no snapshot and no change
+//! of members.
 
 use super::Group;
 use crate::RangeEnd;
@@ -19,7 +22,8 @@ use std::time::Duration;
 
 /// How often a leader repeats its step of a split.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// How long a leader waits until all nodes have opened the child. Requests at the others wait for that.
+/// How long a leader waits until all nodes have opened the child. Requests at the others wait for
+/// that.
 const OPENING_MAX: Duration = Duration::from_secs(1);
 /// How long an empty replica waits for the state of its parent, before it needs a snapshot.
 const OFFER_MAX: Duration = Duration::from_secs(1);
@@ -54,18 +58,28 @@ impl Group {
         self.splits.is_child && self.raft.last_index() == LogIndex(0)
     }
 
-    pub(super) fn follow_splits(&mut self, now: Time, list: &ClusterMetadata, out: &mut Vec<Effect>) {
+    pub(super) fn follow_splits(
+        &mut self,
+        now: Time,
+        list: &ClusterMetadata,
+        out: &mut Vec<Effect>,
+    ) {
         let has_split = |entry: &&CatalogEntry| !entry.splits.is_empty();
-        let Some(entry) = list.catalog.keyspaces.get(&self.id.keyspace()).filter(has_split) else { return };
+        let Some(entry) = list.catalog.keyspaces.get(&self.id.keyspace()).filter(has_split) else {
+            return;
+        };
         let splitting = entry.splitting.map(usize::from);
-        self.splits.complete = entry.splits.iter().filter(|shard| Some(*shard) != splitting).collect();
+        self.splits.complete =
+            entry.splits.iter().filter(|shard| Some(*shard) != splitting).collect();
         // The parent may have made its offer before this shard was opened.
-        let was_child = std::mem::replace(&mut self.splits.is_child, entry.splits.contains(self.id.number()));
+        let was_child =
+            std::mem::replace(&mut self.splits.is_child, entry.splits.contains(self.id.number()));
         if !was_child && self.awaits_offer() {
             out.push(Effect::Redis { group: self.id, message: ToMachine::AcceptOffer });
         }
         let pending = entry.pending_split(self.id.keyspace());
-        let pending = pending.and_then(|(parent, child)| [parent, child].contains(&self.id).then_some(child));
+        let pending =
+            pending.and_then(|(parent, child)| [parent, child].contains(&self.id).then_some(child));
         if std::mem::replace(&mut self.splits.pending, pending) != pending {
             self.splits.due_at = pending.map(|_| now + OPENING_MAX);
         }
@@ -80,7 +94,9 @@ impl Group {
 
     /// Does the next step of a split, if one is due.
     pub(super) fn advance_split(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let Some(child) = self.splits.pending.filter(|_| self.splits.due_at <= Some(now)) else { return };
+        let Some(child) = self.splits.pending.filter(|_| self.splits.due_at <= Some(now)) else {
+            return;
+        };
         self.splits.due_at = Some(now + INTERVAL);
         if self.raft.role() != Role::Leader || self.applied_term != self.raft.term() {
             return;
@@ -92,8 +108,8 @@ impl Group {
         });
     }
 
-    /// Whether a message waits for the first state of this replica. Otherwise, a follower that applies a split a moment
-    /// after its leader would get a snapshot.
+    /// Whether a message waits for the first state of this replica. Otherwise, a follower that
+    /// applies a split a moment after its leader would get a snapshot.
     pub(super) fn holds_back(&mut self, now: Time, from: NodeId, message: &Message) -> bool {
         if !self.awaits_offer() || !matches!(message.body, Body::Append { .. }) {
             return false;

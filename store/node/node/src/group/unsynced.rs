@@ -1,14 +1,16 @@
 //! Acknowledges entries before they are on disk.
 //!
-//! **Problem:** a keyspace can declare that acknowledged writes only need to be in the memory of a quorum. But terms
-//! and votes must always be on disk, and the disk must not fall behind without limit.
+//! **Problem:** a keyspace can declare that acknowledged writes only need to be in the memory of a
+//! quorum. But terms and votes must always be on disk, and the disk must not fall behind without
+//! limit.
 //!
-//! **Idea:** a write that only contains commands is acknowledged as soon as it is sent to the log, with all earlier
-//! ones, unless the log is too slow.
+//! **Idea:** a write that only contains commands is acknowledged as soon as it is sent to the log,
+//! with all earlier ones, unless the log is too slow.
 //!
-//! **Invariant:** terms, votes, members, snapshots and the steps of cross-shard transactions are on disk before they,
-//! or anything after them, are acknowledged. So is the first entry of each leader. Otherwise, a power failure could
-//! bring back a decision of an earlier leader, after this one has reported to other shards that there is none.
+//! **Invariant:** terms, votes, members, snapshots and the steps of cross-shard transactions are on
+//! disk before they, or anything after them, are acknowledged. So is the first entry of each
+//! leader. Otherwise, a power failure could bring back a decision of an earlier leader, after this
+//! one has reported to other shards that there is none.
 
 use crate::machine::redis::RedisEntry;
 use quorate_consensus::raft::{Entry, LogWrite, Payload, WriteId};
@@ -40,14 +42,16 @@ struct PendingSync {
 }
 
 impl Unsynced {
-    /// For a group that has written to its log without this. Its next write waits for the disk, and so for those.
+    /// For a group that has written to its log without this. Its next write waits for the disk, and
+    /// so for those.
     pub(crate) fn after_other_writes() -> Unsynced {
         Unsynced { follows_others: true, ..Unsynced::default() }
     }
 
-    /// Adds a write that is sent to the log. Returns whether it is acknowledged immediately, with all earlier writes.
-    /// It is not if the group `has_learners`: they know what is committed but have no vote, so they could not prevent
-    /// the election of a leader that has lost committed entries.
+    /// Adds a write that is sent to the log. Returns whether it is acknowledged immediately, with
+    /// all earlier writes. It is not if the group `has_learners`: they know what is committed but
+    /// have no vote, so they could not prevent the election of a leader that has lost committed
+    /// entries.
     pub(crate) fn acknowledges(
         &mut self,
         now: Time,

@@ -1,8 +1,8 @@
 //! Notices when the disk is too slow for a short election.
 //!
-//! **Problem:** a handover is an election. On a saturated disk, it leaves the group without a leader for several
-//! election timeouts. **Idea:** after a slow vote, the balancing of leaders waits until writes are fast again, or until
-//! the group has been idle for a while.
+//! **Problem:** a handover is an election. On a saturated disk, it leaves the group without a
+//! leader for several election timeouts. **Idea:** after a slow vote, the balancing of leaders
+//! waits until writes are fast again, or until the group has been idle for a while.
 
 use quorate_consensus::raft::WriteId;
 use quorate_types::Time;
@@ -32,7 +32,9 @@ impl VoteTimer {
 
     /// All writes up to `synced` are durable. One that has taken longer than `limit` was slow.
     pub fn on_synced(&mut self, now: Time, synced: WriteId, limit: Duration) {
-        let Some((_, written_at)) = self.pending.take_if(|(write, _)| *write <= synced) else { return };
+        let Some((_, written_at)) = self.pending.take_if(|(write, _)| *write <= synced) else {
+            return;
+        };
         if now.since(written_at) > limit {
             self.slow_until = now + SLOW_FOR;
             self.fast_writes = 0;

@@ -1,13 +1,13 @@
 //! Sends messages along their routes, and repeats those that a broken link has lost.
 //!
-//! **Problem:** a node needs more than a second to notice a broken link. Most protocols repeat their messages, but a
-//! forwarded request and its response are sent only once. Their client would wait until its deadline. **Idea:** the
-//! node keeps the bytes of its latest requests and responses, and sends them again when their route changes. Receivers
-//! ignore duplicates.
+//! **Problem:** a node needs more than a second to notice a broken link. Most protocols repeat
+//! their messages, but a forwarded request and its response are sent only once. Their client would
+//! wait until its deadline. **Idea:** the node keeps the bytes of its latest requests and
+//! responses, and sends them again when their route changes. Receivers ignore duplicates.
 //!
-//! **Invariant:** a request is repeated only to the process that it was first sent to, and never if its sender was told
-//! that it was [not sent](PeerMessage::unsent). A request that took a detour is not repeated, because its relay could
-//! still deliver it to a later process.
+//! **Invariant:** a request is repeated only to the process that it was first sent to, and never if
+//! its sender was told that it was [not sent](PeerMessage::unsent). A request that took a detour is
+//! not repeated, because its relay could still deliver it to a later process.
 
 use super::monitor::Route;
 use crate::coverage_points;
@@ -53,7 +53,8 @@ pub struct Detours {
 impl Peer {
     fn keep(&mut self, kept: Kept, body: &[u8]) {
         let [older, newer] = &mut self.generations;
-        let is_old = newer.messages.first().is_some_and(|first| kept.at.since(first.at) >= KEPT_FOR);
+        let is_old =
+            newer.messages.first().is_some_and(|first| kept.at.since(first.at) >= KEPT_FOR);
         if is_old || newer.bytes.len() >= KEPT_LEN_BYTES {
             std::mem::swap(older, newer);
             newer.messages.clear();
@@ -74,10 +75,9 @@ impl Peer {
     /// Oldest first.
     fn kept(&self) -> impl Iterator<Item = (&Kept, &[u8])> {
         self.generations.iter().flat_map(|generation| {
-            generation
-                .messages
-                .iter()
-                .scan(&generation.bytes[..], |rest, kept| Some((kept, rest.split_off(..kept.len_bytes)?)))
+            generation.messages.iter().scan(&generation.bytes[..], |rest, kept| {
+                Some((kept, rest.split_off(..kept.len_bytes)?))
+            })
         })
     }
 }
@@ -89,8 +89,8 @@ impl Detours {
         Detours { me, bootstrap_id: 0, peers: BTreeMap::new() }
     }
 
-    /// Sets the routes, and the bootstrap id of the cluster. Returns the repeated messages, each with the node to which
-    /// it must be sent directly.
+    /// Sets the routes, and the bootstrap id of the cluster. Returns the repeated messages, each
+    /// with the node to which it must be sent directly.
     pub fn set_routes(
         &mut self,
         now: Time,
@@ -114,8 +114,15 @@ impl Detours {
                 coverage_points::REPEATED_ON_NEW_ROUTE.reach();
                 let priority = Priority::Bulk;
                 let body = Bytes::copy_from_slice(body);
-                let envelope =
-                    Envelope { from, to, bootstrap_id, incarnation, priority, is_pubsub: false, body };
+                let envelope = Envelope {
+                    from,
+                    to,
+                    bootstrap_id,
+                    incarnation,
+                    priority,
+                    is_pubsub: false,
+                    body,
+                };
                 repeated.push((route.via.unwrap_or(to), PeerMessage::Envelope(envelope)));
             }
         }
@@ -148,9 +155,19 @@ impl Detours {
         message.is_sent_once() && message.data_len_bytes() < KEPT_LEN_BYTES
     }
 
-    /// A message with the encoding `body` was sent, directly or not. `is_queued` is false if it has not left this node.
-    pub fn keep(&mut self, now: Time, to: NodeId, message: &PeerMessage, body: &[u8], is_queued: bool) {
-        let Some(peer) = self.peers.get_mut(&to).filter(|_| Detours::may_keep(message)) else { return };
+    /// A message with the encoding `body` was sent, directly or not. `is_queued` is false if it has
+    /// not left this node.
+    pub fn keep(
+        &mut self,
+        now: Time,
+        to: NodeId,
+        message: &PeerMessage,
+        body: &[u8],
+        is_queued: bool,
+    ) {
+        let Some(peer) = self.peers.get_mut(&to).filter(|_| Detours::may_keep(message)) else {
+            return;
+        };
         let incarnation = peer.route.incarnation.filter(|_| message.is_request());
         if !message.is_request() || is_queued && incarnation.is_some() && peer.route.via.is_none() {
             peer.keep(Kept { at: now, incarnation, len_bytes: body.len() }, body);
@@ -168,12 +185,18 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     fn request() -> PeerMessage {
-        let body = Body::Forward { forward: ForwardId { incarnation: 1, number: 1 }, proposals: Vec::new() };
+        let body = Body::Forward {
+            forward: ForwardId { incarnation: 1, number: 1 },
+            proposals: Vec::new(),
+        };
         PeerMessage::Raft(Message { term: Term(1), body })
     }
 
     fn response() -> PeerMessage {
-        PeerMessage::Redis(RedisMessage::Response { number: 1, response: Err(RequestFailure::Overloaded) })
+        PeerMessage::Redis(RedisMessage::Response {
+            number: 1,
+            response: Err(RequestFailure::Overloaded),
+        })
     }
 
     /// Returns the first byte of each repeated message, and the process that it is for.
@@ -205,7 +228,13 @@ mod tests {
         route(&mut detours, 0, None, Some(7));
         detours.keep(at(0), PEER, &request(), &[1], true);
         detours.keep(at(500), PEER, &request(), b"its sender tries again", false);
-        detours.keep(at(500), PEER, &PeerMessage::LowDisk { max_delete_len_bytes: 0 }, b"not needed", true);
+        detours.keep(
+            at(500),
+            PEER,
+            &PeerMessage::LowDisk { max_delete_len_bytes: 0 },
+            b"not needed",
+            true,
+        );
         detours.keep(at(500), PEER, &response(), &[2, 0], false);
         assert_eq!(route(&mut detours, 1_000, None, Some(8)), []);
         assert_eq!(route(&mut detours, 1_500, Some(3), Some(8)), [(1, Some(7)), (2, None)]);

@@ -1,9 +1,11 @@
 //! Finds out which links work, and chooses relays.
 //!
-//! A link *works* if this node is connected to the peer, gets its reports, and these say that the peer gets the reports
-//! of this node. So a link that is broken in one direction is avoided in both.
+//! A link *works* if this node is connected to the peer, gets its reports, and these say that the
+//! peer gets the reports of this node. So a link that is broken in one direction is avoided in
+//! both.
 //!
-//! **Invariant:** only the time in which this node runs counts. After a pause, it does not blame its links.
+//! **Invariant:** only the time in which this node runs counts. After a pause, it does not blame
+//! its links.
 
 use crate::coverage_points;
 use crate::link_report::Report;
@@ -17,10 +19,11 @@ use std::time::Duration;
 const REPORT_INTERVAL: Duration = Duration::from_millis(300);
 /// A link is broken after this time without a report.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A detour begins once a relay has reached the peer for this long, and this node has not. All nodes notice a crash or
-/// a start of the peer within this time, so these cause no detours.
+/// A detour begins once a relay has reached the peer for this long, and this node has not. All
+/// nodes notice a crash or a start of the peer within this time, so these cause no detours.
 const CONFIRMATION: Duration = Duration::from_millis(500);
-/// A detour ends once the link has worked for this long. The time doubles each time that the link breaks again soon.
+/// A detour ends once the link has worked for this long. The time doubles each time that the link
+/// breaks again soon.
 const HOLD_DOWN: Duration = Duration::from_secs(2);
 const HOLD_DOWN_MAX: Duration = Duration::from_secs(16);
 /// A link that has worked for this long has the shortest hold-down time again.
@@ -29,7 +32,8 @@ const STABLE_AFTER: Duration = Duration::from_secs(30);
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(2);
 /// The unit of [`Distances`].
 const DISTANCE_STEP_MS: u128 = 20;
-/// A new peer has this much longer, because the members of a cluster do not start at the same moment.
+/// A new peer has this much longer, because the members of a cluster do not start at the same
+/// moment.
 const START_MAX: Duration = Duration::from_secs(3);
 
 /// What the driver knows about the connections to a peer.
@@ -139,7 +143,8 @@ impl Link {
         } else if self.avoidable_since.is_some_and(|since| now.since(since) >= CONFIRMATION) {
             coverage_points::DETOUR_BEGUN.reach();
             let is_flapping = self.returned_at.is_some_and(|at| now.since(at) < STABLE_AFTER);
-            self.hold_down = if is_flapping { HOLD_DOWN_MAX.min(2 * self.hold_down) } else { HOLD_DOWN };
+            self.hold_down =
+                if is_flapping { HOLD_DOWN_MAX.min(2 * self.hold_down) } else { HOLD_DOWN };
             self.route.via = relay;
         }
         if self.works || relay.is_some() {
@@ -184,8 +189,13 @@ impl LinkMonitor {
         }
     }
 
-    /// Chooses the routes to `peers`. Call this about ten times a second. Returns the reports to send directly.
-    pub fn tick(&mut self, now: Time, peers: &BTreeMap<NodeId, Connection>) -> Vec<(NodeId, Report)> {
+    /// Chooses the routes to `peers`. Call this about ten times a second. Returns the reports to
+    /// send directly.
+    pub fn tick(
+        &mut self,
+        now: Time,
+        peers: &BTreeMap<NodeId, Connection>,
+    ) -> Vec<(NodeId, Report)> {
         let elapsed = now.since(std::mem::replace(&mut self.ticked_at, now));
         self.running = self.running + elapsed.min(REPORT_INTERVAL);
         let now = self.running;
@@ -209,8 +219,11 @@ impl LinkMonitor {
         self.reported = state;
         let incarnation = self.incarnation;
         let [unheard, broken] = &self.reported;
-        let report =
-            |id| Report { incarnation, hears_receiver: !unheard.contains(id), broken: broken.clone() };
+        let report = |id| Report {
+            incarnation,
+            hears_receiver: !unheard.contains(id),
+            broken: broken.clone(),
+        };
         peers.keys().map(|id| (*id, report(id))).collect()
     }
 
@@ -221,7 +234,9 @@ impl LinkMonitor {
             return None;
         }
         let relays = self.links.iter().filter(|(id, link)| **id != to && link.can_relay_to(to));
-        relays.min_by_key(|(id, link)| (via != Some(**id), link.connection.round_trip)).map(|(id, _)| *id)
+        relays
+            .min_by_key(|(id, link)| (via != Some(**id), link.connection.round_trip))
+            .map(|(id, _)| *id)
     }
 
     fn peers(&self, is_wanted: impl Fn(&Link) -> bool) -> BTreeSet<NodeId> {
@@ -244,21 +259,28 @@ impl LinkMonitor {
         let steps = |link: &Link| {
             (link.shortest_round_trip.as_millis() / DISTANCE_STEP_MS).try_into().unwrap_or(u32::MAX)
         };
-        self.links.iter().map(|(id, link)| (*id, steps(link))).filter(|(_, steps)| *steps > 0).collect()
+        self.links
+            .iter()
+            .map(|(id, link)| (*id, steps(link)))
+            .filter(|(_, steps)| *steps > 0)
+            .collect()
     }
 
-    /// For how long this node has reached no majority of `members`, if too many of them are unreachable.
+    /// For how long this node has reached no majority of `members`, if too many of them are
+    /// unreachable.
     #[must_use]
     pub fn cut_off_for(&self, members: &Configuration) -> Option<Duration> {
-        let reached_at =
-            members.agreed(|id| self.links.get(&id).map_or(self.running, |link| link.reached_at))?;
+        let reached_at = members
+            .agreed(|id| self.links.get(&id).map_or(self.running, |link| link.reached_at))?;
         Some(self.running.since(reached_at)).filter(|time| *time >= UNREACHABLE_AFTER)
     }
 
     #[must_use]
     pub fn status(&self) -> BTreeMap<NodeId, LinkStatus> {
-        let status =
-            |link: &Link| LinkStatus { silent_for: self.running.since(link.heard_at), via: link.route.via };
+        let status = |link: &Link| LinkStatus {
+            silent_for: self.running.since(link.heard_at),
+            via: link.route.via,
+        };
         self.links.iter().map(|(id, link)| (*id, status(link))).collect()
     }
 }
@@ -279,7 +301,8 @@ mod tests {
     impl Cluster {
         fn new(count: u64, cut: &[(u64, u64)]) -> Cluster {
             let nodes = (1..=count).map(|id| LinkMonitor::new(Time(0), id)).collect();
-            let mut cluster = Cluster { nodes, now_ms: 0, cut: cut.to_vec(), paused: Vec::new(), reports: 0 };
+            let mut cluster =
+                Cluster { nodes, now_ms: 0, cut: cut.to_vec(), paused: Vec::new(), reports: 0 };
             cluster.run(1_000);
             cluster
         }
@@ -291,9 +314,12 @@ mod tests {
             for _ in 0..for_ms / 100 {
                 self.now_ms += 100;
                 for from in (1..=count).filter(|id| !self.paused.contains(id)) {
-                    let connection =
-                        |id| Connection { is_open: true, round_trip: Duration::from_millis(count - id) };
-                    let peers = (1..=count).filter(|id| *id != from).map(|id| (NodeId(id), connection(id)));
+                    let connection = |id| Connection {
+                        is_open: true,
+                        round_trip: Duration::from_millis(count - id),
+                    };
+                    let peers =
+                        (1..=count).filter(|id| *id != from).map(|id| (NodeId(id), connection(id)));
                     let before = self.detours();
                     let now = Time::from_millis(self.now_ms);
                     for (to, report) in self.nodes[from as usize - 1].tick(now, &peers.collect()) {
@@ -311,13 +337,16 @@ mod tests {
         /// Sender, relay and receiver.
         fn detours(&self) -> Vec<[u64; 3]> {
             let of = |(from, node): (u64, &LinkMonitor)| {
-                node.routes().into_iter().filter_map(move |(to, route)| Some([from, route.via?.0, to.0]))
+                node.routes()
+                    .into_iter()
+                    .filter_map(move |(to, route)| Some([from, route.via?.0, to.0]))
             };
             (1..).zip(&self.nodes).flat_map(of).collect()
         }
 
         fn cut_off(&self) -> Vec<u64> {
-            let members = Configuration::of_voters((1..=self.nodes.len() as u64).map(NodeId).collect());
+            let members =
+                Configuration::of_voters((1..=self.nodes.len() as u64).map(NodeId).collect());
             let all = (1..).zip(&self.nodes);
             all.filter_map(|(id, node)| node.cut_off_for(&members).map(|_| id)).collect()
         }
@@ -328,7 +357,11 @@ mod tests {
         for cut in [&[(1, 2)][..], &[(2, 1)], &[(1, 2), (2, 1)]] {
             let mut cluster = Cluster::new(4, &[]);
             cluster.cut = cut.to_vec();
-            assert_eq!((cluster.run(1_700), cluster.detours()), (2, vec![[1, 4, 2], [2, 4, 1]]), "{cut:?}");
+            assert_eq!(
+                (cluster.run(1_700), cluster.detours()),
+                (2, vec![[1, 4, 2], [2, 4, 1]]),
+                "{cut:?}"
+            );
             assert_eq!((cluster.run(10_000), cluster.cut_off()), (0, vec![]));
             assert!(cluster.nodes.iter().all(|node| node.unreachable().is_empty()));
             cluster.cut.clear();

@@ -1,7 +1,8 @@
 //! Compacts old history automatically.
 //!
-//! The leader proposes to compact up to the revision that the store had long enough ago, or a fixed number of
-//! revisions back. The store itself records its revisions by log time, so restarts and new leaders lose nothing.
+//! The leader proposes to compact up to the revision that the store had long enough ago, or a fixed
+//! number of revisions back. The store itself records its revisions by log time, so restarts and
+//! new leaders lose nothing.
 //!
 //! **Source.** The two modes of etcd. There, the age of revisions is lost with each restart.
 
@@ -59,7 +60,12 @@ impl Compactor {
     }
 
     /// The command to propose now. `log_time_ns` is `None` unless this node leads.
-    pub(crate) fn step(&mut self, now: Time, view: &View, log_time_ns: Option<u64>) -> Option<Command> {
+    pub(crate) fn step(
+        &mut self,
+        now: Time,
+        view: &View,
+        log_time_ns: Option<u64>,
+    ) -> Option<Command> {
         let Some((interval, now_ns)) = self.mode.interval().zip(log_time_ns) else {
             self.next_at = None;
             return None;
@@ -68,16 +74,19 @@ impl Compactor {
             return None;
         }
         self.next_at = Some(now + interval);
-        let compact = |revision| (revision > view.compacted()).then_some(Command::Compact { revision });
+        let compact =
+            |revision| (revision > view.compacted()).then_some(Command::Compact { revision });
         match self.mode {
             AutoCompaction::Off => None,
             AutoCompaction::Revision { retention } => {
                 compact(Revision(view.revision().0.saturating_sub_unsigned(retention)))
             }
             AutoCompaction::Periodic { retention } => {
-                let then_ns = u64::try_from(retention.as_nanos()).ok().and_then(|ns| now_ns.checked_sub(ns));
+                let then_ns =
+                    u64::try_from(retention.as_nanos()).ok().and_then(|ns| now_ns.checked_sub(ns));
                 // The log time survives a restart only as far as the log contains it.
-                let is_idle = Duration::from_nanos(now_ns.saturating_sub(view.log_time_ns())) >= interval;
+                let is_idle =
+                    Duration::from_nanos(now_ns.saturating_sub(view.log_time_ns())) >= interval;
                 let has_history = view.revision() > view.compacted().max(Revision(1));
                 let old = then_ns.and_then(|then_ns| view.revision_at(then_ns));
                 old.and_then(compact).or((is_idle && has_history).then_some(Command::Tick))
@@ -96,9 +105,9 @@ mod tests {
 
     const HOUR: AutoCompaction = AutoCompaction::Periodic { retention: Duration::from_secs(3_600) };
 
-    /// Simulates a leader that starts `starts` times and runs for `seconds` each. It gets one write in each of the
-    /// first `writes` seconds. Returns how many old revisions are left, and how many entries it proposed in its last
-    /// run.
+    /// Simulates a leader that starts `starts` times and runs for `seconds` each. It gets one write
+    /// in each of the first `writes` seconds. Returns how many old revisions are left, and how many
+    /// entries it proposed in its last run.
     fn run(mode: AutoCompaction, starts: u64, seconds: u64, writes: u64) -> (i64, usize) {
         let engine = MemoryEngine::new();
         let mut result = (0, 0);
@@ -113,9 +122,14 @@ mod tests {
                 let own = compactor.step(now, &kv.view(), Some(log_time_ns));
                 proposed += own.iter().len();
                 let put = Command::Put(PutRequest { key: "a".into(), ..PutRequest::default() });
-                for command in own.into_iter().chain((start * seconds + second < writes).then_some(put)) {
+                for command in
+                    own.into_iter().chain((start * seconds + second < writes).then_some(put))
+                {
                     let envelope = Envelope { log_time_ns, ..command.into() };
-                    kv.apply(kv.applied().0.next(), Term(1), Some(&envelope)).unwrap().outcome.unwrap();
+                    kv.apply(kv.applied().0.next(), Term(1), Some(&envelope))
+                        .unwrap()
+                        .outcome
+                        .unwrap();
                 }
                 kv.commit().unwrap();
             }
@@ -142,7 +156,10 @@ mod tests {
     #[test]
     fn by_revision() {
         let check = |retention, (starts, seconds), expect| {
-            assert_eq!(run(AutoCompaction::Revision { retention }, starts, seconds, u64::MAX).0, expect);
+            assert_eq!(
+                run(AutoCompaction::Revision { retention }, starts, seconds, u64::MAX).0,
+                expect
+            );
         };
         check(500, (1, 901), 501);
         check(500, (90, 10), 510);
@@ -153,6 +170,9 @@ mod tests {
     #[test]
     fn all_history_can_be_kept() {
         assert_eq!(run(AutoCompaction::Off, 1, 900, u64::MAX), (900, 0));
-        assert_eq!(run(AutoCompaction::Periodic { retention: Duration::MAX }, 1, 900, u64::MAX), (900, 0));
+        assert_eq!(
+            run(AutoCompaction::Periodic { retention: Duration::MAX }, 1, 900, u64::MAX),
+            (900, 0)
+        );
     }
 }

@@ -1,8 +1,9 @@
 //! Selects the leases that expire in one log entry.
 //!
-//! **Problem:** an expiry moves all values of a lease into the history, so it first needs as much disk space as they
-//! have. A node that cannot apply an entry must stop. **Idea:** the leader proposes only as many expiries as its disk
-//! has space for. **Invariant:** a lease may expire late, and it delays no smaller one.
+//! **Problem:** an expiry moves all values of a lease into the history, so it first needs as much
+//! disk space as they have. A node that cannot apply an entry must stop. **Idea:** the leader
+//! proposes only as many expiries as its disk has space for. **Invariant:** a lease may expire
+//! late, and it delays no smaller one.
 
 use crate::machine::input::MachineEffect;
 use quorate_kv::{Command, View, deleted_len_bytes};
@@ -12,7 +13,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 const MAX_EXPIRED_PER_ENTRY: usize = 1000;
-/// One entry may use this fraction (1/n) of the spare disk space, because that does not reflect the previous entry yet.
+/// One entry may use this fraction (1/n) of the spare disk space, because that does not reflect the
+/// previous entry yet.
 const SPARE_SHARE: u64 = 2;
 /// A lease that is too large is measured again after this time.
 const POSTPONED_FOR: Duration = Duration::from_secs(10);
@@ -24,7 +26,8 @@ pub(super) struct Expiry {
 }
 
 impl Expiry {
-    /// The leases in `view` that are due at `log_time_ns`, as far as `spare_bytes` on the disk allow.
+    /// The leases in `view` that are due at `log_time_ns`, as far as `spare_bytes` on the disk
+    /// allow.
     pub(super) fn select(
         &mut self,
         now: Time,

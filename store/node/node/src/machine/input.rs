@@ -71,12 +71,14 @@ impl MachineInput {
     pub fn can_grow(&self) -> bool {
         matches!(
             self,
-            MachineInput::Apply { .. } | MachineInput::Redis { message: ToMachine::Execute { .. }, .. }
+            MachineInput::Apply { .. }
+                | MachineInput::Redis { message: ToMachine::Execute { .. }, .. }
         )
     }
 
-    /// Adds the next waiting input to this one, so that one table commit is enough for many entries, and one entry for
-    /// the requests of many clients. Returns `next` if it is of another kind.
+    /// Adds the next waiting input to this one, so that one table commit is enough for many
+    /// entries, and one entry for the requests of many clients. Returns `next` if it is of another
+    /// kind.
     pub fn join(&mut self, next: MachineInput) -> Option<MachineInput> {
         match (self, next) {
             (MachineInput::Apply { entries }, MachineInput::Apply { entries: mut more }) => {
@@ -84,7 +86,10 @@ impl MachineInput {
             }
             (
                 MachineInput::Redis { message: ToMachine::Execute { requests }, unix },
-                MachineInput::Redis { message: ToMachine::Execute { requests: mut more }, unix: latest },
+                MachineInput::Redis {
+                    message: ToMachine::Execute { requests: mut more },
+                    unix: latest,
+                },
             ) => {
                 requests.append(&mut more);
                 *unix = latest;
@@ -134,6 +139,7 @@ pub enum MachineEffect {
     PublishMessages { messages: Vec<Message> },
     /// Report that a committed entry is invalid. It changes nothing on any member.
     Skipped { index: LogIndex, source: DecodeError },
-    /// Report that a lease does not expire yet, because the disk only has space to delete `limit_len_bytes` at once.
+    /// Report that a lease does not expire yet, because the disk only has space to delete
+    /// `limit_len_bytes` at once.
     ExpiryPostponed { lease: LeaseId, limit_len_bytes: u64 },
 }

@@ -1,14 +1,15 @@
 //! The state machine for the etcd API: key-value store, watchers and leases.
 //!
-//! Committed entries arrive in order. For each batch, the machine commits to the tables once, publishes a view,
-//! responds to the requests, and then sends events to watchers. So after a client has its response, it can read its own
-//! write from the view.
+//! Committed entries arrive in order. For each batch, the machine commits to the tables once,
+//! publishes a view, responds to the requests, and then sends events to watchers. So after a client
+//! has its response, it can read its own write from the view.
 //!
 //! The leader's machine also removes expired leases. It measures them with the log time (see
-//! [`quorate_kv::Envelope`]). A new leader continues from the log time in the last entry of an earlier term, with
-//! its own clock. So the log time only includes time with a leader, and never more than has passed. The clocks of
-//! the other nodes have no influence. A leader proposes an expiry only after it has applied an entry of its own term,
-//! because then it knows all earlier renewals.
+//! [`quorate_kv::Envelope`]). A new leader continues from the log time in the last entry of an
+//! earlier term, with its own clock. So the log time only includes time with a leader, and never
+//! more than has passed. The clocks of the other nodes have no influence. A leader proposes an
+//! expiry only after it has applied an entry of its own term, because then it knows all earlier
+//! renewals.
 
 use crate::coverage_points;
 use crate::declaration::Keyspace;
@@ -31,11 +32,11 @@ use std::time::Duration;
 
 /// If an expiry is not applied within this time, it is proposed again.
 const EXPIRY_RETRY: Duration = Duration::from_millis(500);
-/// A new leader does not count this time. Clients get the chance to renew their leases, and an entry without a time,
-/// because the leader did not know it yet, shortens no lease.
+/// A new leader does not count this time. Clients get the chance to renew their leases, and an
+/// entry without a time, because the leader did not know it yet, shortens no lease.
 const TAKEOVER_GRACE: Duration = Duration::from_millis(500);
-/// While there are leases, the log time is written to the log at least this often. If all nodes stop, at most this
-/// much of it is lost.
+/// While there are leases, the log time is written to the log at least this often. If all nodes
+/// stop, at most this much of it is lost.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(5);
 /// Maximum number of history rows that are removed at a time.
 const COMPACTION_SLICE_ROWS: usize = 500;
@@ -61,8 +62,8 @@ pub struct KeysMachine {
     hub: WatchHub,
     leading: Option<Term>,
     clock_offset_ns: i64,
-    /// Whether the clock belongs to this leadership. In this case, all new entries contain its time, so it does not
-    /// need to be set again.
+    /// Whether the clock belongs to this leadership. In this case, all new entries contain its
+    /// time, so it does not need to be set again.
     clock_leads: bool,
     expiry: Expiry,
     expire_again_at: Option<Time>,
@@ -76,7 +77,14 @@ pub struct KeysMachine {
 impl KeysMachine {
     /// The machine of `group` on node `me`. `kv` has the tables in `space`.
     #[must_use]
-    pub fn new(me: NodeId, group: GroupId, space: TableSpace, kv: Kv, hub: WatchHub, now: Time) -> Self {
+    pub fn new(
+        me: NodeId,
+        group: GroupId,
+        space: TableSpace,
+        kv: Kv,
+        hub: WatchHub,
+        now: Time,
+    ) -> Self {
         let view = kv.view();
         let clock_offset_ns = offset(kv.log_time_ns(), now);
         KeysMachine {
@@ -110,14 +118,14 @@ impl KeysMachine {
         self.maintenance.declare(keyspace);
     }
 
-    /// Sets the number of the first request since this node started. Nobody waits for its earlier requests, so a replay
-    /// builds no responses for them.
+    /// Sets the number of the first request since this node started. Nobody waits for its earlier
+    /// requests, so a replay builds no responses for them.
     pub fn set_first_request(&mut self, sequence: u64) {
         self.first_request = Some(sequence);
     }
 
-    /// Enables this machine, which must belong to the default keyspace, to record the initial members. Must be called
-    /// before the first step.
+    /// Enables this machine, which must belong to the default keyspace, to record the initial
+    /// members. Must be called before the first step.
     pub fn set_bootstrapper(&mut self, bootstrapper: Bootstrapper) {
         self.bootstrapper = bootstrapper;
     }
@@ -149,11 +157,16 @@ impl KeysMachine {
     pub(crate) fn can_step_inline(&self, input: &MachineInput, may_wait: bool) -> bool {
         match input {
             MachineInput::Apply { entries } if may_wait => {
-                let [Entry { payload: Payload::Command(command), .. }] = &entries[..] else { return false };
+                let [Entry { payload: Payload::Command(command), .. }] = &entries[..] else {
+                    return false;
+                };
                 let is_put = |envelope: Envelope| matches!(envelope.command, Command::Put(_));
-                command.len() <= INLINE_LEN_MAX_BYTES && Envelope::decode(command.clone()).is_ok_and(is_put)
+                command.len() <= INLINE_LEN_MAX_BYTES
+                    && Envelope::decode(command.clone()).is_ok_and(is_put)
             }
-            MachineInput::Consumed { .. } | MachineInput::OpenStream { .. } => self.hub.slow_watchers() == 0,
+            MachineInput::Consumed { .. } | MachineInput::OpenStream { .. } => {
+                self.hub.slow_watchers() == 0
+            }
             _ => false,
         }
     }
@@ -184,7 +197,9 @@ impl KeysMachine {
             MachineInput::Consumed { stream, len_bytes } => {
                 self.hub_step(now, HubInput::Consumed { stream, len_bytes })?;
             }
-            MachineInput::CloseStream { stream } => self.hub_step(now, HubInput::Close { stream })?,
+            MachineInput::CloseStream { stream } => {
+                self.hub_step(now, HubInput::Close { stream })?
+            }
             // `Machine::step` has handled the first one.
             MachineInput::StoreSnapshot { .. } | MachineInput::Redis { .. } => {}
             MachineInput::Declare(keyspace) => self.declare(&keyspace),
@@ -203,7 +218,8 @@ impl KeysMachine {
             let due = self.expire_again_at.map_or(due, |again| due.max(again));
             Some(due.min(self.clock_written_at + CLOCK_INTERVAL))
         });
-        let own = [self.compact_at, self.maintenance.next_deadline(), self.bootstrapper.next_deadline()];
+        let own =
+            [self.compact_at, self.maintenance.next_deadline(), self.bootstrapper.next_deadline()];
         own.into_iter().chain([lease, self.hub.next_deadline()]).flatten().min()
     }
 
@@ -213,7 +229,11 @@ impl KeysMachine {
         let view = &self.view;
         let due = [
             self.bootstrapper.step(now, term.is_some(), view.members()).map(Command::Members),
-            self.maintenance.step(now, view, term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns))),
+            self.maintenance.step(
+                now,
+                view,
+                term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns)),
+            ),
         ];
         let Some(term) = term else { return };
         due.into_iter().flatten().for_each(|command| self.propose(command, term, out));
@@ -276,7 +296,8 @@ impl KeysMachine {
         Ok(())
     }
 
-    /// Reports the members if they differ from those in `known`. Must happen before the entry is reported as applied.
+    /// Reports the members if they differ from those in `known`. Must happen before the entry is
+    /// reported as applied.
     fn report_members(&self, known: &View, out: &mut Vec<MachineEffect>) {
         let list = self.view.members();
         if !Arc::ptr_eq(list, known.members()) && list != known.members() {
@@ -304,7 +325,8 @@ impl KeysMachine {
                 let envelope = match Envelope::decode(bytes) {
                     Ok(envelope) => envelope,
                     Err(source) => {
-                        // All members have the same bytes. An error would stop all of them, at each start.
+                        // All members have the same bytes. An error would stop all of them, at each
+                        // start.
                         self.kv.apply(index, term, None)?;
                         out.push(MachineEffect::Skipped { index, source });
                         return Ok(());
@@ -313,8 +335,12 @@ impl KeysMachine {
                 let is_awaited = self.is_awaited(envelope.id);
                 let applied = self.kv.apply_for(is_awaited, index, term, Some(&envelope))?;
                 if is_awaited {
-                    let response =
-                        WriteResult { outcome: applied.outcome, revision: applied.revision, term, index };
+                    let response = WriteResult {
+                        outcome: applied.outcome,
+                        revision: applied.revision,
+                        term,
+                        index,
+                    };
                     responses.push((envelope.id.sequence, response));
                 }
             }
@@ -322,7 +348,8 @@ impl KeysMachine {
         Ok(())
     }
 
-    /// Whether a request of this node can wait for the entry. A proposal that is repeated keeps its id.
+    /// Whether a request of this node can wait for the entry. A proposal that is repeated keeps its
+    /// id.
     fn is_awaited(&self, id: ProposalId) -> bool {
         id.origin == self.me
             && id.sequence != NO_WAITER
@@ -365,10 +392,15 @@ impl KeysMachine {
         self.leading.filter(|term| self.kv.applied().1 == *term)
     }
 
-    fn expire_leases(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), MachineFailure> {
+    fn expire_leases(
+        &mut self,
+        now: Time,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), MachineFailure> {
         let Some(term) = self.serving_term() else { return Ok(()) };
         // Without writes, no lease expires.
-        let expiry = self.view.next_lease_expiry().filter(|_| !self.view.has_alarm(AlarmKind::Corrupt));
+        let expiry =
+            self.view.next_lease_expiry().filter(|_| !self.view.has_alarm(AlarmKind::Corrupt));
         let Some(expiry) = expiry else { return Ok(()) };
         let log_time_ns = now.0.saturating_add_signed(self.clock_offset_ns);
         if self.expire_again_at.is_none_or(|again| again <= now) {

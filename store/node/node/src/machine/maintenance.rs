@@ -1,9 +1,10 @@
 //! Automatic commands of a leader.
 //!
-//! It raises the `NOSPACE` alarm if the store exceeds its quota, and ends it when there is space again (see [`Quota`]).
-//! It compacts old history (see [`AutoCompaction`]).
+//! It raises the `NOSPACE` alarm if the store exceeds its quota, and ends it when there is space
+//! again (see [`Quota`]). It compacts old history (see [`AutoCompaction`]).
 //!
-//! **Invariant.** It only proposes commands. Lost proposals are repeated, and late or repeated ones do no harm.
+//! **Invariant.** It only proposes commands. Lost proposals are repeated, and late or repeated ones
+//! do no harm.
 
 use crate::declaration::Keyspace;
 use crate::machine::auto_compaction::{AutoCompaction, Compactor};
@@ -21,8 +22,8 @@ pub struct MaintenanceOptions {
     pub quota: Quota,
     /// How much history is kept.
     pub auto_compaction: AutoCompaction,
-    /// After this long without a response, other members get the replicas of a member. `None`: never. It needs the
-    /// front end of `quorate-api`, which knows the capacities of the members.
+    /// After this long without a response, other members get the replicas of a member. `None`:
+    /// never. It needs the front end of `quorate-api`, which knows the capacities of the members.
     pub repair_after: Option<Duration>,
 }
 
@@ -39,11 +40,20 @@ pub(crate) struct Maintenance {
 impl Maintenance {
     pub(crate) fn new(me: NodeId, options: &MaintenanceOptions) -> Self {
         let compactor = Compactor::new(options.auto_compaction);
-        Maintenance { me, quota: options.quota, declared_quota: None, quota_again_at: None, compactor }
+        Maintenance {
+            me,
+            quota: options.quota,
+            declared_quota: None,
+            quota_again_at: None,
+            compactor,
+        }
     }
 
     pub(crate) fn set_options(&mut self, options: &MaintenanceOptions) {
-        *self = Maintenance { declared_quota: self.declared_quota, ..Maintenance::new(self.me, options) };
+        *self = Maintenance {
+            declared_quota: self.declared_quota,
+            ..Maintenance::new(self.me, options)
+        };
     }
 
     pub(crate) fn declare(&mut self, keyspace: &Keyspace) {
@@ -55,9 +65,14 @@ impl Maintenance {
         [self.quota_again_at, self.compactor.next_deadline()].into_iter().flatten().min()
     }
 
-    /// The command to propose now. `log_time_ns` is the group's replicated clock, or `None` unless this node leads.
-    /// Must be called whenever the view may have changed.
-    pub(crate) fn step(&mut self, now: Time, view: &View, log_time_ns: Option<u64>) -> Option<Command> {
+    /// The command to propose now. `log_time_ns` is the group's replicated clock, or `None` unless
+    /// this node leads. Must be called whenever the view may have changed.
+    pub(crate) fn step(
+        &mut self,
+        now: Time,
+        view: &View,
+        log_time_ns: Option<u64>,
+    ) -> Option<Command> {
         let compaction = self.compactor.step(now, view, log_time_ns);
         if log_time_ns.is_none() {
             self.quota_again_at = None;

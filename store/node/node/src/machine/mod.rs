@@ -1,11 +1,11 @@
-//! The state machine of a Raft group applies committed entries to the data of the shard, and responds to the requests
-//! of this node's clients.
+//! The state machine of a Raft group applies committed entries to the data of the shard, and
+//! responds to the requests of this node's clients.
 //!
-//! There is one variant for each kind of data. All have the same [`MachineInput`]s and [`MachineEffect`]s. A machine
-//! ignores inputs for other kinds.
+//! There is one variant for each kind of data. All have the same [`MachineInput`]s and
+//! [`MachineEffect`]s. A machine ignores inputs for other kinds.
 //!
-//! **Invariant:** the tables of a machine always contain the position of the last applied entry. It is written together
-//! with the rows.
+//! **Invariant:** the tables of a machine always contain the position of the last applied entry. It
+//! is written together with the rows.
 
 pub(crate) mod auto_compaction;
 mod expiry;
@@ -50,8 +50,9 @@ impl Machine {
         self.step_within(now, input, None, out)
     }
 
-    /// The same, with an allowance if the thread has other work and [`Machine::can_step_inline`] agrees. Work beyond
-    /// that many steps is left to a [`MachineInput::Tick`] without an allowance, which is then due at once.
+    /// The same, with an allowance if the thread has other work and [`Machine::can_step_inline`]
+    /// agrees. Work beyond that many steps is left to a [`MachineInput::Tick`] without an
+    /// allowance, which is then due at once.
     ///
     /// # Errors
     /// As [`Machine::step`].
@@ -102,7 +103,11 @@ impl Machine {
                         at
                     }
                 };
-                assert_eq!(at, (chunk.meta.index, chunk.meta.term), "a snapshot contains its position");
+                assert_eq!(
+                    at,
+                    (chunk.meta.index, chunk.meta.term),
+                    "a snapshot contains its position"
+                );
             }
         }
         let index = chunk.meta.index;
@@ -120,8 +125,8 @@ impl Machine {
         }
     }
 
-    /// Whether a thread with other work can process this input within an allowance. Only if it `may_wait` does that
-    /// include a write to the tables.
+    /// Whether a thread with other work can process this input within an allowance. Only if it
+    /// `may_wait` does that include a write to the tables.
     #[must_use]
     pub fn can_step_inline(&self, input: &MachineInput, allowance: u64, may_wait: bool) -> bool {
         match self {
@@ -139,7 +144,8 @@ impl Machine {
         }
     }
 
-    /// A handle that waits, on the calling thread, until everything that is committed to the tables now is durable.
+    /// A handle that waits, on the calling thread, until everything that is committed to the tables
+    /// now is durable.
     #[must_use]
     pub fn persist_handle(&self) -> Arc<dyn Persist> {
         match self {

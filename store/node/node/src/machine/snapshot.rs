@@ -1,11 +1,13 @@
-//! Reads the state of this node in chunks, for a follower that needs entries which the log no longer contains.
+//! Reads the state of this node in chunks, for a follower that needs entries which the log no
+//! longer contains.
 //!
-//! The chunks are read from an immutable [`StoredState`], on any thread. A follower may get the chunks of one snapshot
-//! from different attempts. So if the leader starts again at the same log position, it continues to use the same state.
-//! Another state could have other chunk boundaries, because compaction removes rows without changing the log position.
+//! The chunks are read from an immutable [`StoredState`], on any thread. A follower may get the
+//! chunks of one snapshot from different attempts. So if the leader starts again at the same log
+//! position, it continues to use the same state. Another state could have other chunk boundaries,
+//! because compaction removes rows without changing the log position.
 //!
-//! **Invariant:** all chunks of a snapshot for a follower are from one state, as long as its log position is the
-//! newest.
+//! **Invariant:** all chunks of a snapshot for a follower are from one state, as long as its log
+//! position is the newest.
 
 use crate::coverage_points;
 use crate::input::{ChunkRequest, SnapshotChunk};
@@ -65,8 +67,9 @@ impl SnapshotReader {
         SnapshotReader { chunk_len_bytes, outgoing: BTreeMap::new() }
     }
 
-    /// Reads a chunk. If the first chunk of a new snapshot is requested, starts a snapshot of `state`. Returns `None`
-    /// if the chunk no longer exists. In this case, the caller must start again.
+    /// Reads a chunk. If the first chunk of a new snapshot is requested, starts a snapshot of
+    /// `state`. Returns `None` if the chunk no longer exists. In this case, the caller must start
+    /// again.
     ///
     /// # Errors
     /// [`TableError`] if the rows cannot be read.
@@ -90,11 +93,17 @@ impl SnapshotReader {
             return Ok(None);
         }
         let last = outgoing.cursor.is_none();
-        Ok(Some(SnapshotChunk { meta: outgoing.state.at.clone(), sequence, data: data.clone(), last }))
+        Ok(Some(SnapshotChunk {
+            meta: outgoing.state.at.clone(),
+            sequence,
+            data: data.clone(),
+            last,
+        }))
     }
 
     fn begin(&mut self, state: &StoredState, members: &Configuration, to: NodeId) {
-        if self.outgoing.get(&to).is_some_and(|outgoing| outgoing.state.at.index == state.at.index) {
+        if self.outgoing.get(&to).is_some_and(|outgoing| outgoing.state.at.index == state.at.index)
+        {
             coverage_points::SNAPSHOT_FROM_KEPT_VIEW.reach();
             return;
         }
@@ -107,9 +116,9 @@ impl SnapshotReader {
         self.outgoing.insert(to, begun);
     }
 
-    /// Drops the snapshots that were not used since the last call. Keeps those of the newest log position `applied`:
-    /// they need no space, and a new snapshot could have other chunk boundaries. Must be called rarely enough that
-    /// followers can repeat requests in between.
+    /// Drops the snapshots that were not used since the last call. Keeps those of the newest log
+    /// position `applied`: they need no space, and a new snapshot could have other chunk
+    /// boundaries. Must be called rarely enough that followers can repeat requests in between.
     pub fn forget_idle(&mut self, applied: LogIndex) {
         self.outgoing.retain(|_, outgoing| !outgoing.is_idle || outgoing.state.at.index == applied);
         self.outgoing.values_mut().for_each(|outgoing| outgoing.is_idle = true);
@@ -127,7 +136,12 @@ mod tests {
     const TO: NodeId = NodeId(2);
 
     fn request(index: Option<LogIndex>, sequence: u64) -> ChunkRequest {
-        ChunkRequest { to: TO, index, sequence, members: Configuration::of_voters(vec![NodeId(1), TO]) }
+        ChunkRequest {
+            to: TO,
+            index,
+            sequence,
+            members: Configuration::of_voters(vec![NodeId(1), TO]),
+        }
     }
 
     fn apply(kv: &mut Kv, command: Command) {
@@ -155,9 +169,11 @@ mod tests {
         let position = view.applied().0;
         let index = Some(position);
         let mut reader = SnapshotReader::default();
-        let mut read =
-            |view: &View, (index, sequence)| reader.read(&view.into(), &request(index, sequence)).unwrap();
-        let first: Vec<_> = (0..3).map(|n| read(&view, (index.filter(|_| n > 0), n)).unwrap()).collect();
+        let mut read = |view: &View, (index, sequence)| {
+            reader.read(&view.into(), &request(index, sequence)).unwrap()
+        };
+        let first: Vec<_> =
+            (0..3).map(|n| read(&view, (index.filter(|_| n > 0), n)).unwrap()).collect();
         assert!(!kv.compact_slice(100).unwrap());
         let purged = kv.commit().unwrap().view;
         assert_eq!(purged.applied().0, position, "another view of the same position");

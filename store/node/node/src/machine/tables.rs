@@ -1,4 +1,5 @@
-//! The tables of all kinds of machines: their content, and their replacement by a snapshot of the leader.
+//! The tables of all kinds of machines: their content, and their replacement by a snapshot of the
+//! leader.
 
 use crate::coverage_points;
 use crate::input::SnapshotChunk;
@@ -13,8 +14,8 @@ use std::sync::Arc;
 /// The content of a machine's tables at one log position. It never changes.
 #[derive(Clone)]
 pub struct StoredState {
-    /// The last entry that it contains, and the members of the group after it. No members if the machine has never
-    /// applied a change of members.
+    /// The last entry that it contains, and the members of the group after it. No members if the
+    /// machine has never applied a change of members.
     pub at: SnapshotMeta,
     pub rows: Arc<dyn Snapshot>,
 }

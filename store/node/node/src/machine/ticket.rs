@@ -1,12 +1,14 @@
 //! Tickets: when a response may leave that its caller keeps.
 //!
-//! **Invariant:** each ticket ends exactly once. A write is repeated only if its entry can no longer commit (ADR 7).
+//! **Invariant:** each ticket ends exactly once. A write is repeated only if its entry can no
+//! longer commit (ADR 7).
 
 use crate::redis_messages::RedisResponse;
 use quorate_redis_data::{Command, ShardResponse};
 use quorate_types::{LogIndex, RequestFailure};
 
-/// Stands for the commit and the round of confirmation that some responses wait for. Unique within a machine.
+/// Stands for the commit and the round of confirmation that some responses wait for. Unique within
+/// a machine.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Ticket(pub(super) u64);
 
@@ -15,7 +17,8 @@ pub struct Ticket(pub(super) u64);
 pub enum Executed {
     /// The client may get this response now.
     Ready(RedisResponse),
-    /// Nobody may see this response before [`MachineEffect::EndTicket`](crate::MachineEffect::EndTicket).
+    /// Nobody may see this response before
+    /// [`MachineEffect::EndTicket`](crate::MachineEffect::EndTicket).
     Held(ShardResponse, Ticket),
 }
 

@@ -25,8 +25,8 @@ pub enum RedisMessage {
     Cancel { number: u64 },
     /// The leader still runs the script of this request.
     ScriptRuns { number: u64 },
-    /// The sender leads the group in this term. This and the next two messages are for nodes without a copy of the
-    /// group, so they only occur if groups are placed on a few nodes.
+    /// The sender leads the group in this term. This and the next two messages are for nodes
+    /// without a copy of the group, so they only occur if groups are placed on a few nodes.
     Leads { term: Term, members: Configuration },
     /// The response to `Leads`.
     Present {
@@ -102,7 +102,9 @@ mod result {
         }
     }
 
-    pub fn decode(input: &mut Reader) -> Result<Result<RedisResponse, RequestFailure>, DecodeError> {
+    pub fn decode(
+        input: &mut Reader,
+    ) -> Result<Result<RedisResponse, RequestFailure>, DecodeError> {
         match input.u8()? {
             0 => input.read().map(Ok),
             number => RequestFailure::decode_as(number, input).map(Err),
@@ -132,8 +134,8 @@ impl Tagged for RequestBatch {
 #[cfg(test)]
 mod tests {
     use super::{
-        Codec, Configuration, ForwardId, ForwardedRequest, LogIndex, Outcomes, Quorum, RedisMessage,
-        RedisResponse, RequestBatch, RequestFailure, Tagged, Term,
+        Codec, Configuration, ForwardId, ForwardedRequest, LogIndex, Outcomes, Quorum,
+        RedisMessage, RedisResponse, RequestBatch, RequestFailure, Tagged, Term,
     };
     use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn messages_can_be_decoded() {
-        let command = Command::parse(vec![Bytes::from_static(b"GET"), Bytes::from_static(b"k")], 3).unwrap();
+        let command =
+            Command::parse(vec![Bytes::from_static(b"GET"), Bytes::from_static(b"k")], 3).unwrap();
         let request = ForwardedRequest {
             range_end: None,
             body: ShardRequest::Commands(vec![command]),
@@ -167,9 +170,13 @@ mod tests {
             }));
         }
         let body = ShardResponse::Replies(vec![Reply::Integer(5)]);
-        check(RedisMessage::Response { number: 7, response: Ok(RedisResponse::new(body, LogIndex(300))) });
+        check(RedisMessage::Response {
+            number: 7,
+            response: Ok(RedisResponse::new(body, LogIndex(300))),
+        });
         for number in 1..=9 {
-            let failure = RequestFailure::decode_as(number, &mut Reader::new(Bytes::new())).unwrap();
+            let failure =
+                RequestFailure::decode_as(number, &mut Reader::new(Bytes::new())).unwrap();
             check(RedisMessage::Response { number: 7, response: Err(failure) });
         }
         let max_staleness = std::time::Duration::from_secs(10);
@@ -180,7 +187,13 @@ mod tests {
         check(RedisMessage::Leads { term: Term(300), members });
         check(RedisMessage::Present { is_uninformed: true });
         let response = ShardResponse::Replies(vec![Reply::Integer(1)]);
-        let outcomes = Outcomes { responses: [(7, Some(response)), (8, None)].into(), unknown_upto: 6 };
-        check(RedisMessage::Outcomes { term: Term(4), since: Term(3), seen: LogIndex(300), outcomes });
+        let outcomes =
+            Outcomes { responses: [(7, Some(response)), (8, None)].into(), unknown_upto: 6 };
+        check(RedisMessage::Outcomes {
+            term: Term(4),
+            since: Term(3),
+            seen: LogIndex(300),
+            outcomes,
+        });
     }
 }

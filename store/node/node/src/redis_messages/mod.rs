@@ -33,21 +33,23 @@ pub enum Origin {
 pub struct RedisRequest {
     pub origin: Origin,
     pub body: ShardRequest,
-    /// The [end of the range](quorate_router::ShardMap::range_end) that the sender assumes, if it does.
+    /// The [end of the range](quorate_router::ShardMap::range_end) that the sender assumes, if it
+    /// does.
     pub range_end: Option<u16>,
-    /// When the client stops waiting. The request is not executed later. If it is a blocking command, the client gets
-    /// an empty reply then.
+    /// When the client stops waiting. The request is not executed later. If it is a blocking
+    /// command, the client gets an empty reply then.
     pub deadline: Time,
     /// The log position that the client's session has seen. The response must not show older data.
     pub seen: LogIndex,
-    /// The maximum staleness of a read, if the client requests one. Otherwise, the keyspace declares it.
+    /// The maximum staleness of a read, if the client requests one. Otherwise, the keyspace
+    /// declares it.
     pub max_staleness: Option<Duration>,
     /// Whether a leader was lost while it had this request, perhaps because of it.
     pub is_repeated: bool,
 }
 
-/// The number of nodes that a request needs in a keyspace without a leader. If there are fewer nodes, all of them are
-/// enough.
+/// The number of nodes that a request needs in a keyspace without a leader. If there are fewer
+/// nodes, all of them are enough.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
 pub struct Quorum {
     /// A read contacts this many nodes. `None`: as declared.
@@ -69,7 +71,8 @@ impl RedisRequest {
         RedisRequest { origin, body, range_end: None, deadline, seen, max_staleness, is_repeated }
     }
 
-    /// The client has disconnected. The request is not executed, unless its execution has already started.
+    /// The client has disconnected. The request is not executed, unless its execution has already
+    /// started.
     pub fn cancel(&mut self) {
         self.deadline = DISCONNECTED;
     }
@@ -97,7 +100,8 @@ pub struct RedisResponse {
     pub body: ShardResponse,
     /// The log position that it shows.
     pub seen: LogIndex,
-    /// How long the shard has executed the request, without any wait. 0 if that was less than a millisecond.
+    /// How long the shard has executed the request, without any wait. 0 if that was less than a
+    /// millisecond.
     pub executed_us: u64,
 }
 
@@ -113,8 +117,8 @@ impl RedisResponse {
 pub struct Outcomes {
     /// The responses by the numbers of the requests. `None` if one was too long.
     pub responses: BTreeMap<u64, Option<ShardResponse>>,
-    /// Requests up to this number may have been executed even if they have no response here. Others without a response
-    /// were not executed.
+    /// Requests up to this number may have been executed even if they have no response here. Others
+    /// without a response were not executed.
     pub unknown_upto: u64,
 }
 
@@ -137,8 +141,8 @@ pub enum ToGroup {
         number: u64,
         term: Term,
     },
-    /// Confirm that this replica has everything that was acknowledged before now. With a term, also confirm that this
-    /// node still leads in it.
+    /// Confirm that this replica has everything that was acknowledged before now. With a term, also
+    /// confirm that this node still leads in it.
     ConfirmRead {
         /// Identifies the request in [`ToMachine::ReadConfirmed`].
         round: u64,
@@ -163,11 +167,13 @@ pub enum ToGroup {
     },
     /// From the machine of the parent: it has offered this shard its first state.
     Offered,
-    /// The machine has accepted that state, and has it on disk. This node `campaigns` if it led the parent.
+    /// The machine has accepted that state, and has it on disk. This node `campaigns` if it led the
+    /// parent.
     Accepted { at: SnapshotMeta, campaigns: bool },
     /// A client of this node has disconnected, and the machine does not have its request.
     Cancel { origin: Origin },
-    /// The first entry of `term` is applied on this node. These are the outcomes of requests to earlier leaders.
+    /// The first entry of `term` is applied on this node. These are the outcomes of requests to
+    /// earlier leaders.
     Outcomes {
         term: Term,
         /// The log position that the responses show.
@@ -193,27 +199,28 @@ pub enum ToMachine {
     },
     /// The response to a request of this machine to another shard of the keyspace.
     Responded { number: u64, response: Result<RedisResponse, RequestFailure> },
-    /// There is a new leader. The input that carries this message also sets the wall clock, before anything is
-    /// executed.
+    /// There is a new leader. The input that carries this message also sets the wall clock, before
+    /// anything is executed.
     LeaderChanged { term: Term },
     /// The response to [`ToGroup::ConfirmRead`], for this round and all earlier ones.
     ReadConfirmed { round: u64 },
-    /// This client has disconnected. If its request was executed already, the response is sent nevertheless, so that
-    /// the receiver can put back what a blocking command took.
+    /// This client has disconnected. If its request was executed already, the response is sent
+    /// nevertheless, so that the receiver can put back what a blocking command took.
     Cancel { origin: Origin },
     /// As `Cancel`, and the group does not have the request either.
     Forget { origin: Origin },
-    /// Give the buckets from `at` on to a new shard, if this node leads. It is repeated until that has happened.
+    /// Give the buckets from `at` on to a new shard, if this node leads. It is repeated until that
+    /// has happened.
     Split { at: u8 },
     /// Accept the first state of this shard, if its parent has offered one.
     AcceptOffer,
     /// Other nodes keep this group now: delete the data. Everything that was committed is applied.
     /// The proposals with numbers above `appended` are in no log.
     DeleteData { appended: u64 },
-    /// Store the present data as the snapshot of this order, and respond with [`crate::Input::SnapshotStored`].
-    /// Deleted data counts as empty.
+    /// Store the present data as the snapshot of this order, and respond with
+    /// [`crate::Input::SnapshotStored`]. Deleted data counts as empty.
     Recover(Box<crate::forced_recovery::Order>),
-    /// This member has stopped responding, so no element must be popped for its waiting clients. If it is alive, it
-    /// sends their requests again.
+    /// This member has stopped responding, so no element must be popped for its waiting clients. If
+    /// it is alive, it sends their requests again.
     MemberLost { id: NodeId },
 }

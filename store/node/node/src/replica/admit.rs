@@ -12,11 +12,15 @@ use std::collections::BTreeMap;
 /// The reason why none of these commands can be executed, if there is one.
 pub fn refusal(commands: &[Command], is_transaction: bool, terms: Terms) -> Option<Reply> {
     if commands.iter().map(update_len_bytes).sum::<usize>() > UPDATE_LEN_MAX_BYTES {
-        let text = "ERR too much at once for a keyspace without a leader: send fewer or smaller values";
+        let text =
+            "ERR too much at once for a keyspace without a leader: send fewer or smaller values";
         return Some(Reply::error(text));
     }
     // A transaction is executed as a whole or not at all.
-    commands.iter().filter(|_| is_transaction).find_map(|command| quorate_crdt::refusal(command, terms))
+    commands
+        .iter()
+        .filter(|_| is_transaction)
+        .find_map(|command| quorate_crdt::refusal(command, terms))
 }
 
 /// Whether the response to a request contains data.
@@ -32,9 +36,9 @@ pub fn has_read(request: &ShardRequest) -> bool {
     }
 }
 
-/// Decodes the updates in a message. Drops invalid updates and those with a time after `latest`, and returns whether
-/// there were any. The sender may be newer than this node. Dropped updates do not count as received, so they are
-/// requested again until this node can read them.
+/// Decodes the updates in a message. Drops invalid updates and those with a time after `latest`,
+/// and returns whether there were any. The sender may be newer than this node. Dropped updates do
+/// not count as received, so they are requested again until this node can read them.
 pub fn decode(
     data: &MergedData,
     guard: &EntryGuard,

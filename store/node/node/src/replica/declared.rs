@@ -36,11 +36,15 @@ impl Replica {
             is_sharded: keyspace.is_sharded(),
         });
         // A job compares the keys that it has loaded.
-        let limit =
-            keyspace.eviction().filter(|limit| !(limit.policy.evicts() && keyspace.gate.stage.is_closed()));
+        let limit = keyspace
+            .eviction()
+            .filter(|limit| !(limit.policy.evicts() && keyspace.gate.stage.is_closed()));
         let shards = u64::from(keyspace.shard_count());
         self.data.set_limit(
-            limit.map(|limit| Eviction { max_memory_bytes: limit.max_memory_bytes / shards, ..limit }),
+            limit.map(|limit| Eviction {
+                max_memory_bytes: limit.max_memory_bytes / shards,
+                ..limit
+            }),
         );
         self.data.declare_notifications(keyspace.notifications());
         self.data.keep_export_to(keyspace.gate.stage.destination());

@@ -22,7 +22,8 @@ use std::sync::Arc;
 const RESPONSES_MAX: usize = 65_536;
 /// The approximate maximum size of updates that are replicated together.
 const BATCH_LEN_BYTES: usize = 1 << 20;
-/// Commands that arrived together are executed until their replies have this size. The session sends the rest again.
+/// Commands that arrived together are executed until their replies have this size. The session
+/// sends the rest again.
 const REPLIES_LEN_BYTES: usize = 4 << 20;
 
 /// Executed requests, and their updates.
@@ -35,8 +36,9 @@ struct Batch {
 }
 
 impl Replica {
-    /// Whether requests must wait: for the time, for the first list of replicas, until the replica knows how to number
-    /// its updates, or until received rows are durable on this node, because these rows could be lost.
+    /// Whether requests must wait: for the time, for the first list of replicas, until the replica
+    /// knows how to number its updates, or until received rows are durable on this node, because
+    /// these rows could be lost.
     pub(super) fn is_paused(&self) -> bool {
         let mut is_merging = self.rows.is_merging();
         bug!(ROWS_SERVED_HALF, is_merging = false);
@@ -44,7 +46,8 @@ impl Replica {
         is_merging || is_starting || !self.wall_clock.is_set()
     }
 
-    /// Executes the paused requests, unless they must still wait. A node that turns out to have no copy forwards them.
+    /// Executes the paused requests, unless they must still wait. A node that turns out to have no
+    /// copy forwards them.
     pub(super) fn resume(&mut self, now: Time, out: &mut Vec<Effect>) {
         if !self.is_paused() || self.is_elsewhere() {
             let paused = self.requests.resume();
@@ -67,7 +70,8 @@ impl Replica {
         for (request, quorum) in requests {
             let read_quorum = quorum.reads.map_or(self.protocol.read_quorum, usize::from);
             let must_query = read_quorum > 1 && is_ready && admit::has_read(&request.body);
-            let queue = if must_query { reads.entry(read_quorum).or_default() } else { &mut others };
+            let queue =
+                if must_query { reads.entry(read_quorum).or_default() } else { &mut others };
             queue.push((request, quorum));
         }
         for (read_quorum, reads) in reads {
@@ -93,7 +97,12 @@ impl Replica {
     }
 
     /// Executes requests in order. Their updates are replicated together.
-    pub(super) fn execute(&mut self, now: Time, requests: Vec<QuorumRequest>, out: &mut Vec<Effect>) {
+    pub(super) fn execute(
+        &mut self,
+        now: Time,
+        requests: Vec<QuorumRequest>,
+        out: &mut Vec<Effect>,
+    ) {
         let mut batch = Batch::default();
         for queued in requests {
             let refusal = if self.has_failed {
@@ -108,7 +117,9 @@ impl Replica {
             match refusal {
                 Some(failure) => fail(self.id, queued.0.origin, failure, out),
                 None if self.is_paused() => self.requests.pause(now, queued, out),
-                None if !self.core.has_data() => fail(self.id, queued.0.origin, RequestFailure::Loading, out),
+                None if !self.core.has_data() => {
+                    fail(self.id, queued.0.origin, RequestFailure::Loading, out)
+                }
                 None if !self.has_seen_updates(&queued.0.body) => {
                     self.requests.wait_for_updates(now, queued, out);
                 }
@@ -122,16 +133,23 @@ impl Replica {
         self.publish(out);
     }
 
-    /// Sets the receivers of notifications about changed keys, and the memory meter for large requests.
-    pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+    /// Sets the receivers of notifications about changed keys, and the memory meter for large
+    /// requests.
+    pub fn set_up(
+        &mut self,
+        interest: Arc<dyn SubscriberInterest>,
+        meter: Option<Arc<dyn MemoryMeter>>,
+    ) {
         self.data.set_interest(interest);
         self.data.set_memory_meter(meter);
     }
 
-    /// Sends the notifications about changed keys. As in Redis, a subscriber can get them before the change is durable.
+    /// Sends the notifications about changed keys. As in Redis, a subscriber can get them before
+    /// the change is durable.
     pub(super) fn publish(&mut self, out: &mut Vec<Effect>) {
         let messages = self.data.take_published();
-        // The subscribers are those of the keyspace that serves. A load, or old data that expires, is no news.
+        // The subscribers are those of the keyspace that serves. A load, or old data that expires,
+        // is no news.
         if !messages.is_empty() && !self.admission.gate.stage.is_closed() {
             out.push(Effect::PublishMessages { messages });
         }
@@ -150,7 +168,8 @@ impl Replica {
             quorum.writes.map(|writes| usize::from(writes).min(self.core.replicas().next.len()));
         if !request.body.is_read() && !self.core.accepts_writes(write_quorum) {
             let is_slow = !self.core.has_capacity();
-            let failure = if is_slow { RequestFailure::Overloaded } else { RequestFailure::TooFewReplicas };
+            let failure =
+                if is_slow { RequestFailure::Overloaded } else { RequestFailure::TooFewReplicas };
             return fail(self.id, origin, failure, out);
         }
         let (request, seen) = match request.body {
@@ -171,7 +190,9 @@ impl Replica {
             ShardRequest::Transaction { watched, .. } if self.has_changed(now, &watched) => {
                 Ok((ShardResponse::Replies(vec![Reply::NullArray]), None))
             }
-            ShardRequest::Transaction { commands, .. } => self.evaluate(now, &commands, true, batch),
+            ShardRequest::Transaction { commands, .. } => {
+                self.evaluate(now, &commands, true, batch)
+            }
             ShardRequest::ReadRows { backup, chunk } => {
                 // The rows must match the version of the core.
                 self.replicate(now, batch, out);
@@ -183,9 +204,10 @@ impl Replica {
                 let executed = self.execute_transfer(now, &request, batch);
                 executed.map(|(response, written)| (ShardResponse::Transfer(response), written))
             }
-            other => {
-                Ok((other.refusal(Reply::error("ERR this request needs a keyspace with a leader")), None))
-            }
+            other => Ok((
+                other.refusal(Reply::error("ERR this request needs a keyspace with a leader")),
+                None,
+            )),
         };
         let (body, written) = match executed {
             Ok(executed) => executed,
@@ -197,7 +219,8 @@ impl Replica {
         };
         // The position is set after the updates of the batch have positions.
         let dependencies = Dependencies { position: LogIndex(0), written };
-        let response = PendingResponse { origin, body: Some(body), dependencies, write_quorum, deadline };
+        let response =
+            PendingResponse { origin, body: Some(body), dependencies, write_quorum, deadline };
         batch.executed.push((response, seen.is_some()));
     }
 
@@ -205,7 +228,11 @@ impl Replica {
         if let Some(refusal) = self.data.terms().watch_refusal() {
             return ShardRequest::Watch(keys).refusal(refusal);
         }
-        ShardResponse::Watching(self.data.watch(self.wall_clock.unix_ms(now), self.seeds.next_u64(), keys))
+        ShardResponse::Watching(self.data.watch(
+            self.wall_clock.unix_ms(now),
+            self.seeds.next_u64(),
+            keys,
+        ))
     }
 
     fn has_changed(&self, now: Time, watched: &[Watched]) -> bool {
@@ -253,7 +280,9 @@ impl Replica {
             None => self.make_update(now, &commands, usize::MAX, batch)?,
         };
         let response = match replies.iter().find(|reply| reply.is_error()) {
-            Some(Reply::Error(text)) => TransferResponse::Refused(String::from_utf8_lossy(text).into_owned()),
+            Some(Reply::Error(text)) => {
+                TransferResponse::Refused(String::from_utf8_lossy(text).into_owned())
+            }
             _ => self.data.dataset().compare(&values.checks, Some(now_ms)),
         };
         Ok((response, written))
@@ -268,7 +297,8 @@ impl Replica {
         batch: &mut Batch,
     ) -> Result<(ShardResponse, Option<u64>), TableError> {
         let refusal = admit::refusal(commands, is_transaction, self.data.terms());
-        let over_budget = || self.data.transaction_refusal(self.wall_clock.unix_ms(now), 0, commands);
+        let over_budget =
+            || self.data.transaction_refusal(self.wall_clock.unix_ms(now), 0, commands);
         if let Some(refusal) = refusal.or_else(|| is_transaction.then(over_budget).flatten()) {
             let replies = vec![refusal; if is_transaction { 1 } else { commands.len() }];
             return Ok((ShardResponse::Replies(replies), None));
@@ -294,8 +324,8 @@ impl Replica {
         Ok((ShardResponse::Replies(replies), written))
     }
 
-    /// Executes commands until their replies have `max_bytes`. Their writes are one update, so other replicas show all
-    /// of it or nothing.
+    /// Executes commands until their replies have `max_bytes`. Their writes are one update, so
+    /// other replicas show all of it or nothing.
     fn make_update(
         &mut self,
         now: Time,
@@ -328,8 +358,9 @@ impl Replica {
             response.dependencies.position = self.core.position();
             if is_in_session {
                 let shown = self.core.spreading_version();
-                response.body =
-                    response.body.map(|body| ShardResponse::Session { shown, response: Box::new(body) });
+                response.body = response
+                    .body
+                    .map(|body| ShardResponse::Session { shown, response: Box::new(body) });
             }
             self.responses.hold(now, response, out);
         }
@@ -343,9 +374,12 @@ impl Replica {
         chunk: u64,
         out: &mut Vec<Effect>,
     ) -> Option<ShardResponse> {
-        let fetch = Fetch { request: RequestId(backup), version: VersionVector::new(), sequence: chunk };
+        let fetch =
+            Fetch { request: RequestId(backup), version: VersionVector::new(), sequence: chunk };
         match self.rows.read(now, &mut self.data, &self.core, Reader::Backup(backup), &fetch, 0) {
-            Ok(rows) => rows.map(|Rows { data, is_last, .. }| ShardResponse::Rows { rows: data, is_last }),
+            Ok(rows) => {
+                rows.map(|Rows { data, is_last, .. }| ShardResponse::Rows { rows: data, is_last })
+            }
             Err(error) => {
                 self.on_tables_failed(now, &error, out);
                 None

@@ -1,18 +1,20 @@
 //! Forwards requests for data that other nodes store.
 //!
-//! **Problem:** clients connect to any node, but each shard of a sharded keyspace is only on a few nodes.
+//! **Problem:** clients connect to any node, but each shard of a sharded keyspace is only on a few
+//! nodes.
 //!
-//! **Idea:** the node forwards a request to the nearest replica of the shard. Among equally near ones, it uses the same
-//! one as long as it responds, so that clients see their own writes.
+//! **Idea:** the node forwards a request to the nearest replica of the shard. Among equally near
+//! ones, it uses the same one as long as it responds, so that clients see their own writes.
 //!
-//! **Invariants:** no write is executed twice. It is sent to another replica only if the first one has certainly not
-//! executed it. No write is executed long after its client got an error, because it would overwrite newer data. A
-//! partition can delay a message for seconds, so replicas refuse old requests. They also refuse those from before their
-//! restart, because they have forgotten which ones they have seen.
+//! **Invariants:** no write is executed twice. It is sent to another replica only if the first one
+//! has certainly not executed it. No write is executed long after its client got an error, because
+//! it would overwrite newer data. A partition can delay a message for seconds, so replicas refuse
+//! old requests. They also refuse those from before their restart, because they have forgotten
+//! which ones they have seen.
 //!
-//! Replicas that the failure detector suspects are used last. A slow read is also sent to a second replica (a hedged
-//! request), if both have equally good data: because the read belongs to a session, or because it contacts several
-//! replicas anyway.
+//! Replicas that the failure detector suspects are used last. A slow read is also sent to a second
+//! replica (a hedged request), if both have equally good data: because the read belongs to a
+//! session, or because it contacts several replicas anyway.
 
 use super::SWEEP_INTERVAL;
 use super::requests::QuorumRequest;
@@ -28,8 +30,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// If a replica does not respond within this time, another one is used. Reads are sent again, and writes may end with
-/// an unknown outcome. So replicas refuse requests that are older than this.
+/// If a replica does not respond within this time, another one is used. Reads are sent again, and
+/// writes may end with an unknown outcome. So replicas refuse requests that are older than this.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// After a replica has failed, requests do not return to a nearer one for this long.
 const RETURN_DELAY: Duration = Duration::from_secs(5);
@@ -102,7 +104,9 @@ impl Forwarding {
         let first = self.replicas.first().copied();
         self.replicas = replicas;
         // Clients see their own writes as long as the replica stays the same.
-        while self.replicas.contains(&first.unwrap_or_default()) && self.replicas.first().copied() != first {
+        while self.replicas.contains(&first.unwrap_or_default())
+            && self.replicas.first().copied() != first
+        {
             self.replicas.rotate_left(1);
         }
         self.avoid_suspected();
@@ -139,8 +143,8 @@ impl Forwarding {
         !self.replicas.is_empty()
     }
 
-    /// Sends requests to another replica. Requests from other nodes are returned, because these nodes also know the
-    /// replicas.
+    /// Sends requests to another replica. Requests from other nodes are returned, because these
+    /// nodes also know the replicas.
     pub fn forward(
         &mut self,
         now: Time,
@@ -171,7 +175,9 @@ impl Forwarding {
         if self.replicas.is_empty() {
             return self.waiting.extend(requests);
         }
-        let Some(first) = self.replicas.iter().position(|replica| !self.unreachable.contains(replica)) else {
+        let Some(first) =
+            self.replicas.iter().position(|replica| !self.unreachable.contains(replica))
+        else {
             let refuse = |((request, _), _): (QuorumRequest, usize)| {
                 fail(self.group, request.origin, RequestFailure::TooFewReplicas, out);
             };
@@ -199,7 +205,8 @@ impl Forwarding {
 
     /// Sends slow reads to a second replica.
     fn hedge(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let Some(to) = self.replicas.get(1).copied().filter(|to| !self.suspected.contains(to)) else {
+        let Some(to) = self.replicas.get(1).copied().filter(|to| !self.suspected.contains(to))
+        else {
             return;
         };
         let has_quorum_reads = self.has_quorum_reads;
@@ -223,7 +230,8 @@ impl Forwarding {
         }
     }
 
-    /// Receives requests from another node. Returns none if they were already received, or are too old.
+    /// Receives requests from another node. Returns none if they were already received, or are too
+    /// old.
     pub fn receive(
         &mut self,
         now: Time,
@@ -233,15 +241,21 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) -> Vec<QuorumRequest> {
         let quorum = batch.quorum;
-        let Some(requests) = self.forwarder.receive(from, sent_at, batch) else { return Vec::new() };
-        let mut may_be_duplicate = self.reopened_at.is_some_and(|reopened_at| sent_at < reopened_at);
+        let Some(requests) = self.forwarder.receive(from, sent_at, batch) else {
+            return Vec::new();
+        };
+        let mut may_be_duplicate =
+            self.reopened_at.is_some_and(|reopened_at| sent_at < reopened_at);
         reach!("node: a forwarded request was older than its replica", if may_be_duplicate);
         bug!(DUPLICATE_AFTER_RESTART, may_be_duplicate = false);
         if may_be_duplicate {
             for request in requests {
                 // The outcome of a write is unknown, so its sender must not try another replica.
-                let failure =
-                    if request.body.is_read() { RequestFailure::NoLeader } else { RequestFailure::TimedOut };
+                let failure = if request.body.is_read() {
+                    RequestFailure::NoLeader
+                } else {
+                    RequestFailure::TimedOut
+                };
                 fail(self.group, request.origin, failure, out);
             }
             return Vec::new();
@@ -250,9 +264,9 @@ impl Forwarding {
         bug!(LATE_REQUEST_EXECUTED, is_late = false);
         if is_late {
             coverage_points::REQUEST_LATE.reach();
-            requests
-                .iter()
-                .for_each(|request| fail(self.group, request.origin, RequestFailure::NoLeader, out));
+            requests.iter().for_each(|request| {
+                fail(self.group, request.origin, RequestFailure::NoLeader, out)
+            });
             return Vec::new();
         }
         requests.into_iter().map(|request| (request, quorum)).collect()
@@ -266,11 +280,15 @@ impl Forwarding {
         out: &mut Vec<Effect>,
     ) {
         let Some(Sent { queued, to, attempts, .. }) = self.forwarder.take(number) else { return };
-        // The request was not executed there, but another replica may be able to do it. A replica on the other side of
-        // a partition is not.
+        // The request was not executed there, but another replica may be able to do it. A replica
+        // on the other side of a partition is not.
         let is_unable = match &response {
-            Err(RequestFailure::NoLeader | RequestFailure::Loading | RequestFailure::DiskFailed) => true,
-            Err(RequestFailure::TooFewReplicas | RequestFailure::Overloaded) => attempts < self.responding(),
+            Err(
+                RequestFailure::NoLeader | RequestFailure::Loading | RequestFailure::DiskFailed,
+            ) => true,
+            Err(RequestFailure::TooFewReplicas | RequestFailure::Overloaded) => {
+                attempts < self.responding()
+            }
             _ => false,
         };
         if !is_unable {
@@ -305,7 +323,9 @@ impl Forwarding {
         }
         self.hedge(now, out);
         let is_silent = |sent: &Sent| now.since(sent.at) >= RESPONSE_TIMEOUT;
-        if let Some(to) = self.forwarder.sent().values().find(|sent| is_silent(sent)).map(|sent| sent.to) {
+        if let Some(to) =
+            self.forwarder.sent().values().find(|sent| is_silent(sent)).map(|sent| sent.to)
+        {
             self.give_up(now, to);
         }
         let mut again = std::mem::take(&mut self.waiting);
@@ -314,7 +334,8 @@ impl Forwarding {
             request.body.is_read()
         };
         let suspected = self.suspected.clone();
-        // The outcome of a write to a dead node stays unknown, so its client does not need to wait any longer.
+        // The outcome of a write to a dead node stays unknown, so its client does not need to wait
+        // any longer.
         let is_lost = |sent: &Sent| is_silent(sent) && suspected.contains(&sent.to);
         let has_ended = |sent: &mut Sent| {
             let (request, _) = &sent.queued;
@@ -327,7 +348,8 @@ impl Forwarding {
                 again.push((queued, attempts));
             } else {
                 let is_read = request.body.is_read();
-                let failure = if is_read { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
+                let failure =
+                    if is_read { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
                 fail(self.group, request.origin, failure, out);
             }
         }
@@ -342,7 +364,10 @@ impl Forwarding {
 }
 
 fn forwarded(now: Time, request: &RedisRequest) -> ForwardedRequest {
-    ForwardedRequest { seen: LogIndex(0), ..forwarder::forwarded(request, request.deadline.since(now)) }
+    ForwardedRequest {
+        seen: LogIndex(0),
+        ..forwarder::forwarded(request, request.deadline.since(now))
+    }
 }
 
 #[cfg(test)]
@@ -376,9 +401,9 @@ mod tests {
     /// The receivers of requests, with the number of the first one.
     fn sent(out: &[Effect]) -> Vec<(NodeId, u64)> {
         let request = |effect: &Effect| match effect {
-            Effect::Send { to, message: PeerMessage::Redis(RedisMessage::Requests(batch)), .. } => {
-                Some((*to, batch.first))
-            }
+            Effect::Send {
+                to, message: PeerMessage::Redis(RedisMessage::Requests(batch)), ..
+            } => Some((*to, batch.first)),
             _ => None,
         };
         out.iter().filter_map(request).collect()
@@ -392,7 +417,9 @@ mod tests {
     fn suspected_nodes_are_used_last() {
         let mut forwarding = forwarding(false);
         let mut out = Vec::new();
-        for (suspected, expect) in [(&[][..], 2), (&[2, 3], 4), (&[], 4), (&[4], 2), (&[2, 3, 4], 2)] {
+        for (suspected, expect) in
+            [(&[][..], 2), (&[2, 3], 4), (&[], 4), (&[4], 2), (&[2, 3, 4], 2)]
+        {
             suspect(&mut forwarding, suspected);
             out.clear();
             forwarding.forward(START, [queued(1, &["GET", "a"])], &mut out);
@@ -448,7 +475,12 @@ mod tests {
             forwarding.forward(START, [queued(1, &["SET", "a", "1"])], &mut out);
             for _ in 0..attempts {
                 let (_, number) = *sent(&out).last().expect("it was sent");
-                forwarding.on_response(START, number, Err(RequestFailure::TooFewReplicas), &mut out);
+                forwarding.on_response(
+                    START,
+                    number,
+                    Err(RequestFailure::TooFewReplicas),
+                    &mut out,
+                );
             }
             let receivers: Vec<u64> = sent(&out).iter().map(|(to, _)| to.0).collect();
             assert_eq!(receivers, [2, 3, 4][..attempts]);
@@ -463,18 +495,23 @@ mod tests {
         let sender = NodeId(1);
         let mut out = Vec::new();
         forwarding(false).forward(START, [queued(1, &["SET", "a", "old"])], &mut out);
-        let Some(Effect::Send { message: PeerMessage::Redis(RedisMessage::Requests(batch)), .. }) = out.pop()
+        let Some(Effect::Send {
+            message: PeerMessage::Redis(RedisMessage::Requests(batch)), ..
+        }) = out.pop()
         else {
             panic!("it was not sent: {out:?}");
         };
         for (late, is_accepted) in [(RESPONSE_TIMEOUT / 2, true), (RESPONSE_TIMEOUT, false)] {
             let mut replica = forwarding(false);
             let accepted = replica.receive(START + late, sender, START, batch.clone(), &mut out);
-            let deadlines: Vec<Time> = accepted.iter().map(|(request, _)| request.deadline).collect();
-            let expect = if is_accepted { vec![START + Duration::from_secs(5)] } else { Vec::new() };
+            let deadlines: Vec<Time> =
+                accepted.iter().map(|(request, _)| request.deadline).collect();
+            let expect =
+                if is_accepted { vec![START + Duration::from_secs(5)] } else { Vec::new() };
             assert_eq!(deadlines, expect, "{late:?}");
             let response = Err(RequestFailure::NoLeader);
-            let refusal = PeerMessage::Redis(RedisMessage::Response { number: batch.first, response });
+            let refusal =
+                PeerMessage::Redis(RedisMessage::Response { number: batch.first, response });
             let refusal = Effect::Send { to: sender, group: GroupId(7), message: refusal };
             assert_eq!(out.contains(&refusal), !is_accepted, "{late:?}");
         }
@@ -489,6 +526,9 @@ mod tests {
         assert_eq!(out.len(), 1, "it may be slow");
         suspect(&mut forwarding, &[2]);
         forwarding.sweep(START + RESPONSE_TIMEOUT * 2, &mut out);
-        assert!(matches!(out[1..], [Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut }]));
+        assert!(matches!(
+            out[1..],
+            [Effect::Fail { sequence: 1, failure: RequestFailure::TimedOut }]
+        ));
     }
 }

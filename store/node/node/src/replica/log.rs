@@ -30,7 +30,8 @@ pub fn replay(
         let index = entry.index;
         let mut record = record(entry)?;
         if let Record::Update(update) = &mut record {
-            let decoded = merging::decode(data, guard, update).map_err(|error| corrupt(index, error))?;
+            let decoded =
+                merging::decode(data, guard, update).map_err(|error| corrupt(index, error))?;
             merging::merge(data, tables, guard, update, Some(decoded))?;
         }
         rows::check_merged(&record, stored)?;

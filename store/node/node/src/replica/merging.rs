@@ -8,8 +8,8 @@ use quorate_leaderless::Update;
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
 
-/// Decodes an update from the log or from another replica. A skipped update becomes empty. It keeps its number, because
-/// later updates depend on it.
+/// Decodes an update from the log or from another replica. A skipped update becomes empty. It keeps
+/// its number, because later updates depend on it.
 ///
 /// # Errors
 /// [`DecodeError`] if it is damaged, or from a newer version.
@@ -42,10 +42,14 @@ pub fn merge(
     update: &Update,
     decoded: Option<DecodedUpdate>,
 ) -> Result<(), TableError> {
-    let watched = guard.count().then_some(EntryId::Update { group: guard.group(), dot: update.dot });
-    watched.into_iter().for_each(|id| guard.enter(id, &update.body, &|| EntrySummary::of_update(update)));
+    let watched =
+        guard.count().then_some(EntryId::Update { group: guard.group(), dot: update.dot });
+    watched
+        .into_iter()
+        .for_each(|id| guard.enter(id, &update.body, &|| EntrySummary::of_update(update)));
     let decoded = decoded.map_or_else(|| data.decode(update.dot, update.time, &update.body), Ok);
-    let merged = data.merge_decoded(tables, decoded.expect("invalid updates were dropped before this"));
+    let merged =
+        data.merge_decoded(tables, decoded.expect("invalid updates were dropped before this"));
     watched.into_iter().for_each(|id| guard.leave(id, true));
     merged
 }

@@ -1,16 +1,18 @@
-//! A replica of a keyspace without a leader, with its replication protocol and its data. It runs on one thread.
+//! A replica of a keyspace without a leader, with its replication protocol and its data. It runs on
+//! one thread.
 //!
-//! **Problem:** every node must serve reads and writes, even if it cannot reach the others. And no client may see data
-//! that a crash can undo.
+//! **Problem:** every node must serve reads and writes, even if it cannot reach the others. And no
+//! client may see data that a crash can undo.
 //!
-//! **Idea:** the replica executes commands immediately ([`MergedData`]). Their writes become one update, which
-//! [`Leaderless`] replicates. The response waits until the update has enough copies, and until all data in the response
-//! is on this node's disk.
+//! **Idea:** the replica executes commands immediately ([`MergedData`]). Their writes become one
+//! update, which [`Leaderless`] replicates. The response waits until the update has enough copies,
+//! and until all data in the response is on this node's disk.
 //!
-//! The log contains the updates in the order of their arrival. Rows in the tables follow within a second, so that the
-//! log can be compacted.
+//! The log contains the updates in the order of their arrival. Rows in the tables follow within a
+//! second, so that the log can be compacted.
 //!
-//! **Invariant:** when a command is executed or rows are written, the data matches the version of the core.
+//! **Invariant:** when a command is executed or rows are written, the data matches the version of
+//! the core.
 
 mod admit;
 mod declared;
@@ -43,7 +45,8 @@ use quorate_membership::MemberCommand;
 use quorate_redis_data::{DatabaseSize, HashSeed, UnixMs};
 use quorate_table::{Persist, TableError, Tables};
 use quorate_types::{
-    Dot, GroupId, HybridClock, LogIndex, NodeId, RequestFailure, Rng, StateHash, Time, VersionVector,
+    Dot, GroupId, HybridClock, LogIndex, NodeId, RequestFailure, Rng, StateHash, Time,
+    VersionVector,
 };
 use requests::Requests;
 use responses::{PendingResponse, Responses};
@@ -83,7 +86,8 @@ pub struct RecoveredReplica {
     pub entries: Vec<Entry>,
     /// Whether the last entries may be lost, because the node did not shut down cleanly.
     pub may_lack_entries: bool,
-    /// Whether the disk has lost data. The log records that as a [`Loss`], until the replica ends it.
+    /// Whether the disk has lost data. The log records that as a [`Loss`], until the replica ends
+    /// it.
     pub is_damaged: bool,
     /// The value for [`leaderless::Recovered::min_incarnation`].
     pub min_incarnation: u32,
@@ -137,14 +141,21 @@ impl Replica {
         seed: u64,
     ) -> Result<Replica, TableError> {
         let ReplicaOptions { id, level, databases, hash_seed, protocol } = options;
-        let RecoveredReplica { tables, entries, is_damaged, may_lack_entries, min_incarnation, mut guard } =
-            recovered;
+        let RecoveredReplica {
+            tables,
+            entries,
+            is_damaged,
+            may_lack_entries,
+            min_incarnation,
+            mut guard,
+        } = recovered;
         let (mut rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level, hash_seed)?;
         data.observe(stored.clock);
         data.set_cache_limit(protocol.max_recent_bytes / RECENT_PER_CACHED_BYTE);
         let records = log::replay(entries, &stored, &mut data, rows.tables(), &mut guard)?;
-        // Merge state counts against the quota until its rows are written. A refused write would not cause that.
+        // Merge state counts against the quota until its rows are written. A refused write would
+        // not cause that.
         if data.changed_rows() > 0 && !is_damaged {
             rows.on_changed(now, data.changed_rows());
         }
@@ -226,9 +237,10 @@ impl Replica {
         &self.data
     }
 
-    /// Makes the rows in the tables durable when the node starts, and returns their log position. The position can be
-    /// lower than the end of the log, or higher: in this case, the log must continue after it. Must be called before
-    /// [`Replica::open`], because rows that another replica sent can contain updates that are not in the log.
+    /// Makes the rows in the tables durable when the node starts, and returns their log position.
+    /// The position can be lower than the end of the log, or higher: in this case, the log must
+    /// continue after it. Must be called before [`Replica::open`], because rows that another
+    /// replica sent can contain updates that are not in the log.
     ///
     /// # Errors
     /// [`TableError`] if the rows cannot be read or made durable.
@@ -237,8 +249,8 @@ impl Replica {
         rows::Stored::read(tables).map(|stored| stored.position)
     }
 
-    /// How many of the first `entries` of the log can be replayed on these tables: those before damage, and before a
-    /// merge of rows that the tables have lost.
+    /// How many of the first `entries` of the log can be replayed on these tables: those before
+    /// damage, and before a merge of rows that the tables have lost.
     ///
     /// # Errors
     /// [`TableError`] if the tables cannot be read.
@@ -249,7 +261,10 @@ impl Replica {
                 || log::record(entry.clone())
                     .is_ok_and(|record| rows::check_merged(&record, &stored).is_err())
         };
-        Ok(entries.iter().take_while(|entry| entry.index <= stored.position || !is_lost(entry)).count())
+        Ok(entries
+            .iter()
+            .take_while(|entry| entry.index <= stored.position || !is_lost(entry))
+            .count())
     }
 
     /// The updates that a replica has had, as far as its damaged tables and log still show them.
@@ -259,7 +274,9 @@ impl Replica {
         let mut dots: Vec<_> = stored.iter().collect();
         for record in entries.iter().filter_map(|entry| log::record(entry.clone()).ok()) {
             match record {
-                leaderless::Record::Update(update) => dots.push((update.dot.replica, update.dot.sequence)),
+                leaderless::Record::Update(update) => {
+                    dots.push((update.dot.replica, update.dot.sequence))
+                }
                 leaderless::Record::RowsMerged(merged) => dots.extend(merged.iter()),
                 leaderless::Record::Incarnation(_) | leaderless::Record::Replicas(_) => {}
             }
@@ -288,7 +305,12 @@ impl Replica {
     pub fn redis_status(&self) -> RedisStatus {
         let lookups = self.data.lookups();
         let memory_bytes = self.data.memory_bytes();
-        RedisStatus { lookups, evicted: self.data.evicted(), memory_bytes, ..RedisStatus::default() }
+        RedisStatus {
+            lookups,
+            evicted: self.data.evicted(),
+            memory_bytes,
+            ..RedisStatus::default()
+        }
     }
 
     /// A hash of the data. It is equal on replicas with equal versions.
@@ -312,7 +334,8 @@ impl Replica {
     /// When the replica next needs an [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
-        let own = [self.core.next_deadline(), self.rows.next_deadline(), self.wall_clock.next_deadline()];
+        let own =
+            [self.core.next_deadline(), self.rows.next_deadline(), self.wall_clock.next_deadline()];
         let clients = [self.responses.next_deadline(), self.requests.next_deadline()];
         own.into_iter().chain(clients).chain([self.forwarding.next_deadline()]).flatten().min()
     }
@@ -338,17 +361,19 @@ impl Replica {
             Input::Peer { from, message: PeerMessage::Leaderless(message), .. } => {
                 self.on_message(now, from, message, out);
             }
-            Input::Peer { from, message: PeerMessage::Redis(message), sent_at, .. } => match message {
-                RedisMessage::Requests(batch) => {
-                    let requests = self.forwarding.receive(now, from, sent_at, batch, out);
-                    self.on_requests(now, requests, out);
+            Input::Peer { from, message: PeerMessage::Redis(message), sent_at, .. } => {
+                match message {
+                    RedisMessage::Requests(batch) => {
+                        let requests = self.forwarding.receive(now, from, sent_at, batch, out);
+                        self.on_requests(now, requests, out);
+                    }
+                    RedisMessage::Response { number, response } => {
+                        self.forwarding.on_response(now, number, response, out);
+                    }
+                    // No command blocks in these keyspaces, and there are no scripts and leaders.
+                    _ => {}
                 }
-                RedisMessage::Response { number, response } => {
-                    self.forwarding.on_response(now, number, response, out);
-                }
-                // No command blocks in these keyspaces, and there are no scripts and leaders.
-                _ => {}
-            },
+            }
             Input::Persisted { write: WriteId(position), .. } => {
                 let position = LogIndex(position);
                 self.responses.on_persisted(position, out);
@@ -408,7 +433,8 @@ impl Replica {
         self.execute_behind(now, out);
     }
 
-    /// Passes an input to the core, and updates the data. Effects that need both to match are deferred.
+    /// Passes an input to the core, and updates the data. Effects that need both to match are
+    /// deferred.
     fn feed(&mut self, now: Time, input: leaderless::Input, out: &mut Vec<Effect>) {
         let group = self.id;
         let mut effects = std::mem::take(&mut self.scratch);
@@ -422,15 +448,25 @@ impl Replica {
                     let entries = (position.0..)
                         .zip(&records)
                         .map(|(index, record)| log::entry(LogIndex(index), record));
-                    let is_repaired = !self.core.is_outdated() && std::mem::take(&mut self.has_loss);
+                    let is_repaired =
+                        !self.core.is_outdated() && std::mem::take(&mut self.has_loss);
                     let log = LogWrite {
                         entries: entries.collect(),
                         loss: is_repaired.then(Loss::default),
                         ..LogWrite::default()
                     };
-                    let then = then.into_iter().map(|(to, message)| (to, PeerMessage::Leaderless(message)));
-                    let is_acknowledged = self.protocol.durability == Durability::Memory && then.len() == 0;
-                    out.push(Effect::Append { group, is_acknowledged, write, log, then: then.collect() });
+                    let then = then
+                        .into_iter()
+                        .map(|(to, message)| (to, PeerMessage::Leaderless(message)));
+                    let is_acknowledged =
+                        self.protocol.durability == Durability::Memory && then.len() == 0;
+                    out.push(Effect::Append {
+                        group,
+                        is_acknowledged,
+                        write,
+                        log,
+                        then: then.collect(),
+                    });
                 }
                 leaderless::Effect::Send { to, message } => {
                     out.push(Effect::Send { to, group, message: PeerMessage::Leaderless(message) });
@@ -440,12 +476,15 @@ impl Replica {
                         let decoded = self.decoded.remove(&update.dot);
                         let data = &mut self.data;
                         let tables = self.rows.tables();
-                        merged = merged
-                            .and_then(|()| merging::merge(data, tables, &mut self.guard, &update, decoded));
+                        merged = merged.and_then(|()| {
+                            merging::merge(data, tables, &mut self.guard, &update, decoded)
+                        });
                     }
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
-                leaderless::Effect::Replicated { sequence } => self.responses.on_replicated(sequence, out),
+                leaderless::Effect::Replicated { sequence } => {
+                    self.responses.on_replicated(sequence, out)
+                }
                 effect => self.deferred.push_back(effect),
             }
         }
@@ -473,9 +512,10 @@ impl Replica {
                 if self.data.tombstones() > 0 {
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
-                // A hurried core reports after each sync. Clients need pauses between the deletions nevertheless.
-                let is_early =
-                    self.data.must_forget() && now.since(self.expired_at) < self.protocol.announce_interval;
+                // A hurried core reports after each sync. Clients need pauses between the deletions
+                // nevertheless.
+                let is_early = self.data.must_forget()
+                    && now.since(self.expired_at) < self.protocol.announce_interval;
                 self.data.forget(&version);
                 if !is_early {
                     self.expired_at = now;
@@ -484,7 +524,14 @@ impl Replica {
             }
             leaderless::Effect::ReadRows { to, fetch } => {
                 let state = self.seeds.next_u64();
-                match self.rows.read(now, &mut self.data, &self.core, Reader::Replica(to), &fetch, state) {
+                match self.rows.read(
+                    now,
+                    &mut self.data,
+                    &self.core,
+                    Reader::Replica(to),
+                    &fetch,
+                    state,
+                ) {
                     Ok(Some(rows)) => self.feed(now, leaderless::Input::RowsRead { to, rows }, out),
                     Ok(None) => {}
                     Err(error) => self.on_tables_failed(now, &error, out),
@@ -505,9 +552,9 @@ impl Replica {
         }
     }
 
-    /// Receives a chunk of another replica's rows. Clients must not see a part of them, so all chunks are merged
-    /// together, after all have arrived. A new replica has no clients yet, so it merges each chunk when it arrives. An
-    /// outdated one replaces its data.
+    /// Receives a chunk of another replica's rows. Clients must not see a part of them, so all
+    /// chunks are merged together, after all have arrived. A new replica has no clients yet, so it
+    /// merges each chunk when it arrives. An outdated one replaces its data.
     fn on_rows(&mut self, now: Time, rows: Rows, out: &mut Vec<Effect>) {
         let is_outdated = self.core.is_outdated();
         let is_new = !self.core.has_data() && !is_outdated;
@@ -523,7 +570,9 @@ impl Replica {
             if is_new { (vec![rows.data], rows.is_last) } else { self.rows.receive(rows) };
         let merged = match is_outdated {
             true if is_last => self.data.replace(self.rows.tables(), &chunks, &version),
-            _ => chunks.iter().try_for_each(|chunk| self.data.merge_rows(self.rows.tables(), chunk)),
+            _ => {
+                chunks.iter().try_for_each(|chunk| self.data.merge_rows(self.rows.tables(), chunk))
+            }
         };
         if let Err(error) = merged {
             return self.on_merge_failed(now, &error, out);
@@ -539,7 +588,8 @@ impl Replica {
         }
     }
 
-    /// Deletes keys that had expired before `upto_ms` on every replica. One replica does it for all.
+    /// Deletes keys that had expired before `upto_ms` on every replica. One replica does it for
+    /// all.
     fn delete_expired(&mut self, now: Time, upto_ms: i64, out: &mut Vec<Effect>) {
         let me = self.core.replica().node;
         if self.is_paused() || self.core.replicas().nodes().any(|node| node < me) {
@@ -548,22 +598,36 @@ impl Replica {
         let unix_ms = self.wall_clock.unix_ms(now);
         for _ in 0..EXPIRING_UPDATES_MAX {
             let dot = self.core.next_dot();
-            let deleted =
-                match self.data.delete_expired(self.rows.tables(), dot, unix_ms, upto_ms, EXPIRED_MAX) {
-                    Ok(deleted) => deleted,
-                    Err(error) => return self.on_merge_failed(now, &error, out),
-                };
+            let deleted = match self.data.delete_expired(
+                self.rows.tables(),
+                dot,
+                unix_ms,
+                upto_ms,
+                EXPIRED_MAX,
+            ) {
+                Ok(deleted) => deleted,
+                Err(error) => return self.on_merge_failed(now, &error, out),
+            };
             self.publish(out);
             let Some(Update { time, body }) = deleted else { return };
             self.rows.on_changed(now, self.data.changed_rows());
-            self.feed(now, leaderless::Input::Write { updates: vec![NewUpdate { time, body }] }, out);
+            self.feed(
+                now,
+                leaderless::Input::Write { updates: vec![NewUpdate { time, body }] },
+                out,
+            );
         }
     }
 
-    /// A replica evicts for its own writes. Merged ones, or a lower limit, can leave too much nevertheless. If all
-    /// replicas evicted that at once, each would choose other keys. So they wait for different times.
+    /// A replica evicts for its own writes. Merged ones, or a lower limit, can leave too much
+    /// nevertheless. If all replicas evicted that at once, each would choose other keys. So they
+    /// wait for different times.
     fn evict(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if !self.data.dataset().must_evict() || self.is_paused() || self.has_failed || !self.core.has_data() {
+        if !self.data.dataset().must_evict()
+            || self.is_paused()
+            || self.has_failed
+            || !self.core.has_data()
+        {
             self.full_since = None;
             return;
         }
@@ -573,11 +637,20 @@ impl Replica {
             return;
         }
         let unix_ms = self.wall_clock.unix_ms(now);
-        match self.data.evict(self.rows.tables(), self.core.next_dot(), unix_ms, self.seeds.next_u64()) {
+        match self.data.evict(
+            self.rows.tables(),
+            self.core.next_dot(),
+            unix_ms,
+            self.seeds.next_u64(),
+        ) {
             Ok(Some(Update { time, body })) => {
                 self.publish(out);
                 self.rows.on_changed(now, self.data.changed_rows());
-                self.feed(now, leaderless::Input::Write { updates: vec![NewUpdate { time, body }] }, out);
+                self.feed(
+                    now,
+                    leaderless::Input::Write { updates: vec![NewUpdate { time, body }] },
+                    out,
+                );
             }
             Ok(None) => {}
             Err(error) => self.on_merge_failed(now, &error, out),

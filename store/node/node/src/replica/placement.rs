@@ -1,15 +1,17 @@
 //! Which nodes store the data, and what this node does when this changes.
 //!
-//! A shard of a sharded keyspace can leave this node permanently, and data whose last copy was lost starts empty again.
-//! In both cases, the replica deletes its rows, step by step, and continues as a new one without data. It only
-//! remembers its last incarnation, so that it never uses update numbers again, and when it left, so that it ignores
-//! older lists.
+//! A shard of a sharded keyspace can leave this node permanently, and data whose last copy was lost
+//! starts empty again. In both cases, the replica deletes its rows, step by step, and continues as
+//! a new one without data. It only remembers its last incarnation, so that it never uses update
+//! numbers again, and when it left, so that it ignores older lists.
 
 use super::Replica;
 use super::responses::Responses;
 use crate::coverage_points;
 use crate::input::Effect;
-use quorate_leaderless::{self as leaderless, Durability, Epoch, Leaderless, Placement, Recovered, Replicas};
+use quorate_leaderless::{
+    self as leaderless, Durability, Epoch, Leaderless, Placement, Recovered, Replicas,
+};
 use quorate_membership::ClusterMetadata;
 use quorate_types::{NodeId, Time, bug};
 
@@ -23,8 +25,11 @@ impl Replica {
             self.forwarding.set_replicas(others(placement, list, me));
         }
         self.placement = Some(placement.clone());
-        let awaited_version =
-            list.catalog.keyspaces.get(&self.id.keyspace()).map_or(0, |entry| entry.awaited_version);
+        let awaited_version = list
+            .catalog
+            .keyspaces
+            .get(&self.id.keyspace())
+            .map_or(0, |entry| entry.awaited_version);
         self.outdated = list.unconfirmed(awaited_version).collect();
         self.is_member = list.present.contains_key(&me);
         self.follow_placement(now, out);
@@ -37,9 +42,11 @@ impl Replica {
         }
         let known = self.core.replicas();
         let me = self.core.replica().node;
-        let has_left =
-            known.is_known() && replicas.epoch > known.epoch && replicas.since(me) != known.since(me);
-        let is_restored = !known.is_known() && self.core.version().get(super::RESTORED_DOT.replica).is_some();
+        let has_left = known.is_known()
+            && replicas.epoch > known.epoch
+            && replicas.since(me) != known.since(me);
+        let is_restored =
+            !known.is_known() && self.core.version().get(super::RESTORED_DOT.replica).is_some();
         if has_left && self.is_member || is_restored && !replicas.current.contains_key(&me) {
             return self.leave(now, replicas.epoch, out);
         }
@@ -52,10 +59,11 @@ impl Replica {
         self.resume(now, out);
     }
 
-    /// Whether other nodes execute the requests of this node's clients, because it does not have the data yet, or will
-    /// not keep it.
+    /// Whether other nodes execute the requests of this node's clients, because it does not have
+    /// the data yet, or will not keep it.
     pub(super) fn is_elsewhere(&self) -> bool {
-        let stays = |placement: &Placement| placement.replicas.next.contains_key(&self.core.replica().node);
+        let stays =
+            |placement: &Placement| placement.replicas.next.contains_key(&self.core.replica().node);
         let keeps = self.core.has_data() && self.placement.as_ref().is_none_or(stays);
         self.forwarding.is_possible() && !keeps
     }
@@ -75,7 +83,8 @@ impl Replica {
         self.data = data;
         self.rows.begin_emptying(now, clock, &recovered);
         self.core = Leaderless::new(self.protocol.clone(), recovered, now, self.seeds.next_u64());
-        self.responses = Responses::new(self.id, self.protocol.durability == Durability::Memory, position);
+        self.responses =
+            Responses::new(self.id, self.protocol.durability == Durability::Memory, position);
         self.deferred.clear();
         let unix_ms = self.wall_clock.unix_ms(now);
         self.feed(now, leaderless::Input::Tick { unix_ms }, out);
@@ -95,8 +104,8 @@ impl Replica {
     }
 }
 
-/// The other nodes that have the data, those of the same region first. Each node starts with another one. Nodes that
-/// will keep the data are preferred.
+/// The other nodes that have the data, those of the same region first. Each node starts with
+/// another one. Nodes that will keep the data are preferred.
 fn others(placement: &Placement, list: &ClusterMetadata, me: NodeId) -> Vec<NodeId> {
     let replicas = &placement.replicas;
     let has_data = replicas.current.keys().copied();

@@ -51,9 +51,9 @@ impl Requests {
         out: &mut Vec<Effect>,
     ) -> Option<ReadId> {
         if self.reads.len() >= REQUESTS_MAX {
-            reads
-                .iter()
-                .for_each(|(request, _)| fail(self.group, request.origin, RequestFailure::Overloaded, out));
+            reads.iter().for_each(|(request, _)| {
+                fail(self.group, request.origin, RequestFailure::Overloaded, out)
+            });
             return None;
         }
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
@@ -119,8 +119,8 @@ impl Requests {
 
     /// Ends all requests, because the disk has failed.
     pub fn fail_all(&mut self, out: &mut Vec<Effect>) {
-        self.take_all()
-            .into_iter()
-            .for_each(|(request, _)| fail(self.group, request.origin, RequestFailure::DiskFailed, out));
+        self.take_all().into_iter().for_each(|(request, _)| {
+            fail(self.group, request.origin, RequestFailure::DiskFailed, out)
+        });
     }
 }

@@ -1,8 +1,8 @@
 //! Responses that wait until their data is safe.
 //!
-//! A response is sent after all data in it is on this node's disk, so no client sees data that a crash can undo. The
-//! response to a write also waits until the write has the declared number of copies, or the number that the client
-//! requires.
+//! A response is sent after all data in it is on this node's disk, so no client sees data that a
+//! crash can undo. The response to a write also waits until the write has the declared number of
+//! copies, or the number that the client requires.
 
 use super::{SWEEP_INTERVAL, fail};
 use crate::forwarded;
@@ -34,12 +34,23 @@ pub struct PendingResponse {
 }
 
 impl PendingResponse {
-    /// Responds with the number of other nodes that have an update of this node: after `copies` of them have it, or at
-    /// `deadline`.
-    pub fn count(sequence: u64, written: LogIndex, copies: usize, deadline: Time) -> PendingResponse {
+    /// Responds with the number of other nodes that have an update of this node: after `copies` of
+    /// them have it, or at `deadline`.
+    pub fn count(
+        sequence: u64,
+        written: LogIndex,
+        copies: usize,
+        deadline: Time,
+    ) -> PendingResponse {
         let dependencies = Dependencies { position: LogIndex(0), written: Some(written.0) };
         let write_quorum = Some(copies.saturating_add(1));
-        PendingResponse { origin: Origin::Here(sequence), body: None, dependencies, write_quorum, deadline }
+        PendingResponse {
+            origin: Origin::Here(sequence),
+            body: None,
+            dependencies,
+            write_quorum,
+            deadline,
+        }
     }
 }
 
@@ -121,8 +132,9 @@ impl Responses {
         }
     }
 
-    /// Sends the responses that have the number of copies which their clients require. `copied` returns for each node
-    /// up to which number it has the updates of this one. This runs in each step, and thousands of clients can wait.
+    /// Sends the responses that have the number of copies which their clients require. `copied`
+    /// returns for each node up to which number it has the updates of this one. This runs in each
+    /// step, and thousands of clients can wait.
     pub fn release(&mut self, now: Time, copied: impl Fn() -> Vec<u64>, out: &mut Vec<Effect>) {
         if self.demanding.is_empty() {
             return;
@@ -165,8 +177,9 @@ impl Responses {
                 !is_late
             });
         }
-        for response in
-            self.demanding.extract_if(.., |response| response.body.is_some() && response.deadline <= now)
+        for response in self
+            .demanding
+            .extract_if(.., |response| response.body.is_some() && response.deadline <= now)
         {
             give_up(self.group, &response, out);
         }
@@ -175,7 +188,8 @@ impl Responses {
 
     /// Ends all requests, because the disk has failed.
     pub fn fail_all(&mut self, out: &mut Vec<Effect>) {
-        let all = self.unsynced.drain(..).chain(self.uncopied.drain(..)).chain(self.demanding.drain(..));
+        let all =
+            self.unsynced.drain(..).chain(self.uncopied.drain(..)).chain(self.demanding.drain(..));
         all.for_each(|response| give_up(self.group, &response, out));
         self.sweep_at = None;
     }
@@ -192,7 +206,8 @@ fn take_first(
 /// `copied` nodes have the write, including this one.
 fn end(group: GroupId, response: PendingResponse, copied: usize, out: &mut Vec<Effect>) {
     let others = i64::try_from(copied.saturating_sub(1)).unwrap_or(i64::MAX);
-    let body = response.body.unwrap_or_else(|| ShardResponse::Replies(vec![Reply::Integer(others)]));
+    let body =
+        response.body.unwrap_or_else(|| ShardResponse::Replies(vec![Reply::Integer(others)]));
     // The client has seen this node's update for the request.
     let seen = LogIndex(response.dependencies.written.unwrap_or(0));
     forwarded::respond(group, response.origin, Ok(RedisResponse::new(body, seen)), out);

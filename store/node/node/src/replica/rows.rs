@@ -1,8 +1,10 @@
-//! Stores the replica's rows in tables, for restarts, for merging, and for replicas that are far behind.
+//! Stores the replica's rows in tables, for restarts, for merging, and for replicas that are far
+//! behind.
 //!
-//! Rows are written about once a second, or after 2,000 changed rows, in one batch with their version and log position.
-//! After they are durable, the log is compacted up to this position. A replica that needs compacted updates gets the
-//! rows that have changed since. The receiver collects such rows until all have arrived, and then merges them together.
+//! Rows are written about once a second, or after 2,000 changed rows, in one batch with their
+//! version and log position. After they are durable, the log is compacted up to this position. A
+//! replica that needs compacted updates gets the rows that have changed since. The receiver
+//! collects such rows until all have arrived, and then merges them together.
 
 use quorate_crdt::{MergedData, TABLES, rows_since};
 use quorate_leaderless::{Fetch, Leaderless, Record, Recovered, Replicas, RequestId, Rows};
@@ -21,12 +23,13 @@ const STORED_KEY: &[u8] = b"stored";
 const STABLE_KEY: &[u8] = b"stable";
 /// The delay before a changed row is written, because it may change again.
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// If this many rows have changed, they are written immediately, because clients wait during a write. With a lower
-/// limit, keys that change often would cost more.
+/// If this many rows have changed, they are written immediately, because clients wait during a
+/// write. With a lower limit, keys that change often would cost more.
 const CHANGED_ROWS_MAX: usize = 2_000;
 /// While there are changes, rows are made durable and the log is compacted at least this often.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(30);
-/// A snapshot for another replica is dropped if it is not read for this time, because it keeps old rows on disk.
+/// A snapshot for another replica is dropped if it is not read for this time, because it keeps old
+/// rows on disk.
 const OUTGOING_TIMEOUT: Duration = Duration::from_secs(60);
 /// Rows are also made durable after this many log entries.
 const PERSIST_ENTRIES: u64 = 100_000;
@@ -47,7 +50,8 @@ pub struct Stored {
     pub replicas: Replicas,
     /// The updates that every replica had. Their tombstones may be deleted.
     pub stable: VersionVector,
-    /// Other nodes store the data now. The rows of [`quorate_crdt::TABLES`] are invalid, and are being deleted.
+    /// Other nodes store the data now. The rows of [`quorate_crdt::TABLES`] are invalid, and are
+    /// being deleted.
     is_emptying: bool,
 }
 
@@ -149,7 +153,8 @@ impl RowStore {
         self.next_deadline().is_some_and(|at| at <= now)
     }
 
-    /// A row could not be read or written. Later rows would claim updates that they contain only in part.
+    /// A row could not be read or written. Later rows would claim updates that they contain only in
+    /// part.
     pub fn stop(&mut self, error: TableError) {
         self.failure = Some(error);
     }
@@ -194,7 +199,8 @@ impl RowStore {
         // A reader can stop while there are no other changes.
         let check_again = (!self.outgoing.is_empty()).then_some(now + OUTGOING_TIMEOUT);
         let (persisted, at) = self.persisted;
-        let is_due = now.since(at) >= PERSIST_INTERVAL || self.committed.0 - persisted.0 >= PERSIST_ENTRIES;
+        let is_due =
+            now.since(at) >= PERSIST_INTERVAL || self.committed.0 - persisted.0 >= PERSIST_ENTRIES;
         if self.is_persisting || !(is_due || self.is_hurried || self.is_merging()) {
             // The log can be compacted later, even if there are no more changes.
             let later = (at + PERSIST_INTERVAL).max(now + WRITE_INTERVAL);
@@ -229,7 +235,8 @@ impl RowStore {
         };
         let mut batch = Batch::new();
         data.stage(&mut batch);
-        write_stored(&mut *self.tables, batch, &stored).inspect_err(|error| self.stop(error.clone()))?;
+        write_stored(&mut *self.tables, batch, &stored)
+            .inspect_err(|error| self.stop(error.clone()))?;
         data.release();
         self.committed = stored.position;
         self.write_at = None;
@@ -259,8 +266,9 @@ impl RowStore {
         Ok(self.tables.snapshot())
     }
 
-    /// A chunk of the rows that the reader needs. `None` if their state no longer exists, or while the rows are ahead
-    /// of the core's version. `state` identifies the state, and is only used for the first chunk.
+    /// A chunk of the rows that the reader needs. `None` if their state no longer exists, or while
+    /// the rows are ahead of the core's version. `state` identifies the state, and is only used for
+    /// the first chunk.
     pub fn read(
         &mut self,
         now: Time,
@@ -270,7 +278,8 @@ impl RowStore {
         fetch: &Fetch,
         state: u64,
     ) -> Result<Option<Rows>, TableError> {
-        let is_repeated = self.outgoing.get(&to).is_some_and(|outgoing| outgoing.request == fetch.request);
+        let is_repeated =
+            self.outgoing.get(&to).is_some_and(|outgoing| outgoing.request == fetch.request);
         if fetch.sequence == 0 && !is_repeated {
             if self.is_merging() {
                 return Ok(None);
@@ -279,14 +288,23 @@ impl RowStore {
             let version = core.version().clone();
             let chunk = rows_since(&*snapshot, &fetch.version, None)?;
             let is_last = chunk.next.is_none();
-            let newest =
-                Rows { request: fetch.request, sequence: 0, state, version, data: chunk.rows, is_last };
+            let newest = Rows {
+                request: fetch.request,
+                sequence: 0,
+                state,
+                version,
+                data: chunk.rows,
+                is_last,
+            };
             let request = fetch.request;
             let seen = fetch.version.clone();
-            self.outgoing
-                .insert(to, Outgoing { request, snapshot, seen, newest, next: chunk.next, read_at: now });
+            self.outgoing.insert(
+                to,
+                Outgoing { request, snapshot, seen, newest, next: chunk.next, read_at: now },
+            );
         }
-        let Some(outgoing) = self.outgoing.get_mut(&to).filter(|outgoing| outgoing.request == fetch.request)
+        let Some(outgoing) =
+            self.outgoing.get_mut(&to).filter(|outgoing| outgoing.request == fetch.request)
         else {
             return Ok(None);
         };
@@ -304,8 +322,8 @@ impl RowStore {
         Ok((fetch.sequence == outgoing.newest.sequence).then(|| outgoing.newest.clone()))
     }
 
-    /// Stores a chunk, and returns whether it was the last one, with all chunks in this case. They need as much memory
-    /// as the rows themselves.
+    /// Stores a chunk, and returns whether it was the last one, with all chunks in this case. They
+    /// need as much memory as the rows themselves.
     pub fn receive(&mut self, rows: Rows) -> (Vec<Bytes>, bool) {
         if rows.sequence == 0 {
             self.incoming.clear();
@@ -324,7 +342,8 @@ impl RowStore {
         let version = from.version.clone();
         let replicas = from.replicas.clone();
         let stable = from.stable.clone();
-        let stored = Stored { position: from.position, clock, version, replicas, stable, is_emptying: true };
+        let stored =
+            Stored { position: from.position, clock, version, replicas, stable, is_emptying: true };
         self.emptying = Some(stored);
         self.write_at = Some(now);
         self.merge = None;
@@ -332,12 +351,14 @@ impl RowStore {
         self.outgoing.clear();
     }
 
-    /// Whether there are still rows that other nodes store now. The replica must not write new ones during this time.
+    /// Whether there are still rows that other nodes store now. The replica must not write new ones
+    /// during this time.
     pub fn is_emptying(&self) -> bool {
         self.emptying.is_some()
     }
 
-    /// Deletes some of these rows. After the last one, returns a position, and the tables must be made durable.
+    /// Deletes some of these rows. After the last one, returns a position, and the tables must be
+    /// made durable.
     pub fn delete_some(&mut self, now: Time) -> Result<Option<LogIndex>, TableError> {
         let Some(mut stored) = self.emptying.take() else { return Ok(None) };
         // After a restart, the remaining rows must not be used as data.
@@ -361,7 +382,8 @@ impl RowStore {
     }
 }
 
-/// Checks that the merged rows of another replica still exist, because the log does not contain their updates.
+/// Checks that the merged rows of another replica still exist, because the log does not contain
+/// their updates.
 pub fn check_merged(record: &Record, stored: &Stored) -> Result<(), TableError> {
     match record {
         Record::RowsMerged(version) if !stored.version.includes(version) => {
@@ -391,7 +413,11 @@ pub(crate) fn write_restored(
     Ok(())
 }
 
-fn write_stored(tables: &mut dyn Tables, mut batch: Batch, stored: &Stored) -> Result<(), TableError> {
+fn write_stored(
+    tables: &mut dyn Tables,
+    mut batch: Batch,
+    stored: &Stored,
+) -> Result<(), TableError> {
     batch.put(STORED, Bytes::from_static(STORED_KEY), stored.encode());
     let mut stable = Vec::new();
     stored.stable.encode(&mut stable);
@@ -442,7 +468,14 @@ impl Stored {
         let is_emptying = reader.remaining() > 0 && reader.bool()?;
         reader.finish()?;
         let stable = stable.map(decode_whole).transpose()?;
-        Ok(Stored { position, clock, version, replicas, stable: stable.unwrap_or_default(), is_emptying })
+        Ok(Stored {
+            position,
+            clock,
+            version,
+            replicas,
+            stable: stable.unwrap_or_default(),
+            is_emptying,
+        })
     }
 }
 

@@ -42,7 +42,8 @@ impl ReplicaStatus {
         self.row_rounds >= OUTRUN_ROUNDS
     }
 
-    /// Combines the states of two shards of a keyspace. Shards that this node does not store have little influence.
+    /// Combines the states of two shards of a keyspace. Shards that this node does not store have
+    /// little influence.
     #[must_use]
     pub fn and(self, other: ReplicaStatus) -> ReplicaStatus {
         let pending_requests = self.pending_requests + other.pending_requests;
@@ -74,8 +75,8 @@ impl Replica {
         UnixMs(self.wall_clock.unix_ms(now))
     }
 
-    /// The updates that the data contains. While another replica's rows are being stored, these are more than the core
-    /// has.
+    /// The updates that the data contains. While another replica's rows are being stored, these are
+    /// more than the core has.
     #[must_use]
     pub fn shown_version(&self) -> VersionVector {
         let mut version = self.core.version().clone();

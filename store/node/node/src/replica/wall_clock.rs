@@ -6,8 +6,8 @@ use std::time::Duration;
 
 /// How often a replica asks for the time until it has got one. Its clients wait meanwhile.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// If the given time is behind by more than this, a clock was corrected. Otherwise, this clock only runs slower until
-/// it is right, so that expired keys stay expired.
+/// If the given time is behind by more than this, a clock was corrected. Otherwise, this clock only
+/// runs slower until it is right, so that expired keys stay expired.
 const CORRECTED_MS: i64 = 1_000;
 
 /// Runs with the node's own clock, and follows [`WallClocks::common`](crate::WallClocks::common).

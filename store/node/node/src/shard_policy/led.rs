@@ -10,7 +10,8 @@ use std::time::Duration;
 
 /// Load is the mean of such a period.
 const PERIOD: Duration = Duration::from_secs(60);
-/// From this load on, a shard should split. The node needs the rest of the core to receive and replicate its requests.
+/// From this load on, a shard should split. The node needs the rest of the core to receive and
+/// replicate its requests.
 const OVERLOADED_PERCENT: u16 = 60;
 /// A smaller load counts as none, and a smaller change is not reported.
 const LOAD_MIN_PERMILLE: u16 = 3;
@@ -22,7 +23,8 @@ const SIZE_STEPS: u64 = 16;
 const DECLINE: Duration = Duration::from_secs(300);
 /// At this age, a smaller size is reported at once, because a split has only estimated it.
 const CORRECTION: Range<Duration> = Duration::from_secs(2)..Duration::from_secs(20);
-/// With fewer samples, a few slow commands cause the load, and it is unknown whether a split would help.
+/// With fewer samples, a few slow commands cause the load, and it is unknown whether a split would
+/// help.
 const SAMPLES_MIN: u64 = 32;
 /// Further keys of a request would cost time, and rarely change its sample.
 const SAMPLED_KEYS_MAX: usize = 8;
@@ -34,7 +36,8 @@ pub struct Observation {
     pub len_bytes: u64,
     /// Since the last observation.
     pub load: Load,
-    /// Whether it still moves, shares pages with its other half, or has a memory limit and uneven halves.
+    /// Whether it still moves, shares pages with its other half, or has a memory limit and uneven
+    /// halves.
     pub must_stay_whole: bool,
 }
 
@@ -48,8 +51,9 @@ impl Observation {
         list: &ClusterMetadata,
     ) -> Option<Observation> {
         let group = status.group;
-        let is_placed =
-            list.configuration(group).is_some_and(|target| target.voters() == status.members.voters());
+        let is_placed = list
+            .configuration(group)
+            .is_some_and(|target| target.voters() == status.members.voters());
         let must_stay_whole = data.shares_pages || data.split_needs_bytes > 0 || !is_placed;
         status.is_leader().then_some(Observation {
             group,
@@ -66,7 +70,8 @@ pub struct Load {
     pub busy: Duration,
     /// A random part of the requests, counted by their buckets.
     pub samples: BTreeMap<u8, u64>,
-    /// How many of them use keys of several buckets together. A split can make these many times slower.
+    /// How many of them use keys of several buckets together. A split can make these many times
+    /// slower.
     pub joint_samples: u64,
 }
 
@@ -82,7 +87,9 @@ impl Sample {
     pub fn draw(rng: &mut Rng, requests: &[RedisRequest]) -> Option<Sample> {
         let mut below = |count: usize| rng.below(count.max(1) as u64) as usize;
         let commands = match &requests.get(below(requests.len()))?.body {
-            ShardRequest::Commands(commands) => std::slice::from_ref(commands.get(below(commands.len()))?),
+            ShardRequest::Commands(commands) => {
+                std::slice::from_ref(commands.get(below(commands.len()))?)
+            }
             ShardRequest::Transaction { commands, .. } => commands,
             across_shards => {
                 let key = across_shards.client_commands()?.find_map(Command::first_key)?;
@@ -136,7 +143,8 @@ impl Led {
         self.add(now, &shard.load);
         let is_young = CORRECTION.contains(&now.since(self.since));
         let mut usage = recorded;
-        let [size, was] = [shard.len_bytes, recorded.len_bytes].map(|size| size.max(Usage::LEN_MIN_BYTES));
+        let [size, was] =
+            [shard.len_bytes, recorded.len_bytes].map(|size| size.max(Usage::LEN_MIN_BYTES));
         let has_changed = size.abs_diff(was) > was / SIZE_STEPS;
         let has_shrunk = lasts(&mut self.declines[0], now, has_changed && size < was);
         if has_shrunk || has_changed && (size > was || is_young) {
@@ -145,8 +153,11 @@ impl Led {
         if let Some((busy, _)) = self.last {
             let busy = if busy < LOAD_MIN_PERMILLE { 0 } else { busy };
             let was = recorded.busy_permille;
-            let has_changed = busy == 0 || busy.abs_diff(was) >= LOAD_MIN_PERMILLE.max(was / LOAD_STEPS);
-            if lasts(&mut self.declines[1], now, has_changed && busy < was) || has_changed && busy > was {
+            let has_changed =
+                busy == 0 || busy.abs_diff(was) >= LOAD_MIN_PERMILLE.max(was / LOAD_STEPS);
+            if lasts(&mut self.declines[1], now, has_changed && busy < was)
+                || has_changed && busy > was
+            {
                 usage.busy_permille = busy;
             }
             usage.hot_bucket = self.overload().and_then(hot_bucket);
@@ -169,7 +180,9 @@ impl Led {
         let (begun_at, load) = &mut self.period;
         load.busy += more.busy;
         load.joint_samples += more.joint_samples;
-        more.samples.iter().for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);
+        more.samples
+            .iter()
+            .for_each(|(bucket, count)| *load.samples.entry(*bucket).or_default() += count);
         if now.since(*begun_at) >= PERIOD {
             let permille = load.busy.as_millis() * 1000 / now.since(*begun_at).as_millis();
             self.last = Some((permille.min(1000) as u16, std::mem::take(load)));

@@ -1,14 +1,14 @@
 //! When shards split and move.
 //!
-//! **Problem:** only the leader of a shard knows its load. A split is permanent and a move is expensive, so neither may
-//! follow a short peak.
+//! **Problem:** only the leader of a shard knows its load. A split is permanent and a move is
+//! expensive, so neither may follow a short peak.
 //!
-//! **Idea:** each node observes the shards that it leads. It reports their usage to the list of members: growth soon,
-//! and a decline late. It proposes a split if that lets other nodes or cores take bytes or load. The leader of the list
-//! proposes moves once the reports have settled.
+//! **Idea:** each node observes the shards that it leads. It reports their usage to the list of
+//! members: growth soon, and a decline late. It proposes a split if that lets other nodes or cores
+//! take bytes or load. The leader of the list proposes moves once the reports have settled.
 //!
-//! **Invariant:** while sizes, load and members stay the same, it proposes nothing. No guarantee depends on it, and
-//! each proposal may be lost or late.
+//! **Invariant:** while sizes, load and members stay the same, it proposes nothing. No guarantee
+//! depends on it, and each proposal may be lost or late.
 
 mod led;
 #[cfg(test)]
@@ -71,44 +71,63 @@ impl ShardPolicy {
     pub const INTERVAL: Duration = Duration::from_secs(1);
 
     /// `shards` are in the order of their groups.
-    pub fn step(&mut self, now: Time, cluster: &Surroundings<'_>, shards: &[Observation]) -> Vec<Proposal> {
+    pub fn step(
+        &mut self,
+        now: Time,
+        cluster: &Surroundings<'_>,
+        shards: &[Observation],
+    ) -> Vec<Proposal> {
         let list = cluster.list;
         let mut before = std::mem::take(&mut self.led);
         let mut news = BTreeMap::new();
         let mut proposals = Vec::new();
         let declared: BTreeMap<GroupId, &Keyspace> =
             cluster.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
-        for shards in shards.chunk_by(|left, right| left.group.keyspace() == right.group.keyspace()) {
+        for shards in shards.chunk_by(|left, right| left.group.keyspace() == right.group.keyspace())
+        {
             let id = shards[0].group.keyspace();
-            let Some((keyspace, entry)) = declared.get(&id).zip(list.catalog.keyspaces.get(&id)) else {
+            let Some((keyspace, entry)) = declared.get(&id).zip(list.catalog.keyspaces.get(&id))
+            else {
                 continue;
             };
             let is_reported = entry.groups(id).any(|group| list.usage.contains_key(&group));
             let halves = entry.pending_split(id).map(<[GroupId; 2]>::from);
             let mut due = Vec::new();
-            for shard in
-                shards.iter().filter(|shard| !halves.is_some_and(|halves| halves.contains(&shard.group)))
+            for shard in shards
+                .iter()
+                .filter(|shard| !halves.is_some_and(|halves| halves.contains(&shard.group)))
             {
                 let buckets = entry.shard_set().buckets(shard.group.number());
                 let led = before.remove(&shard.group).filter(|led| led.buckets() == buckets);
-                let led =
-                    self.led.entry(shard.group).or_insert(led.unwrap_or_else(|| Led::new(now, buckets)));
+                let led = self
+                    .led
+                    .entry(shard.group)
+                    .or_insert(led.unwrap_or_else(|| Led::new(now, buckets)));
                 let recorded = list.usage.get(&shard.group).copied();
                 let usage = led.observe(now, shard, recorded.unwrap_or_default());
-                if recorded.map_or(is_reported || usage != Usage::default(), |recorded| recorded != usage) {
+                if recorded
+                    .map_or(is_reported || usage != Usage::default(), |recorded| recorded != usage)
+                {
                     news.insert(shard.group, usage);
                 }
-                let is_large =
-                    shard.len_bytes > keyspace.split_len_bytes() && cluster.has_spare_nodes(keyspace);
+                let is_large = shard.len_bytes > keyspace.split_len_bytes()
+                    && cluster.has_spare_nodes(keyspace);
                 let is_due = is_large
-                    || led.is_overloaded() && (cluster.has_room_for(usage) || cluster.has_cores_for(usage));
+                    || led.is_overloaded()
+                        && (cluster.has_room_for(usage) || cluster.has_cores_for(usage));
                 let at = entry.shard_set().middle(shard.group.number());
                 due.extend(at.filter(|_| is_due && !shard.must_stay_whole).map(|at| (at, usage)));
             }
-            if entry.splitting.is_none() && !cluster.is_disk_low && cluster.declarations.has_room_for_shard()
+            if entry.splitting.is_none()
+                && !cluster.is_disk_low
+                && cluster.declarations.has_room_for_shard()
             {
                 let largest = due.into_iter().max_by_key(|(_, usage)| usage.len_bytes);
-                proposals.extend(largest.map(|(at, usage)| Proposal::Split { keyspace: id, at, usage }));
+                proposals.extend(largest.map(|(at, usage)| Proposal::Split {
+                    keyspace: id,
+                    at,
+                    usage,
+                }));
             }
         }
         if !news.is_empty() && now >= self.next_report_at {
@@ -116,8 +135,9 @@ impl ShardPolicy {
             // After a split, it would overwrite the size of a half.
             proposals.insert(0, Proposal::Members(MemberCommand::Report { shards: news }));
         }
-        proposals
-            .extend(self.should_move(now, cluster).then_some(Proposal::Members(MemberCommand::Rebalance)));
+        proposals.extend(
+            self.should_move(now, cluster).then_some(Proposal::Members(MemberCommand::Rebalance)),
+        );
         proposals
     }
 
@@ -130,13 +150,16 @@ impl ShardPolicy {
         if std::mem::replace(&mut self.list, list.clone()) != *list {
             self.changed_at = Some((self.changed_at.map_or(now, |(first, _)| first), now));
         }
-        let is_due = |(first, last): (Time, Time)| now >= (last + SETTLED).min(first + MOVE_DELAY_MAX);
+        let is_due =
+            |(first, last): (Time, Time)| now >= (last + SETTLED).min(first + MOVE_DELAY_MAX);
         // A shard that moves to a silent member would lose a replica.
-        let is_risky = cluster.is_disk_low || cluster.holders().any(|id| cluster.silent.contains(&id));
+        let is_risky =
+            cluster.is_disk_low || cluster.holders().any(|id| cluster.silent.contains(&id));
         if is_risky || !self.changed_at.is_some_and(is_due) {
             return false;
         }
-        let moves = list.apply(&MemberCommand::Rebalance).is_ok_and(|after| after.groups != list.groups);
+        let moves =
+            list.apply(&MemberCommand::Rebalance).is_ok_and(|after| after.groups != list.groups);
         self.changed_at = moves.then_some((now, now));
         moves
     }
@@ -145,31 +168,38 @@ impl ShardPolicy {
 impl Surroundings<'_> {
     /// The members that get shards.
     fn holders(&self) -> impl Iterator<Item = NodeId> {
-        self.list.voters().filter(|id| self.list.present[id].has_started() && !self.list.dead.contains(id))
+        self.list
+            .voters()
+            .filter(|id| self.list.present[id].has_started() && !self.list.dead.contains(id))
     }
 
     fn has_spare_nodes(&self, keyspace: &Keyspace) -> bool {
         keyspace.replicas.is_some_and(|replicas| self.holders().count() > replicas.into())
     }
 
-    /// Whether this node could execute twice the load of a shard. Clients and peers need half of its cores.
+    /// Whether this node could execute twice the load of a shard. Clients and peers need half of
+    /// its cores.
     fn has_cores_for(&self, shard: Usage) -> bool {
-        let placed = self.list.shards_placed_on(self.me).filter_map(|group| self.list.usage.get(&group));
+        let placed =
+            self.list.shards_placed_on(self.me).filter_map(|group| self.list.usage.get(&group));
         let all: usize = placed.map(|usage| usize::from(usage.busy_permille)).sum();
         let busy = usize::from(shard.busy_permille);
         all.max(busy) + busy <= self.cores * 1000 / 2
     }
 
-    /// Whether another node would still be clearly less busy than this one is now, with half of a shard.
+    /// Whether another node would still be clearly less busy than this one is now, with half of a
+    /// shard.
     fn has_room_for(&self, shard: Usage) -> bool {
         let load = |id: NodeId| -> u64 {
-            let leads =
-                |group: GroupId| self.list.placement(group).is_some_and(|placement| placement.leader == id);
+            let leads = |group: GroupId| {
+                self.list.placement(group).is_some_and(|placement| placement.leader == id)
+            };
             let led = self.list.usage.iter().filter(|(group, _)| leads(**group));
             led.map(|(_, usage)| u64::from(usage.busy_permille)).sum()
         };
         let busy = u64::from(shard.busy_permille);
         let own = load(self.me).max(busy);
-        self.holders().any(|id| id != self.me && !self.silent.contains(&id) && load(id) + busy * 3 / 4 <= own)
+        self.holders()
+            .any(|id| id != self.me && !self.silent.contains(&id) && load(id) + busy * 3 / 4 <= own)
     }
 }

@@ -44,7 +44,9 @@ impl World {
     }
 
     fn change(&mut self, change: &Change) {
-        self.apply(&MemberCommand::from(change.plan(&self.list, NodeId(1)).unwrap().change.unwrap()));
+        self.apply(&MemberCommand::from(
+            change.plan(&self.list, NodeId(1)).unwrap().change.unwrap(),
+        ));
     }
 
     fn shards(&self) -> ShardSet {
@@ -52,12 +54,16 @@ impl World {
     }
 
     fn observe(&self, group: GroupId) -> Observation {
-        let buckets =
-            || self.shards().buckets(group.number()).map(|at| (at as u8, self.buckets[at as usize]));
+        let buckets = || {
+            self.shards().buckets(group.number()).map(|at| (at as u8, self.buckets[at as usize]))
+        };
         let samples: BTreeMap<u8, u64> = buckets().map(|(at, (_, ms))| (at, ms)).collect();
         let all: u64 = samples.values().sum();
-        let load =
-            Load { busy: Duration::from_millis(all), samples, joint_samples: all * self.joint_percent / 100 };
+        let load = Load {
+            busy: Duration::from_millis(all),
+            samples,
+            joint_samples: all * self.joint_percent / 100,
+        };
         let len_bytes = buckets().map(|(_, (mib, _))| mib << 20).sum();
         Observation { group, len_bytes, load, must_stay_whole: self.must_stay_whole }
     }
@@ -95,7 +101,9 @@ impl World {
         for proposal in &proposals {
             match proposal {
                 Proposal::Members(command) => self.apply(command),
-                Proposal::Split { at, .. } => self.change(&Change::Split { name: "data".into(), at: *at }),
+                Proposal::Split { at, .. } => {
+                    self.change(&Change::Split { name: "data".into(), at: *at })
+                }
             }
         }
         proposals.len()
@@ -111,7 +119,8 @@ fn data_spreads_over_new_nodes_and_then_nothing_is_logged() {
     (4..=9).for_each(|id| world.apply(&MemberCommand::Add { member: member(id) }));
     world.run(120);
     assert!(world.list.groups.keys().all(|group| world.observe(*group).len_bytes <= 1 << 30));
-    let bytes = |id| world.list.shards_placed_on(id).map(|group| world.observe(group).len_bytes).sum();
+    let bytes =
+        |id| world.list.shards_placed_on(id).map(|group| world.observe(group).len_bytes).sum();
     let bytes: Vec<u64> = world.list.voters().map(bytes).collect();
     assert!(bytes.iter().max().unwrap() * 90 <= bytes.iter().sum::<u64>() * 13, "{bytes:?}");
     assert_eq!(world.run(400), 0);
@@ -125,11 +134,15 @@ fn splits_and_moves_wait_while_they_could_harm() {
         world.run(20);
         assert_eq!(world.shards().len(), 1);
     }
-    let empty = world.list.voters().find(|id| world.list.shards_placed_on(*id).count() == 0).unwrap();
+    let empty =
+        world.list.voters().find(|id| world.list.shards_placed_on(*id).count() == 0).unwrap();
     world.is_disk_low = false;
     world.silent = [empty].into();
     world.run(1);
-    assert_eq!(world.list.usage.values().map(|half| half.len_bytes >> 20).collect::<Vec<_>>(), [768; 2]);
+    assert_eq!(
+        world.list.usage.values().map(|half| half.len_bytes >> 20).collect::<Vec<_>>(),
+        [768; 2]
+    );
     assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (0, 0));
     world.silent.clear();
     assert_eq!((world.run(100), world.list.shards_placed_on(empty).count()), (1, 1));
@@ -142,7 +155,8 @@ fn lasting_load_splits_a_shard_if_another_node_has_room() {
         world.run(seconds);
         world.buckets.fill((0, 0));
         world.run(70);
-        let leaders = world.list.groups.keys().map(|group| world.list.placement(*group).unwrap().leader);
+        let leaders =
+            world.list.groups.keys().map(|group| world.list.placement(*group).unwrap().leader);
         (world.shards().len(), leaders.collect::<BTreeSet<_>>().len())
     };
     assert_eq!(shards_after(3, 3, 200), (2, 2));
@@ -165,12 +179,19 @@ fn a_busy_shard_splits_for_spare_cores_unless_its_keys_are_used_together() {
 
 #[test]
 fn only_keys_of_several_buckets_count_as_used_together() {
-    for (line, expect) in
-        [("GET a", 0), ("MSET {a}1 1 {a}2 2", 0), ("MSET a 1 b 2", 1), ("EVAL s 1 a", 0), ("EVAL s 2 a b", 1)]
-    {
+    for (line, expect) in [
+        ("GET a", 0),
+        ("MSET {a}1 1 {a}2 2", 0),
+        ("MSET a 1 b 2", 1),
+        ("EVAL s 1 a", 0),
+        ("EVAL s 2 a b", 1),
+    ] {
         let command = Command::parse(line.split(' ').map(Into::into).collect(), 0).unwrap();
-        let request =
-            RedisRequest::new(Origin::Here(NO_WAITER), ShardRequest::Commands(vec![command]), Time(0));
+        let request = RedisRequest::new(
+            Origin::Here(NO_WAITER),
+            ShardRequest::Commands(vec![command]),
+            Time(0),
+        );
         let mut load = Load::default();
         load.note(Duration::ZERO, super::Sample::draw(&mut Rng::new(1), &[request]));
         assert_eq!((load.samples.len(), load.joint_samples), (1, expect), "{line}");
@@ -207,7 +228,11 @@ fn an_even_load_that_swings_moves_nothing() {
         let mut rng = Rng::new(ms);
         let mut run = |minutes| {
             for _ in 0..minutes {
-                world.buckets.iter_mut().step_by(16).for_each(|bucket| bucket.1 = ms + rng.below(ms / 2 + 1));
+                world
+                    .buckets
+                    .iter_mut()
+                    .step_by(16)
+                    .for_each(|bucket| bucket.1 = ms + rng.below(ms / 2 + 1));
                 world.run(60);
             }
             world.list.groups.clone()
@@ -221,7 +246,10 @@ fn an_even_load_that_swings_moves_nothing() {
 fn a_hot_bucket_is_reported_instead() {
     let mut world = World::new(5, (0, 1));
     world.buckets[7].1 = 600;
-    assert_eq!((world.run(200), world.shards().len(), world.list.usage[&ID].hot_bucket), (1, 1, Some(7)));
+    assert_eq!(
+        (world.run(200), world.shards().len(), world.list.usage[&ID].hot_bucket),
+        (1, 1, Some(7))
+    );
     world.buckets.fill((0, 0));
     world.run(500);
     assert_eq!(world.list.usage[&ID], quorate_membership::Usage::default());

@@ -121,7 +121,8 @@ impl Member {
         self.log.last().map_or(self.floor, |entry| entry.index)
     }
 
-    /// Syncs the oldest write. Returns the input for the replica, and the messages that can be sent now.
+    /// Syncs the oldest write. Returns the input for the replica, and the messages that can be sent
+    /// now.
     pub fn sync(&mut self) -> Option<(Input, Vec<(NodeId, PeerMessage)>)> {
         let Unsynced { write, entries, then } = self.unsynced.pop_front()?;
         for entry in entries {
@@ -165,7 +166,9 @@ impl Member {
 
     /// Replaces the disk by its last copy, and starts the node. Returns whether there was one.
     pub fn revert(&mut self, now: Time, rng: &mut Rng) -> bool {
-        let Some(Copied { tables, log, floor, is_clean }) = self.copied.take() else { return false };
+        let Some(Copied { tables, log, floor, is_clean }) = self.copied.take() else {
+            return false;
+        };
         self.tables = tables;
         self.log = log;
         self.floor = floor;
@@ -185,7 +188,14 @@ impl Member {
         }
         drop(tables);
         self.starts += 1;
-        self.replica =
-            open(&self.options, &self.tables, &self.log, is_clean, now, self.starts, rng.next_u64());
+        self.replica = open(
+            &self.options,
+            &self.tables,
+            &self.log,
+            is_clean,
+            now,
+            self.starts,
+            rng.next_u64(),
+        );
     }
 }

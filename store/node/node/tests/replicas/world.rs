@@ -67,7 +67,9 @@ impl World {
         list.start_replicas(&[GROUP], &nodes, replication_factor);
         let members = nodes
             .iter()
-            .map(|node| (*node, Member::new(*node, replication_factor.is_some(), Time(0), &mut rng)))
+            .map(|node| {
+                (*node, Member::new(*node, replication_factor.is_some(), Time(0), &mut rng))
+            })
             .collect();
         let mut world = World {
             rng,
@@ -111,12 +113,15 @@ impl World {
                 None => {}
                 Some(Effect::Send { to, message, .. }) => self.network.push((node, to, message)),
                 Some(Effect::Respond { sequence, response }) => {
-                    let ShardResponse::Replies(replies) = response.body else { panic!("nobody watches") };
+                    let ShardResponse::Replies(replies) = response.body else {
+                        panic!("nobody watches")
+                    };
                     self.on_reply(sequence, &replies[0]);
                 }
                 Some(Effect::Fail { sequence, .. }) => drop(self.requested.remove(&sequence)),
                 Some(Effect::ChangeMembers { command }) => {
-                    self.list = Arc::new(self.list.apply(&command).expect("a report is never refused"));
+                    self.list =
+                        Arc::new(self.list.apply(&command).expect("a report is never refused"));
                 }
                 Some(other) => panic!("{other:?}"),
             }
@@ -148,16 +153,21 @@ impl World {
             is_repeated: false,
         };
         self.requested.insert(self.last, requested);
-        self.step(node, Input::Redis { group: GROUP, requests: vec![request], quorum: Quorum::default() });
+        self.step(
+            node,
+            Input::Redis { group: GROUP, requests: vec![request], quorum: Quorum::default() },
+        );
     }
 
-    /// Replicas with equal versions always have the same data, unless one of them copies or merges another replica's
-    /// rows.
+    /// Replicas with equal versions always have the same data, unless one of them copies or merges
+    /// another replica's rows.
     fn check_versions(&self) {
         let is_outdated = self.members.values().any(|member| member.replica.core().is_outdated());
         assert!(self.reverts_disks || !is_outdated, "a replica discards data that lacks nothing");
-        let statuses =
-            self.members.values().map(|member| (member.replica.status(), member.replica.state_hash()));
+        let statuses = self
+            .members
+            .values()
+            .map(|member| (member.replica.status(), member.replica.state_hash()));
         let settled = statuses.filter(|(status, _)| status.has_data && !status.is_merging_rows);
         let all: Vec<_> = settled.map(|(status, hash)| (status.version, hash)).collect();
         for (one, other) in all.iter().zip(all.iter().skip(1)) {
@@ -225,8 +235,10 @@ impl World {
             let node = NodeId(self.last_node);
             let add = MemberCommand::Add { member: listed(node) };
             self.list = Arc::new(self.list.apply(&add).expect("there is room"));
-            self.members
-                .insert(node, Member::new(node, self.replication_factor.is_some(), self.now, &mut self.rng));
+            self.members.insert(
+                node,
+                Member::new(node, self.replication_factor.is_some(), self.now, &mut self.rng),
+            );
         }
     }
 
@@ -238,7 +250,8 @@ impl World {
         self.forget_lost();
     }
 
-    /// Replaces a node's disk by an old copy. That takes longer than messages travel, and than other disks need.
+    /// Replaces a node's disk by an old copy. That takes longer than messages travel, and than
+    /// other disks need.
     fn revert(&mut self, node: NodeId) {
         let now = self.now;
         let mut rng = self.rng.fork();
@@ -281,7 +294,8 @@ impl World {
             ),
             _ => (
                 Requested::Other,
-                ["DEL hash", "DEL text1", "SMEMBERS set", "GET count"][self.rng.below(4) as usize].to_owned(),
+                ["DEL hash", "DEL text1", "SMEMBERS set", "GET count"][self.rng.below(4) as usize]
+                    .to_owned(),
             ),
         };
         self.send_request(node, requested, &args);
@@ -325,7 +339,11 @@ impl World {
     fn pass(&mut self, ms: u64) {
         self.now = Time(self.now.0 + ms * NS_PER_MS);
         for node in self.nodes() {
-            if self.members[&node].replica.next_deadline().is_some_and(|deadline| deadline <= self.now) {
+            if self.members[&node]
+                .replica
+                .next_deadline()
+                .is_some_and(|deadline| deadline <= self.now)
+            {
                 self.tick(node);
             }
         }
@@ -356,19 +374,22 @@ impl World {
         }
     }
 
-    /// Checks that all replicas have the same data, with all acknowledged writes, and that other nodes have none.
-    /// Returns the number of acknowledged requests.
+    /// Checks that all replicas have the same data, with all acknowledged writes, and that other
+    /// nodes have none. Returns the number of acknowledged requests.
     pub fn check(&self) -> u64 {
         let placement = &self.list.replicas[&GROUP];
         assert!(
             !placement.replicas.is_moving(),
             "the data must have arrived on its new nodes: {placement:?}"
         );
-        let (keeping, others): (Vec<_>, Vec<_>) =
-            self.members.iter().partition(|(node, _)| placement.replicas.current.contains_key(node));
+        let (keeping, others): (Vec<_>, Vec<_>) = self
+            .members
+            .iter()
+            .partition(|(node, _)| placement.replicas.current.contains_key(node));
         let replication_factor = self.replication_factor.map_or(usize::MAX, usize::from);
         assert_eq!(keeping.len(), replication_factor.min(self.members.len()), "{placement:?}");
-        let shown = |member: &Member| (member.replica.status().version, member.replica.state_hash());
+        let shown =
+            |member: &Member| (member.replica.status().version, member.replica.state_hash());
         let first = shown(keeping[0].1);
         keeping.iter().for_each(|(_, member)| assert_eq!(shown(member), first, "replicas differ"));
         for member in self.members.values() {
@@ -404,7 +425,9 @@ impl World {
 
     fn count(&self, node: NodeId) -> u64 {
         match self.read(node, "GET count") {
-            Reply::Bulk(text) => std::str::from_utf8(&text).expect("digits").parse().expect("a number"),
+            Reply::Bulk(text) => {
+                std::str::from_utf8(&text).expect("digits").parse().expect("a number")
+            }
             _ => 0,
         }
     }

@@ -31,7 +31,12 @@ fn execute(opened: &mut Opened, command: MemberCommand) -> CatalogUpdate {
     let payload = Payload::Command(Envelope::by_node(Command::Members(command)).encode());
     let entries = vec![Entry { term: Term(1), index, payload }];
     let hard_state = HardState { term: Term(1), vote: None };
-    let write = LogWrite { loss: None, hard_state: Some(hard_state), entries: entries.clone(), reset: None };
+    let write = LogWrite {
+        loss: None,
+        hard_state: Some(hard_state),
+        entries: entries.clone(),
+        reset: None,
+    };
     opened.log.append(DEFAULT_GROUP, &write).unwrap();
     opened.log.sync().unwrap();
     opened.groups[0].machine.step(NOW, MachineInput::Apply { entries }, &mut Vec::new()).unwrap();
@@ -49,11 +54,16 @@ fn change(opened: &mut Opened, change: &Change) -> CatalogUpdate {
 fn started(machinery: &Machinery, settings: &str, write: &LogWrite) -> Opened {
     let mut opened = machinery.open().unwrap();
     let members = MEMBERS.map(|id| Member::new(id, "n", &format!("host{}:1", id.0))).to_vec();
-    let (keyspaces, _) =
-        Declarations::default().seed(&Declarations::of(vec![keyspace(settings)]).unwrap(), MEMBERS[0]);
+    let (keyspaces, _) = Declarations::default()
+        .seed(&Declarations::of(vec![keyspace(settings)]).unwrap(), MEMBERS[0]);
     let update = execute(
         &mut opened,
-        MemberCommand::Bootstrap { members, bootstrap_id: 1, hash_secret: 9, keyspaces: Box::new(keyspaces) },
+        MemberCommand::Bootstrap {
+            members,
+            bootstrap_id: 1,
+            hash_secret: 9,
+            keyspaces: Box::new(keyspaces),
+        },
     );
     assert_eq!(update.groups.len() + update.replicas.len(), 1);
     opened.catalog.finish().unwrap();
@@ -63,10 +73,17 @@ fn started(machinery: &Machinery, settings: &str, write: &LogWrite) -> Opened {
 }
 
 fn vote() -> LogWrite {
-    LogWrite { hard_state: Some(HardState { term: Term(4), vote: Some(MEMBERS[2]) }), ..LogWrite::default() }
+    LogWrite {
+        hard_state: Some(HardState { term: Term(4), vote: Some(MEMBERS[2]) }),
+        ..LogWrite::default()
+    }
 }
 
-fn after_power_failure(machinery: &Machinery, opened: Opened, plan: &Plan) -> Result<Opened, OpenError> {
+fn after_power_failure(
+    machinery: &Machinery,
+    opened: Opened,
+    plan: &Plan,
+) -> Result<Opened, OpenError> {
     machinery.lose_power(Survivors::Nothing, 0);
     drop(opened);
     machinery.open_as(plan)
@@ -93,14 +110,17 @@ fn a_keyspace_keeps_its_votes_until_it_is_purged() {
     // If the log still had the group, the node would wait for it.
     machinery.tables.wipe();
     let reopened = after_power_failure(&machinery, opened, &plan());
-    assert!(format!("{:?}", reopened.unwrap().catalog.awaited()).contains("version: 3, groups: []"));
+    assert!(
+        format!("{:?}", reopened.unwrap().catalog.awaited()).contains("version: 3, groups: []")
+    );
 }
 
 #[test]
 fn tables_that_are_older_than_the_log_are_not_served() {
     let machinery = Machinery::new(6);
     let reset = Some(SnapshotMeta { index: quorate_types::LogIndex(3), ..SnapshotMeta::default() });
-    let opened = started(&machinery, "level = 'causal'", &LogWrite { reset, ..LogWrite::default() });
+    let opened =
+        started(&machinery, "level = 'causal'", &LogWrite { reset, ..LogWrite::default() });
     assert_eq!(machinery.tables.unsynced(SPACE), 0, "the catalog is durable");
     let opened = after_power_failure(&machinery, opened, &plan()).unwrap();
     assert!(opened.replicas[0].replica.status().is_damaged);
@@ -119,13 +139,20 @@ fn with_durability_in_memory_a_log_has_a_gap_after_an_unclean_shutdown() {
         drop(opened.bootstrap);
         machinery.open().unwrap()
     };
-    let opened = restart(started(&machinery, "level = 'linearizable', durability = 'memory'", &vote()));
+    let opened =
+        restart(started(&machinery, "level = 'linearizable', durability = 'memory'", &vote()));
     assert_eq!(state(&opened), (4, false));
     let opened = after_power_failure(&machinery, opened, &plan()).unwrap();
-    assert_eq!(state(&opened), (5, true), "other members relied on the lost entries in earlier terms");
+    assert_eq!(
+        state(&opened),
+        (5, true),
+        "other members relied on the lost entries in earlier terms"
+    );
     let opened = restart(opened);
     assert_eq!(state(&opened), (5, true), "nothing has filled the gap");
-    let opened = after_power_failure(&machinery, opened, &Plan { allows_data_loss: true, ..plan() }).unwrap();
+    let opened =
+        after_power_failure(&machinery, opened, &Plan { allows_data_loss: true, ..plan() })
+            .unwrap();
     assert_eq!(state(&opened), (6, false), "the operator accepts the loss");
 }
 
@@ -135,11 +162,17 @@ fn a_crash_leaves_a_gap_until_the_durability_on_disk_is_in_force() {
         let machinery = Machinery::new(1);
         let mut opened = started(&machinery, "level = 'linearizable'", &vote());
         for settings in ["level = 'sequential', durability = 'memory'", "level = 'sequential'"] {
-            assert_eq!(change(&mut opened, &Change::Alter { keyspace: keyspace(settings) }).altered.len(), 1);
+            assert_eq!(
+                change(&mut opened, &Change::Alter { keyspace: keyspace(settings) }).altered.len(),
+                1
+            );
         }
         if is_finished {
             opened.catalog.finish().unwrap();
         }
-        assert_eq!(state(&after_power_failure(&machinery, opened, &plan()).unwrap()).1, !is_finished);
+        assert_eq!(
+            state(&after_power_failure(&machinery, opened, &plan()).unwrap()).1,
+            !is_finished
+        );
     }
 }

@@ -107,7 +107,10 @@ fn append(log: &mut Log, from: u64, to: u64) {
 /// Applies these entries with one commit for each.
 fn apply(group: &mut OpenedGroup, from: u64, to: u64) {
     for entry in entries(from, to) {
-        group.machine.step(NOW, MachineInput::Apply { entries: vec![entry] }, &mut Vec::new()).unwrap();
+        group
+            .machine
+            .step(NOW, MachineInput::Apply { entries: vec![entry] }, &mut Vec::new())
+            .unwrap();
     }
 }
 
@@ -119,14 +122,18 @@ fn applied(opened: &Opened) -> u64 {
 fn state(opened: &Opened) -> (u64, Option<NodeId>, u64, u64) {
     let raft = opened.groups[0].group.raft();
     let HardState { term, vote } = raft.hard_state();
-    assert_eq!(raft.applied().0, applied(opened), "the core and the machine have the same applied index");
+    assert_eq!(
+        raft.applied().0,
+        applied(opened),
+        "the core and the machine have the same applied index"
+    );
     (term.0, vote, raft.last_index().0, applied(opened))
 }
 
 #[test]
 fn a_node_continues_after_a_power_failure() {
-    // Entries 1 to 4 are synced and applied, and 1 and 2 are also durable in the tables. Entry 5 is not synced.
-    // `commits` is the number of later commits that survive.
+    // Entries 1 to 4 are synced and applied, and 1 and 2 are also durable in the tables. Entry 5 is
+    // not synced. `commits` is the number of later commits that survive.
     for (commits, expect) in [(0, 2), (1, 3), (2, 4)] {
         let machinery = Machinery::new(commits as u64);
         let mut opened = machinery.open().unwrap();
@@ -182,14 +189,15 @@ fn an_interrupted_start_can_be_repeated() {
             assert!(machinery.open().is_err());
             machinery.lose_power(survivors, 0);
             let opened = machinery.open();
-            let opened = opened.unwrap_or_else(|error| panic!("cut at {operation}, {survivors:?}: {error}"));
+            let opened =
+                opened.unwrap_or_else(|error| panic!("cut at {operation}, {survivors:?}: {error}"));
             assert_eq!(state(&opened), (0, None, 0, 0));
         }
     }
 }
 
-/// The disk of a node with the entries 1 to 8. All of them are applied and durable, and those up to `floor` are
-/// compacted.
+/// The disk of a node with the entries 1 to 8. All of them are applied and durable, and those up to
+/// `floor` are compacted.
 fn used(floor: u64) -> Machinery {
     let machinery = Machinery::new(5);
     let mut opened = machinery.open().unwrap();
@@ -229,7 +237,11 @@ fn missing_data_is_detected() {
 
     let whole_log = used(0);
     whole_log.tables.wipe();
-    assert_eq!(state(&whole_log.open().unwrap()), (1, Some(MEMBERS[1]), 8, 0), "the log is complete");
+    assert_eq!(
+        state(&whole_log.open().unwrap()),
+        (1, Some(MEMBERS[1]), 8, 0),
+        "the log is complete"
+    );
 }
 
 #[test]
@@ -260,8 +272,14 @@ fn a_log_needs_one_copy_of_its_extent_or_consent() {
     machinery.lose_files(LOG_DIR, |name| name.starts_with("extent"));
     assert!(matches!(machinery.open(), Err(OpenError::ExtentMissing)));
     assert!(matches!(machinery.fork(), Err(OpenError::IncompleteCopy { .. })));
-    assert!(machinery.open().is_err_and(|error| error.needs_new_member()), "a refusal creates no extent");
-    assert_eq!(state(&machinery.open_as(&Plan { allows_data_loss: true, ..plan() }).unwrap()), complete);
+    assert!(
+        machinery.open().is_err_and(|error| error.needs_new_member()),
+        "a refusal creates no extent"
+    );
+    assert_eq!(
+        state(&machinery.open_as(&Plan { allows_data_loss: true, ..plan() }).unwrap()),
+        complete
+    );
 }
 
 #[test]

@@ -4,7 +4,9 @@ use super::{DIR, MEMBERS, Machinery, plan};
 use quorate_kv::{Import, ImportError, KeyValue, Record, View};
 use quorate_node::Machine;
 use quorate_node::declaration::{DEFAULT_KEYSPACE, Declarations, Keyspace};
-use quorate_recovery::{OpenError, Opened, OpenedGroup, Plan, RESTORED, RestoreError, RestoredData, restore};
+use quorate_recovery::{
+    OpenError, Opened, OpenedGroup, Plan, RESTORED, RestoreError, RestoredData, restore,
+};
 use quorate_storage::disk::Survivors;
 use quorate_storage::{DataDirError, Disk};
 use quorate_table::Engine;
@@ -49,7 +51,10 @@ fn restored(
 fn a_node_can_start_with_a_restored_directory() {
     let machinery = Machinery::new(1);
     restored(&machinery, &[DEFAULT_KEYSPACE], false).unwrap();
-    assert!(matches!(restored(&machinery, &[DEFAULT_KEYSPACE], false), Err(RestoreError::HasData { .. })));
+    assert!(matches!(
+        restored(&machinery, &[DEFAULT_KEYSPACE], false),
+        Err(RestoreError::HasData { .. })
+    ));
     machinery.lose_power(Survivors::Nothing, 0);
     assert!(matches!(machinery.open(), Err(OpenError::DataDir(DataDirError::OtherCluster { .. }))));
     let cluster = machinery.cluster();

@@ -19,8 +19,12 @@ pub(crate) struct PlayerSplit {
     returns_scores: bool,
 }
 
-/// A command for each shard that has one of the players. `None` if the number of arguments is wrong.
-pub(crate) fn split_by_player(command: &Command, spread: &Spread) -> Option<(PlayerSplit, Vec<Command>)> {
+/// A command for each shard that has one of the players. `None` if the number of arguments is
+/// wrong.
+pub(crate) fn split_by_player(
+    command: &Command,
+    spread: &Spread,
+) -> Option<(PlayerSplit, Vec<Command>)> {
     let is_add = command.spec().name == "lb.add";
     let returns_scores = command.spec().name != "lb.rem";
     let rest = &command.arguments()[2..];
@@ -39,8 +43,9 @@ pub(crate) fn split_by_player(command: &Command, spread: &Spread) -> Option<(Pla
         positions.push(position);
         arguments.extend_from_slice(player);
     }
-    let part =
-        |arguments| Command::new(command.spec(), arguments, command.database()).expect("it has a player");
+    let part = |arguments| {
+        Command::new(command.spec(), arguments, command.database()).expect("it has a player")
+    };
     let (positions, commands) =
         by_shard.into_values().map(|(positions, arguments)| (positions, part(arguments))).unzip();
     Some((PlayerSplit { positions, start: 2 + options.len(), width, returns_scores }, commands))
@@ -52,9 +57,11 @@ impl PlayerSplit {
         let failed = self.positions.iter().zip(&outcomes).filter(|(_, outcome)| outcome.is_err());
         let left: BTreeSet<usize> = failed.flat_map(|(positions, _)| positions).copied().collect();
         let (start, players) = command.arguments().split_at(self.start);
-        let left = left.into_iter().flat_map(|position| &players[position * self.width..][..self.width]);
+        let left =
+            left.into_iter().flat_map(|position| &players[position * self.width..][..self.width]);
         let arguments = start.iter().chain(left).cloned().collect();
-        let command = Command::new(command.spec(), arguments, command.database()).expect("it has a player");
+        let command =
+            Command::new(command.spec(), arguments, command.database()).expect("it has a player");
         let mut replies = outcomes.into_iter().map(|outcome| outcome.unwrap_or(Reply::Null));
         Remainder { command, partial: self.merge(&mut replies) }
     }

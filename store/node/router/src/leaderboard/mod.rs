@@ -1,11 +1,12 @@
 //! Leaderboards in several shards of a keyspace: their replies are merged.
 //!
-//! **Problem.** One leader can hold and serve only a limited number of players. **Idea.** The players of such a
-//! leaderboard are in several shards, which are normal leaderboards ([`Spread`]). A hash of a player's name determines
-//! its shard. A player's rank is the sum of the numbers of better players in all shards.
+//! **Problem.** One leader can hold and serve only a limited number of players. **Idea.** The
+//! players of such a leaderboard are in several shards, which are normal leaderboards ([`Spread`]).
+//! A hash of a player's name determines its shard. A player's rank is the sum of the numbers of
+//! better players in all shards.
 //!
-//! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by a round trip, so a
-//! rank is exact unless other players pass this score meanwhile.
+//! **Invariant.** A player is in exactly one shard. The replies of the shards may differ in time by
+//! a round trip, so a rank is exact unless other players pass this score meanwhile.
 
 mod by_player;
 mod page;
@@ -32,7 +33,8 @@ use std::task::{Poll, ready};
 const ROWS_MAX: usize = 100_000;
 /// How often `LB.AROUND` tries to find a player whose score changes.
 const AROUND_TRIES: usize = 8;
-/// How many scores of each shard are used to estimate ranks. The error is at most 1/2048 of its players.
+/// How many scores of each shard are used to estimate ranks. The error is at most 1/2048 of its
+/// players.
 const STEPS: &[u8] = b"1024";
 
 /// A command for such a leaderboard.
@@ -138,7 +140,8 @@ impl Leaderboard {
             "lb.drop" => self.to_all(Query::DropShards, "lb.drop", &[]),
             "lb.add" | "lb.rem" | "zmscore" => {
                 let split = split_by_player(&self.command, &self.spread);
-                let (split, commands) = split.expect("the shard of the rules has counted the arguments");
+                let (split, commands) =
+                    split.expect("the shard of the rules has counted the arguments");
                 Next::Send(Query::ByPlayer(split), commands)
             }
             "lb.rank" | "lb.around" => self.score()?,
@@ -158,8 +161,11 @@ impl Leaderboard {
             }
             _ if self.command.spec().group == Group::SortedSet => sorted_set::begin(self),
             name => {
-                let names =
-                    self.spread.shards.iter().map(|name| format!("'{}'", String::from_utf8_lossy(name)));
+                let names = self
+                    .spread
+                    .shards
+                    .iter()
+                    .map(|name| format!("'{}'", String::from_utf8_lossy(name)));
                 let names = names.collect::<Vec<_>>().join(", ");
                 return Err(Reply::error(format!(
                     "ERR '{name}' works on one shard of a leaderboard: send it to {names}"
@@ -180,7 +186,9 @@ impl Leaderboard {
         let histograms = &context.routing.histograms;
         let name = &self.command.arguments()[1];
         Ok(Next::Done(match query {
-            Query::Unused if replies.iter().all(|found| count(found) == 0) => return Ok(self.create()),
+            Query::Unused if replies.iter().all(|found| count(found) == 0) => {
+                return Ok(self.create());
+            }
             Query::Unused => Reply::error(
                 "ERR there are scores of an earlier leaderboard with this name: delete them with LB.DROP, and create it again",
             ),
@@ -195,7 +203,8 @@ impl Leaderboard {
             Query::Score => match items(replies.remove(0)).get(1) {
                 Some(Reply::Double(score)) => {
                     let rest =
-                        [&[double_text(*score).into(), self.player().clone()], self.options()].concat();
+                        [&[double_text(*score).into(), self.player().clone()], self.options()]
+                            .concat();
                     return Ok(self.to_all(Query::Rank(*score), "lb.ahead", &rest));
                 }
                 _ => Reply::NullArray,
@@ -207,7 +216,12 @@ impl Leaderboard {
                     players.saturating_sub(ahead + 1) as Double * 100.0 / players.max(1) as Double;
                 let rank = Reply::count(ahead + 1);
                 let players = Reply::count(players);
-                Reply::Array(vec![rank, Reply::Double(score), players, Reply::Double(behind_percent)])
+                Reply::Array(vec![
+                    rank,
+                    Reply::Double(score),
+                    players,
+                    Reply::Double(behind_percent),
+                ])
             }
             Query::Ahead => {
                 let Standing { ahead, players } = Standing::sum(&standings(replies));
@@ -221,8 +235,11 @@ impl Leaderboard {
             Query::Around { ahead } => return self.on_neighbors(ahead, replies),
             Query::Info => info(replies),
             Query::Steps(score) => {
-                let histogram =
-                    RankHistogram::new(now, replies.into_iter().map(items), self.spread.is_lowest_best);
+                let histogram = RankHistogram::new(
+                    now,
+                    replies.into_iter().map(items),
+                    self.spread.is_lowest_best,
+                );
                 histograms.keep(now, self.season(), histogram).estimate(now, score)
             }
         }))
@@ -254,7 +271,8 @@ impl Leaderboard {
     /// A command for the key of one shard.
     fn command_for(&self, key: &Bytes, name: &'static str, rest: &[Bytes]) -> Command {
         let arguments = [&[Bytes::from_static(name.as_bytes()), key.clone()], rest].concat();
-        Command::parse(arguments, self.command.database()).expect("the commands here exist and are whole")
+        Command::parse(arguments, self.command.database())
+            .expect("the commands here exist and are whole")
     }
 
     /// Sends all shards the same command.
@@ -283,8 +301,9 @@ impl Leaderboard {
     fn first_top(&self) -> Result<Top, Reply> {
         let wanted = rows_wanted(&self.command.arguments()[2])?;
         let mut options = self.options().to_vec();
-        let from =
-            take_option(&mut options, b"from").map_or(Some(1), |rank| number(&rank)).filter(|rank| *rank > 0);
+        let from = take_option(&mut options, b"from")
+            .map_or(Some(1), |rank| number(&rank))
+            .filter(|rank| *rank > 0);
         let from = from.ok_or_else(|| Reply::error("ERR FROM must be a rank, starting with 1"))?;
         let end = (from - 1).saturating_add(wanted);
         if end > ROWS_MAX {
@@ -293,29 +312,37 @@ impl Leaderboard {
             ));
         }
         Ok(Top {
-            page: Page::near_start(from - 1..end, self.spread.is_lowest_best, self.spread.shards.len()),
+            page: Page::near_start(
+                from - 1..end,
+                self.spread.is_lowest_best,
+                self.spread.shards.len(),
+            ),
             options,
         })
     }
 
     fn top(&self, top: Top) -> Next {
-        let rest = [&[Bytes::from(top.page.windows()[0].end.to_string())][..], &top.options].concat();
+        let rest =
+            [&[Bytes::from(top.page.windows()[0].end.to_string())][..], &top.options].concat();
         self.to_all(Query::Top(top), "lb.top", &rest)
     }
 
-    /// Requests the players around a place in each shard. The nearest players overall are among them.
+    /// Requests the players around a place in each shard. The nearest players overall are among
+    /// them.
     fn neighbors(&self, standings: &[Standing]) -> Result<Next, Reply> {
         let count = rows_wanted(&self.command.arguments()[3])?;
-        let commands = standings.iter().zip(&self.spread.shards).map(|(Standing { ahead, .. }, shard)| {
-            let first = ahead.saturating_sub(count);
-            let wanted = (ahead - first + count + 1).min(ROWS_MAX);
-            let [wanted, from] = [wanted, first + 1].map(|number| Bytes::from(number.to_string()));
-            self.command_for(
-                shard,
-                "lb.top",
-                &[&[wanted, Bytes::from_static(b"from"), from], self.options()].concat(),
-            )
-        });
+        let commands =
+            standings.iter().zip(&self.spread.shards).map(|(Standing { ahead, .. }, shard)| {
+                let first = ahead.saturating_sub(count);
+                let wanted = (ahead - first + count + 1).min(ROWS_MAX);
+                let [wanted, from] =
+                    [wanted, first + 1].map(|number| Bytes::from(number.to_string()));
+                self.command_for(
+                    shard,
+                    "lb.top",
+                    &[&[wanted, Bytes::from_static(b"from"), from], self.options()].concat(),
+                )
+            });
         Ok(Next::Send(Query::Around { ahead: Standing::sum(standings).ahead }, commands.collect()))
     }
 
@@ -330,7 +357,10 @@ impl Leaderboard {
         };
         let start = place.saturating_sub(count);
         let first_rank = (ahead + 1).saturating_sub(place - start).max(1);
-        Ok(Next::Done(rows::listed(rows.into_iter().take(place + count + 1).skip(start), first_rank)))
+        Ok(Next::Done(rows::listed(
+            rows.into_iter().take(place + count + 1).skip(start),
+            first_rank,
+        )))
     }
 }
 
@@ -347,7 +377,10 @@ struct Standing {
 
 impl Standing {
     fn sum(shards: &[Standing]) -> Standing {
-        bug!(RANK_OF_ONE_SHARD, return Standing { ahead: shards[0].ahead, players: shards[0].players });
+        bug!(
+            RANK_OF_ONE_SHARD,
+            return Standing { ahead: shards[0].ahead, players: shards[0].players }
+        );
         Standing {
             ahead: shards.iter().map(|shard| shard.ahead).sum(),
             players: shards.iter().map(|shard| shard.players).sum(),
@@ -372,10 +405,13 @@ fn info(replies: Vec<Reply>) -> Reply {
     let mut info = Vec::new();
     for reply in replies {
         let Reply::Map(pairs) = reply else { continue };
-        all += pairs.iter().find(|(name, _)| *name == players).map_or(0, |(_, number)| count(number));
+        all +=
+            pairs.iter().find(|(name, _)| *name == players).map_or(0, |(_, number)| count(number));
         info = pairs;
     }
-    info.iter_mut().filter(|(name, _)| *name == players).for_each(|(_, value)| *value = Reply::count(all));
+    info.iter_mut()
+        .filter(|(name, _)| *name == players)
+        .for_each(|(_, value)| *value = Reply::count(all));
     // Each shard has its own key.
     info.retain(|(name, _)| *name != Reply::text("key"));
     info.push((Reply::text("shards"), Reply::count(shards)));

@@ -1,10 +1,12 @@
 //! Finds the players with a range of ranks.
 //!
-//! **Idea.** A hash distributes the players, so each shard has about its share of those before any rank. Each shard
-//! returns a window around this estimate. Where all windows overlap, the rank of a player is its position in the merged
-//! windows plus the players before them. If the range is not in the overlap, the windows grow.
+//! **Idea.** A hash distributes the players, so each shard has about its share of those before any
+//! rank. Each shard returns a window around this estimate. Where all windows overlap, the rank of a
+//! player is its position in the merged windows plus the players before them. If the range is not
+//! in the overlap, the windows grow.
 //!
-//! **Invariant.** A page comes from one reply of each shard. So it skips no player, and has none twice.
+//! **Invariant.** A page comes from one reply of each shard. So it skips no player, and has none
+//! twice.
 
 use super::rows::{self, Row};
 use quorate_resp::Reply;
@@ -53,10 +55,14 @@ impl Page {
             let margin = margin(rank.min(all - rank));
             share.saturating_sub(margin)..share + margin
         };
-        sizes.iter().map(|size| around(start, *size).start..around(end, *size).end.min(end)).collect()
+        sizes
+            .iter()
+            .map(|size| around(start, *size).start..around(end, *size).end.min(end))
+            .collect()
     }
 
-    /// The players of the page, from the reply to each window. `None`: the windows have grown, so request them again.
+    /// The players of the page, from the reply to each window. `None`: the windows have grown, so
+    /// request them again.
     ///
     /// # Errors
     /// The reply, if they cannot grow any more.
@@ -69,7 +75,9 @@ impl Page {
         let mut is_beyond_shard = false;
         for (window, rows) in windows.iter().zip(&shards) {
             firsts.extend(rows.first().filter(|_| window.start > 0).map(|row| row.player.clone()));
-            lasts.extend(rows.last().filter(|_| rows.len() == window.len()).map(|row| row.player.clone()));
+            lasts.extend(
+                rows.last().filter(|_| rows.len() == window.len()).map(|row| row.player.clone()),
+            );
             is_beyond_shard |= window.start > 0 && rows.is_empty();
         }
         let skipped: usize = windows.iter().map(|window| window.start).sum();

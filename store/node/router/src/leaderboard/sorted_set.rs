@@ -12,7 +12,8 @@ use quorate_resp::{Double, Reply, double_text, parse_integer};
 use quorate_types::Bytes;
 use std::ops::Range;
 
-/// Up to this rank, listing all earlier players is cheaper than a round trip for the sizes of the shards.
+/// Up to this rank, listing all earlier players is cheaper than a round trip for the sizes of the
+/// shards.
 const NEAR_RANKS: i64 = 1000;
 
 /// What the commands for the shards are for.
@@ -39,7 +40,8 @@ fn indexes(command: &Command) -> [i64; 2] {
 }
 
 fn ranks(first: i64, last: i64) -> Range<usize> {
-    let [start, end] = [first, last.saturating_add(1)].map(|rank| usize::try_from(rank).unwrap_or(0));
+    let [start, end] =
+        [first, last.saturating_add(1)].map(|rank| usize::try_from(rank).unwrap_or(0));
     start..end
 }
 
@@ -48,7 +50,10 @@ pub(super) fn begin(leaderboard: &Leaderboard) -> Next {
     let name = command.spec().name;
     let rest = &command.arguments()[2..];
     let to_owner = |query, rest: &[Bytes]| {
-        Next::Send(Query::Set(query), vec![leaderboard.command_for(leaderboard.own_shard(), name, rest)])
+        Next::Send(
+            Query::Set(query),
+            vec![leaderboard.command_for(leaderboard.own_shard(), name, rest)],
+        )
     };
     match name {
         "zcard" | "zcount" => leaderboard.to_all(Query::Sum, name, rest),
@@ -66,7 +71,10 @@ pub(super) fn begin(leaderboard: &Leaderboard) -> Next {
                 }
                 _ => return leaderboard.to_all(Query::Set(SetQuery::Sizes), "zcard", &[]),
             };
-            request(leaderboard, Page::near_start(ranks, is_ascending, leaderboard.spread.shards.len()))
+            request(
+                leaderboard,
+                Page::near_start(ranks, is_ascending, leaderboard.spread.shards.len()),
+            )
         }
     }
 }
@@ -86,7 +94,8 @@ pub(super) fn on_replies(
                 let rest = [double_text(*score).into(), leaderboard.player().clone()];
                 let own_shard = leaderboard.own_shard();
                 let others = leaderboard.spread.shards.iter().filter(|shard| *shard != own_shard);
-                let commands = others.map(|shard| leaderboard.command_for(shard, "lb.ahead", &rest));
+                let commands =
+                    others.map(|shard| leaderboard.command_for(shard, "lb.ahead", &rest));
                 let query = SetQuery::OtherRanks { own: count(own), score: *score };
                 return Ok(Next::Send(Query::Set(query), commands.collect()));
             }
@@ -105,11 +114,14 @@ pub(super) fn on_replies(
             return Ok(request(leaderboard, page(command, replies.iter().map(count).collect())?));
         }
         SetQuery::Range(mut page) => {
-            let Some(mut rows) = page.select(replies)? else { return Ok(request(leaderboard, page)) };
+            let Some(mut rows) = page.select(replies)? else {
+                return Ok(request(leaderboard, page));
+            };
             if page.is_ascending != is_ascending(command) {
                 rows.reverse();
             }
-            let pairs = rows.into_iter().map(|row| (Reply::Bulk(row.player), Reply::Double(row.score)));
+            let pairs =
+                rows.into_iter().map(|row| (Reply::Bulk(row.player), Reply::Double(row.score)));
             if has_option(command, "withscores") {
                 Reply::Pairs(pairs.collect())
             } else {
@@ -123,7 +135,8 @@ pub(super) fn on_replies(
 fn page(command: &Command, sizes: Vec<usize>) -> Result<Page, Reply> {
     let all = sizes.iter().sum::<usize>();
     let [first, last] = indexes(command);
-    let rank = |index: i64| if index < 0 { index.saturating_add_unsigned(all as u64) } else { index };
+    let rank =
+        |index: i64| if index < 0 { index.saturating_add_unsigned(all as u64) } else { index };
     // -1 is the last player, even if others are added meanwhile.
     let ranks = ranks(rank(first), if last == -1 { i64::MAX } else { rank(last) });
     if (ranks.start..ranks.end.min(all)).len() > ROWS_MAX {
@@ -139,9 +152,11 @@ fn request(leaderboard: &Leaderboard, page: Page) -> Next {
         return Next::Done(Reply::Array(Vec::new()));
     }
     let name = if page.is_ascending { "zrange" } else { "zrevrange" };
-    let commands = page.windows().into_iter().zip(&leaderboard.spread.shards).map(|(window, shard)| {
-        let [first, last] = [window.start, window.end - 1].map(|index| Bytes::from(index.to_string()));
-        leaderboard.command_for(shard, name, &[first, last, "withscores".into()])
-    });
+    let commands =
+        page.windows().into_iter().zip(&leaderboard.spread.shards).map(|(window, shard)| {
+            let [first, last] =
+                [window.start, window.end - 1].map(|index| Bytes::from(index.to_string()));
+            leaderboard.command_for(shard, name, &[first, last, "withscores".into()])
+        });
     Next::Send(Query::Set(SetQuery::Range(page)), commands.collect())
 }

@@ -2,7 +2,9 @@
 
 use crate::tests::{SHARDED, commands};
 use crate::{Effect, Input, Router, Routing, Session};
-use quorate_redis_data::{Command, Dataset, Outcome, Request, Response, ShardRequest, ShardResponse, UnixMs};
+use quorate_redis_data::{
+    Command, Dataset, Outcome, Request, Response, ShardRequest, ShardResponse, UnixMs,
+};
 use quorate_resp::Reply;
 use quorate_types::{LogIndex, Time};
 use std::sync::Arc;
@@ -15,7 +17,8 @@ impl Pair {
     fn new(rules: &str, players: usize, score: impl Fn(usize) -> usize) -> Pair {
         let mut pair = Pair(Dataset::new(1));
         pair.run(&format!("lb.create wide {rules} shards 4; lb.create {{plain}} {rules}"));
-        let scores: Vec<String> = (0..players).map(|player| format!("{} p{player}", score(player))).collect();
+        let scores: Vec<String> =
+            (0..players).map(|player| format!("{} p{player}", score(player))).collect();
         if players > 0 {
             pair.compare(&format!("lb.add KEY {}", scores.join(" ")));
         }
@@ -27,7 +30,8 @@ impl Pair {
         let mut router = Router::new(Arc::new(routing), Session::default());
         let mut effects = Vec::new();
         router.step(Time(1), Input::Execute(Request::Commands(commands(lines))), &mut effects);
-        let mut evaluate = |command: &Command| match self.0.evaluate(UnixMs(1), 1, command).outcome {
+        let mut evaluate = |command: &Command| match self.0.evaluate(UnixMs(1), 1, command).outcome
+        {
             Outcome::Reply(reply) => reply,
             other => panic!("{other:?}"),
         };
@@ -43,7 +47,9 @@ impl Pair {
                     );
                 }
                 Effect::Respond(response) => {
-                    let Response::Replies(mut replies) = response.unwrap().body else { panic!("no replies") };
+                    let Response::Replies(mut replies) = response.unwrap().body else {
+                        panic!("no replies")
+                    };
                     return match replies.pop().unwrap().plain() {
                         // Both protocols encode them alike.
                         Reply::Pairs(pairs) if pairs.is_empty() => Reply::Array(Vec::new()),
@@ -68,9 +74,12 @@ impl Pair {
 #[test]
 fn reads_of_sorted_sets_have_the_same_replies() {
     let indexes = [i64::MIN, -2000, -61, -60, -7, -1, 0, 3, 59, 60, 2000, i64::MAX];
-    for (rules, players) in [("best highest", 60), ("best lowest", 60), ("season day", 1), ("merge sum", 0)] {
+    for (rules, players) in
+        [("best highest", 60), ("best lowest", 60), ("season day", 1), ("merge sum", 0)]
+    {
         let mut pair = Pair::new(rules, players, |player| player % 7);
-        for (first, last) in indexes.into_iter().flat_map(|first| indexes.map(|last| (first, last))) {
+        for (first, last) in indexes.into_iter().flat_map(|first| indexes.map(|last| (first, last)))
+        {
             pair.compare(&format!("zrange KEY {first} {last}"));
             pair.compare(&format!("zrevrange KEY {first} {last} WITHSCORES"));
         }
@@ -90,9 +99,10 @@ fn reads_of_sorted_sets_have_the_same_replies() {
 #[test]
 fn any_page_is_found_even_if_one_shard_has_the_best_players() {
     let by_shard = |player| crc32c::crc32c(format!("p{player}").as_bytes()) as usize % 4;
-    for mut pair in
-        [Pair::new("merge max", 3000, |player| player % 101), Pair::new("merge max", 3000, by_shard)]
-    {
+    for mut pair in [
+        Pair::new("merge max", 3000, |player| player % 101),
+        Pair::new("merge max", 3000, by_shard),
+    ] {
         for first in (0..3100).step_by(149) {
             pair.compare(&format!("zrevrange KEY {first} {}", first + 20));
             pair.compare(&format!("zrange KEY -{} -{}", first + 3, first + 1));

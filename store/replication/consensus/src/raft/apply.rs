@@ -1,14 +1,16 @@
 //! Passes committed entries to the state machine and compacts the log behind it.
 //!
-//! Problem: the state machine must get each entry exactly once and in order. A slow one must not make a queue grow.
+//! Problem: the state machine must get each entry exactly once and in order. A slow one must not
+//! make a queue grow.
 //!
-//! Idea: three positions in the log, `applied ≤ emitted ≤ commit`. The bytes between the first two are limited.
+//! Idea: three positions in the log, `applied ≤ emitted ≤ commit`. The bytes between the first two
+//! are limited.
 //!
 //! **Invariant:** `emitted` never decreases, and never exceeds the commit index.
 //!
-//! Deviation: entries can be applied before they are durable on this member. So after a crash, `applied` can be beyond
-//! the commit index, and even beyond the end of the log. Then nothing is emitted until the commit index has passed it
-//! again.
+//! Deviation: entries can be applied before they are durable on this member. So after a crash,
+//! `applied` can be beyond the commit index, and even beyond the end of the log. Then nothing is
+//! emitted until the commit index has passed it again.
 
 use super::Raft;
 use super::catch_up::Retention;
@@ -19,10 +21,11 @@ use super::progress::Progress;
 use quorate_types::LogIndex;
 use std::collections::VecDeque;
 
-/// Without a disk to read from, memory keeps up to this many times its usual tail for connected followers.
+/// Without a disk to read from, memory keeps up to this many times its usual tail for connected
+/// followers.
 const LONGEST_TAIL: usize = 8;
-/// With a log on disk, only this part of the tail stays in memory unless a connected member needs it. A node has
-/// hundreds of groups, and an idle one would keep its tail for ever.
+/// With a log on disk, only this part of the tail stays in memory unless a connected member needs
+/// it. A node has hundreds of groups, and an idle one would keep its tail for ever.
 const IDLE_TAIL_SHARE: usize = 256;
 
 pub(super) struct ApplyQueue {
@@ -107,10 +110,14 @@ impl Raft {
         if self.is_installing() || self.needs_snapshot() {
             return;
         }
-        let budget =
-            Budget { len_bytes: self.config.max_apply_bytes, entries: self.config.max_apply_entries };
+        let budget = Budget {
+            len_bytes: self.config.max_apply_bytes,
+            entries: self.config.max_apply_entries,
+        };
         let end = self.last_applicable();
-        while self.apply.emitted < end && self.apply.in_flight_bytes < self.config.max_unapplied_bytes {
+        while self.apply.emitted < end
+            && self.apply.in_flight_bytes < self.config.max_unapplied_bytes
+        {
             let (entries, len_bytes) = self.log.slice(self.apply.emitted.next(), end, budget);
             let last = LogIndex(self.apply.emitted.0 + entries.len() as u64);
             self.apply.on_emitted(last, len_bytes);
@@ -132,9 +139,11 @@ impl Raft {
         self.commit.min(self.log.readable_from(self.apply.emitted.next()))
     }
 
-    /// Whether the state machine is idle, although it lacks committed entries. That is so only after a restart.
+    /// Whether the state machine is idle, although it lacks committed entries. That is so only
+    /// after a restart.
     pub(super) fn must_replay(&self) -> bool {
-        let is_behind = self.apply.emitted < self.last_applicable() && self.apply.in_flight.is_empty();
+        let is_behind =
+            self.apply.emitted < self.last_applicable() && self.apply.in_flight.is_empty();
         is_behind && !self.is_installing() && !self.needs_snapshot()
     }
 
@@ -145,12 +154,13 @@ impl Raft {
         self.send_withheld_acknowledgment(out);
     }
 
-    /// The last entry that no connected follower needs. A follower that receives a large snapshot must find the entries
-    /// after it in the log. Otherwise, it would need the next snapshot, and so on forever.
+    /// The last entry that no connected follower needs. A follower that receives a large snapshot
+    /// must find the entries after it in the log. Otherwise, it would need the next snapshot, and
+    /// so on forever.
     fn unneeded_up_to(&self) -> LogIndex {
         let progress = self.progress().map(|(_, progress)| progress);
-        let active =
-            progress.filter(|follower| follower.is_active(self.now, self.config.election_timeout_max));
+        let active = progress
+            .filter(|follower| follower.is_active(self.now, self.config.election_timeout_max));
         active.filter_map(Progress::unneeded_up_to).min().unwrap_or(LogIndex(u64::MAX))
     }
 
@@ -165,9 +175,10 @@ impl Raft {
                 / if config.reads_log_from_disk { IDLE_TAIL_SHARE } else { 1 },
             entries: share(config.max_log_tail_entries),
         };
-        // Two kinds of entries must stay. After a crash, an applied entry may not be known to be committed again; then
-        // the entry at its index in this log can be a different one. And a write of entries that are not durable here
-        // may be in progress while the driver drops the front of the log on disk.
+        // Two kinds of entries must stay. After a crash, an applied entry may not be known to be
+        // committed again; then the entry at its index in this log can be a different one. And a
+        // write of entries that are not durable here may be in progress while the driver drops the
+        // front of the log on disk.
         let allowed = index.min(self.apply.applied).min(self.commit).min(self.disk.durable());
         let tails = if config.reads_log_from_disk { 1 } else { LONGEST_TAIL };
         let longest = Budget {

@@ -24,7 +24,8 @@ impl Retention {
         Retention(vec![Need { member: NodeId(0), after: LogIndex(0), is_stalled: true }])
     }
 
-    /// The need of a member that has not responded to a new leader. It is stalled only if an earlier leader said so.
+    /// The need of a member that has not responded to a new leader. It is stalled only if an
+    /// earlier leader said so.
     pub(super) fn of(&self, member: NodeId) -> Need {
         let listed = self.0.iter().find(|need| need.member == member);
         listed.copied().unwrap_or(Need { member, after: LogIndex(0), is_stalled: false })

@@ -1,7 +1,7 @@
 //! The terms of committed entries that are no longer in memory.
 //!
-//! With them, a leader finds the last common entry of a member without reading the disk. It also checks each entry that
-//! it reads there, because index and term identify an entry.
+//! With them, a leader finds the last common entry of a member without reading the disk. It also
+//! checks each entry that it reads there, because index and term identify an entry.
 
 use quorate_types::{LogIndex, Term};
 use std::collections::VecDeque;
@@ -32,7 +32,8 @@ impl CompactedTerms {
         (*first <= index).then_some(*term)
     }
 
-    /// No entry after the result has a term up to `term`. `None` if all known entries have later terms.
+    /// No entry after the result has a term up to `term`. `None` if all known entries have later
+    /// terms.
     pub(super) fn last_not_above(&self, term: Term) -> Option<LogIndex> {
         let later = self.0.partition_point(|(.., known)| *known <= term);
         let (_, last, _) = self.0.get(later.checked_sub(1)?)?;
@@ -54,7 +55,8 @@ mod tests {
         let known: Vec<_> =
             (2..=10).map(|index| terms.term_at(LogIndex(index)).map_or(0, |term| term.0)).collect();
         assert_eq!(known, [0, 1, 1, 1, 0, 0, 3, 4, 0]);
-        let last = [0, 1, 2, 3, 7].map(|term| terms.last_not_above(Term(term)).map_or(0, |index| index.0));
+        let last =
+            [0, 1, 2, 3, 7].map(|term| terms.last_not_above(Term(term)).map_or(0, |index| index.0));
         assert_eq!(last, [0, 7, 7, 8, 9]);
         (10..5_000).for_each(|number| terms.push(LogIndex(number), Term(number)));
         assert_eq!(terms.0.len(), TERMS_MAX);

@@ -7,28 +7,31 @@ use std::time::Duration;
 /// Maximum clock drift for lease reads. A clock with a larger one is broken.
 pub const MAX_DRIFT_PPM: u32 = 100_000;
 
-/// The settings of one member. Start with [`Config::new`] and change fields. `lease_reads` and the election timeouts
-/// must be equal on all members.
+/// The settings of one member. Start with [`Config::new`] and change fields. `lease_reads` and the
+/// election timeouts must be equal on all members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Config {
     pub id: NodeId,
     /// Minimum of the random time without a leader after which a follower starts an election.
     pub election_timeout_min: Duration,
-    /// Maximum of that time. Also the time after which a leader without responses from a quorum steps down, and the
-    /// time limit of a leadership transfer.
+    /// Maximum of that time. Also the time after which a leader without responses from a quorum
+    /// steps down, and the time limit of a leadership transfer.
     pub election_timeout_max: Duration,
-    /// Interval of the heartbeats of a leader. Also the time after which lost messages are noticed and sent again.
+    /// Interval of the heartbeats of a leader. Also the time after which lost messages are noticed
+    /// and sent again.
     pub heartbeat_interval: Duration,
-    /// Whether heartbeats are due at multiples of their interval. Then all groups of a node send theirs at once, and
-    /// share a wake-up and a packet. No heartbeat is later because of this.
+    /// Whether heartbeats are due at multiples of their interval. Then all groups of a node send
+    /// theirs at once, and share a wake-up and a packet. No heartbeat is later because of this.
     pub aligns_heartbeats: bool,
-    /// How long a message can wait for the next one, if no client waits for it: a new commit index, and entries for a
-    /// member that the last commit has not needed. Members that read get both at once.
+    /// How long a message can wait for the next one, if no client waits for it: a new commit index,
+    /// and entries for a member that the last commit has not needed. Members that read get both at
+    /// once.
     pub batching_delay: Duration,
-    /// Whether entries wait like that. Other groups may send to the member anyway, and then it saves nothing.
+    /// Whether entries wait like that. Other groups may send to the member anyway, and then it
+    /// saves nothing.
     pub defers_appends: bool,
-    /// If set, reads ask only the fastest quorum at first, and all members after this time. Then later reads also get a
-    /// round of their own, so that a long link has several in flight.
+    /// If set, reads ask only the fastest quorum at first, and all members after this time. Then
+    /// later reads also get a round of their own, so that a long link has several in flight.
     pub read_hedge_delay: Option<Duration>,
     /// Maximum size of the entries in one `Append`. A larger entry is sent alone.
     pub max_append_bytes: usize,
@@ -36,40 +39,45 @@ pub struct Config {
     pub max_inflight_appends: usize,
     /// Maximum size of the unacknowledged entries per follower. One `Append` is always allowed.
     pub max_inflight_bytes: usize,
-    /// Maximum size of the uncommitted entries on a leader. Beyond it, the leader responds `Overloaded`. One proposal
-    /// is always allowed.
+    /// Maximum size of the uncommitted entries on a leader. Beyond it, the leader responds
+    /// `Overloaded`. One proposal is always allowed.
     pub max_uncommitted_bytes: usize,
-    /// Maximum number of read batches that wait for a response or, on the leader, for a confirmation.
+    /// Maximum number of read batches that wait for a response or, on the leader, for a
+    /// confirmation.
     pub max_pending_reads: usize,
     /// Maximum size of the entries in one `Apply`. A larger entry comes alone.
     pub max_apply_bytes: usize,
     pub max_apply_entries: usize,
-    /// Maximum size of the entries that were passed to `Apply` and are not applied yet. One `Apply` is always allowed.
+    /// Maximum size of the entries that were passed to `Apply` and are not applied yet. One `Apply`
+    /// is always allowed.
     pub max_unapplied_bytes: usize,
     /// Maximum size of the applied entries that stay in memory for followers that are behind.
     pub max_log_tail_bytes: usize,
     /// Maximum number of the applied entries that stay in memory for followers that are behind.
     pub max_log_tail_entries: usize,
-    /// Number of groups that share the log tail's limits. A follower that is receiving a snapshot still needs the
-    /// entries of its group, however many groups there are.
+    /// Number of groups that share the log tail's limits. A follower that is receiving a snapshot
+    /// still needs the entries of its group, however many groups there are.
     pub log_tail_groups: usize,
-    /// Whether members that are behind the tail get entries from the disk. Otherwise, they get a snapshot.
+    /// Whether members that are behind the tail get entries from the disk. Otherwise, they get a
+    /// snapshot.
     pub reads_log_from_disk: bool,
-    /// An unacknowledged snapshot chunk is sent again after this time. The [retention](super::Retention) is repeated at
-    /// the same interval.
+    /// An unacknowledged snapshot chunk is sent again after this time. The
+    /// [retention](super::Retention) is repeated at the same interval.
     pub snapshot_retry: Duration,
-    /// Lets the leader serve reads without a round of heartbeats. This is safe if no clock of a member runs fast or
-    /// slow by more than this many parts per million (dissertation §6.4.1). `None`: do not rely on clocks.
+    /// Lets the leader serve reads without a round of heartbeats. This is safe if no clock of a
+    /// member runs fast or slow by more than this many parts per million (dissertation §6.4.1).
+    /// `None`: do not rely on clocks.
     pub lease_reads: Option<u32>,
-    /// A leader transfers its leadership if its oldest unfinished disk write takes longer than this. Large writes may
-    /// take longer.
+    /// A leader transfers its leadership if its oldest unfinished disk write takes longer than
+    /// this. Large writes may take longer.
     pub disk_stall_timeout: Duration,
 }
 
 /// Limits the number of groups among which [`Config::one_of`] divides the entries in progress.
 const BUSY_GROUPS: usize = 16;
 
-/// The first multiple of `interval` after `time`. Timers at such times fire together in all groups of a node.
+/// The first multiple of `interval` after `time`. Timers at such times fire together in all groups
+/// of a node.
 pub(super) fn next_multiple(time: Time, interval: Duration) -> Time {
     let interval_ns = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
     Time(time.0 - time.0.checked_rem(interval_ns).unwrap_or(0)) + interval
@@ -114,8 +122,8 @@ impl Config {
         }
     }
 
-    /// The settings of one of several groups that share the memory. A busy one can have more than its share of the
-    /// entries in progress.
+    /// The settings of one of several groups that share the memory. A busy one can have more than
+    /// its share of the entries in progress.
     #[must_use]
     pub fn one_of(self, groups: usize) -> Self {
         let busy = groups.min(BUSY_GROUPS);
@@ -176,7 +184,8 @@ pub enum InvalidConfig {
     Zero { field: &'static str },
     /// `election_timeout_min` is above `election_timeout_max`.
     ElectionTimeoutsReversed,
-    /// `election_timeout_min` is under two heartbeat intervals, so a single lost heartbeat could end a leadership.
+    /// `election_timeout_min` is under two heartbeat intervals, so a single lost heartbeat could
+    /// end a leadership.
     ElectionTimeoutTooShort,
     /// `disk_stall_timeout` is under a heartbeat interval.
     DiskStallTimeoutTooShort,
@@ -228,7 +237,10 @@ mod tests {
         check(|_| (), Ok(()));
         check(|c| c.id = NodeId(0), Err(InvalidConfig::IdIsZero));
         check(|c| c.max_append_bytes = 0, Err(InvalidConfig::Zero { field: "max_append_bytes" }));
-        check(|c| c.snapshot_retry = Duration::ZERO, Err(InvalidConfig::Zero { field: "snapshot_retry" }));
+        check(
+            |c| c.snapshot_retry = Duration::ZERO,
+            Err(InvalidConfig::Zero { field: "snapshot_retry" }),
+        );
         check(
             |c| c.election_timeout_min = Duration::from_secs(9),
             Err(InvalidConfig::ElectionTimeoutsReversed),
@@ -237,7 +249,10 @@ mod tests {
             |c| c.heartbeat_interval = Duration::from_millis(100),
             Err(InvalidConfig::ElectionTimeoutTooShort),
         );
-        check(|c| c.disk_stall_timeout = Duration::ZERO, Err(InvalidConfig::DiskStallTimeoutTooShort));
+        check(
+            |c| c.disk_stall_timeout = Duration::ZERO,
+            Err(InvalidConfig::DiskStallTimeoutTooShort),
+        );
         check(|c| c.lease_reads = Some(MAX_DRIFT_PPM + 1), Err(InvalidConfig::DriftTooLarge));
     }
 }

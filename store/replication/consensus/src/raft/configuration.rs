@@ -1,12 +1,13 @@
 //! The members of a group, and what a quorum of them is.
 //!
-//! Problem: elections, commits, reads and leases need a quorum, and a change of members needs two majorities.
+//! Problem: elections, commits, reads and leases need a quorum, and a change of members needs two
+//! majorities.
 //!
-//! Idea: only this file counts. Other code passes a closure over members. This costs O(voters²) without allocation,
-//! which is faster than sorting for the few voters of a group.
+//! Idea: only this file counts. Other code passes a closure over members. This costs O(voters²)
+//! without allocation, which is faster than sorting for the few voters of a group.
 //!
-//! **Invariant:** the three lists are sorted and contain no duplicates. A learner is in neither list of voters. Any two
-//! quorums of a configuration have a common voter.
+//! **Invariant:** the three lists are sorted and contain no duplicates. A learner is in neither
+//! list of voters. Any two quorums of a configuration have a common voter.
 //!
 //! Source: Raft §6, dissertation §4.2.1 (learners), §4.3 (joint consensus).
 
@@ -20,8 +21,9 @@ pub struct Configuration {
 }
 
 impl Configuration {
-    /// During a change of members, `outgoing` contains the voters before the change, and a quorum also needs their
-    /// majority. `learners` receive the log but do not count. A learner that is also a voter is only a voter.
+    /// During a change of members, `outgoing` contains the voters before the change, and a quorum
+    /// also needs their majority. `learners` receive the log but do not count. A learner that is
+    /// also a voter is only a voter.
     #[must_use]
     pub fn new(voters: Vec<NodeId>, outgoing: Vec<NodeId>, learners: Vec<NodeId>) -> Self {
         let sorted = |mut ids: Vec<NodeId>| {
@@ -87,15 +89,17 @@ impl Configuration {
         self.all_voters().chain(self.learners.iter().copied())
     }
 
-    /// Whether the voters for which `holds` returns true form a quorum. Always false in a group without voters.
+    /// Whether the voters for which `holds` returns true form a quorum. Always false in a group
+    /// without voters.
     pub fn has_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
-        let majority = |ids: &[NodeId]| is_majority(ids.iter().filter(|id| holds(**id)).count(), ids.len());
+        let majority =
+            |ids: &[NodeId]| is_majority(ids.iter().filter(|id| holds(**id)).count(), ids.len());
         bug!(JOINT_BY_ONE_HALF, return majority(&self.voters));
         majority(&self.voters) && (self.outgoing.is_empty() || majority(&self.outgoing))
     }
 
-    /// The largest value that a quorum has reached, where `value_of` is the value of each voter. `None` in a group
-    /// without voters.
+    /// The largest value that a quorum has reached, where `value_of` is the value of each voter.
+    /// `None` in a group without voters.
     pub fn agreed<T: Copy + Ord>(&self, value_of: impl Fn(NodeId) -> T) -> Option<T> {
         let incoming = agreed_by_majority(&self.voters, &value_of)?;
         bug!(JOINT_BY_ONE_HALF, return Some(incoming));

@@ -1,6 +1,7 @@
 //! Rare situations that a long test run must reach.
 //!
-//! In a simulation, reaching a coverage point costs a map lookup. So none is on the path of every message.
+//! In a simulation, reaching a coverage point costs a map lookup. So none is on the path of every
+//! message.
 
 quorate_types::coverage_points! {
     // Elections.

@@ -1,15 +1,16 @@
 //! Tracks the writes to the log of this member.
 //!
-//! Problem: the responses of Raft promise that something is durable, but no step may wait for the disk.
+//! Problem: the responses of Raft promise that something is durable, but no step may wait for the
+//! disk.
 //!
-//! Idea: one step collects all its changes in a single numbered write, together with the messages that depend on it.
-//! Writes become durable in order, so one number describes the progress.
+//! Idea: one step collects all its changes in a single numbered write, together with the messages
+//! that depend on it. Writes become durable in order, so one number describes the progress.
 //!
-//! **Invariant:** the entries up to `durable` are on disk with their current content. Replacing an entry decreases
-//! `durable`.
+//! **Invariant:** the entries up to `durable` are on disk with their current content. Replacing an
+//! entry decreases `durable`.
 //!
-//! Source: Raft figure 2 ("updated on stable storage before responding"), dissertation §10.2.1 (leader writes in
-//! parallel).
+//! Source: Raft figure 2 ("updated on stable storage before responding"), dissertation §10.2.1
+//! (leader writes in parallel).
 
 use super::input::{Effect, LogWrite, WriteId};
 use super::log::{Budget, Log};
@@ -103,8 +104,9 @@ impl Disk {
         !self.staged_hard_state && self.is_persisted(self.hard_state_write)
     }
 
-    /// When the oldest unfinished write takes too long. This is after `timeout` plus the time in which the slowest
-    /// allowed disk writes everything in progress, because the writes may be done together.
+    /// When the oldest unfinished write takes too long. This is after `timeout` plus the time in
+    /// which the slowest allowed disk writes everything in progress, because the writes may be done
+    /// together.
     pub(super) fn stalls_at(&self, timeout: Duration) -> Option<Time> {
         let len_bytes: u64 = self.in_flight.iter().map(|write| write.len_bytes).sum();
         let writing = Duration::from_millis(len_bytes * 1000 / SLOWEST_LEN_BYTES);
@@ -143,8 +145,8 @@ impl Disk {
         self.staged_then.push((to, message));
     }
 
-    /// The log has new content from position `from` on, so finished and unfinished writes no longer count for these
-    /// positions.
+    /// The log has new content from position `from` on, so finished and unfinished writes no longer
+    /// count for these positions.
     fn lower_durable(&mut self, from: LogIndex) {
         let last = from.previous();
         self.durable = self.durable.min(last);
@@ -154,13 +156,22 @@ impl Disk {
     }
 
     /// Emits the staged changes as one write.
-    pub(super) fn flush(&mut self, now: Time, hard_state: HardState, log: &Log, out: &mut Vec<Effect>) {
+    pub(super) fn flush(
+        &mut self,
+        now: Time,
+        hard_state: HardState,
+        log: &Log,
+        out: &mut Vec<Effect>,
+    ) {
         if !self.has_staged() {
             return;
         }
         bug!(VOTE_WITHOUT_PERSISTING, {
             // No write contains only a term and vote: they wait in memory for the next entries.
-            if self.staged_from.is_none() && self.staged_reset.is_none() && self.staged_then.is_empty() {
+            if self.staged_from.is_none()
+                && self.staged_reset.is_none()
+                && self.staged_then.is_empty()
+            {
                 return;
             }
         });
@@ -184,7 +195,11 @@ impl Disk {
         }
         let last = log.last_index();
         let log = LogWrite { loss: None, reset, hard_state, entries };
-        self.in_flight.push_back(InFlight { write, last, len_bytes: log.commands_len_bytes() as u64 });
+        self.in_flight.push_back(InFlight {
+            write,
+            last,
+            len_bytes: log.commands_len_bytes() as u64,
+        });
         out.push(Effect::Append { write, log, then });
     }
 

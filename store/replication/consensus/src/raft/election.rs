@@ -1,19 +1,19 @@
 //! Leader elections.
 //!
-//! Problem: a term must have at most one leader. A new leader must soon follow a lost one, and no leader should be
-//! replaced without need.
+//! Problem: a term must have at most one leader. A new leader must soon follow a lost one, and no
+//! leader should be replaced without need.
 //!
-//! Idea: a member that hears from no leader for a random time first asks whether it could win (pre-vote). Only then
-//! does it increase its term and request votes. Members that hear from a leader refuse, so a partitioned member cannot
-//! disrupt the group.
+//! Idea: a member that hears from no leader for a random time first asks whether it could win
+//! (pre-vote). Only then does it increase its term and request votes. Members that hear from a
+//! leader refuse, so a partitioned member cannot disrupt the group.
 //!
 //! The votes prove that the candidate has every committed entry ([`Votes`]).
 //!
-//! **Invariant:** a vote is durable before it is sent and before it counts for this member itself. It never changes
-//! within a term.
+//! **Invariant:** a vote is durable before it is sent and before it counts for this member itself.
+//! It never changes within a term.
 //!
-//! Source: Raft §5.2, §5.4.1; dissertation §4.2.3 (refusal while a leader is active), §9.6 (pre-vote), §3.10
-//! (transfer).
+//! Source: Raft §5.2, §5.4.1; dissertation §4.2.3 (refusal while a leader is active), §9.6
+//! (pre-vote), §3.10 (transfer).
 
 mod votes;
 
@@ -31,8 +31,8 @@ const BACKOFF_MAX: u64 = 4;
 pub(super) struct Election {
     /// When this member starts an election if it hears from no leader.
     deadline: Time,
-    /// When this member last heard from any leader. A new term does not reset it, because the lease of that leader
-    /// depends on it.
+    /// When this member last heard from any leader. A new term does not reset it, because the lease
+    /// of that leader depends on it.
     contact: Option<Time>,
     /// Since when no leader has been known. Only valid if there is none.
     leaderless_since: Time,
@@ -46,8 +46,8 @@ pub(super) struct Election {
 }
 
 impl Election {
-    /// A lease can outlast a restart, but the member does not remember it. With `respects_unknown_lease`, the member
-    /// starts as if it had just heard from a leader.
+    /// A lease can outlast a restart, but the member does not remember it. With
+    /// `respects_unknown_lease`, the member starts as if it had just heard from a leader.
     pub(super) fn new(now: Time, respects_unknown_lease: bool) -> Self {
         Election {
             deadline: now,
@@ -79,9 +79,9 @@ impl Election {
         self.leaderless_since
     }
 
-    /// The factor for the election timeout. A second election is normal, after a split vote. More of them may mean that
-    /// an election takes longer than the timeout: the votes of many groups wait for one disk, and each attempt adds to
-    /// that.
+    /// The factor for the election timeout. A second election is normal, after a split vote. More
+    /// of them may mean that an election takes longer than the timeout: the votes of many groups
+    /// wait for one disk, and each attempt adds to that.
     fn backoff(&self) -> u64 {
         bug!(ELECTIONS_WITHOUT_BACKOFF, return 1);
         self.terms_without_leader.saturating_sub(1).clamp(1, BACKOFF_MAX)
@@ -109,13 +109,15 @@ impl Raft {
     fn restart_election_timer_at(&mut self, start: Time) {
         let min = self.config.election_timeout_min;
         let max = self.config.election_timeout_max;
-        let nanos = self.rng.between(min.as_nanos() as u64, max.as_nanos() as u64) * self.election.backoff();
+        let nanos = self.rng.between(min.as_nanos() as u64, max.as_nanos() as u64)
+            * self.election.backoff();
         self.election.deadline = Time(start.0.saturating_add(nanos));
     }
 
     /// Whether this member heard from a leader so recently that no other one may be elected.
     fn has_active_leader(&self) -> bool {
-        self.leadership.is_some() || self.election.has_contact(self.now, self.config.election_timeout_min)
+        self.leadership.is_some()
+            || self.election.has_contact(self.now, self.config.election_timeout_min)
     }
 
     fn is_up_to_date(&self, last_index: LogIndex, last_term: Term) -> bool {
@@ -131,9 +133,10 @@ impl Raft {
             && !self.is_installing()
     }
 
-    /// Whether this member had a vote before the newest configuration, which is not known to be committed. Until it is,
-    /// perhaps no other member has it. Members without it cannot win against the longer log of this one. So this member
-    /// must be able to lead, if only to commit its own removal (dissertation §4.2.2).
+    /// Whether this member had a vote before the newest configuration, which is not known to be
+    /// committed. Until it is, perhaps no other member has it. Members without it cannot win
+    /// against the longer log of this one. So this member must be able to lead, if only to commit
+    /// its own removal (dissertation §4.2.2).
     pub(super) fn may_be_needed_to_leave(&self) -> bool {
         bug!(LEAVE_BEFORE_COMMIT, return false);
         self.log.configuration_index() > self.commit
@@ -203,7 +206,8 @@ impl Raft {
         self.restart_election_timer();
     }
 
-    /// Whether the current election still waits for the disk of this member. A new one would wait behind it.
+    /// Whether the current election still waits for the disk of this member. A new one would wait
+    /// behind it.
     fn is_voting(&self) -> bool {
         bug!(ELECTION_DURING_VOTE, return false);
         self.leader.is_none() && !self.disk.has_hard_state() && self.is_promotable()
@@ -215,7 +219,8 @@ impl Raft {
         self.leadership.is_none() && self.election.deadline <= now && self.can_campaign()
     }
 
-    /// Lets the timeout that is due pass without an election, because other groups have too many. A tick must follow.
+    /// Lets the timeout that is due pass without an election, because other groups have too many. A
+    /// tick must follow.
     pub fn skip_election(&mut self, now: Time) {
         assert!(self.is_election_due(now), "only a silent leader is forgotten");
         self.now = self.now.max(now);
@@ -257,13 +262,15 @@ impl Raft {
             return self.campaign(false);
         }
         let term = self.hard_state.term.next();
-        let body = Body::PreVote { last_index: self.log.last_index(), last_term: self.log.last_term() };
+        let body =
+            Body::PreVote { last_index: self.log.last_index(), last_term: self.log.last_term() };
         for to in self.other_voters() {
             out.push(Effect::Send { to, message: Message { term, body: body.clone() } });
         }
     }
 
-    /// Requests votes in a new term. The requests are sent when this member's vote for itself is durable.
+    /// Requests votes in a new term. The requests are sent when this member's vote for itself is
+    /// durable.
     fn campaign(&mut self, transfer: bool) {
         assert!(self.is_promotable(), "only a voter with a working disk campaigns");
         self.set_leader(None);
@@ -272,16 +279,19 @@ impl Raft {
         self.election.votes.clear();
         self.election.own_vote = Some(self.disk.next_write());
         self.restart_election_timer();
-        let body =
-            Body::Vote { last_index: self.log.last_index(), last_term: self.log.last_term(), transfer };
+        let body = Body::Vote {
+            last_index: self.log.last_index(),
+            last_term: self.log.last_term(),
+            transfer,
+        };
         for to in self.other_voters() {
             let message = Message { term: self.hard_state.term, body: body.clone() };
             self.disk.stage_then(to, message);
         }
     }
 
-    /// The leader transfers its leadership. There is no pre-vote, because members that hear from the leader would
-    /// refuse it.
+    /// The leader transfers its leadership. There is no pre-vote, because members that hear from
+    /// the leader would refuse it.
     pub(super) fn campaign_at_once(&mut self) {
         if self.is_promotable() {
             self.campaign(true);
@@ -304,12 +314,16 @@ impl Raft {
         unsynced.max(self.repair.loss.gap(last, self.repair.first_term))
     }
 
-    /// Gives the election more time if the vote of this member was slow to become durable. An election needs two such
-    /// writes in sequence: the vote of the candidate, and then those of the others.
+    /// Gives the election more time if the vote of this member was slow to become durable. An
+    /// election needs two such writes in sequence: the vote of the candidate, and then those of the
+    /// others.
     pub(super) fn allow_for_slow_votes(&mut self) {
         bug!(ELECTIONS_WITHOUT_BACKOFF, return);
-        let Some(voted_at) = self.election.voted_at.take_if(|_| self.disk.has_hard_state()) else { return };
-        let write_time = self.now.since(voted_at).min(self.config.election_timeout_max * BACKOFF_MAX as u32);
+        let Some(voted_at) = self.election.voted_at.take_if(|_| self.disk.has_hard_state()) else {
+            return;
+        };
+        let write_time =
+            self.now.since(voted_at).min(self.config.election_timeout_max * BACKOFF_MAX as u32);
         if self.leader.is_none() && write_time > self.config.election_timeout_min / 2 {
             reach!("raft: an election got more time for slow votes");
             self.election.deadline = self.election.deadline + 2 * write_time;
@@ -343,8 +357,8 @@ impl Raft {
         } else if !self.is_up_to_date(last_index, last_term) {
             coverage_points::PRE_VOTE_REFUSED_FOR_SHORTER_LOG.reach();
             self.repair.refusals = self.repair.refusals.saturating_add(1);
-            // A member that gets batches is usually behind. Its timeout counts for this one, so a failover takes no
-            // longer.
+            // A member that gets batches is usually behind. Its timeout counts for this one, so a
+            // failover takes no longer.
             if self.config.defers_appends && self.leader.is_some() {
                 self.election.hurry(self.now);
             }
@@ -365,7 +379,8 @@ impl Raft {
         }
     }
 
-    /// Whether to ignore a request for a vote, together with its term, because this member still hears from a leader.
+    /// Whether to ignore a request for a vote, together with its term, because this member still
+    /// hears from a leader.
     pub(super) fn ignores_vote(&self, term: Term, transfer: bool) -> bool {
         term > self.hard_state.term && !transfer && self.has_active_leader()
     }
@@ -377,10 +392,12 @@ impl Raft {
         last_term: Term,
         out: &mut Vec<Effect>,
     ) {
-        let mut is_free = self.hard_state.vote.is_none_or(|vote| vote == from) && self.leader.is_none();
+        let mut is_free =
+            self.hard_state.vote.is_none_or(|vote| vote == from) && self.leader.is_none();
         bug!(VOTE_TWICE, is_free = self.leader.is_none());
         let is_voted = self.hard_state.vote == Some(from);
-        let may_vote = is_free && self.is_up_to_date(last_index, last_term) && !self.disk.has_failed();
+        let may_vote =
+            is_free && self.is_up_to_date(last_index, last_term) && !self.disk.has_failed();
         if !may_vote && !is_voted {
             if self.hard_state.vote.is_some() {
                 coverage_points::VOTE_REFUSED_AS_GIVEN.reach();
@@ -399,8 +416,10 @@ impl Raft {
         if gap_before > Term(0) {
             coverage_points::VOTED_WITH_GAP.reach();
         }
-        let message =
-            Message { term: self.hard_state.term, body: Body::VoteReply { granted: true, gap_before } };
+        let message = Message {
+            term: self.hard_state.term,
+            body: Body::VoteReply { granted: true, gap_before },
+        };
         bug!(VOTE_WITHOUT_PERSISTING, return out.push(Effect::Send { to: from, message }));
         if self.disk.has_staged() {
             self.disk.stage_then(from, message);
@@ -423,7 +442,8 @@ impl Raft {
     ) {
         if self.role == Role::Candidate && granted {
             self.election.votes.add(from, gap_before);
-            // A quorum without the candidate's own vote, which may not be durable yet, is also a quorum.
+            // A quorum without the candidate's own vote, which may not be durable yet, is also a
+            // quorum.
             if self.is_elected() {
                 if self.election.own_vote.is_some() {
                     coverage_points::ELECTED_BEFORE_OWN_VOTE.reach();

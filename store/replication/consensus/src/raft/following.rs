@@ -1,11 +1,13 @@
 //! The log on a follower.
 //!
-//! Problem: messages arrive late, twice and out of order, but the log must become equal to that of the leader.
+//! Problem: messages arrive late, twice and out of order, but the log must become equal to that of
+//! the leader.
 //!
-//! Idea: a follower accepts entries only after an entry that is known to be equal. It skips entries that it has, so an
-//! old message never shortens the log. The response waits for the disk.
+//! Idea: a follower accepts entries only after an entry that is known to be equal. It skips entries
+//! that it has, so an old message never shortens the log. The response waits for the disk.
 //!
-//! **Invariant:** the commit index never exceeds the last entry that is known to be equal on the current leader.
+//! **Invariant:** the commit index never exceeds the last entry that is known to be equal on the
+//! current leader.
 //!
 //! Source: Raft §5.3 (with the hint of its last paragraphs), figure 2 "AppendEntries RPC".
 
@@ -51,8 +53,8 @@ impl Raft {
         commit: LogIndex,
         out: &mut Vec<Effect>,
     ) {
-        // A member without a disk cannot acknowledge anything, and a snapshot that is being installed will replace the
-        // log.
+        // A member without a disk cannot acknowledge anything, and a snapshot that is being
+        // installed will replace the log.
         if self.disk.has_failed() || self.is_installing() {
             return;
         }
@@ -75,9 +77,12 @@ impl Raft {
         }
         self.take_entries(entries);
         self.following.verify(last.max(self.commit));
-        // A leader's disk can send faster than the state machine applies, and the difference would fill the memory.
-        self.following.is_withholding =
-            self.config.reads_log_from_disk && commit > last && self.has_backlog() && !self.is_damaged();
+        // A leader's disk can send faster than the state machine applies, and the difference would
+        // fill the memory.
+        self.following.is_withholding = self.config.reads_log_from_disk
+            && commit > last
+            && self.has_backlog()
+            && !self.is_damaged();
         if self.following.is_withholding {
             coverage_points::ACKNOWLEDGEMENT_WITHHELD.reach();
         } else {
@@ -129,8 +134,8 @@ impl Raft {
         self.send(leader, body, out);
     }
 
-    /// Tells the leader up to where the logs are equal, when that is durable. After the disk has failed, this sends
-    /// nothing: its last writes may be lost, although none is in progress.
+    /// Tells the leader up to where the logs are equal, when that is durable. After the disk has
+    /// failed, this sends nothing: its last writes may be lost, although none is in progress.
     pub(super) fn acknowledge(&mut self, leader: NodeId, out: &mut Vec<Effect>) {
         let mut has_failed = self.disk.has_failed();
         reach!("raft: a follower with a failed disk withheld an acknowledgment", if has_failed);
@@ -158,7 +163,8 @@ impl Raft {
 
     /// Sends the response that waited for the state machine.
     pub(super) fn send_withheld_acknowledgment(&mut self, out: &mut Vec<Effect>) {
-        let is_due = self.following.is_withholding && self.leadership.is_none() && !self.has_backlog();
+        let is_due =
+            self.following.is_withholding && self.leadership.is_none() && !self.has_backlog();
         if let Some(leader) = self.leader.filter(|_| is_due) {
             self.following.is_withholding = false;
             self.acknowledge(leader, out);
@@ -167,7 +173,8 @@ impl Raft {
 
     /// Sends the response that waited for an earlier write.
     pub(super) fn send_delayed_acknowledgment(&mut self, out: &mut Vec<Effect>) {
-        let is_due = self.following.acknowledge_after.is_some_and(|write| self.disk.is_persisted(write));
+        let is_due =
+            self.following.acknowledge_after.is_some_and(|write| self.disk.is_persisted(write));
         if let Some(leader) = self.leader.filter(|_| is_due && self.leadership.is_none()) {
             self.following.acknowledge_after = None;
             let matched = self.following.verified.min(self.disk.durable());
@@ -188,8 +195,8 @@ impl Raft {
         }
         self.remind_of_snapshot(leader, out);
         bug!(COMMIT_BEYOND_MATCHED, commit = commit.min(self.log.last_index()));
-        // In this term, this member has acknowledged the entries up to `commit` from its disk. So its log is equal up
-        // to there.
+        // In this term, this member has acknowledged the entries up to `commit` from its disk. So
+        // its log is equal up to there.
         if commit <= self.log.last_index() {
             self.following.verify(commit);
             self.commit_to(commit, out);

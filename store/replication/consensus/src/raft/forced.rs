@@ -1,12 +1,13 @@
 //! Continues a group from one member, after a majority is lost for good.
 //!
-//! Problem: the lost members may have committed entries that no survivor has. Others must never confuse these with new
-//! entries.
+//! Problem: the lost members may have committed entries that no survivor has. Others must never
+//! confuse these with new entries.
 //!
-//! Idea: the member applies its whole log. The result becomes a snapshot at a much later position, in which it is the
-//! only voter. All others then need that snapshot, whatever their logs contain.
+//! Idea: the member applies its whole log. The result becomes a snapshot at a much later position,
+//! in which it is the only voter. All others then need that snapshot, whatever their logs contain.
 //!
-//! Source: ADR 0047. This is not part of Raft, and gives up its guarantees for the entries that the member lacks.
+//! Source: ADR 0047. This is not part of Raft, and gives up its guarantees for the entries that the
+//! member lacks.
 
 use super::log::Budget;
 use super::{Effect, Raft, Role, SnapshotMeta};

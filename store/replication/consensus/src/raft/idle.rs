@@ -1,9 +1,11 @@
 //! Lets many groups share their heartbeats.
 //!
-//! Problem: a node has thousands of groups, and most are idle. Their heartbeats say nothing but that the node is alive.
+//! Problem: a node has thousands of groups, and most are idle. Their heartbeats say nothing but
+//! that the node is alive.
 //!
-//! Idea: the caller can leave out the ticks of a *settled* member while it knows that the others are settled at the
-//! same position. Before the next step, it reports when it has last heard from them.
+//! Idea: the caller can leave out the ticks of a *settled* member while it knows that the others
+//! are settled at the same position. Before the next step, it reports when it has last heard from
+//! them.
 //!
 //! **Invariant:** such a report only delays an election. It confirms no read, and extends no lease.
 
@@ -12,12 +14,14 @@ use super::progress::ProgressState;
 use quorate_types::{LogIndex, NodeId, Term, Time};
 
 impl Raft {
-    /// Whether this member knows a leader, has applied its whole log, and needs ticks only to detect failures.
+    /// Whether this member knows a leader, has applied its whole log, and needs ticks only to
+    /// detect failures.
     #[must_use]
     pub fn is_settled(&self) -> bool {
         let members = self.log.configuration();
         let last = self.log.last_index();
-        let has_all = self.commit == last && self.applied() == last && self.log.last_term() == self.term();
+        let has_all =
+            self.commit == last && self.applied() == last && self.log.last_term() == self.term();
         let is_sound = self.disk.is_idle() && !self.disk.has_failed() && !self.needs_repair();
         let has_work = match &self.leadership {
             Some(led) => {
@@ -70,6 +74,9 @@ impl Raft {
     /// Whether a heartbeat would have no effect except for its response and [`Raft::on_heard`].
     #[must_use]
     pub fn only_confirms(&self, from: NodeId, term: Term, commit: LogIndex) -> bool {
-        self.term() == term && self.leader == Some(from) && commit <= self.commit && !self.needs_repair()
+        self.term() == term
+            && self.leader == Some(from)
+            && commit <= self.commit
+            && !self.needs_repair()
     }
 }

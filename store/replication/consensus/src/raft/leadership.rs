@@ -1,9 +1,10 @@
 //! The state that exists only while this member leads.
 //!
-//! Problem: replication, reads, transfers and membership changes depend on each other's state. For example, a transfer
-//! ends all leases, and a read needs the first commit.
+//! Problem: replication, reads, transfers and membership changes depend on each other's state. For
+//! example, a transfer ends all leases, and a read needs the first commit.
 //!
-//! Idea: one type owns this state and keeps these rules. It sends nothing, and knows neither the log nor the disk.
+//! Idea: one type owns this state and keeps these rules. It sends nothing, and knows neither the
+//! log nor the disk.
 
 use super::configuration::Configuration;
 use super::coverage_points;
@@ -16,12 +17,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 pub(super) struct Leadership {
-    /// All other members, and former ones that still get the log. Ordered, because messages are sent in this order.
+    /// All other members, and former ones that still get the log. Ordered, because messages are
+    /// sent in this order.
     progress: BTreeMap<NodeId, Progress>,
-    /// The first entry of this leadership. Until it is committed, the commit index may be old (Raft §8).
+    /// The first entry of this leadership. Until it is committed, the commit index may be old (Raft
+    /// §8).
     no_op: LogIndex,
     heartbeat_due: Time,
-    /// The size of the entries after the commit index. A running sum, because each proposal needs it.
+    /// The size of the entries after the commit index. A running sum, because each proposal needs
+    /// it.
     uncommitted_bytes: usize,
     /// The size of all entries that this leader has appended.
     appended_bytes: u64,
@@ -30,8 +34,8 @@ pub(super) struct Leadership {
     /// When members get the commit index, unless an `Append` carries it before.
     commit_notice_due: Option<Time>,
     pub(super) fastest: FastestQuorum,
-    /// Whether another leader may be elected at any moment, because a member may have started an election that ignores
-    /// leases. It is never reset.
+    /// Whether another leader may be elected at any moment, because a member may have started an
+    /// election that ignores leases. It is never reset.
     leases_are_invalid: bool,
     transfer: Option<Transfer>,
     /// Whether the leader has already tried a transfer because of the current disk stall.
@@ -50,7 +54,11 @@ struct Transfer {
 
 impl Leadership {
     /// A leadership without followers, whose first entry will be `no_op`.
-    pub(super) fn new(no_op: LogIndex, heartbeat_due: Time, uncommitted_bytes: usize) -> Leadership {
+    pub(super) fn new(
+        no_op: LogIndex,
+        heartbeat_due: Time,
+        uncommitted_bytes: usize,
+    ) -> Leadership {
         Leadership {
             progress: BTreeMap::new(),
             no_op,
@@ -73,7 +81,8 @@ impl Leadership {
         commit >= self.no_op
     }
 
-    /// Whether reads can use `commit`, because it is not older than the commit index of earlier leaders.
+    /// Whether reads can use `commit`, because it is not older than the commit index of earlier
+    /// leaders.
     pub(super) fn knows_commit(&self, commit: LogIndex) -> bool {
         bug!(READ_WITHOUT_TERM_CHECK, return true);
         self.has_committed(commit)
@@ -85,8 +94,8 @@ impl Leadership {
         [transfer, self.commit_notice_due].into_iter().flatten().fold(self.heartbeat_due, Time::min)
     }
 
-    /// Whether the notice of `commit` can wait. The first one of a leader cannot: members learn from it what has become
-    /// of their requests to the previous leader.
+    /// Whether the notice of `commit` can wait. The first one of a leader cannot: members learn
+    /// from it what has become of their requests to the previous leader.
     pub(super) fn delay_commit_notice(&mut self, commit: LogIndex, due: Time) -> bool {
         self.commit_notice_due = (commit > self.no_op).then_some(due);
         self.commit_notice_due.is_some()
@@ -96,7 +105,8 @@ impl Leadership {
         self.commit_notice_due.take_if(|due| *due <= now).is_some()
     }
 
-    /// When the newest round began, if reads wait that another round to all members could serve sooner.
+    /// When the newest round began, if reads wait that another round to all members could serve
+    /// sooner.
     pub(super) fn unhedged_since(&self) -> Option<Time> {
         let newest = self.reads.newest();
         let can_help =
@@ -151,8 +161,13 @@ impl Leadership {
         self.uncommitted_bytes
     }
 
-    /// How many entries of these sizes fit within `max_bytes`. If nothing is uncommitted, the first one always fits.
-    pub(super) fn count_fitting(&self, lens_bytes: impl Iterator<Item = usize>, max_bytes: usize) -> usize {
+    /// How many entries of these sizes fit within `max_bytes`. If nothing is uncommitted, the first
+    /// one always fits.
+    pub(super) fn count_fitting(
+        &self,
+        lens_bytes: impl Iterator<Item = usize>,
+        max_bytes: usize,
+    ) -> usize {
         let mut total = self.uncommitted_bytes;
         let fitting = lens_bytes.take_while(|len_bytes| {
             let is_first = total == 0;
@@ -171,7 +186,8 @@ impl Leadership {
         now >= self.retention_due
     }
 
-    /// The retention is computed again at `due`. Returns the size of all entries that this leader has appended.
+    /// The retention is computed again at `due`. Returns the size of all entries that this leader
+    /// has appended.
     pub(super) fn on_retention_updated(&mut self, due: Time) -> u64 {
         self.retention_due = due;
         self.appended_bytes
@@ -196,7 +212,8 @@ impl Leadership {
         self.knows_commit(commit) && self.reads.is_next_due()
     }
 
-    /// Begins a round of heartbeats and returns its number. The waiting reads join it, unless `commit` may be old.
+    /// Begins a round of heartbeats and returns its number. The waiting reads join it, unless
+    /// `commit` may be old.
     pub(super) fn begin_round(&mut self, now: Time, commit: LogIndex) -> u64 {
         self.reads.begin(now, self.knows_commit(commit).then_some(commit))
     }
@@ -209,7 +226,8 @@ impl Leadership {
         progress.on_round_confirmed(round, self.reads.began_at(round))
     }
 
-    /// Takes the reads of all rounds that a quorum confirmed, each with its index. `None` if no round has reads.
+    /// Takes the reads of all rounds that a quorum confirmed, each with its index. `None` if no
+    /// round has reads.
     pub(super) fn take_confirmed_reads(
         &mut self,
         own: NodeId,
@@ -219,14 +237,21 @@ impl Leadership {
             return None;
         }
         let newest = self.reads.newest();
-        let round_of =
-            |id| if id == own { newest } else { self.progress(id).map_or(0, Progress::confirmed_round) };
+        let round_of = |id| {
+            if id == own { newest } else { self.progress(id).map_or(0, Progress::confirmed_round) }
+        };
         let confirmed = members.agreed(round_of).unwrap_or(0);
         Some(self.reads.confirm(confirmed))
     }
 
-    /// When the newest round began that a quorum confirmed. `None` if this leader cannot use a lease.
-    pub(super) fn lease_start(&self, own: NodeId, members: &Configuration, now: Time) -> Option<Time> {
+    /// When the newest round began that a quorum confirmed. `None` if this leader cannot use a
+    /// lease.
+    pub(super) fn lease_start(
+        &self,
+        own: NodeId,
+        members: &Configuration,
+        now: Time,
+    ) -> Option<Time> {
         if self.leases_are_invalid {
             coverage_points::LEASE_VOID.reach();
             return None;
@@ -244,8 +269,8 @@ impl Leadership {
         self.transfer.is_some()
     }
 
-    /// Starts a transfer, which replaces any other one. Returns `false` and changes nothing if `to` is not a follower,
-    /// or is the successor already.
+    /// Starts a transfer, which replaces any other one. Returns `false` and changes nothing if `to`
+    /// is not a follower, or is the successor already.
     pub(super) fn start_transfer(&mut self, to: NodeId, deadline: Time) -> bool {
         let is_same = self.transfer.as_ref().is_some_and(|transfer| transfer.to == to);
         let starts = self.progress.contains_key(&to) && !is_same;
@@ -263,8 +288,9 @@ impl Leadership {
         self.transfer.as_ref().map(|transfer| transfer.to)
     }
 
-    /// Whether to tell `id` now to start an election: it is the successor, has the log up to `last`, and was not told
-    /// within `interval`. If so, leases end for the rest of this leadership.
+    /// Whether to tell `id` now to start an election: it is the successor, has the log up to
+    /// `last`, and was not told within `interval`. If so, leases end for the rest of this
+    /// leadership.
     pub(super) fn take_timeout_now(
         &mut self,
         id: NodeId,
@@ -340,7 +366,10 @@ mod tests {
         assert_eq!((due, leadership.next_deadline()), ([false, true, false], Time(220)));
         assert!(!leadership.start_transfer(NodeId(3), Time(150)), "it is not a follower");
         assert!(leadership.start_transfer(OTHER, Time(150)));
-        assert!(!leadership.start_transfer(OTHER, Time(200)), "a repeated request does not extend it");
+        assert!(
+            !leadership.start_transfer(OTHER, Time(200)),
+            "a repeated request does not extend it"
+        );
         assert_eq!(leadership.next_deadline(), Time(150));
         assert_eq!([149, 150].map(|now| leadership.check_transfer(Time(now))), [Some(OTHER), None]);
         assert_eq!(leadership.next_deadline(), Time(220));
@@ -354,7 +383,10 @@ mod tests {
         let round = leadership.begin_round(Time(10), NO_OP);
         assert!(leadership.take_confirmed_reads(OWN, &members).unwrap().is_empty());
         assert!(leadership.on_round_confirmed(OTHER, round, Time(20)));
-        assert!(matches!(leadership.take_confirmed_reads(OWN, &members).unwrap()[..], [(_, NO_OP)]));
+        assert!(matches!(
+            leadership.take_confirmed_reads(OWN, &members).unwrap()[..],
+            [(_, NO_OP)]
+        ));
     }
 
     #[test]
@@ -363,10 +395,14 @@ mod tests {
         let round = leadership.begin_round(Time(10), NO_OP);
         leadership.on_round_confirmed(OTHER, round, Time(20));
         leadership.start_transfer(OTHER, Time(500));
-        assert!(!leadership.take_timeout_now(OTHER, NO_OP, Time(20), INTERVAL), "it lacks an entry");
+        assert!(
+            !leadership.take_timeout_now(OTHER, NO_OP, Time(20), INTERVAL),
+            "it lacks an entry"
+        );
         assert_eq!(leadership.lease_start(OWN, &members, Time(20)), Some(Time(10)));
         leadership.progress_mut(OTHER).unwrap().on_accepted(NO_OP, Time(30));
-        let sent = [30, 129, 130].map(|now| leadership.take_timeout_now(OTHER, NO_OP, Time(now), INTERVAL));
+        let sent = [30, 129, 130]
+            .map(|now| leadership.take_timeout_now(OTHER, NO_OP, Time(now), INTERVAL));
         assert_eq!(sent, [true, false, true]);
         assert_eq!(leadership.check_transfer(Time(500)), None);
         assert_eq!(leadership.lease_start(OWN, &members, Time(500)), None);

@@ -1,13 +1,14 @@
 //! The log in memory, after the compaction point.
 //!
-//! Problem: replication, the search for conflicts and the state machine need entries by index, at a cost that does not
-//! grow with the log.
+//! Problem: replication, the search for conflicts and the state machine need entries by index, at a
+//! cost that does not grow with the log.
 //!
-//! Idea: a ring buffer of entries after a snapshot. Terms never decrease along the log, so a binary search finds a
-//! term. A short list contains the configurations in the log, because the newest one is in force as soon as it is
-//! appended.
+//! Idea: a ring buffer of entries after a snapshot. Terms never decrease along the log, so a binary
+//! search finds a term. A short list contains the configurations in the log, because the newest one
+//! is in force as soon as it is appended.
 //!
-//! **Invariant:** the indexes of the entries are contiguous from `snapshot.index + 1`, and their terms never decrease.
+//! **Invariant:** the indexes of the entries are contiguous from `snapshot.index + 1`, and their
+//! terms never decrease.
 //!
 //! Source: Raft §5.3, §6 (configurations count when appended), §7 (compaction).
 
@@ -117,18 +118,21 @@ impl Log {
 
     /// The newest configuration in the log, committed or not.
     pub(super) fn configuration(&self) -> &Configuration {
-        self.configurations.back().map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
+        self.configurations
+            .back()
+            .map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
     }
 
     /// The configuration before the newest one, as far as the log contains it.
     pub(super) fn previous_configuration(&self) -> &Configuration {
-        let before = self.configurations.len().checked_sub(2).and_then(|at| self.configurations.get(at));
+        let before =
+            self.configurations.len().checked_sub(2).and_then(|at| self.configurations.get(at));
         before.map_or(&self.snapshot.configuration, |(_, configuration)| configuration)
     }
 
-    /// The members before the first configuration in the log. A member that joined later starts without this
-    /// information, but it receives the whole log. There the first change shows them: a group starts with voters only,
-    /// and voters change only by joint configurations.
+    /// The members before the first configuration in the log. A member that joined later starts
+    /// without this information, but it receives the whole log. There the first change shows them:
+    /// a group starts with voters only, and voters change only by joint configurations.
     pub(super) fn first_configuration(&self) -> Configuration {
         let base = &self.snapshot.configuration;
         match self.configurations.front() {
@@ -145,8 +149,14 @@ impl Log {
         self.configurations.back().map_or(self.snapshot.index, |(index, _)| *index)
     }
 
-    /// The entries from `from` to `to` (inclusive) that fit into `budget`. At least one, unless the range is empty.
-    pub(super) fn slice(&self, from: LogIndex, to: LogIndex, budget: Budget) -> (Vec<Entry>, usize) {
+    /// The entries from `from` to `to` (inclusive) that fit into `budget`. At least one, unless the
+    /// range is empty.
+    pub(super) fn slice(
+        &self,
+        from: LogIndex,
+        to: LogIndex,
+        budget: Budget,
+    ) -> (Vec<Entry>, usize) {
         assert!(
             from >= self.first_index() && to <= self.last_index(),
             "entries {from}..={to} are not in the log"
@@ -172,7 +182,8 @@ impl Log {
         self.entries.range(start.min(end)..end).map(Entry::len_bytes).sum()
     }
 
-    /// Whether the entries after `after`, up to `to`, are larger than `len_bytes`. Visits only that many bytes.
+    /// Whether the entries after `after`, up to `to`, are larger than `len_bytes`. Visits only that
+    /// many bytes.
     pub(super) fn exceeds_between(&self, after: LogIndex, to: LogIndex, len_bytes: usize) -> bool {
         let start = after.0.saturating_sub(self.snapshot.index.0) as usize;
         let end = to.0.saturating_sub(self.snapshot.index.0) as usize;
@@ -214,7 +225,8 @@ impl Log {
         Some((first, *in_a_row.last()?.0))
     }
 
-    /// Replaces a damaged entry by its copy. Returns false if there is none with this index and term.
+    /// Replaces a damaged entry by its copy. Returns false if there is none with this index and
+    /// term.
     pub(super) fn repair(&mut self, entry: Entry) -> bool {
         assert!(entry.index > self.compactable, "the size of the tail stays the same");
         let is_same = self.term_at(entry.index) == Some(entry.term);
@@ -241,15 +253,21 @@ impl Log {
         *self = Log::new(snapshot);
     }
 
-    /// The last position up to `index` with a term up to `term`; if the log has none, the compaction point.
+    /// The last position up to `index` with a term up to `term`; if the log has none, the
+    /// compaction point.
     pub(super) fn last_not_above(&self, index: LogIndex, term: Term) -> (LogIndex, Term) {
         let not_above = self.entries.partition_point(|entry| entry.term <= term) as u64;
         let found = index.min(LogIndex(self.snapshot.index.0 + not_above)).max(self.snapshot.index);
-        (found, self.term_at(found).expect("the log knows every term from the compaction point to its end"))
+        (
+            found,
+            self.term_at(found)
+                .expect("the log knows every term from the compaction point to its end"),
+        )
     }
 
-    /// The state machine has applied the entries up to `index` and no longer needs them. Removes the oldest ones that
-    /// exceed `tail`. Those after `unneeded_up_to` are removed only if they exceed `longest`.
+    /// The state machine has applied the entries up to `index` and no longer needs them. Removes
+    /// the oldest ones that exceed `tail`. Those after `unneeded_up_to` are removed only if they
+    /// exceed `longest`.
     pub(super) fn compact(
         &mut self,
         index: LogIndex,
@@ -263,8 +281,9 @@ impl Log {
             self.compactable = index;
         }
         let tail_entries = |log: &Log| (log.compactable.0 - log.snapshot.index.0) as usize;
-        let exceeds =
-            |log: &Log, tail: Budget| log.tail_bytes > tail.len_bytes || tail_entries(log) > tail.entries;
+        let exceeds = |log: &Log, tail: Budget| {
+            log.tail_bytes > tail.len_bytes || tail_entries(log) > tail.entries
+        };
         while tail_entries(self) > 0
             && exceeds(self, tail)
             && (self.snapshot.index < unneeded_up_to || exceeds(self, longest))
@@ -294,7 +313,11 @@ impl Log {
             term = entry.term;
             configurations += usize::from(matches!(entry.payload, Payload::Configuration(_)));
         }
-        assert_eq!(configurations, self.configurations.len(), "each configuration in the log is listed");
+        assert_eq!(
+            configurations,
+            self.configurations.len(),
+            "each configuration in the log is listed"
+        );
         assert_eq!(
             self.tail_bytes,
             self.len_bytes_between(self.snapshot.index, self.compactable),
@@ -310,8 +333,11 @@ mod tests {
     use quorate_types::{Bytes, LogIndex, NodeId, Term};
 
     fn log(terms: &[u64]) -> Log {
-        let mut log =
-            Log::new(SnapshotMeta { index: LogIndex(10), term: Term(1), ..SnapshotMeta::default() });
+        let mut log = Log::new(SnapshotMeta {
+            index: LogIndex(10),
+            term: Term(1),
+            ..SnapshotMeta::default()
+        });
         for term in terms {
             let payload = Payload::Command(Bytes::from_static(b"0123456789"));
             log.append(Entry { term: Term(*term), index: log.last_index().next(), payload });
@@ -327,7 +353,8 @@ mod tests {
             (log.first_index(), log.last_index(), log.last_term()),
             (LogIndex(11), LogIndex(13), Term(2))
         );
-        let check = |index, expect: Option<u64>| assert_eq!(log.term_at(LogIndex(index)), expect.map(Term));
+        let check =
+            |index, expect: Option<u64>| assert_eq!(log.term_at(LogIndex(index)), expect.map(Term));
         check(9, None);
         check(10, Some(1));
         check(11, Some(1));
@@ -339,7 +366,10 @@ mod tests {
     fn the_search_by_term_stops_at_the_compaction_point() {
         let log = log(&[1, 2, 2, 5]);
         let check = |index, term, expect: (u64, u64)| {
-            assert_eq!(log.last_not_above(LogIndex(index), Term(term)), (LogIndex(expect.0), Term(expect.1)));
+            assert_eq!(
+                log.last_not_above(LogIndex(index), Term(term)),
+                (LogIndex(expect.0), Term(expect.1))
+            );
         };
         check(14, 5, (14, 5));
         check(14, 4, (13, 2));
@@ -353,7 +383,8 @@ mod tests {
     fn a_slice_respects_its_limits_but_has_at_least_one_entry() {
         let log = log(&[1, 1, 1]);
         let check = |len_bytes, entries, expect| {
-            let (slice, bytes) = log.slice(LogIndex(11), LogIndex(13), Budget { len_bytes, entries });
+            let (slice, bytes) =
+                log.slice(LogIndex(11), LogIndex(13), Budget { len_bytes, entries });
             assert_eq!((slice.len(), bytes), (expect, expect * 34));
         };
         check(usize::MAX, 9, 3);
@@ -382,7 +413,11 @@ mod tests {
             "a follower needs 12"
         );
         log.compact(LogIndex(12), Budget { len_bytes: 34, entries: 9 }, LogIndex(12), none);
-        assert_eq!(log.first_index(), LogIndex(12), "a short tail stays for disconnected followers");
+        assert_eq!(
+            log.first_index(),
+            LogIndex(12),
+            "a short tail stays for disconnected followers"
+        );
         log.compact(LogIndex(13), none, LogIndex(11), none);
         log.check_invariants();
         assert_eq!(

@@ -1,12 +1,13 @@
 //! Entries that a disk may have lost from the end of a log.
 //!
-//! Problem: a vote tells the candidate that it has everything that the voter has acknowledged. A voter with a shortened
-//! log cannot say that.
+//! Problem: a vote tells the candidate that it has everything that the voter has acknowledged. A
+//! voter with a shortened log cannot say that.
 //!
-//! Idea: it knows how far its log can have reached. A candidate with such a log gets an ordinary vote. Others get a
-//! vote with a gap, which proves nothing.
+//! Idea: it knows how far its log can have reached. A candidate with such a log gets an ordinary
+//! vote. Others get a vote with a gap, which proves nothing.
 //!
-//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.3; ADR 52.
+//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.3;
+//! ADR 52.
 
 use quorate_types::{LogIndex, Term, bug, layout};
 
@@ -18,8 +19,8 @@ pub(super) const DAMAGED: Term = Term(u64::MAX);
 pub struct Loss {
     /// The log has never had an entry after this term and index.
     pub upto: (Term, LogIndex),
-    /// Whether data is known to be damaged. If not, a power failure may have interrupted a write, which nobody has
-    /// acknowledged then.
+    /// Whether data is known to be damaged. If not, a power failure may have interrupted a write,
+    /// which nobody has acknowledged then.
     pub is_certain: bool,
 }
 
@@ -44,8 +45,8 @@ impl Loss {
         Loss { upto: self.upto.max(other.upto), is_certain: self.is_certain || other.is_certain }
     }
 
-    /// The gap in a vote for a candidate whose log ends at `last`; 0 for none. `term` is that of the voter at its
-    /// start.
+    /// The gap in a vote for a candidate whose log ends at `last`; 0 for none. `term` is that of
+    /// the voter at its start.
     pub(super) fn gap(&self, last: (Term, LogIndex), term: Term) -> Term {
         bug!(SHORTENED_LOG_VOTES, return Term(0));
         match self.concerns(last) {

@@ -17,7 +17,8 @@ pub struct Entry {
 /// The content of an entry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Payload {
-    /// Nothing. The first entry of a new leader: by committing it, the leader learns what is committed (Raft §8).
+    /// Nothing. The first entry of a new leader: by committing it, the leader learns what is
+    /// committed (Raft §8).
     NoOp,
     /// A command for the state machine. The core does not interpret it.
     Command(Bytes),
@@ -27,7 +28,8 @@ pub enum Payload {
     Damaged,
 }
 
-/// The state that a member must have on disk before it responds (Raft figure 2, "persistent state").
+/// The state that a member must have on disk before it responds (Raft figure 2, "persistent
+/// state").
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
     /// The newest term that this member has seen.
@@ -54,8 +56,8 @@ pub struct Proposal {
     pub command: Bytes,
 }
 
-/// Identifies one attempt to forward proposals, so that repeated messages are recognized. A leader accepts an attempt
-/// at most once. Its origin processes the rejection of an attempt at most once.
+/// Identifies one attempt to forward proposals, so that repeated messages are recognized. A leader
+/// accepts an attempt at most once. Its origin processes the rejection of an attempt at most once.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ForwardId {
     /// A random number that the forwarding core chose at its start.
@@ -68,8 +70,8 @@ pub struct ForwardId {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct ReadId(pub u64);
 
-/// A message within one group. `term` is the term of the sender; in [`Body::PreVote`], the term in which it would
-/// campaign.
+/// A message within one group. `term` is the term of the sender; in [`Body::PreVote`], the term in
+/// which it would campaign.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Message {
     pub term: Term,
@@ -82,7 +84,10 @@ impl Body {
     pub fn is_of_leader(&self) -> bool {
         matches!(
             self,
-            Body::Append { .. } | Body::Heartbeat { .. } | Body::SnapshotChunk { .. } | Body::Retain { .. }
+            Body::Append { .. }
+                | Body::Heartbeat { .. }
+                | Body::SnapshotChunk { .. }
+                | Body::Retain { .. }
         )
     }
 }
@@ -98,8 +103,8 @@ pub enum Body {
     /// Response to [`Body::PreVote`].
     PreVoteReply {
         granted: bool,
-        /// The log of the sender may lack entries of terms before this one: see [`super::Restored::complete_since`]. 0
-        /// if it is complete.
+        /// The log of the sender may lack entries of terms before this one: see
+        /// [`super::Restored::complete_since`]. 0 if it is complete.
         gap_before: Term,
     },
     /// Vote for me (Raft §5.2, §5.4.1).
@@ -107,16 +112,16 @@ pub enum Body {
         /// The last position in the log of the candidate.
         last_index: LogIndex,
         last_term: Term,
-        /// The leader requested this election. So members vote although they still hear from that leader (dissertation
-        /// §3.10).
+        /// The leader requested this election. So members vote although they still hear from that
+        /// leader (dissertation §3.10).
         transfer: bool,
     },
     /// Response to [`Body::Vote`].
     VoteReply {
         /// Whether the candidate has the sender's vote in this term.
         granted: bool,
-        /// The log of the sender may lack entries of terms before this one: see [`super::Restored::complete_since`]. 0
-        /// if it is complete.
+        /// The log of the sender may lack entries of terms before this one: see
+        /// [`super::Restored::complete_since`]. 0 if it is complete.
         gap_before: Term,
     },
     /// Append these entries (Raft §5.3).
@@ -131,30 +136,34 @@ pub enum Body {
     },
     /// The log up to `matched` is on the sender's disk and equal to that of the leader.
     AppendAccepted { matched: LogIndex },
-    /// The log of the sender does not match at `previous_index` (Raft §5.3, with the hint of its last paragraphs).
+    /// The log of the sender does not match at `previous_index` (Raft §5.3, with the hint of its
+    /// last paragraphs).
     AppendRejected {
         /// The `previous_index` that did not match.
         rejected: LogIndex,
-        /// The sender's last position with a term up to that of the leader. The leader continues there.
+        /// The sender's last position with a term up to that of the leader. The leader continues
+        /// there.
         hint_index: LogIndex,
         /// The term of the sender's entry at `hint_index`.
         hint_term: Term,
     },
-    /// I am still the leader. Not part of [`Body::Append`], so that it never waits for a disk or behind a large
-    /// message.
+    /// I am still the leader. Not part of [`Body::Append`], so that it never waits for a disk or
+    /// behind a large message.
     Heartbeat {
         /// The commit index, limited to the entries that the receiver is known to have.
         commit: LogIndex,
-        /// The round of heartbeats that a response confirms, for reads (dissertation §6.4). 0 only carries the commit
-        /// index and needs no response.
+        /// The round of heartbeats that a response confirms, for reads (dissertation §6.4). 0 only
+        /// carries the commit index and needs no response.
         round: u64,
     },
-    /// Response to [`Body::Heartbeat`], sent from memory. It also informs a former leader that there is a newer term.
+    /// Response to [`Body::Heartbeat`], sent from memory. It also informs a former leader that
+    /// there is a newer term.
     HeartbeatReply {
         /// The confirmed round; 0 for none.
         round: u64,
     },
-    /// A chunk of the state machine, for a follower whose next entry is no longer in the log (Raft §7).
+    /// A chunk of the state machine, for a follower whose next entry is no longer in the log (Raft
+    /// §7).
     SnapshotChunk {
         /// Describes the whole snapshot.
         meta: SnapshotMeta,
@@ -171,9 +180,10 @@ pub enum Body {
         /// The next chunk to send; `u64::MAX` after the snapshot was installed.
         next: u64,
     },
-    /// A follower forwards proposals to the leader. The leader accepts them only if `Message::term` is its own term. So
-    /// a proposal can enter the log only in the term in which it was forwarded. If the origin has applied an entry of a
-    /// later term and has not seen the proposal, it can safely propose it again.
+    /// A follower forwards proposals to the leader. The leader accepts them only if `Message::term`
+    /// is its own term. So a proposal can enter the log only in the term in which it was forwarded.
+    /// If the origin has applied an entry of a later term and has not seen the proposal, it can
+    /// safely propose it again.
     Forward { forward: ForwardId, proposals: Vec<Proposal> },
     /// The leader did not accept these proposals. They are in no log.
     ForwardRejected {
@@ -184,8 +194,8 @@ pub enum Body {
     },
     /// A follower requests a read index (dissertation §6.4).
     ReadIndex {
-        /// A batch of reads of this follower, which can combine many [`super::Input::Read`]s. Its id is never used
-        /// again, not even after a restart.
+        /// A batch of reads of this follower, which can combine many [`super::Input::Read`]s. Its
+        /// id is never used again, not even after a restart.
         id: ReadId,
     },
     /// The follower can serve that batch when it has applied `index`.
@@ -198,10 +208,11 @@ pub enum Body {
     Retain { retention: Retention },
     /// Start an election now: the sender transfers its leadership (dissertation §3.10).
     TimeoutNow,
-    /// The sender needs the commands of the entries from `first` to `last`, unless these are 0. It needs a snapshot if
-    /// it has lost its state machine.
+    /// The sender needs the commands of the entries from `first` to `last`, unless these are 0. It
+    /// needs a snapshot if it has lost its state machine.
     RepairRequest { first: LogIndex, last: LogIndex, has_lost_state: bool },
-    /// Those of the requested entries that the sender has. They can have other terms than the damaged ones.
+    /// Those of the requested entries that the sender has. They can have other terms than the
+    /// damaged ones.
     RepairResponse { entries: Vec<Entry> },
 }
 

@@ -1,10 +1,11 @@
 //! Raft: the members elect a leader, and the leader keeps the same log on all of them.
 //!
-//! Problem: a few members must agree on one sequence of commands, although messages are lost, repeated or reordered and
-//! members crash.
+//! Problem: a few members must agree on one sequence of commands, although messages are lost,
+//! repeated or reordered and members crash.
 //!
-//! Idea: [`Raft`] is one member, as a state machine without I/O. [`Raft::step`] takes an input and appends the effects
-//! to execute. The type of an effect says what must be durable before a message may be sent ([`Effect::Append`]).
+//! Idea: [`Raft`] is one member, as a state machine without I/O. [`Raft::step`] takes an input and
+//! appends the effects to execute. The type of an effect says what must be durable before a message
+//! may be sent ([`Effect::Append`]).
 //!
 //! **Invariants:**
 //! - A term has at most one leader.
@@ -12,9 +13,9 @@
 //! - The log of a leader contains every committed entry.
 //! - All members apply the same entry at the same index.
 //!
-//! Source: Ongaro, Ousterhout: "In Search of an Understandable Consensus Algorithm" (extended version; "Raft §n");
-//! Ongaro: "Consensus: Bridging Theory and Practice" ("dissertation §n"). Each file and `docs/internals/raft.md` name
-//! the deviations.
+//! Source: Ongaro, Ousterhout: "In Search of an Understandable Consensus Algorithm" (extended
+//! version; "Raft §n"); Ongaro: "Consensus: Bridging Theory and Practice" ("dissertation §n"). Each
+//! file and `docs/internals/raft.md` name the deviations.
 
 mod apply;
 mod catch_up;
@@ -73,8 +74,8 @@ use snapshot::IncomingSnapshot;
 
 /// One member of one group.
 ///
-/// **Invariant:** `leadership` is `Some` exactly while `role` is [`Role::Leader`]. Term and commit index never
-/// decrease.
+/// **Invariant:** `leadership` is `Some` exactly while `role` is [`Role::Leader`]. Term and commit
+/// index never decrease.
 pub struct Raft {
     config: Config,
     rng: Rng,
@@ -103,9 +104,9 @@ pub struct Raft {
 impl Raft {
     /// A member after a start or restart. `seed` must be different for each start.
     ///
-    /// `restored.snapshot` can be ahead of the restored entries or disagree with them, after a crash between storing a
-    /// snapshot and resetting the log. Then the entries are dropped, and the first step resets the log on disk.
-    /// `restored.applied` may be ahead of the log.
+    /// `restored.snapshot` can be ahead of the restored entries or disagree with them, after a
+    /// crash between storing a snapshot and resetting the log. Then the entries are dropped, and
+    /// the first step resets the log on disk. `restored.applied` may be ahead of the log.
     ///
     /// # Panics
     /// If `config` is invalid.
@@ -114,7 +115,8 @@ impl Raft {
         assert_eq!(config.validate(), Ok(()), "the configuration was checked by the caller");
         let mut rng = Rng::new(seed);
         let commit = restored.snapshot.index.max(restored.committed);
-        let (log, needs_reset) = restore_log(restored.snapshot, restored.entries, restored.compacted_terms);
+        let (log, needs_reset) =
+            restore_log(restored.snapshot, restored.entries, restored.compacted_terms);
         assert!(commit <= log.last_index(), "the log contains every committed entry");
         let mut disk = Disk::new(log.last_index());
         if restored.applied > log.last_index() {
@@ -152,11 +154,12 @@ impl Raft {
         }
         raft.role = raft.passive_role();
         raft.restart_election_timer();
-        let is_alone = |members: &Configuration| members.has_quorum(|voter| voter == raft.config.id);
+        let is_alone =
+            |members: &Configuration| members.has_quorum(|voter| voter == raft.config.id);
         let before = raft.log.previous_configuration();
         if is_alone(raft.log.configuration()) && (before.voters().is_empty() || is_alone(before)) {
-            // This member is the only voter, even without the last change of members, so it need not wait for another
-            // leader.
+            // This member is the only voter, even without the last change of members, so it need
+            // not wait for another leader.
             raft.election.hurry(now);
         }
         raft
@@ -183,14 +186,18 @@ impl Raft {
                 self.on_snapshot_read(to, meta, sequence, data, last, out);
             }
             Input::SnapshotReadFailed { to } => self.on_snapshot_read_failed(to),
-            Input::SnapshotStored { index, sequence } => self.on_snapshot_stored(index, sequence, out),
+            Input::SnapshotStored { index, sequence } => {
+                self.on_snapshot_stored(index, sequence, out)
+            }
             Input::FirstState { meta, campaigns } => self.on_first_state(meta, campaigns, out),
             Input::TransferLeadership { to } => self.on_transfer_leadership(to, out),
             Input::ChangeMembers { target } => self.on_change_members(&target, out),
             Input::InformRemoved { id } => self.inform_former_member(id, out),
             Input::ContinueAlone { meta } => self.on_continue_alone(&meta, out),
             Input::DataDeleted => self.on_data_deleted(),
-            Input::InitialMembers { members, campaigns } => self.on_initial_members(members, campaigns),
+            Input::InitialMembers { members, campaigns } => {
+                self.on_initial_members(members, campaigns)
+            }
             Input::Stalled { duration } => self.on_stalled(duration),
             Input::Tick => self.on_tick(out),
         }
@@ -269,7 +276,8 @@ impl Raft {
                 return self.on_repair_request(from, (first, last), has_lost_state, out);
             }
             Body::RepairResponse { entries } => return self.on_repair_response(entries, out),
-            // A voter in an earlier term can also grant a pre-vote. It raises its term only for a real election.
+            // A voter in an earlier term can also grant a pre-vote. It raises its term only for a
+            // real election.
             Body::PreVoteReply { granted: true, gap_before } if term < self.hard_state.term => {
                 coverage_points::PRE_VOTE_FROM_EARLIER_TERM.reach();
                 return self.on_pre_vote_reply(from, true, gap_before);
@@ -290,7 +298,8 @@ impl Raft {
         self.on_current_message(from, body, out);
     }
 
-    /// The sender is in an older term. If it leads or is a candidate, this informs it of the newer term.
+    /// The sender is in an older term. If it leads or is a candidate, this informs it of the newer
+    /// term.
     fn on_stale_message(&mut self, from: NodeId, body: &Body, out: &mut Vec<Effect>) {
         match body {
             body if body.is_of_leader() => {
@@ -310,9 +319,15 @@ impl Raft {
             Body::PreVote { .. } | Body::RepairRequest { .. } | Body::RepairResponse { .. } => {
                 unreachable!("handled before the term was checked")
             }
-            Body::PreVoteReply { granted, gap_before } => self.on_pre_vote_reply(from, granted, gap_before),
-            Body::Vote { last_index, last_term, .. } => self.on_vote(from, last_index, last_term, out),
-            Body::VoteReply { granted, gap_before } => self.on_vote_reply(from, granted, gap_before, out),
+            Body::PreVoteReply { granted, gap_before } => {
+                self.on_pre_vote_reply(from, granted, gap_before)
+            }
+            Body::Vote { last_index, last_term, .. } => {
+                self.on_vote(from, last_index, last_term, out)
+            }
+            Body::VoteReply { granted, gap_before } => {
+                self.on_vote_reply(from, granted, gap_before, out)
+            }
             Body::Append { previous_index, previous_term, entries, commit } => {
                 self.on_append(from, previous_index, previous_term, entries, commit, out);
             }
@@ -325,7 +340,9 @@ impl Raft {
             Body::SnapshotChunk { meta, sequence, data, last } => {
                 self.on_snapshot_chunk(from, meta, sequence, data, last, out);
             }
-            Body::SnapshotProgress { index, next } => self.on_snapshot_progress(from, index, next, out),
+            Body::SnapshotProgress { index, next } => {
+                self.on_snapshot_progress(from, index, next, out)
+            }
             Body::Forward { forward, proposals } => self.on_forward(from, forward, proposals, out),
             Body::ForwardRejected { forward, ids, reason } => {
                 self.on_forward_rejected(forward, ids, reason, out);
@@ -351,14 +368,19 @@ impl Raft {
     }
 }
 
-/// The log in memory, from the log on disk and the snapshot. True if the log on disk must be reset to match.
+/// The log in memory, from the log on disk and the snapshot. True if the log on disk must be reset
+/// to match.
 fn restore_log(snapshot: SnapshotMeta, entries: Vec<Entry>, terms: CompactedTerms) -> (Log, bool) {
     let after = snapshot.index.next();
     let reaches_snapshot = match entries.iter().find(|entry| entry.index >= snapshot.index) {
         Some(entry) if entry.index == snapshot.index => entry.term == snapshot.term,
         Some(entry) => entry.index == after,
-        // A reset would drop the compacted entries that the disk keeps for other members and for the backup.
-        None => entries.is_empty() && (snapshot.index == LogIndex(0) || terms != CompactedTerms::default()),
+        // A reset would drop the compacted entries that the disk keeps for other members and for
+        // the backup.
+        None => {
+            entries.is_empty()
+                && (snapshot.index == LogIndex(0) || terms != CompactedTerms::default())
+        }
     };
     let mut log = Log::with_terms(snapshot, terms);
     if reaches_snapshot {
@@ -420,8 +442,8 @@ impl Raft {
         self.log.first_index()
     }
 
-    /// A restart does not need the entries up to here, and no unfinished write contains or replaces them. The log on
-    /// disk can drop them, except for its [retention](Raft::retention).
+    /// A restart does not need the entries up to here, and no unfinished write contains or replaces
+    /// them. The log on disk can drop them, except for its [retention](Raft::retention).
     #[must_use]
     pub fn droppable_index(&self) -> LogIndex {
         let compacted = if self.config.reads_log_from_disk {
@@ -466,7 +488,8 @@ impl Raft {
         self.leadership.as_ref().map_or(0, Leadership::uncommitted_bytes)
     }
 
-    /// Whether the log may lack entries that this member has acknowledged: see [`Restored::complete_since`].
+    /// Whether the log may lack entries that this member has acknowledged: see
+    /// [`Restored::complete_since`].
     #[must_use]
     pub fn has_gap(&self) -> bool {
         self.log.last_term() < self.complete_since || self.loss().is_some()
@@ -479,10 +502,16 @@ impl Raft {
     pub fn check_invariants(&self) {
         self.log.check_invariants();
         self.disk.check_invariants(self.last_index());
-        assert!(self.first_index().previous() <= self.commit, "only committed entries are compacted");
+        assert!(
+            self.first_index().previous() <= self.commit,
+            "only committed entries are compacted"
+        );
         assert!(self.commit <= self.last_index(), "the log contains every committed entry");
         assert!(self.applied() <= self.apply.emitted(), "only emitted entries are applied");
-        assert!(self.following.verified() <= self.last_index(), "the log contains every verified entry");
+        assert!(
+            self.following.verified() <= self.last_index(),
+            "the log contains every verified entry"
+        );
         assert!(self.log.last_term() <= self.term(), "no entry has a future term");
         assert_eq!(
             self.leadership.is_some(),

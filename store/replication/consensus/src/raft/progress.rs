@@ -1,13 +1,15 @@
 //! What a leader knows about another member.
 //!
-//! Problem: a follower should get entries without a pause for each response. But the amount of unacknowledged data must
-//! have a limit, and a leader with a wrong guess must find the right position quickly.
+//! Problem: a follower should get entries without a pause for each response. But the amount of
+//! unacknowledged data must have a limit, and a leader with a wrong guess must find the right
+//! position quickly.
 //!
-//! Idea: three states. *Probe*: one message at a time until one is accepted. *Replicate*: many messages, within a
-//! window of messages and bytes. *Snapshot*: the entries that the member needs are gone, also from the disk.
+//! Idea: three states. *Probe*: one message at a time until one is accepted. *Replicate*: many
+//! messages, within a window of messages and bytes. *Snapshot*: the entries that the member needs
+//! are gone, also from the disk.
 //!
-//! **Invariant:** `matched < next`. `matched` never decreases within one leadership, unless the member has lost
-//! entries.
+//! **Invariant:** `matched < next`. `matched` never decreases within one leadership, unless the
+//! member has lost entries.
 //!
 //! Source: dissertation §10.2.1 (pipelining), §10.2.2 (flow control).
 
@@ -22,7 +24,8 @@ use quorate_types::{LogIndex, NodeId, Time};
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// After this many rejections of an acknowledged entry in a row, the member has lost it. Fewer can be old messages.
+/// After this many rejections of an acknowledged entry in a row, the member has lost it. Fewer can
+/// be old messages.
 const MAX_DENIALS: u32 = 3;
 
 /// How a leader sends to a member.
@@ -47,8 +50,8 @@ pub struct Progress {
     in_flight_bytes: usize,
     /// Whether the single message of `Probe` is unacknowledged.
     is_probing: bool,
-    /// When the oldest unacknowledged message was sent or the last response arrived. After a timeout, the leader sends
-    /// again.
+    /// When the oldest unacknowledged message was sent or the last response arrived. After a
+    /// timeout, the leader sends again.
     waiting_since: Time,
     /// The newest commit index that was sent to this member.
     commit_sent: LogIndex,
@@ -57,7 +60,8 @@ pub struct Progress {
     /// When the last `Append` was sent, and until when the next one waits for more entries.
     sent_at: Time,
     deferred_until: Option<Time>,
-    /// How often this member has rejected an entry that it had acknowledged, since its last acknowledgment.
+    /// How often this member has rejected an entry that it had acknowledged, since its last
+    /// acknowledgment.
     denials: u32,
     last_contact: Time,
     /// The newest round of heartbeats that this member confirmed.
@@ -107,8 +111,8 @@ impl Progress {
         self.matched
     }
 
-    /// The last entry that this member does not need, after the installation of its snapshot if there is one. `None`
-    /// while that snapshot is not yet selected.
+    /// The last entry that this member does not need, after the installation of its snapshot if
+    /// there is one. `None` while that snapshot is not yet selected.
     pub(super) fn unneeded_up_to(&self) -> Option<LogIndex> {
         match &self.snapshot {
             Some(snapshot) => snapshot.index(),
@@ -147,8 +151,8 @@ impl Progress {
         now < self.last_contact + timeout
     }
 
-    /// The member has confirmed a round of heartbeats. Returns whether it is newer than the last one. `sent_at` is
-    /// `None` if that is long ago.
+    /// The member has confirmed a round of heartbeats. Returns whether it is newer than the last
+    /// one. `sent_at` is `None` if that is long ago.
     pub(super) fn on_round_confirmed(&mut self, round: u64, sent_at: Option<Time>) -> bool {
         let is_newer = round > self.confirmed_round;
         if is_newer {
@@ -178,10 +182,12 @@ impl Progress {
         self.deferred_until = None;
     }
 
-    /// The whole log is committed. If the others have done that sooner, this member gets one `Append` in each `delay`.
-    /// So it syncs less often. A commit that takes longer than `delay` defers nothing.
+    /// The whole log is committed. If the others have done that sooner, this member gets one
+    /// `Append` in each `delay`. So it syncs less often. A commit that takes longer than `delay`
+    /// defers nothing.
     pub(super) fn on_all_committed(&mut self, now: Time, commit: LogIndex, delay: Duration) {
-        let is_slower = self.state == ProgressState::Replicate && self.matched < commit && self.next > commit;
+        let is_slower =
+            self.state == ProgressState::Replicate && self.matched < commit && self.next > commit;
         let until = next_multiple(self.sent_at, delay);
         if is_slower && !self.is_reading(now) && now < until {
             self.deferred_until = Some(until);
@@ -229,7 +235,8 @@ impl Progress {
         now < self.damaged_until
     }
 
-    /// Whether a damaged member still needs the snapshot that is being sent, whichever entries it acknowledges.
+    /// Whether a damaged member still needs the snapshot that is being sent, whichever entries it
+    /// acknowledges.
     pub(super) fn awaits_repair(&self, now: Time) -> bool {
         let chunk = self.snapshot.as_ref().and_then(OutgoingSnapshot::unacknowledged);
         self.is_damaged(now) && !chunk.is_some_and(|(_, (_, _, is_last))| is_last)
@@ -294,13 +301,16 @@ impl Progress {
         }
         self.matched = self.matched.max(matched);
         match self.state {
-            ProgressState::Probe if is_news || matched.next() >= self.next => self.become_replicate(),
+            ProgressState::Probe if is_news || matched.next() >= self.next => {
+                self.become_replicate()
+            }
             ProgressState::Probe => {}
             ProgressState::Snapshot => self.next = self.next.max(matched.next()),
             ProgressState::Replicate => {
                 self.next = self.next.max(matched.next());
                 while self.in_flight.front().is_some_and(|(last, _)| *last <= matched) {
-                    let (_, len_bytes) = self.in_flight.pop_front().expect("the front was checked above");
+                    let (_, len_bytes) =
+                        self.in_flight.pop_front().expect("the front was checked above");
                     self.in_flight_bytes -= len_bytes;
                     self.on_received(len_bytes, now);
                 }
@@ -324,7 +334,8 @@ impl Progress {
         self.progressed_at
     }
 
-    /// Whether to read the next entries from the disk now: no read is in progress, and the window is not full.
+    /// Whether to read the next entries from the disk now: no read is in progress, and the window
+    /// is not full.
     pub(super) fn begin_read(&mut self, window_bytes: usize) -> bool {
         let begins = self.reading != Some(self.next) && self.in_flight_bytes < window_bytes;
         if begins {
@@ -363,7 +374,8 @@ impl Progress {
         })
     }
 
-    /// Whether a rejection of the entry at `rejected` is new information. An old message must not undo later progress.
+    /// Whether a rejection of the entry at `rejected` is new information. An old message must not
+    /// undo later progress.
     pub(super) fn accepts_rejection(&self, rejected: LogIndex) -> bool {
         match self.state {
             ProgressState::Probe => self.is_probing && rejected.next() == self.next,

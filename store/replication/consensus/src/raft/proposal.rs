@@ -1,11 +1,11 @@
 //! How proposals get from any member into the log of the leader.
 //!
-//! Problem: a client can send a command to any member. It must reach the leader and enter the log at most once,
-//! although messages can be repeated and rejected commands are proposed again.
+//! Problem: a client can send a command to any member. It must reach the leader and enter the log
+//! at most once, although messages can be repeated and rejected commands are proposed again.
 //!
-//! Idea: a follower forwards proposals with a number that is used once. The leader accepts a number at most once, and
-//! only in the term in which it was forwarded. The origin processes a rejection at most once, and only in that term. So
-//! a repeated message is never mistaken for a new attempt.
+//! Idea: a follower forwards proposals with a number that is used once. The leader accepts a number
+//! at most once, and only in the term in which it was forwarded. The origin processes a rejection
+//! at most once, and only in that term. So a repeated message is never mistaken for a new attempt.
 //!
 //! **Invariant:** a rejected proposal is in no log and will not enter one by that attempt.
 //!
@@ -21,7 +21,8 @@ use std::collections::VecDeque;
 
 /// How far attempts can be reordered. Later ones are dropped, and their outcome is unknown.
 const WINDOW: u64 = 128;
-/// Number of restarts of one follower within a leadership that are remembered. The oldest one is forgotten.
+/// Number of restarts of one follower within a leadership that are remembered. The oldest one is
+/// forgotten.
 const MAX_INCARNATIONS: usize = 4;
 
 /// The numbers that were seen of a sequence that mostly counts up.
@@ -59,11 +60,13 @@ pub struct SeenForwards {
 }
 
 impl SeenForwards {
-    /// Records an attempt and returns whether it is certainly new. An attempt that arrives after many later ones counts
-    /// as seen.
+    /// Records an attempt and returns whether it is certainly new. An attempt that arrives after
+    /// many later ones counts as seen.
     pub fn insert(&mut self, forward: ForwardId) -> bool {
-        if let Some((_, seen)) =
-            self.incarnations.iter_mut().find(|(incarnation, _)| *incarnation == forward.incarnation)
+        if let Some((_, seen)) = self
+            .incarnations
+            .iter_mut()
+            .find(|(incarnation, _)| *incarnation == forward.incarnation)
         {
             return seen.insert(forward.number);
         }
@@ -88,7 +91,12 @@ pub(super) struct Forwards {
 
 impl Forwards {
     pub(super) fn new(rng: &mut Rng) -> Self {
-        Forwards { incarnation: rng.next_u64(), next: 0, floor: 0, rejected: SeenNumbers::default() }
+        Forwards {
+            incarnation: rng.next_u64(),
+            next: 0,
+            floor: 0,
+            rejected: SeenNumbers::default(),
+        }
     }
 
     pub(super) fn on_new_term(&mut self) {
@@ -97,8 +105,8 @@ impl Forwards {
 
     /// Whether this is the first rejection of `forward` and belongs to the current term.
     fn accepts_rejection(&mut self, forward: ForwardId) -> bool {
-        let is_current =
-            forward.incarnation == self.incarnation && (self.floor..self.next).contains(&forward.number);
+        let is_current = forward.incarnation == self.incarnation
+            && (self.floor..self.next).contains(&forward.number);
         is_current && self.rejected.insert(forward.number)
     }
 }
@@ -115,7 +123,8 @@ impl Raft {
                 out.push(Effect::Rejected { ids, reason });
             }
         } else if let Some(leader) = self.leader {
-            let forward = ForwardId { incarnation: self.forwards.incarnation, number: self.forwards.next };
+            let forward =
+                ForwardId { incarnation: self.forwards.incarnation, number: self.forwards.next };
             self.forwards.next += 1;
             self.send(leader, Body::Forward { forward, proposals }, out);
         } else {
@@ -139,7 +148,8 @@ impl Raft {
             coverage_points::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
         }
-        let lens_bytes = proposals.iter().map(|proposal| ENTRY_OVERHEAD_BYTES + proposal.command.len());
+        let lens_bytes =
+            proposals.iter().map(|proposal| ENTRY_OVERHEAD_BYTES + proposal.command.len());
         let fitting = leadership.count_fitting(lens_bytes, self.config.max_uncommitted_bytes);
         let refused = proposals.split_off(fitting);
         if !proposals.is_empty() {
@@ -171,8 +181,8 @@ impl Raft {
                 }
                 self.take_proposals(proposals, out)
             }
-            // This member may have been the leader in this term before a restart, and may have accepted this attempt.
-            // So it cannot respond.
+            // This member may have been the leader in this term before a restart, and may have
+            // accepted this attempt. So it cannot respond.
             None if self.hard_state.vote == Some(self.config.id) => {
                 coverage_points::FORWARD_UNKNOWN.reach();
                 None

@@ -1,18 +1,21 @@
 //! Linearizable reads without writes to the log.
 //!
-//! Problem: another member may have replaced a leader that does not know it yet. Then the state of that leader is old.
+//! Problem: another member may have replaced a leader that does not know it yet. Then the state of
+//! that leader is old.
 //!
-//! Idea: the leader notes its commit index. Then a quorum confirms with a round of heartbeats that it knows no newer
-//! leader. Reads that arrive during a round share the next one, which starts as soon as the current one is confirmed.
+//! Idea: the leader notes its commit index. Then a quorum confirms with a round of heartbeats that
+//! it knows no newer leader. Reads that arrive during a round share the next one, which starts as
+//! soon as the current one is confirmed.
 //!
-//! A follower requests such an index from the leader. Its request also says that it knew no newer leader when it asked.
-//! If the two are a quorum, as in a group of three, no round is needed. With leases (optional), a recently confirmed
-//! round replaces a new one.
+//! A follower requests such an index from the leader. Its request also says that it knew no newer
+//! leader when it asked. If the two are a quorum, as in a group of three, no round is needed. With
+//! leases (optional), a recently confirmed round replaces a new one.
 //!
-//! **Invariant:** the index for a read is at least the commit index of any leader at the time when the read was
-//! requested.
+//! **Invariant:** the index for a read is at least the commit index of any leader at the time when
+//! the read was requested.
 //!
-//! Source: dissertation §6.4 (read index), §6.4.1 (leases), Raft §8 (the first entry of a leader must be committed).
+//! Source: dissertation §6.4 (read index), §6.4.1 (leases), Raft §8 (the first entry of a leader
+//! must be committed).
 
 mod fastest;
 mod queue;
@@ -76,7 +79,8 @@ impl Raft {
         let until = self.now + self.config.election_timeout_max;
         self.progress_mut(from).into_iter().for_each(|progress| progress.on_read(until));
         if !self.config.batching_delay.is_zero() {
-            // The response names an index, and the member may lack that entry, or not know that it is committed.
+            // The response names an index, and the member may lack that entry, or not know that it
+            // is committed.
             self.replicate_to(from, out);
             self.send_commit_notices(false, out);
         }
@@ -87,12 +91,15 @@ impl Raft {
         self.lead_read(Waiter::Remote(from, id), out);
     }
 
-    /// Whether this leader and `follower` are a quorum, and this leader knows everything that is committed. Then no
-    /// later leader can have existed when the follower sent its message in this term.
+    /// Whether this leader and `follower` are a quorum, and this leader knows everything that is
+    /// committed. Then no later leader can have existed when the follower sent its message in this
+    /// term.
     fn is_quorum_with(&self, follower: NodeId) -> bool {
-        let knows_commit = self.leadership.as_ref().is_some_and(|led| led.knows_commit(self.commit));
+        let knows_commit =
+            self.leadership.as_ref().is_some_and(|led| led.knows_commit(self.commit));
         bug!(READ_CONFIRMED_BY_MINORITY, return knows_commit);
-        knows_commit && self.log.configuration().has_quorum(|id| id == self.config.id || id == follower)
+        knows_commit
+            && self.log.configuration().has_quorum(|id| id == self.config.id || id == follower)
     }
 
     fn lead_read(&mut self, waiter: Waiter, out: &mut Vec<Effect>) {
@@ -110,7 +117,8 @@ impl Raft {
         self.start_read_round_if_needed(out);
     }
 
-    /// This member is no longer the leader. Its own reads wait for the next one. Other members repeat their requests.
+    /// This member is no longer the leader. Its own reads wait for the next one. Other members
+    /// repeat their requests.
     pub(super) fn requeue_reads(&mut self, rounds: ReadRounds) {
         if rounds.len() > 0 {
             coverage_points::READ_TAKEN_BACK.reach();
@@ -121,7 +129,8 @@ impl Raft {
         }));
     }
 
-    /// Starts a round for the waiting reads, unless a round is in progress or the commit index may be old.
+    /// Starts a round for the waiting reads, unless a round is in progress or the commit index may
+    /// be old.
     pub(super) fn start_read_round_if_needed(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &self.leadership else { return };
         if leadership.is_round_due(self.commit) {
@@ -139,7 +148,8 @@ impl Raft {
         Some(self.leadership.as_ref()?.unhedged_since()? + self.config.read_hedge_delay?)
     }
 
-    /// On a leader: the newest round of heartbeats, and the last one for which no read waits any more.
+    /// On a leader: the newest round of heartbeats, and the last one for which no read waits any
+    /// more.
     #[must_use]
     pub fn read_rounds(&self) -> Option<(u64, u64)> {
         let rounds = self.leadership.as_ref()?.read_rounds();
@@ -175,10 +185,12 @@ impl Raft {
         }
     }
 
-    /// Serves the reads of all rounds that a quorum confirmed, and starts the next round if reads wait.
+    /// Serves the reads of all rounds that a quorum confirmed, and starts the next round if reads
+    /// wait.
     fn confirm_rounds(&mut self, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        let Some(reads) = leadership.take_confirmed_reads(self.config.id, self.log.configuration()) else {
+        let Some(reads) = leadership.take_confirmed_reads(self.config.id, self.log.configuration())
+        else {
             return;
         };
         for (waiter, index) in reads {
@@ -190,8 +202,12 @@ impl Raft {
     /// No newer leader existed when this read was requested.
     fn confirm_read(&mut self, waiter: Waiter, index: LogIndex, out: &mut Vec<Effect>) {
         match waiter {
-            Waiter::Remote(to, id) => self.send(to, Body::ReadIndexReply { id, index: Some(index) }, out),
-            Waiter::Local(id) if index <= self.apply.applied() => out.push(Effect::ReadReady { id, index }),
+            Waiter::Remote(to, id) => {
+                self.send(to, Body::ReadIndexReply { id, index: Some(index) }, out)
+            }
+            Waiter::Local(id) if index <= self.apply.applied() => {
+                out.push(Effect::ReadReady { id, index })
+            }
             Waiter::Local(id) => {
                 bug!(READ_BEFORE_APPLIED, return out.push(Effect::ReadReady { id, index }));
                 self.reads.confirm(id, index);
@@ -199,10 +215,12 @@ impl Raft {
         }
     }
 
-    /// Whether no other leader can exist yet. Members that heard from this leader refuse other candidates until the
-    /// shortest election timeout is over. This computes how long that takes at least on the leader's clock.
+    /// Whether no other leader can exist yet. Members that heard from this leader refuse other
+    /// candidates until the shortest election timeout is over. This computes how long that takes at
+    /// least on the leader's clock.
     fn has_read_lease(&self) -> bool {
-        let (Some(drift_ppm), Some(leadership)) = (self.config.lease_reads, &self.leadership) else {
+        let (Some(drift_ppm), Some(leadership)) = (self.config.lease_reads, &self.leadership)
+        else {
             return false;
         };
         if !leadership.knows_commit(self.commit) {
@@ -210,7 +228,9 @@ impl Raft {
         }
         let own = self.config.id;
         let now = self.now;
-        let Some(start) = leadership.lease_start(own, self.log.configuration(), now) else { return false };
+        let Some(start) = leadership.lease_start(own, self.log.configuration(), now) else {
+            return false;
+        };
         // One clock may be fast and the other one slow.
         let trusted_ppm = 1_000_000 - 2 * u64::from(drift_ppm);
         let mut term_nanos =
@@ -223,7 +243,8 @@ impl Raft {
         start > Time(0)
     }
 
-    /// Requests an index for the waiting reads from the leader, unless too many batches are unanswered.
+    /// Requests an index for the waiting reads from the leader, unless too many batches are
+    /// unanswered.
     fn request_read_index(&mut self, out: &mut Vec<Effect>) {
         let Some(leader) = self.leader.filter(|leader| *leader != self.config.id) else { return };
         if let Some(id) = self.reads.send_request(self.now) {
@@ -241,7 +262,12 @@ impl Raft {
         self.request_read_index(out);
     }
 
-    pub(super) fn on_read_index_reply(&mut self, id: ReadId, index: Option<LogIndex>, out: &mut Vec<Effect>) {
+    pub(super) fn on_read_index_reply(
+        &mut self,
+        id: ReadId,
+        index: Option<LogIndex>,
+        out: &mut Vec<Effect>,
+    ) {
         // Without an index, the batch stays here and is requested again after a heartbeat interval.
         let Some(index) = index else { return };
         let Some(reads) = self.reads.take_batch(id) else { return };

@@ -1,15 +1,18 @@
 //! Members whose disk has damaged commands of the log, or has lost the state machine.
 //!
-//! Problem: such a member cannot apply its log. If it left the group, two of them would cost the majority, although
-//! every entry has a good copy.
+//! Problem: such a member cannot apply its log. If it left the group, two of them would cost the
+//! majority, although every entry has a good copy.
 //!
-//! Idea: it still knows the index and term of each entry. So it votes and accepts entries as usual. Any member can send
-//! it the command of an entry, because equal indexes and terms mean equal entries. For anything else, the leader sends
-//! a snapshot. If all undamaged members have a shorter log, the member leads until one of them has caught up.
+//! Idea: it still knows the index and term of each entry. So it votes and accepts entries as usual.
+//! Any member can send it the command of an entry, because equal indexes and terms mean equal
+//! entries. For anything else, the leader sends a snapshot. If all undamaged members have a shorter
+//! log, the member leads until one of them has caught up.
 //!
-//! **Invariant:** a [`Payload::Damaged`] is never applied or sent, and only a leader's entry removes it.
+//! **Invariant:** a [`Payload::Damaged`] is never applied or sent, and only a leader's entry
+//! removes it.
 //!
-//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.4; ADR 52.
+//! Source: Alagappan et al.: "Protocol-Aware Recovery for Consensus-Based Storage" (2018), §3.4;
+//! ADR 52.
 
 use super::log::Budget;
 use super::{Body, Effect, Entry, Loss, Payload, Progress, ProgressState, Raft, coverage_points};
@@ -19,7 +22,8 @@ use quorate_types::{LogIndex, NodeId, Term, Time, bug};
 const REFUSALS: u32 = 3;
 /// It then leads for at most this many of the longest election timeouts.
 const LEADING_TIMEOUTS: u32 = 3;
-/// It accepts entries until they have this many times the size of the usual tail of a log in memory.
+/// It accepts entries until they have this many times the size of the usual tail of a log in
+/// memory.
 const BACKLOG_TAILS: usize = 8;
 
 #[derive(Debug, Default)]
@@ -27,7 +31,8 @@ pub(super) struct Repair {
     pub(super) loss: Loss,
     /// This member has acknowledged the lost entries in earlier terms, if at all.
     pub(super) first_term: Term,
-    /// The candidates that this member has refused for their shorter logs since it last knew a leader.
+    /// The candidates that this member has refused for their shorter logs since it last knew a
+    /// leader.
     pub(super) refusals: u32,
     pub(super) elected_at: Time,
     /// The size of the entries that it has accepted without being able to apply them.
@@ -42,7 +47,8 @@ impl Repair {
 }
 
 impl Raft {
-    /// Whether this member needs entries or a snapshot from others before it can apply its whole log.
+    /// Whether this member needs entries or a snapshot from others before it can apply its whole
+    /// log.
     #[must_use]
     pub fn is_damaged(&self) -> bool {
         self.needed_index().is_some()
@@ -80,10 +86,14 @@ impl Raft {
         if !self.is_damaged() {
             return true;
         }
-        let max_bytes = BACKLOG_TAILS * self.config.max_log_tail_bytes / self.config.log_tail_groups;
+        let max_bytes =
+            BACKLOG_TAILS * self.config.max_log_tail_bytes / self.config.log_tail_groups;
         // Only the leader's entries can replace a damaged one that is not committed.
         let is_stuck = self.needed_index() <= Some(self.commit);
-        if is_stuck && self.repair.backlog_bytes > max_bytes && entries.iter().any(Entry::has_command) {
+        if is_stuck
+            && self.repair.backlog_bytes > max_bytes
+            && entries.iter().any(Entry::has_command)
+        {
             return false;
         }
         self.repair.backlog_bytes += entries.iter().map(Entry::len_bytes).sum::<usize>();
@@ -100,7 +110,9 @@ impl Raft {
         let body = Body::RepairRequest { first, last, has_lost_state: self.has_lost_state() };
         let members = self.log.configuration();
         // A former member repairs its copy only if a leader wants it.
-        let others = members.members().filter(|id| *id != self.config.id && members.contains(self.config.id));
+        let others = members
+            .members()
+            .filter(|id| *id != self.config.id && members.contains(self.config.id));
         for to in others.filter(|id| Some(*id) != self.leader).chain(self.leader) {
             self.send(to, body.clone(), out);
         }
@@ -115,8 +127,11 @@ impl Raft {
     ) {
         let held = first.max(self.log.first_index())..=last.min(self.log.last_index());
         let budget = Budget { len_bytes: self.config.max_append_bytes, entries: usize::MAX };
-        let mut entries =
-            if held.is_empty() { Vec::new() } else { self.log.slice(*held.start(), *held.end(), budget).0 };
+        let mut entries = if held.is_empty() {
+            Vec::new()
+        } else {
+            self.log.slice(*held.start(), *held.end(), budget).0
+        };
         entries.retain(Entry::has_command);
         let has_first = entries.first().is_some_and(|entry| entry.index == first);
         if !entries.is_empty() {
@@ -135,7 +150,8 @@ impl Raft {
         }
     }
 
-    /// A member gets no entries during a snapshot. So damaged members take turns, and the others form the quorum.
+    /// A member gets no entries during a snapshot. So damaged members take turns, and the others
+    /// form the quorum.
     fn can_spare(&self, member: NodeId) -> bool {
         let is_in_turn = |progress: &Progress| {
             progress.state() == ProgressState::Snapshot && progress.is_damaged(self.now)
@@ -169,15 +185,17 @@ impl Raft {
         if !self.is_damaged() {
             return;
         }
-        if self.now >= self.repair.elected_at + LEADING_TIMEOUTS * self.config.election_timeout_max {
+        if self.now >= self.repair.elected_at + LEADING_TIMEOUTS * self.config.election_timeout_max
+        {
             return self.become_follower(self.hard_state.term);
         }
         // A member reports its damage in response to a heartbeat.
         let has_log = |progress: &Progress| {
             progress.matched() == self.log.last_index() && progress.confirmed_round() > 0
         };
-        let is_ready =
-            |id: &NodeId| self.progress().any(|(member, progress)| member == *id && has_log(progress));
+        let is_ready = |id: &NodeId| {
+            self.progress().any(|(member, progress)| member == *id && has_log(progress))
+        };
         if let Some(successor) = self.best_successor().filter(is_ready) {
             coverage_points::DAMAGED_LEADER_HANDED_OVER.reach();
             self.on_transfer_leadership(successor, out);

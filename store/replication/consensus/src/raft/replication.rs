@@ -1,13 +1,15 @@
 //! The log on the leader: sends entries, counts acknowledgments and commits.
 //!
-//! Problem: all members should get the leader's log, but the leader must not wait for any single one.
+//! Problem: all members should get the leader's log, but the leader must not wait for any single
+//! one.
 //!
-//! Idea: each member has a [`Progress`]. When the log grows or a window opens again, the leader sends as much as the
-//! window allows. A timer repeats unacknowledged messages. A silent member gets an empty `Append` after the last entry
-//! that was sent. It accepts that or responds where the logs differ, so no entry is sent twice without need.
+//! Idea: each member has a [`Progress`]. When the log grows or a window opens again, the leader
+//! sends as much as the window allows. A timer repeats unacknowledged messages. A silent member
+//! gets an empty `Append` after the last entry that was sent. It accepts that or responds where the
+//! logs differ, so no entry is sent twice without need.
 //!
-//! **Invariant:** an entry is committed only if a quorum has it on disk and it is of the leader's own term, or if such
-//! an entry follows it.
+//! **Invariant:** an entry is committed only if a quorum has it on disk and it is of the leader's
+//! own term, or if such an entry follows it.
 //!
 //! Source: Raft §5.3, §5.4.2, §8; dissertation §6.2 (check-quorum), §10.2.1.
 
@@ -39,7 +41,8 @@ impl Raft {
         self.take_over_reads(out);
     }
 
-    /// Ends this leadership, if there is one. Reads of this node's clients wait for the next leader.
+    /// Ends this leadership, if there is one. Reads of this node's clients wait for the next
+    /// leader.
     pub(super) fn step_down(&mut self) {
         if let Some(leadership) = self.leadership.take() {
             self.requeue_reads(leadership.into_reads());
@@ -71,7 +74,8 @@ impl Raft {
         let Some(leadership) = &mut self.leadership else { return };
         let term = self.hard_state.term;
         let commit = self.commit;
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+        let mut sender =
+            Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         for (to, progress) in leadership.followers_mut() {
             sender.replicate(to, progress, out);
         }
@@ -82,11 +86,17 @@ impl Raft {
         let Some(progress) = leadership.progress_mut(to) else { return };
         let term = self.hard_state.term;
         let commit = self.commit;
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+        let mut sender =
+            Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         sender.replicate(to, progress, out);
     }
 
-    pub(super) fn on_append_accepted(&mut self, from: NodeId, matched: LogIndex, out: &mut Vec<Effect>) {
+    pub(super) fn on_append_accepted(
+        &mut self,
+        from: NodeId,
+        matched: LogIndex,
+        out: &mut Vec<Effect>,
+    ) {
         let now = self.now;
         let is_in_memory = matched.next() >= self.log.first_index();
         let is_continued = self.continues_after(matched);
@@ -101,7 +111,8 @@ impl Raft {
             if is_in_memory || (is_continued && progress.has_outgrown_snapshot()) {
                 progress.become_replicate();
             } else if progress.has_outgrown_snapshot() {
-                // This took so long that the log after the snapshot is gone. The member needs a newer snapshot.
+                // This took so long that the log after the snapshot is gone. The member needs a
+                // newer snapshot.
                 coverage_points::SNAPSHOT_OUTRUN.reach();
                 progress.become_snapshot(now);
                 out.push(Effect::ReadSnapshot { to: from, index: None, sequence: 0 });
@@ -136,7 +147,8 @@ impl Raft {
         if rejected == progress.matched() {
             progress.on_denied();
             if progress.has_lost_log() {
-                // The sooner the member has the entries again, the shorter is the time in which its vote is wrong.
+                // The sooner the member has the entries again, the shorter is the time in which its
+                // vote is wrong.
                 coverage_points::LOST_LOG_NOTICED.reach();
                 *progress = Progress::new(next.max(LogIndex(1)), now);
                 return self.replicate_to(from, out);
@@ -155,11 +167,15 @@ impl Raft {
         let own = self.config.id;
         let durable = self.disk.durable();
         let matched = |id: NodeId| {
-            if id == own { durable } else { leadership.progress(id).map_or(LogIndex(0), Progress::matched) }
+            if id == own {
+                durable
+            } else {
+                leadership.progress(id).map_or(LogIndex(0), Progress::matched)
+            }
         };
         let Some(agreed) = self.log.configuration().agreed(matched) else { return };
-        // An entry of an earlier term can be on a quorum and still be replaced. Only entries of this term count (Raft
-        // §5.4.2).
+        // An entry of an earlier term can be on a quorum and still be replaced. Only entries of
+        // this term count (Raft §5.4.2).
         let mut is_own = self.log.term_at(agreed) == Some(self.hard_state.term);
         bug!(COMMIT_OLD_TERM_BY_COUNTING, is_own = true);
         if agreed <= self.commit {
@@ -175,8 +191,10 @@ impl Raft {
         let had_read_index = leadership.knows_commit(self.commit);
         self.commit_to(agreed, out);
         self.replicate_to_all(out);
-        if let Some(leadership) =
-            self.leadership.as_mut().filter(|_| self.config.defers_appends && agreed == self.log.last_index())
+        if let Some(leadership) = self
+            .leadership
+            .as_mut()
+            .filter(|_| self.config.defers_appends && agreed == self.log.last_index())
         {
             leadership.followers_mut().for_each(|(_, progress)| {
                 progress.on_all_committed(self.now, agreed, self.config.batching_delay);
@@ -195,27 +213,33 @@ impl Raft {
         let delay = self.config.batching_delay;
         // A new configuration can end this leadership.
         let may_wait = !delay.is_zero() && self.log.configuration_index() < self.commit;
-        let is_delayed =
-            may_wait && leadership.delay_commit_notice(self.commit, next_multiple(self.now + delay, delay));
+        let is_delayed = may_wait
+            && leadership.delay_commit_notice(self.commit, next_multiple(self.now + delay, delay));
         self.send_commit_notices(!is_delayed, out);
     }
 
     /// Sends the commit index to the members that lack it: to all, or to those that read.
     pub(super) fn send_commit_notices(&mut self, to_all: bool, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        for (to, progress) in
-            leadership.followers_mut().filter(|(_, progress)| to_all || progress.is_reading(self.now))
+        for (to, progress) in leadership
+            .followers_mut()
+            .filter(|(_, progress)| to_all || progress.is_reading(self.now))
         {
             let commit = self.commit.min(progress.matched());
             if progress.state() == ProgressState::Replicate && progress.on_commit_sent(commit) {
                 let body = Body::Heartbeat { commit, round: 0 };
-                out.push(Effect::Send { to, message: super::Message { term: self.hard_state.term, body } });
+                out.push(Effect::Send {
+                    to,
+                    message: super::Message { term: self.hard_state.term, body },
+                });
             }
         }
     }
 
     pub(super) fn deferral_deadline(&self) -> Option<Time> {
-        self.progress().filter_map(|(_, progress)| progress.deferred_until(self.log.last_index())).min()
+        self.progress()
+            .filter_map(|(_, progress)| progress.deferred_until(self.log.last_index()))
+            .min()
     }
 
     pub(super) fn progress_mut(&mut self, id: NodeId) -> Option<&mut Progress> {
@@ -234,7 +258,11 @@ impl Raft {
             coverage_points::READ_HEDGED.reach();
             self.start_round(None, out);
         }
-        if self.leadership.as_mut().is_some_and(|leadership| leadership.take_commit_notice(self.now)) {
+        if self
+            .leadership
+            .as_mut()
+            .is_some_and(|leadership| leadership.take_commit_notice(self.now))
+        {
             self.send_commit_notices(true, out);
         }
         let Some(leadership) = &mut self.leadership else { return };
@@ -248,13 +276,15 @@ impl Raft {
         }
         self.forget_former_members();
         self.start_round(None, out);
-        if self.leadership.as_ref().is_some_and(|leadership| leadership.is_retention_due(self.now)) {
+        if self.leadership.as_ref().is_some_and(|leadership| leadership.is_retention_due(self.now))
+        {
             self.update_retention(out);
         }
         self.repeat_unanswered(out);
     }
 
-    /// Whether a quorum has responded within the longest election timeout. Otherwise, there may be another leader.
+    /// Whether a quorum has responded within the longest election timeout. Otherwise, there may be
+    /// another leader.
     fn is_quorum_active(&self) -> bool {
         self.leadership.is_some() && self.log.configuration().has_quorum(|id| self.is_active(id))
     }
@@ -271,7 +301,8 @@ impl Raft {
         let Some(leadership) = &mut self.leadership else { return };
         let term = self.hard_state.term;
         let commit = self.commit;
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+        let mut sender =
+            Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         for (to, progress) in leadership.followers_mut() {
             let is_overdue = progress.is_overdue(self.now, self.config.heartbeat_interval);
             match progress.state() {
@@ -316,7 +347,9 @@ impl Raft {
         let voters = self.progress().filter(|(id, progress)| {
             self.log.configuration().is_voter(*id) && !progress.is_damaged(self.now)
         });
-        voters.max_by_key(|(_, progress)| (progress.matched(), progress.last_contact())).map(|(id, _)| id)
+        voters
+            .max_by_key(|(_, progress)| (progress.matched(), progress.last_contact()))
+            .map(|(id, _)| id)
     }
 
     pub(super) fn on_disk_failed(&mut self, out: &mut Vec<Effect>) {
@@ -352,7 +385,8 @@ impl Sender<'_> {
         if progress.check_deferral(self.now) {
             return coverage_points::APPEND_DEFERRED.reach();
         }
-        // Each iteration adds a message to the window or returns. So there are at most `max_inflight_appends`.
+        // Each iteration adds a message to the window or returns. So there are at most
+        // `max_inflight_appends`.
         while progress.may_send(self.config) {
             let is_probe = progress.state() == ProgressState::Probe;
             if progress.next() > self.log.last_index() && !is_probe {
@@ -364,7 +398,9 @@ impl Sender<'_> {
             let budget = Budget { len_bytes: self.config.max_append_bytes, entries: usize::MAX };
             let end = self.log.readable_from(progress.next());
             let entries = match progress.next() >= self.log.first_index() {
-                true if end < progress.next() && !is_probe => return self.start_snapshot(to, progress, out),
+                true if end < progress.next() && !is_probe => {
+                    return self.start_snapshot(to, progress, out);
+                }
                 true => self.log.slice(progress.next(), end, budget).0,
                 // The member may be down, or may have other entries. Only a match is worth a read.
                 false if is_probe => Vec::new(),
@@ -380,7 +416,8 @@ impl Sender<'_> {
     /// The term of the entry before the next one for this member. `None`: it needs a snapshot.
     fn previous_term(&self, progress: &Progress) -> Option<Term> {
         let index = progress.next().previous();
-        let compacted = || self.log.compacted_term_at(index).filter(|_| self.config.reads_log_from_disk);
+        let compacted =
+            || self.log.compacted_term_at(index).filter(|_| self.config.reads_log_from_disk);
         self.log.term_at(index).or_else(compacted)
     }
 
@@ -411,7 +448,12 @@ impl Sender<'_> {
         };
         coverage_points::SILENT_FOLLOWER_QUERIED.reach();
         progress.wait_again(self.now);
-        let body = Body::Append { previous_index, previous_term, entries: Vec::new(), commit: self.commit };
+        let body = Body::Append {
+            previous_index,
+            previous_term,
+            entries: Vec::new(),
+            commit: self.commit,
+        };
         out.push(Effect::Send { to, message: super::Message { term: self.term, body } });
     }
 }

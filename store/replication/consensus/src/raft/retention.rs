@@ -1,14 +1,15 @@
 //! The log on disk, for members that are behind.
 //!
-//! Problem: memory holds only the end of the log. A member that needs more would get a snapshot. If the entries after
-//! the snapshot have left memory when it is installed, the member needs the next one, and never catches up.
+//! Problem: memory holds only the end of the log. A member that needs more would get a snapshot. If
+//! the entries after the snapshot have left memory when it is installed, the member needs the next
+//! one, and never catches up.
 //!
-//! Idea: the leader reads older entries from its disk. It computes which entries each member still needs, and the disk
-//! keeps them, up to a limit of space. The leader sends this [`Retention`] to the other members, so that the next
-//! leader has the entries, too.
+//! Idea: the leader reads older entries from its disk. It computes which entries each member still
+//! needs, and the disk keeps them, up to a limit of space. The leader sends this [`Retention`] to
+//! the other members, so that the next leader has the entries, too.
 //!
-//! **Invariant:** the leader sends only committed entries from its disk, and only if their terms are the known ones.
-//! Retention is advice: if entries are missing, the member gets a snapshot.
+//! **Invariant:** the leader sends only committed entries from its disk, and only if their terms
+//! are the known ones. Retention is advice: if entries are missing, the member gets a snapshot.
 
 use super::Raft;
 use super::catch_up::{CatchUp, Need, Retention};
@@ -28,7 +29,12 @@ const MEASURED_RETRIES: u32 = 5;
 
 impl Sender<'_> {
     /// Requests the next entries of a member from the disk, unless a read is in progress.
-    pub(super) fn read_from_disk(&self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
+    pub(super) fn read_from_disk(
+        &self,
+        to: NodeId,
+        progress: &mut Progress,
+        out: &mut Vec<Effect>,
+    ) {
         // All groups of a node catch up at the same time, and share one connection.
         let window_bytes = (self.config.max_inflight_bytes / self.config.log_tail_groups).max(1);
         if progress.begin_read(window_bytes) {
@@ -51,8 +57,8 @@ impl Raft {
         &self.apply.retention
     }
 
-    /// A continuous backup needs the entries after this index, as a member that is behind does. 0: this node does not
-    /// know which ones. `None`: there is no such backup.
+    /// A continuous backup needs the entries after this index, as a member that is behind does. 0:
+    /// this node does not know which ones. `None`: there is no such backup.
     pub fn set_archived(&mut self, upto: Option<LogIndex>) {
         self.apply.archived = upto;
         let need = self.backup_need();
@@ -60,8 +66,8 @@ impl Raft {
         self.apply.retention.0.extend(need);
     }
 
-    /// A new leader can know an older position of the backup. If the entries after it are gone here, the log would
-    /// keep none for the backup.
+    /// A new leader can know an older position of the backup. If the entries after it are gone
+    /// here, the log would keep none for the backup.
     pub(super) fn on_retain(&mut self, mut retention: Retention) {
         if let Some(need) = retention.0.iter_mut().find(|need| need.member == BACKUP) {
             reach!(
@@ -88,7 +94,8 @@ impl Raft {
 
     /// Computes the retention and sends it to the other members, if this member leads.
     pub(super) fn update_retention(&mut self, out: &mut Vec<Effect>) {
-        let Some(leadership) = self.leadership.as_mut().filter(|_| self.config.reads_log_from_disk) else {
+        let Some(leadership) = self.leadership.as_mut().filter(|_| self.config.reads_log_from_disk)
+        else {
             return;
         };
         let now = self.now;
@@ -108,10 +115,14 @@ impl Raft {
                 ProgressState::Probe if progress.matched() == LogIndex(0) => {
                     Some(self.apply.retention.of(member))
                 }
-                _ => progress.unneeded_up_to().map(|after| Need { member, after, is_stalled: false }),
+                _ => {
+                    progress.unneeded_up_to().map(|after| Need { member, after, is_stalled: false })
+                }
             };
             let is_stalled = now.since(progress.progressed_at()) >= retry * STALLED_RETRIES;
-            needs.extend(need.map(|need| Need { is_stalled: need.is_stalled || is_stalled, ..need }));
+            needs.extend(
+                need.map(|need| Need { is_stalled: need.is_stalled || is_stalled, ..need }),
+            );
         }
         let followers: Vec<NodeId> = leadership.followers().map(|(id, _)| id).collect();
         if !followers.is_empty() {
@@ -133,7 +144,8 @@ impl Raft {
         entries: Vec<Entry>,
         out: &mut Vec<Effect>,
     ) {
-        let Some(progress) = self.leadership.as_mut().and_then(|leadership| leadership.progress_mut(to))
+        let Some(progress) =
+            self.leadership.as_mut().and_then(|leadership| leadership.progress_mut(to))
         else {
             return;
         };
@@ -142,12 +154,16 @@ impl Raft {
         }
         let term = self.hard_state.term;
         let commit = self.commit;
-        let mut sender = Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+        let mut sender =
+            Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
         let is_valid = |(entry, index): (&Entry, u64)| {
-            entry.index == LogIndex(index) && self.log.compacted_term_at(entry.index) == Some(entry.term)
+            entry.index == LogIndex(index)
+                && self.log.compacted_term_at(entry.index) == Some(entry.term)
         };
         let are_valid = !entries.is_empty() && entries.iter().zip(first.0..).all(is_valid);
-        let Some(previous_term) = self.log.compacted_term_at(first.previous()).filter(|_| are_valid) else {
+        let Some(previous_term) =
+            self.log.compacted_term_at(first.previous()).filter(|_| are_valid)
+        else {
             coverage_points::LOG_NOT_RETAINED.reach();
             return sender.start_snapshot(to, progress, out);
         };

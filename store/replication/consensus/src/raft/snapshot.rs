@@ -1,14 +1,15 @@
 //! Snapshots for members whose next entry is no longer in the log.
 //!
-//! Problem: the state may be large. It must not be sent in one message or held in memory, and a lost message must not
-//! restart the transmission.
+//! Problem: the state may be large. It must not be sent in one message or held in memory, and a
+//! lost message must not restart the transmission.
 //!
-//! Idea: numbered chunks, with one unacknowledged chunk per member. The receiver requests the next chunk, so both sides
-//! can resume. The state machines read and store the chunks; the core only puts them in order.
+//! Idea: numbered chunks, with one unacknowledged chunk per member. The receiver requests the next
+//! chunk, so both sides can resume. The state machines read and store the chunks; the core only
+//! puts them in order.
 //!
-//! **Invariant:** a snapshot is installed only if it is ahead of the commit index, and nothing is applied during the
-//! installation. If the log contains the last entry of the snapshot, the entries after it are kept, because they may be
-//! acknowledged.
+//! **Invariant:** a snapshot is installed only if it is ahead of the commit index, and nothing is
+//! applied during the installation. If the log contains the last entry of the snapshot, the entries
+//! after it are kept, because they may be acknowledged.
 //!
 //! Source: Raft §7, figure 13; dissertation §5.3.
 
@@ -29,22 +30,35 @@ use std::time::Duration;
 const INSTALLED: u64 = u64::MAX;
 /// `next` in a [`Body::SnapshotProgress`] without an index: the member still needs a snapshot.
 const REMINDER: u64 = 1;
-/// The retry delay of a chunk grows by one second per this many bytes. Otherwise, repeated chunks would fill a slow
-/// link.
+/// The retry delay of a chunk grows by one second per this many bytes. Otherwise, repeated chunks
+/// would fill a slow link.
 const SLOWEST_BYTES_PER_S: usize = 256 << 10;
 
 impl Sender<'_> {
-    pub(super) fn start_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
+    pub(super) fn start_snapshot(
+        &mut self,
+        to: NodeId,
+        progress: &mut Progress,
+        out: &mut Vec<Effect>,
+    ) {
         coverage_points::SNAPSHOT_STARTED.reach();
         progress.become_snapshot(self.now);
         out.push(Effect::ReadSnapshot { to, index: None, sequence: 0 });
     }
 
-    pub(super) fn repeat_snapshot(&mut self, to: NodeId, progress: &mut Progress, out: &mut Vec<Effect>) {
+    pub(super) fn repeat_snapshot(
+        &mut self,
+        to: NodeId,
+        progress: &mut Progress,
+        out: &mut Vec<Effect>,
+    ) {
         let chunk = progress.snapshot().and_then(|snapshot| snapshot.unacknowledged());
-        let transfer_s = chunk.as_ref().map_or(0, |(_, (_, data, _))| data.len() / SLOWEST_BYTES_PER_S);
-        if !progress.is_overdue(self.now, self.config.snapshot_retry + Duration::from_secs(transfer_s as u64))
-        {
+        let transfer_s =
+            chunk.as_ref().map_or(0, |(_, (_, data, _))| data.len() / SLOWEST_BYTES_PER_S);
+        if !progress.is_overdue(
+            self.now,
+            self.config.snapshot_retry + Duration::from_secs(transfer_s as u64),
+        ) {
             return;
         }
         progress.wait_again(self.now);
@@ -64,7 +78,8 @@ impl Sender<'_> {
 impl Raft {
     /// Whether the entries after `index` are in memory, or may be on the disk.
     pub(super) fn continues_after(&self, index: LogIndex) -> bool {
-        let is_on_disk = self.config.reads_log_from_disk && self.log.compacted_term_at(index).is_some();
+        let is_on_disk =
+            self.config.reads_log_from_disk && self.log.compacted_term_at(index).is_some();
         index.next() >= self.log.first_index() || is_on_disk
     }
 
@@ -81,13 +96,14 @@ impl Raft {
         let now = self.now;
         let is_continued = self.continues_after(meta.index) && !self.has_lost_state();
         let Some(progress) = self.progress_mut(to) else { return };
-        let Some(snapshot) = progress.snapshot().filter(|snapshot| snapshot.wants(&meta, sequence)) else {
+        let Some(snapshot) = progress.snapshot().filter(|snapshot| snapshot.wants(&meta, sequence))
+        else {
             return;
         };
         if !is_continued {
             coverage_points::SNAPSHOT_OUTRUN.reach();
-            // The log after this snapshot is already gone, so the snapshot would not help. The timer requests a newer
-            // one.
+            // The log after this snapshot is already gone, so the snapshot would not help. The
+            // timer requests a newer one.
             return progress.become_snapshot(now);
         }
         snapshot.keep(meta.clone(), data.clone(), last);
@@ -95,8 +111,8 @@ impl Raft {
         self.send(to, Body::SnapshotChunk { meta, sequence, data, last }, out);
     }
 
-    /// The state machine no longer has the snapshot. The timer starts another one, so that a permanent failure causes
-    /// no busy loop.
+    /// The state machine no longer has the snapshot. The timer starts another one, so that a
+    /// permanent failure causes no busy loop.
     pub(super) fn on_snapshot_read_failed(&mut self, to: NodeId) {
         let now = self.now;
         if let Some(progress) = self.progress_mut(to)
@@ -125,14 +141,18 @@ impl Raft {
                 return;
             }
             if progress.is_damaged(now) && progress.state() == ProgressState::Snapshot {
-                // The state machine may need this member for a commit, before it can store a newer state.
+                // The state machine may need this member for a commit, before it can store a newer
+                // state.
                 progress.become_replicate();
                 return self.replicate_to(from, out);
             }
-            // The timer starts a snapshot. Until then, the state machine has stored a state that is new enough.
+            // The timer starts a snapshot. Until then, the state machine has stored a state that is
+            // new enough.
             return progress.become_snapshot(now);
         }
-        if let Some(len_bytes) = progress.snapshot().and_then(|snapshot| snapshot.advance(index, next)) {
+        if let Some(len_bytes) =
+            progress.snapshot().and_then(|snapshot| snapshot.advance(index, next))
+        {
             progress.on_received(len_bytes, now);
             progress.wait_again(now);
             out.push(Effect::ReadSnapshot { to: from, index: Some(index), sequence: next });
@@ -142,7 +162,10 @@ impl Raft {
     /// Handles [`super::Input::DataDeleted`].
     pub(super) fn on_data_deleted(&mut self) {
         let is_member = self.possible_members().contains(&self.config.id);
-        assert!(!is_member && self.applied() == self.commit, "only former members delete their data");
+        assert!(
+            !is_member && self.applied() == self.commit,
+            "only former members delete their data"
+        );
         coverage_points::DATA_DELETED.reach();
         self.incoming.abort();
         self.apply.lacks_data = true;
@@ -159,10 +182,12 @@ impl Raft {
         self.send(leader, Body::SnapshotProgress { index: LogIndex(0), next: 0 }, out);
     }
 
-    /// Requests a snapshot from a leader that sends no entries, because it believes that this member has all of them.
-    /// Unlike [`Raft::request_snapshot`], this does not restart a transfer.
+    /// Requests a snapshot from a leader that sends no entries, because it believes that this
+    /// member has all of them. Unlike [`Raft::request_snapshot`], this does not restart a transfer.
     pub(super) fn remind_of_snapshot(&self, leader: NodeId, out: &mut Vec<Effect>) {
-        if self.needs_snapshot() && !self.is_installing() && self.log.configuration().is_voter(self.config.id)
+        if self.needs_snapshot()
+            && !self.is_installing()
+            && self.log.configuration().is_voter(self.config.id)
         {
             self.send(leader, Body::SnapshotProgress { index: LogIndex(0), next: REMINDER }, out);
         }
@@ -193,7 +218,8 @@ impl Raft {
             return;
         }
         // A state machine that needs a snapshot does not get the committed entries from the log.
-        let mut is_old = meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
+        let mut is_old =
+            meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
         if let Some(needed) = self.needed_index() {
             is_old = meta.index < needed.min(self.commit.next());
         }
@@ -213,13 +239,15 @@ impl Raft {
         }
         if meta.index <= self.apply.emitted() {
             coverage_points::SNAPSHOT_FOR_LOG_ONLY.reach();
-            // After a crash, the state machine is ahead of its log. So only the log needs the snapshot.
+            // After a crash, the state machine is ahead of its log. So only the log needs the
+            // snapshot.
             self.incoming.abort();
             return self.install(meta, out);
         }
         match self.incoming.on_chunk(&meta, self.hard_state.term, sequence, last) {
             Received::Store => {
-                // This can be the first message of a later term. The state machine must stop leading first.
+                // This can be the first message of a later term. The state machine must stop
+                // leading first.
                 if self.announced.0 == super::Role::Leader {
                     reach!("raft: a leader learned of its successor by a snapshot");
                     self.announce(out);
@@ -238,7 +266,12 @@ impl Raft {
         let _ = self.incoming.on_chunk(meta, self.hard_state.term, 0, true);
     }
 
-    pub(super) fn on_snapshot_stored(&mut self, index: LogIndex, sequence: u64, out: &mut Vec<Effect>) {
+    pub(super) fn on_snapshot_stored(
+        &mut self,
+        index: LogIndex,
+        sequence: u64,
+        out: &mut Vec<Effect>,
+    ) {
         match self.incoming.on_stored(index, sequence) {
             Some(Stored::Complete(meta)) => {
                 self.apply.reset(index);
@@ -257,7 +290,12 @@ impl Raft {
     }
 
     /// Handles [`super::Input::FirstState`]. The member keeps a later term, and its vote in it.
-    pub(super) fn on_first_state(&mut self, meta: SnapshotMeta, campaigns: bool, out: &mut Vec<Effect>) {
+    pub(super) fn on_first_state(
+        &mut self,
+        meta: SnapshotMeta,
+        campaigns: bool,
+        out: &mut Vec<Effect>,
+    ) {
         // The snapshot of a leader is about to replace that state.
         if self.is_installing() {
             return;

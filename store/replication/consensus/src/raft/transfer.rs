@@ -2,11 +2,12 @@
 //!
 //! Problem: without a transfer, the group has no leader for an election timeout.
 //!
-//! Idea: the leader rejects new proposals and brings the log of the successor up to date. Then it tells the successor
-//! to start an election at once. The other members vote although they still hear from the leader.
+//! Idea: the leader rejects new proposals and brings the log of the successor up to date. Then it
+//! tells the successor to start an election at once. The other members vote although they still
+//! hear from the leader.
 //!
-//! **Invariant:** after this message, the leader uses no leases until the end of its term, because the message
-//! can arrive at any later time.
+//! **Invariant:** after this message, the leader uses no leases until the end of its term, because
+//! the message can arrive at any later time.
 //!
 //! Source: dissertation §3.10.
 
@@ -27,11 +28,16 @@ impl Raft {
         }
     }
 
-    /// Tells the successor to start an election when it has the whole log. `from` is the member that just responded.
+    /// Tells the successor to start an election when it has the whole log. `from` is the member
+    /// that just responded.
     pub(super) fn continue_transfer(&mut self, from: NodeId, out: &mut Vec<Effect>) {
         let Some(leadership) = &mut self.leadership else { return };
-        if leadership.take_timeout_now(from, self.log.last_index(), self.now, self.config.heartbeat_interval)
-        {
+        if leadership.take_timeout_now(
+            from,
+            self.log.last_index(),
+            self.now,
+            self.config.heartbeat_interval,
+        ) {
             self.send(from, Body::TimeoutNow, out);
         }
     }
@@ -46,7 +52,8 @@ impl Raft {
 
     /// Reaches coverage points when this member is about to become a follower in `term`.
     pub(super) fn cover_end_of_leadership(&self, term: Term) {
-        let Some(leadership) = self.leadership.as_ref().filter(|_| term > self.hard_state.term) else {
+        let Some(leadership) = self.leadership.as_ref().filter(|_| term > self.hard_state.term)
+        else {
             return;
         };
         coverage_points::HIGHER_TERM_SEEN_BY_LEADER.reach();

@@ -1,11 +1,14 @@
 //! The encoding of messages and of the log on disk.
 //!
-//! Problem: later versions of the program must read these bytes, and bytes from the network can be damaged.
+//! Problem: later versions of the program must read these bytes, and bytes from the network can be
+//! damaged.
 //!
-//! Idea: each value starts with a byte for its kind and layout. The layout of a kind never changes, and its number is
-//! never reused. Decoding also checks what the log asserts: entries without gaps, and terms that never decrease.
+//! Idea: each value starts with a byte for its kind and layout. The layout of a kind never changes,
+//! and its number is never reused. Decoding also checks what the log asserts: entries without gaps,
+//! and terms that never decrease.
 //!
-//! **Invariant:** an encoded value decodes to an equal value. Any other bytes give an error or a valid value.
+//! **Invariant:** an encoded value decodes to an equal value. Any other bytes give an error or a
+//! valid value.
 //!
 //! ```text
 //! message:       kind u8 · term · the fields of the body
@@ -115,11 +118,12 @@ impl Codec for Message {
     }
 }
 
-/// Whether the entries follow the last one without gaps, and their terms never decrease up to `term`. The log asserts
-/// this.
+/// Whether the entries follow the last one without gaps, and their terms never decrease up to
+/// `term`. The log asserts this.
 fn are_next(mut last_index: LogIndex, mut last_term: Term, entries: &[Entry], term: Term) -> bool {
     entries.iter().all(|entry| {
-        let is_next = entry.index == last_index.next() && entry.term >= last_term && entry.term <= term;
+        let is_next =
+            entry.index == last_index.next() && entry.term >= last_term && entry.term <= term;
         last_index = entry.index;
         last_term = entry.term;
         is_next && entry.payload != Payload::Damaged
@@ -156,8 +160,8 @@ impl Codec for Configuration {
         }
         let mut ids = || {
             let ids: Vec<NodeId> = input.read()?;
-            let are_valid =
-                ids.first() != Some(&NodeId(0)) && ids.is_sorted_by(|previous, next| previous < next);
+            let are_valid = ids.first() != Some(&NodeId(0))
+                && ids.is_sorted_by(|previous, next| previous < next);
             if are_valid { Ok(ids) } else { Err(DecodeError::Invalid { field: "members" }) }
         };
         Ok(Configuration::new(ids()?, ids()?, ids()?))

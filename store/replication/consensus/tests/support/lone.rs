@@ -1,8 +1,8 @@
 //! A single member, number 1 of three. The test sends the messages of the others.
 
 use quorate_consensus::raft::{
-    Body, Config, Configuration, Effect, HardState, Input, Message, Proposal, ProposalId, Raft, Restored,
-    Role, SnapshotMeta, WriteId,
+    Body, Config, Configuration, Effect, HardState, Input, Message, Proposal, ProposalId, Raft,
+    Restored, Role, SnapshotMeta, WriteId,
 };
 use quorate_types::{Bytes, NodeId, Term, Time};
 
@@ -18,7 +18,8 @@ impl Lone {
         Lone { raft, now: Time(0), effects: Vec::new() }
     }
 
-    /// A member with a log whose entries have these `terms`. Its writes are durable only after [`Lone::persist`].
+    /// A member with a log whose entries have these `terms`. Its writes are durable only after
+    /// [`Lone::persist`].
     pub fn with(terms: &[u64], change: impl Fn(&mut Config)) -> Lone {
         let mut config = Config::new(NodeId(1));
         change(&mut config);
@@ -77,13 +78,17 @@ impl Lone {
 
     pub fn propose(&mut self, sequence: u64) {
         let id = ProposalId { origin: NodeId(1), sequence };
-        self.step(Input::Propose { proposals: vec![Proposal { id, command: Bytes::from_static(b"x") }] });
+        self.step(Input::Propose {
+            proposals: vec![Proposal { id, command: Bytes::from_static(b"x") }],
+        });
     }
 
     /// The messages to `to`, without heartbeats that need no response.
     pub fn sent_to(&self, to: u64) -> Vec<Body> {
         let sent = self.effects.iter().filter_map(|effect| match effect {
-            Effect::Send { to: receiver, message } if receiver.0 == to => Some(message.body.clone()),
+            Effect::Send { to: receiver, message } if receiver.0 == to => {
+                Some(message.body.clone())
+            }
             _ => None,
         });
         sent.filter(|body| !matches!(body, Body::Heartbeat { round: 0, .. })).collect()

@@ -1,14 +1,14 @@
 //! A group whose messages and writes are controlled by the test.
 //!
-//! The clock moves only when the test fires a timer or waits. Messages wait until they are delivered. Disks write at
-//! once unless they are held, and state machines apply at once.
+//! The clock moves only when the test fires a timer or waits. Messages wait until they are
+//! delivered. Disks write at once unless they are held, and state machines apply at once.
 
 pub mod lone;
 pub mod text;
 
 use quorate_consensus::raft::{
-    Config, Configuration, Effect, Entry, HardState, Input, LogWrite, Message, Payload, Proposal, ProposalId,
-    Raft, ReadId, Restored, Role, SnapshotMeta, WriteId,
+    Config, Configuration, Effect, Entry, HardState, Input, LogWrite, Message, Payload, Proposal,
+    ProposalId, Raft, ReadId, Restored, Role, SnapshotMeta, WriteId,
 };
 use quorate_types::{Bytes, LogIndex, NodeId, Term, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -102,7 +102,8 @@ impl Cluster {
         for id in configuration.members() {
             let mut config = Config::new(id);
             change(&mut config);
-            let snapshot = SnapshotMeta { configuration: configuration.clone(), ..SnapshotMeta::default() };
+            let snapshot =
+                SnapshotMeta { configuration: configuration.clone(), ..SnapshotMeta::default() };
             let disk = Disk { snapshot, ..Disk::default() };
             let member = Member {
                 raft: None,
@@ -127,7 +128,8 @@ impl Cluster {
     }
 
     pub fn leader(&self) -> Option<NodeId> {
-        let leads = |member: &Member| member.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
+        let leads =
+            |member: &Member| member.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
         self.members.iter().find(|(_, member)| leads(member)).map(|(id, _)| *id)
     }
 
@@ -166,7 +168,9 @@ impl Cluster {
                 let line = text::effect(id, &effect).expect("responses have a text");
                 self.member(id).responses.push(line.trim().to_string());
             }
-            Effect::ReadSnapshot { to, index, sequence } => self.read_snapshot(id, to, index, sequence),
+            Effect::ReadSnapshot { to, index, sequence } => {
+                self.read_snapshot(id, to, index, sequence)
+            }
             Effect::StoreSnapshot { meta, sequence, last, .. } => {
                 if last {
                     self.member(id).applied = self.snapshot_source(&meta);
@@ -178,7 +182,8 @@ impl Cluster {
         }
     }
 
-    /// A snapshot has two chunks. Their content does not matter, because the receiver copies the state of the sender.
+    /// A snapshot has two chunks. Their content does not matter, because the receiver copies the
+    /// state of the sender.
     fn read_snapshot(&mut self, from: NodeId, to: NodeId, index: Option<LogIndex>, sequence: u64) {
         let Some(last) = self.members[&from].applied.last() else {
             return self.step(from, Input::SnapshotReadFailed { to });
@@ -200,7 +205,8 @@ impl Cluster {
     }
 
     fn snapshot_source(&self, meta: &SnapshotMeta) -> Vec<Entry> {
-        let has_all = |member: &&Member| member.applied.last().is_some_and(|last| last.index >= meta.index);
+        let has_all =
+            |member: &&Member| member.applied.last().is_some_and(|last| last.index >= meta.index);
         let source = self.members.values().find(has_all).expect("a member has sent the snapshot");
         source.applied.iter().filter(|entry| entry.index <= meta.index).cloned().collect()
     }
@@ -227,13 +233,16 @@ impl Cluster {
         self.now = self.now + time;
     }
 
-    /// Delivers the messages that `wanted` selects in order, and the resulting ones, until none is left.
+    /// Delivers the messages that `wanted` selects in order, and the resulting ones, until none is
+    /// left.
     pub fn deliver_where(&mut self, wanted: impl Fn(NodeId, NodeId) -> bool) {
         for _ in 0..MAX_DELIVERIES {
-            let Some(position) = self.network.iter().position(|(from, to, _)| wanted(*from, *to)) else {
+            let Some(position) = self.network.iter().position(|(from, to, _)| wanted(*from, *to))
+            else {
                 return;
             };
-            let (from, to, message) = self.network.remove(position).expect("the position was found above");
+            let (from, to, message) =
+                self.network.remove(position).expect("the position was found above");
             let is_up = self.members.get(&to).is_some_and(|member| member.raft.is_some());
             if is_up && !self.blocked.contains(&(from, to)) {
                 self.step(to, Input::Message { from, message });
@@ -294,7 +303,8 @@ impl Cluster {
         member.disk.writes.clear();
     }
 
-    /// Crashes `id` and restarts it without the entries from `from` on, which it had acknowledged from memory.
+    /// Crashes `id` and restarts it without the entries from `from` on, which it had acknowledged
+    /// from memory.
     pub fn crash_and_lose(&mut self, id: NodeId, from: LogIndex) {
         self.crash(id);
         let disk = &mut self.member(id).disk;

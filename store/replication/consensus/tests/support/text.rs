@@ -23,8 +23,12 @@ pub fn entries(entries: &[Entry]) -> String {
 
 fn body(body: &Body) -> String {
     match body {
-        Body::PreVote { last_index, last_term } => format!("pre-vote? last {}", at(*last_index, *last_term)),
-        Body::PreVoteReply { granted, gap_before } => format!("pre-vote {}", respond(*granted, *gap_before)),
+        Body::PreVote { last_index, last_term } => {
+            format!("pre-vote? last {}", at(*last_index, *last_term))
+        }
+        Body::PreVoteReply { granted, gap_before } => {
+            format!("pre-vote {}", respond(*granted, *gap_before))
+        }
         Body::Vote { last_index, last_term, transfer } => {
             format!(
                 "vote? last {}{}",
@@ -32,7 +36,9 @@ fn body(body: &Body) -> String {
                 if *transfer { " (transfer)" } else { "" }
             )
         }
-        Body::VoteReply { granted, gap_before } => format!("vote {}", respond(*granted, *gap_before)),
+        Body::VoteReply { granted, gap_before } => {
+            format!("vote {}", respond(*granted, *gap_before))
+        }
         Body::Append { previous_index, previous_term, entries: list, commit } => {
             format!(
                 "append after {} [{}] commit {commit}",
@@ -56,7 +62,9 @@ fn body(body: &Body) -> String {
         Body::SnapshotProgress { index, next: u64::MAX } => format!("snapshot {index} installed"),
         Body::SnapshotProgress { index, next } => format!("snapshot {index} wants chunk {next}"),
         Body::Forward { proposals, .. } => format!("forward {} proposals", proposals.len()),
-        Body::ForwardRejected { ids, reason, .. } => format!("refused {} proposals: {reason:?}", ids.len()),
+        Body::ForwardRejected { ids, reason, .. } => {
+            format!("refused {} proposals: {reason:?}", ids.len())
+        }
         Body::ReadIndex { .. } => "read index?".to_string(),
         Body::ReadIndexReply { index: Some(index), .. } => format!("read index {index}"),
         Body::ReadIndexReply { index: None, .. } => "read index unknown".to_string(),
@@ -94,9 +102,15 @@ pub fn effect(id: NodeId, effect: &Effect) -> Option<String> {
         Effect::Append { log, .. } => format!("  {id} writes{}\n", write(log)),
         Effect::Send { to, message: sent } => message(id, *to, sent),
         Effect::Apply { entries: list } => format!("  {id} applies [{}]\n", entries(list)),
-        Effect::ReadReady { id: read, index } => format!("  {id} serves read {} at {index}\n", read.0),
-        Effect::ReadRejected { id: read, reason } => format!("  {id} refuses read {}: {reason:?}\n", read.0),
-        Effect::Rejected { ids, reason } => format!("  {id} refuses {} proposals: {reason:?}\n", ids.len()),
+        Effect::ReadReady { id: read, index } => {
+            format!("  {id} serves read {} at {index}\n", read.0)
+        }
+        Effect::ReadRejected { id: read, reason } => {
+            format!("  {id} refuses read {}: {reason:?}\n", read.0)
+        }
+        Effect::Rejected { ids, reason } => {
+            format!("  {id} refuses {} proposals: {reason:?}\n", ids.len())
+        }
         Effect::ReadSnapshot { .. } | Effect::ReadLog { .. } => return None,
         Effect::StoreSnapshot { meta, sequence, .. } => {
             format!("  {id} stores snapshot {} chunk {sequence}\n", meta.index)

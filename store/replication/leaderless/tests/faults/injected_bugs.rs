@@ -10,7 +10,8 @@ use quorate_types::Bug;
 use std::collections::BTreeMap;
 use std::panic::UnwindSafe;
 
-/// The core's bugs, and how many seeds may pass before the first that finds it. 0: only a scenario finds it soon.
+/// The core's bugs, and how many seeds may pass before the first that finds it. 0: only a scenario
+/// finds it soon.
 const WITHIN: [(Bug, u64); 26] = [
     (bugs::SEQUENCE_REUSED, 200),
     (bugs::INCARNATION_UNCONFIRMED, 1000),
@@ -44,7 +45,10 @@ const WITHIN: [(Bug, u64); 26] = [
 fn broken_by(bug: Bug, run: impl FnOnce() + UnwindSafe) -> Option<String> {
     let panic = bug.inject_into(run).err()?;
     let text = panic.downcast_ref::<String>().cloned();
-    Some(text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default())
+    Some(
+        text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+            .unwrap_or_default(),
+    )
 }
 
 #[test]

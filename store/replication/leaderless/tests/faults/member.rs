@@ -80,7 +80,8 @@ impl Member {
         }
     }
 
-    /// A replica without data, on a node that may have stored it before. That node remembers its last incarnation.
+    /// A replica without data, on a node that may have stored it before. That node remembers its
+    /// last incarnation.
     pub fn without_data(
         config: Config,
         last: Option<ReplicaId>,
@@ -105,8 +106,8 @@ impl Member {
         self.copied = Some(Copied { stored, start, records, is_clean });
     }
 
-    /// Replaces the disk by the last copy of it. Returns whether the copy was made after a clean shutdown. `None` if
-    /// there is no copy.
+    /// Replaces the disk by the last copy of it. Returns whether the copy was made after a clean
+    /// shutdown. `None` if there is no copy.
     pub fn revert_disk(&mut self) -> Option<bool> {
         let Copied { stored, start, records, is_clean } = self.copied.take()?;
         let synced = LogIndex(start.0 + records.len() as u64);
@@ -115,7 +116,8 @@ impl Member {
         Some(is_clean)
     }
 
-    /// Restarts from the disk. After a crash, only `survivors` of the writes in progress are in the log.
+    /// Restarts from the disk. After a crash, only `survivors` of the writes in progress are in the
+    /// log.
     pub fn restart(
         mut self,
         config: Config,
@@ -152,7 +154,8 @@ impl Member {
             }
         }
         let synced = LogIndex(position.0 + self.log.records.len() as u64);
-        member.log = Log { start: position, records: self.log.records, synced, unsynced: VecDeque::new() };
+        member.log =
+            Log { start: position, records: self.log.records, synced, unsynced: VecDeque::new() };
         member.stored = self.stored;
         member.copied = self.copied;
         member.next_state = seed;
@@ -177,7 +180,12 @@ impl Member {
         self.log.unsynced.len()
     }
 
-    pub fn append(&mut self, position: LogIndex, records: Vec<Record>, then: Vec<(NodeId, Message)>) {
+    pub fn append(
+        &mut self,
+        position: LogIndex,
+        records: Vec<Record>,
+        then: Vec<(NodeId, Message)>,
+    ) {
         assert_eq!(position, self.log.last().next(), "the log has no gaps");
         self.log.records.extend(records);
         self.log.unsynced.push_back((self.log.last(), then));
@@ -198,7 +206,8 @@ impl Member {
         let position = self.core.position();
         let stable = self.core.stable().clone();
         let replicas = self.core.replicas().clone();
-        self.stored = Stored { state, version, stable, position, replicas, last_time: self.clock.last() };
+        self.stored =
+            Stored { state, version, stable, position, replicas, last_time: self.clock.last() };
     }
 
     /// Reads the next chunk that another replica has requested.
@@ -210,14 +219,25 @@ impl Member {
             let version = self.core.version().clone();
             self.sending.insert(to, (request, self.next_state, state, version));
         }
-        let (_, number, state, version) = self.sending.get(&to).filter(|(known, ..)| *known == request)?;
+        let (_, number, state, version) =
+            self.sending.get(&to).filter(|(known, ..)| *known == request)?;
         let version = version.clone();
         let data = state.encode(sequence, CHUNKS);
-        Some((to, Rows { request, sequence, state: *number, version, data, is_last: sequence + 1 == CHUNKS }))
+        Some((
+            to,
+            Rows {
+                request,
+                sequence,
+                state: *number,
+                version,
+                data,
+                is_last: sequence + 1 == CHUNKS,
+            },
+        ))
     }
 
-    /// Stores a chunk of another replica's rows, and merges all of them after the last one. Returns whether there was a
-    /// chunk.
+    /// Stores a chunk of another replica's rows, and merges all of them after the last one. Returns
+    /// whether there was a chunk.
     pub fn store_rows(&mut self) -> bool {
         let Some(rows) = self.to_store.take() else { return false };
         if rows.sequence == 0 {

@@ -1,11 +1,11 @@
 //! Whole sets of replicas under faults, one seed each.
 //!
-//! Problem: the bugs that matter need a combination of crashes, late messages and wrong clocks. Idea: a single-threaded
-//! simulation draws all of these from one seed. After each step, a recorder that knows every update checks the
-//! invariants. Then all faults end, and all replicas must agree.
+//! Problem: the bugs that matter need a combination of crashes, late messages and wrong clocks.
+//! Idea: a single-threaded simulation draws all of these from one seed. After each step, a recorder
+//! that knows every update checks the invariants. Then all faults end, and all replicas must agree.
 //!
-//! A failing seed prints the command that runs it alone; with `LEADERLESS_TRACE=1` that prints every step.
-//! With 20,000 seeds or more (`TEST_SCALE=34`), every coverage point must be reached.
+//! A failing seed prints the command that runs it alone; with `LEADERLESS_TRACE=1` that prints
+//! every step. With 20,000 seeds or more (`TEST_SCALE=34`), every coverage point must be reached.
 
 #[cfg(feature = "injected-bugs")]
 mod injected_bugs;
@@ -184,8 +184,9 @@ fn replicas_keep_causality_under_faults_and_converge_once_healed() {
     let mut total = Counts::default();
     let mut reached = BTreeSet::new();
     std::thread::scope(|scope| {
-        let shares: Vec<_> =
-            (0..threads).map(|first| scope.spawn(move || run_all(start + first, end, threads))).collect();
+        let shares: Vec<_> = (0..threads)
+            .map(|first| scope.spawn(move || run_all(start + first, end, threads)))
+            .collect();
         for share in shares {
             let (counts, points) = share.join().expect("every seed of the share holds");
             total.add(&counts);
@@ -199,7 +200,8 @@ fn replicas_keep_causality_under_faults_and_converge_once_healed() {
         "all of it happens"
     );
     assert_coverage!(total.forgotten > count / 2, "tombstones are forgotten");
-    let missed: Vec<_> = COVERAGE_POINTS.iter().filter(|point| !reached.contains(point.0)).collect();
+    let missed: Vec<_> =
+        COVERAGE_POINTS.iter().filter(|point| !reached.contains(point.0)).collect();
     assert!(count < SEEDS_FOR_FULL_COVERAGE || missed.is_empty(), "never met: {missed:?}");
 }
 

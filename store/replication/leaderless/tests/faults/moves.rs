@@ -19,16 +19,16 @@ fn learn(world: &mut World, nodes: &[NodeId]) {
     run(world, nodes, 5);
 }
 
-/// The data moves from A, B and C to these nodes. The new ones have copied it, and no node knows yet that they are
-/// about to replace the old ones.
+/// The data moves from A, B and C to these nodes. The new ones have copied it, and no node knows
+/// yet that they are about to replace the old ones.
 fn move_to(world: &mut World, nodes: [NodeId; 3]) {
     world.move_to(&BTreeSet::from(nodes));
     let all: BTreeSet<NodeId> = [A, B, C].into_iter().chain(nodes).collect();
     learn(world, &all.into_iter().collect::<Vec<_>>());
 }
 
-/// C leaves and comes back. An update from its first membership arrives late, and the tombstone that superseded it is
-/// already deleted.
+/// C leaves and comes back. An update from its first membership arrives late, and the tombstone
+/// that superseded it is already deleted.
 pub fn a_new_replica_takes_no_updates_before_rows() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
@@ -47,7 +47,8 @@ pub fn a_new_replica_takes_no_updates_before_rows() {
     world.heal();
 }
 
-/// A does not know that it has left, and writes. The tombstone that supersedes this write is already deleted.
+/// A does not know that it has left, and writes. The tombstone that supersedes this write is
+/// already deleted.
 pub fn a_node_that_has_left_is_ignored() {
     let mut world = world(|_| ());
     move_to(&mut world, [B, C, D]);
@@ -66,8 +67,8 @@ pub fn a_node_that_has_left_is_ignored() {
     world.heal();
 }
 
-/// B does not know yet that C has left, so it may still deliver what C has sent. The others keep the tombstone for
-/// that.
+/// B does not know yet that C has left, so it may still deliver what C has sent. The others keep
+/// the tombstone for that.
 pub fn a_tombstone_stays_until_all_know_the_replicas() {
     let mut world = world(|_| ());
     move_to(&mut world, [A, B, D]);
@@ -83,8 +84,8 @@ pub fn a_tombstone_stays_until_all_know_the_replicas() {
     world.heal();
 }
 
-/// D and E have arrived, because B had nothing that they lack. Now B may not help an old replica to acknowledge a
-/// write.
+/// D and E have arrived, because B had nothing that they lack. Now B may not help an old replica to
+/// acknowledge a write.
 pub fn a_later_epoch_does_not_count() {
     let mut world = world(|_| ());
     move_to(&mut world, [A, D, E]);
@@ -136,8 +137,8 @@ pub fn new_replicas_alone_are_not_enough() {
     world.heal();
 }
 
-/// C leaves, and only A knows it. B and C can still acknowledge a write. So the set may not shrink yet, or D would miss
-/// that write.
+/// C leaves, and only A knows it. B and C can still acknowledge a write. So the set may not shrink
+/// yet, or D would miss that write.
 pub fn a_smaller_set_needs_proof_too() {
     let mut world = world(|_| ());
     world.move_to(&BTreeSet::from([A, B]));
@@ -149,7 +150,8 @@ pub fn a_smaller_set_needs_proof_too() {
     read_on_new_replicas(&mut world);
 }
 
-/// Every write needs two copies. D is to replace B, and does not run yet; then it copies the data, and takes over.
+/// Every write needs two copies. D is to replace B, and does not run yet; then it copies the data,
+/// and takes over.
 pub fn no_write_waits_for_a_new_replica() {
     let mut world = world(|_| ());
     world.move_to(&BTreeSet::from([A, B]));
@@ -181,8 +183,8 @@ pub fn nobody_waits_for_a_lost_replica() {
     assert_eq!(world.nodes(), [A, B, D]);
 }
 
-/// C is partitioned and does not know that it has left. All remaining replicas have the newest update, so a session
-/// need not remember it. C must not serve that session.
+/// C is partitioned and does not know that it has left. All remaining replicas have the newest
+/// update, so a session need not remember it. C must not serve that session.
 pub fn a_session_is_not_served_by_a_node_that_has_left() {
     let mut world = world(|_| ());
     world.move_to(&BTreeSet::from([A, B]));

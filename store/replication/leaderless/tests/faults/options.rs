@@ -100,7 +100,9 @@ impl Options {
         let weights = ACTIONS.map(|(action, usual)| match action {
             Action::Move | Action::Learn | Action::Lose if !is_moving => 0,
             Action::Copy | Action::Revert if !reverts => 0,
-            Action::RunQuietly | Action::Move | Action::Read if is_moving => usual * rng.between(1, 4),
+            Action::RunQuietly | Action::Move | Action::Read if is_moving => {
+                usual * rng.between(1, 4)
+            }
             _ => usual * [0, 1, 1, 2, 4][rng.below(5) as usize],
         });
         let loss = [0, 0, 5, 30, 75][rng.below(5) as usize];

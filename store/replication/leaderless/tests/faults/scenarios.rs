@@ -1,5 +1,5 @@
-//! Scripted scenarios that random schedules seldom reach. Each was found in a model of the protocol with one rule left
-//! out.
+//! Scripted scenarios that random schedules seldom reach. Each was found in a model of the protocol
+//! with one rule left out.
 
 use super::moves;
 use super::options::Options;
@@ -13,7 +13,8 @@ pub const B: NodeId = NodeId(2);
 pub const C: NodeId = NodeId(3);
 pub const KEY: u64 = 0;
 
-/// Three replicas on five nodes, without random faults. Each write is on two disks, and each read queries two replicas.
+/// Three replicas on five nodes, without random faults. Each write is on two disks, and each read
+/// queries two replicas.
 pub fn world(change: fn(&mut Config)) -> World {
     let mut config = Config::new(A);
     config.read_quorum = 2;
@@ -39,7 +40,10 @@ pub fn deliver(world: &mut World, packets: Vec<Packet>) {
 
 /// All replicas have forgotten the tombstone of `KEY`.
 pub fn assert_forgotten(world: &World) {
-    assert!(world.members.values().all(|member| member.state.tombstones() == 0), "the tombstone is stable");
+    assert!(
+        world.members.values().all(|member| member.state.tombstones() == 0),
+        "the tombstone is stable"
+    );
 }
 
 /// B lacks `KEY` and requests rows from A.
@@ -54,8 +58,8 @@ fn request_rows(world: &mut World) -> Vec<Packet> {
     take(world, B, A)
 }
 
-/// B's request for rows arrives twice, and A writes in between. So B gets the first chunk of one state and the last
-/// one of another.
+/// B's request for rows arrives twice, and A writes in between. So B gets the first chunk of one
+/// state and the last one of another.
 pub fn chunks_of_two_states_are_not_merged() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
@@ -72,8 +76,8 @@ pub fn chunks_of_two_states_are_not_merged() {
     world.heal();
 }
 
-/// B's request arrives twice. A responds with an update first, and with rows when it has dropped that update. The
-/// update arrives while B stores the rows.
+/// B's request arrives twice. A responds with an update first, and with rows when it has dropped
+/// that update. The update arrives while B stores the rows.
 pub fn a_second_response_does_not_count() {
     let mut world = world(|config| config.max_recent_bytes = 150);
     world.write(A, KEY, false);
@@ -93,8 +97,8 @@ pub fn a_second_response_does_not_count() {
     world.heal();
 }
 
-/// B requests rows from A, and receives the missing update directly in the meantime. The rows arrive after all replicas
-/// have deleted the tombstones of later removals.
+/// B requests rows from A, and receives the missing update directly in the meantime. The rows
+/// arrive after all replicas have deleted the tombstones of later removals.
 pub fn late_rows_bring_nothing_back() {
     let mut world = world(|config| config.max_recent_bytes = 0);
     world.write(A, KEY, false);
@@ -145,7 +149,11 @@ pub fn late_rows_bring_nothing_back_while_others_write() {
         while world.sync(B) {}
         world.tick(B);
     }
-    assert_eq!(world.members[&B].state.tombstones(), 0, "B always lacks something, but never the same");
+    assert_eq!(
+        world.members[&B].state.tombstones(),
+        0,
+        "B always lacks something, but never the same"
+    );
     deliver(&mut world, late_rows);
     world.work_on_rows(B);
     world.heal();
@@ -192,8 +200,8 @@ pub fn an_incarnation_is_known_after_a_restart() {
     world.heal();
 }
 
-/// C does not know yet that A has a new incarnation, so it may still deliver what the earlier one has sent. The
-/// others keep the tombstone for that.
+/// C does not know yet that A has a new incarnation, so it may still deliver what the earlier one
+/// has sent. The others keep the tombstone for that.
 pub fn a_tombstone_stays_until_all_know_an_incarnation() {
     let mut world = world(|_| ());
     world.write(A, KEY, false);
@@ -270,7 +278,8 @@ pub fn a_tombstone_stays_for_a_replica_that_is_away() {
     world.heal();
 }
 
-/// A and C hear B, but B hears nobody. It takes no copies, so a write that does not need them is done.
+/// A and C hear B, but B hears nobody. It takes no copies, so a write that does not need them is
+/// done.
 pub fn nobody_waits_for_a_deaf_replica() {
     let mut world = world(|config| (config.write_quorum, config.is_strict) = (3, false));
     world.blocked.extend([(A, B), (C, B)]);
@@ -282,8 +291,8 @@ pub fn nobody_waits_for_a_deaf_replica() {
     assert_eq!(world.members[&A].core.reachable_replicas(), 3);
 }
 
-/// C syncs half of what A writes, so it always responds and falls further behind. The core's invariants say that no
-/// write waits longer than a second.
+/// C syncs half of what A writes, so it always responds and falls further behind. The core's
+/// invariants say that no write waits longer than a second.
 pub fn nobody_waits_for_a_slow_disk() {
     let mut world = world(|config| (config.write_quorum, config.is_strict) = (3, false));
     for _ in 0..10 {
@@ -301,7 +310,8 @@ pub fn nobody_waits_for_a_slow_disk() {
     assert_eq!(world.members[&A].core.reachable_replicas(), 3);
 }
 
-/// Hinted handoff: B is away while A takes a write, and A is away when B is back. C has kept the update for B.
+/// Hinted handoff: B is away while A takes a write, and A is away when B is back. C has kept the
+/// update for B.
 pub fn a_replica_that_was_away_needs_no_writer() {
     let mut world = world(|_| ());
     world.write(A, KEY, false);
@@ -313,8 +323,8 @@ pub fn a_replica_that_was_away_needs_no_writer() {
     world.heal();
 }
 
-/// The disk of A is replaced by an old copy. A accepts a write before it meets the others, which have removed `KEY`
-/// since the copy was made, and have deleted its tombstone.
+/// The disk of A is replaced by an old copy. A accepts a write before it meets the others, which
+/// have removed `KEY` since the copy was made, and have deleted its tombstone.
 pub fn an_old_copy_keeps_what_it_accepts() {
     for is_clean in [false, true] {
         let mut world = world(|config| config.is_strict = false);
@@ -342,17 +352,32 @@ pub const ALL: [(&str, fn()); 25] = [
     ("nobody waits for a deaf replica", nobody_waits_for_a_deaf_replica),
     ("a second response does not count", a_second_response_does_not_count),
     ("chunks of two states are not merged", chunks_of_two_states_are_not_merged),
-    ("a tombstone stays until all know an incarnation", a_tombstone_stays_until_all_know_an_incarnation),
+    (
+        "a tombstone stays until all know an incarnation",
+        a_tombstone_stays_until_all_know_an_incarnation,
+    ),
     ("a tombstone stays for a replica that is away", a_tombstone_stays_for_a_replica_that_is_away),
     ("late rows bring nothing back", late_rows_bring_nothing_back),
-    ("late rows bring nothing back while others write", late_rows_bring_nothing_back_while_others_write),
+    (
+        "late rows bring nothing back while others write",
+        late_rows_bring_nothing_back_while_others_write,
+    ),
     ("half of the rows shows nothing", half_of_the_rows_shows_nothing),
     ("an incarnation is known after a restart", an_incarnation_is_known_after_a_restart),
-    ("a response from before a restart does not count", a_response_from_before_a_restart_does_not_count),
+    (
+        "a response from before a restart does not count",
+        a_response_from_before_a_restart_does_not_count,
+    ),
     ("a tombstone in memory is not stable", a_tombstone_in_memory_is_not_stable),
-    ("a new replica takes no updates before rows", moves::a_new_replica_takes_no_updates_before_rows),
+    (
+        "a new replica takes no updates before rows",
+        moves::a_new_replica_takes_no_updates_before_rows,
+    ),
     ("a node that has left is ignored", moves::a_node_that_has_left_is_ignored),
-    ("a tombstone stays until all know the replicas", moves::a_tombstone_stays_until_all_know_the_replicas),
+    (
+        "a tombstone stays until all know the replicas",
+        moves::a_tombstone_stays_until_all_know_the_replicas,
+    ),
     ("a later epoch does not count", moves::a_later_epoch_does_not_count),
     ("an epoch is known after a restart", moves::an_epoch_is_known_after_a_restart),
     ("an old copy keeps what it accepts", an_old_copy_keeps_what_it_accepts),

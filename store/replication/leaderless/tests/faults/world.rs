@@ -1,6 +1,8 @@
-//! A whole set of replicas in one thread: a bad network, slow disks, crashes, wrong clocks, and clients.
+//! A whole set of replicas in one thread: a bad network, slow disks, crashes, wrong clocks, and
+//! clients.
 //!
-//! After each step, the state of the replica that took it must equal the merge of all updates in its version.
+//! After each step, the state of the replica that took it must equal the merge of all updates in
+//! its version.
 
 mod checks;
 
@@ -8,8 +10,8 @@ use super::member::Member;
 use super::options::Options;
 use super::state::{KEYS, body};
 use quorate_leaderless::{
-    Config, Durability, Effect, Epoch, Input, Leaderless, Message, NewUpdate, Placement, ReadId, Recovered,
-    Replicas, Update,
+    Config, Durability, Effect, Epoch, Input, Leaderless, Message, NewUpdate, Placement, ReadId,
+    Recovered, Replicas, Update,
 };
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Dot, NodeId, ReplicaId, Rng, Time, VersionVector};
@@ -20,7 +22,8 @@ use std::time::Duration;
 const EPOCH_MS: u64 = 1000;
 /// Maximum number of rounds without faults until all replicas converge.
 const MAX_QUIET_ROUNDS: usize = 30;
-/// Longer than an announcement interval, shorter than the time after which a replica counts as unreachable.
+/// Longer than an announcement interval, shorter than the time after which a replica counts as
+/// unreachable.
 const QUIET_ROUND: Duration = Duration::from_millis(600);
 /// Maximum number of message rounds while no time passes.
 const MAX_STEPS_AT_ONCE: usize = 10_000;
@@ -87,7 +90,8 @@ pub struct World {
     next_read: u64,
     /// Grows with each start.
     starts: u32,
-    /// Whether a disk was replaced by an old copy. Then copies of updates are lost that others count.
+    /// Whether a disk was replaced by an old copy. Then copies of updates are lost that others
+    /// count.
     has_reverted: bool,
     pub counts: Counts,
     /// Whether every input and effect is printed.
@@ -168,7 +172,9 @@ impl World {
 
     fn execute(&mut self, node: NodeId, effect: Effect) {
         match effect {
-            Effect::Append { position, records, then } => self.member(node).append(position, records, then),
+            Effect::Append { position, records, then } => {
+                self.member(node).append(position, records, then)
+            }
             Effect::Send { to, message } => self.send(node, to, message),
             Effect::Deliver { updates } => {
                 let member = self.member(node);
@@ -181,7 +187,10 @@ impl World {
             Effect::ReadReady { id } => {
                 let member = self.member(node);
                 let floor = member.reads.remove(&id).expect("a read gets one response");
-                assert!(member.core.version().includes(&floor), "{node} serves a read without {floor}");
+                assert!(
+                    member.core.version().includes(&floor),
+                    "{node} serves a read without {floor}"
+                );
                 self.counts.reads += 1;
             }
             Effect::ReadUnavailable { id } => {
@@ -220,7 +229,8 @@ impl World {
         let Config { durability, is_strict, write_quorum, .. } = self.options.config;
         let dot = Dot { replica, sequence };
         if durability == Durability::Disk {
-            let copies = self.members.values().filter(|member| member.on_disk().contains(dot)).count();
+            let copies =
+                self.members.values().filter(|member| member.on_disk().contains(dot)).count();
             let needed = if is_strict { write_quorum.min(self.members.len()) } else { 1 };
             // Where data moves, a replica may have left since it acknowledged the update.
             assert!(
@@ -259,9 +269,11 @@ impl World {
         self.next_read += 1;
         let config = &self.options.config;
         // While data moves, R and W also apply to the old set.
-        let most = self.sets.iter().map(|set| set.current.len()).max().expect("there is always a set");
-        let overlaps =
-            !self.has_reverted && config.is_strict && config.write_quorum + config.read_quorum > most;
+        let most =
+            self.sets.iter().map(|set| set.current.len()).max().expect("there is always a set");
+        let overlaps = !self.has_reverted
+            && config.is_strict
+            && config.write_quorum + config.read_quorum > most;
         let floor = if overlaps { self.replicated.clone() } else { VersionVector::new() };
         self.member(node).reads.insert(id, floor);
         let quorum = self.options.config.read_quorum;
@@ -340,14 +352,15 @@ impl World {
         self.tick(node);
     }
 
-    /// The number of the next start, and its seed. Where no disk is replaced, the clock stands still.
+    /// The number of the next start, and its seed. Where no disk is replaced, the clock stands
+    /// still.
     fn next_start(&mut self) -> (u32, u64) {
         self.starts += u32::from(self.options.reverts);
         (self.starts, self.rng.next_u64())
     }
 
-    /// Stops `node`, replaces its disk by an old copy, and starts it again. That takes longer than the clocks differ,
-    /// than messages travel, and than other disks need.
+    /// Stops `node`, replaces its disk by an old copy, and starts it again. That takes longer than
+    /// the clocks differ, than messages travel, and than other disks need.
     pub fn revert(&mut self, node: NodeId) {
         let Some(is_clean) = self.member(node).revert_disk() else { return };
         self.counts.reverted += 1;
@@ -403,7 +416,10 @@ impl World {
             left.merge(&member.on_disk());
         }
         let has_two_copies = self.options.config.write_quorum > 1 && self.sets.len() == 1;
-        assert!(!has_two_copies || left.includes(&self.replicated), "{node} had the only copy of an update");
+        assert!(
+            !has_two_copies || left.includes(&self.replicated),
+            "{node} had the only copy of an update"
+        );
         self.replicated.intersect(&left);
         self.move_to(next);
     }
@@ -411,7 +427,10 @@ impl World {
     /// Whether `node` may get lost: another replica has the data.
     pub fn may_lose(&self, node: NodeId) -> bool {
         let set = self.newest_set();
-        self.lost.is_none() && !set.is_moving() && set.current.len() > 1 && set.current.contains_key(&node)
+        self.lost.is_none()
+            && !set.is_moving()
+            && set.current.len() > 1
+            && set.current.contains_key(&node)
     }
 
     pub fn is_lost(&self, node: NodeId) -> bool {
@@ -469,8 +488,10 @@ impl World {
     /// Does everything that can be done without time passing.
     fn settle(&mut self, nodes: &BTreeSet<NodeId>) {
         for _ in 0..MAX_STEPS_AT_ONCE {
-            let is_inside = |packet: &Packet| nodes.contains(&packet.from) && nodes.contains(&packet.to);
-            let (inside, outside) = std::mem::take(&mut self.network).into_iter().partition(is_inside);
+            let is_inside =
+                |packet: &Packet| nodes.contains(&packet.from) && nodes.contains(&packet.to);
+            let (inside, outside) =
+                std::mem::take(&mut self.network).into_iter().partition(is_inside);
             self.network = outside;
             let inside: Vec<Packet> = inside;
             let mut has_worked = !inside.is_empty();
@@ -489,7 +510,8 @@ impl World {
         panic!("replicas send messages for ever, without time passing");
     }
 
-    /// Ends all faults. Afterwards, all replicas have all updates, show the same data, and have deleted all tombstones.
+    /// Ends all faults. Afterwards, all replicas have all updates, show the same data, and have
+    /// deleted all tombstones.
     pub fn heal(&mut self) {
         self.blocked.clear();
         self.options.loss = 0;
@@ -518,7 +540,10 @@ impl World {
                 is_done(self),
                 "healed replicas do not agree: {node} has {version}, {tombstones} tombstones"
             );
-            assert!(version.includes(&self.replicated), "{node} lacks replicated updates: {version}");
+            assert!(
+                version.includes(&self.replicated),
+                "{node} lacks replicated updates: {version}"
+            );
         }
     }
 }

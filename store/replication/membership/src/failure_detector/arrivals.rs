@@ -1,8 +1,8 @@
 //! The φ of each member: how unusual its present silence is.
 //!
-//! φ = −log₁₀ P(silence this long). Messages of one member arrive at random, so their gaps are close to exponentially
-//! distributed, and φ = silence ÷ (mean gap · ln 10). Deviation from the paper: a moving average replaces the window of
-//! samples.
+//! φ = −log₁₀ P(silence this long). Messages of one member arrive at random, so their gaps are
+//! close to exponentially distributed, and φ = silence ÷ (mean gap · ln 10). Deviation from the
+//! paper: a moving average replaces the window of samples.
 
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
@@ -57,10 +57,14 @@ impl Arrivals {
 
     /// The shortest silence at which φ is above this value.
     pub fn silence_above(&self, id: NodeId, phi_thousandths: u32) -> Duration {
-        // A backlog of messages arrives at once, and shrinks the mean. The usual gaps after it are not suspicious.
-        let mean_gap = self.by_member.get(&id).unwrap_or(&self.initial).mean_gap.max(self.initial.mean_gap);
+        // A backlog of messages arrives at once, and shrinks the mean. The usual gaps after it are
+        // not suspicious.
+        let mean_gap =
+            self.by_member.get(&id).unwrap_or(&self.initial).mean_gap.max(self.initial.mean_gap);
         let nanos = mean_gap.as_nanos() * (u128::from(phi_thousandths) + 1);
-        Duration::from_nanos(u64::try_from(nanos.div_ceil(PHI_THOUSANDTHS_PER_MEAN_GAP)).unwrap_or(u64::MAX))
+        Duration::from_nanos(
+            u64::try_from(nanos.div_ceil(PHI_THOUSANDTHS_PER_MEAN_GAP)).unwrap_or(u64::MAX),
+        )
     }
 }
 
@@ -91,7 +95,10 @@ mod tests {
         arrivals.reset(Time(0), Duration::from_secs(1));
         let silence = arrivals.silence_above(id, 2_000);
         assert_eq!(arrivals.phi_thousandths(Time(0) + silence, id), 2_001);
-        assert_eq!(arrivals.phi_thousandths(Time(0) + silence - Duration::from_nanos(1), id), 2_000);
+        assert_eq!(
+            arrivals.phi_thousandths(Time(0) + silence - Duration::from_nanos(1), id),
+            2_000
+        );
         (0..50).for_each(|_| arrivals.record(Time(0), id));
         assert_eq!(arrivals.silence_above(id, 2_000), silence);
     }

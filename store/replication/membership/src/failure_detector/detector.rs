@@ -12,8 +12,8 @@ use std::time::Duration;
 
 /// A healthy member probes one other member this often.
 pub const PERIOD: Duration = Duration::from_millis(500);
-/// Without a response for this long, other members are asked to probe as well. A response still counts until the period
-/// ends.
+/// Without a response for this long, other members are asked to probe as well. A response still
+/// counts until the period ends.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
 const INDIRECT_PROBES: usize = 3;
 /// A `Nack` must reach the prober before its period ends (Lifeguard: 80 % of the timeout).
@@ -73,8 +73,8 @@ struct Probe {
     number: u32,
     /// `None` once others were asked.
     indirect_at: Option<Time>,
-    /// How much the local health worsens if no response comes: how far the failure points to this member rather than
-    /// the target.
+    /// How much the local health worsens if no response comes: how far the failure points to this
+    /// member rather than the target.
     blame: u32,
 }
 
@@ -153,15 +153,16 @@ impl Detector {
         self.arrivals.silence(now, id)
     }
 
-    /// Thousandths of φ, which grows with the silence of a member: at 2,000, a running member is silent this long with
-    /// a probability of 1 %. With n members, messages of one of them come every n ÷ 2 periods on average, so `state`
-    /// usually reacts earlier.
+    /// Thousandths of φ, which grows with the silence of a member: at 2,000, a running member is
+    /// silent this long with a probability of 1 %. With n members, messages of one of them come
+    /// every n ÷ 2 periods on average, so `state` usually reacts earlier.
     #[must_use]
     pub fn phi_thousandths(&self, now: Time, id: NodeId) -> u64 {
         self.arrivals.phi_thousandths(now, id)
     }
 
-    /// Lifeguard's local health score, from 0 (healthy) to [`MAX_LOCAL_HEALTH`]. The member probes that much slower.
+    /// Lifeguard's local health score, from 0 (healthy) to [`MAX_LOCAL_HEALTH`]. The member probes
+    /// that much slower.
     #[must_use]
     pub fn local_health(&self) -> u32 {
         self.local_health
@@ -199,7 +200,9 @@ impl Detector {
             Kind::Ack => self.on_ack(now, message.number, out),
             Kind::PingReq { target } => self.on_ping_req(now, from, target, message.number, out),
             Kind::Nack => {
-                if let Some(probe) = self.probe.as_mut().filter(|probe| probe.number == message.number) {
+                if let Some(probe) =
+                    self.probe.as_mut().filter(|probe| probe.number == message.number)
+                {
                     probe.blame = probe.blame.saturating_sub(1);
                 }
             }
@@ -208,7 +211,8 @@ impl Detector {
 
     fn on_ack(&mut self, now: Time, number: u32, out: &mut Vec<Effect>) {
         if let Some(probe) = self.probe.take_if(|probe| probe.number == number) {
-            // The response may have come through a helper. A broken link must not keep a member a suspect.
+            // The response may have come through a helper. A broken link must not keep a member a
+            // suspect.
             self.on_sign_of_life(now, probe.target, out);
             self.local_health = self.local_health.saturating_sub(1);
         } else if let Some(at) = self.indirect.iter().position(|probe| probe.number == number)
@@ -218,8 +222,18 @@ impl Detector {
         }
     }
 
-    fn on_ping_req(&mut self, now: Time, from: NodeId, target: NodeId, request: u32, out: &mut Vec<Effect>) {
-        if self.indirect.len() == MAX_INDIRECT || !self.members.contains(target) || target == self.id {
+    fn on_ping_req(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        target: NodeId,
+        request: u32,
+        out: &mut Vec<Effect>,
+    ) {
+        if self.indirect.len() == MAX_INDIRECT
+            || !self.members.contains(target)
+            || target == self.id
+        {
             return;
         }
         let number = self.next_number();
@@ -243,7 +257,12 @@ impl Detector {
         if now >= self.period_end {
             self.end_period(now, out);
             self.begin_period(now, out);
-        } else if self.probe.as_ref().and_then(|probe| probe.indirect_at).is_some_and(|at| now >= at) {
+        } else if self
+            .probe
+            .as_ref()
+            .and_then(|probe| probe.indirect_at)
+            .is_some_and(|at| now >= at)
+        {
             self.probe_indirectly(out);
         }
     }
@@ -283,7 +302,8 @@ impl Detector {
             && id != self.id
             && self.members.contains(id)
         {
-            self.phi_suspects.trust_until(id, now + self.arrivals.silence_above(id, threshold.thousandths()));
+            self.phi_suspects
+                .trust_until(id, now + self.arrivals.silence_above(id, threshold.thousandths()));
         }
     }
 
@@ -319,13 +339,15 @@ impl Detector {
         self.period_end = now + PERIOD * slowdown;
         let Some(target) = self.next_target() else { return };
         let number = self.next_number();
-        let indirect_at = (self.state(target) != MemberState::Dead).then(|| now + PROBE_TIMEOUT * slowdown);
+        let indirect_at =
+            (self.state(target) != MemberState::Dead).then(|| now + PROBE_TIMEOUT * slowdown);
         self.probe = Some(Probe { target, number, indirect_at, blame: 1 });
         self.send(target, Kind::Ping, number, out);
     }
 
-    /// A suspect whose time to refute ends with this period, or else the next member of the round. So a member is
-    /// declared dead only by one whose probe of it has just failed, and a lost refutation does no harm.
+    /// A suspect whose time to refute ends with this period, or else the next member of the round.
+    /// So a member is declared dead only by one whose probe of it has just failed, and a lost
+    /// refutation does no harm.
     fn next_target(&mut self) -> Option<NodeId> {
         let expiring = self.members.expired(self.period_end, PERIOD);
         if !expiring.is_empty() {
@@ -333,7 +355,8 @@ impl Detector {
             return Some(expiring[self.rng.below(expiring.len() as u64) as usize]);
         }
         let ids = self.members.ids();
-        let next_other = |round: &mut Round| round.map(|index| ids[index]).find(|id| *id != self.id);
+        let next_other =
+            |round: &mut Round| round.map(|index| ids[index]).find(|id| *id != self.id);
         next_other(&mut self.round).or_else(|| {
             self.round = Round::new(ids.len(), &mut self.rng);
             next_other(&mut self.round)
@@ -344,8 +367,8 @@ impl Detector {
         let Some(probe) = &mut self.probe else { return };
         let target = probe.target;
         let number = probe.number;
-        let everybody =
-            Round::new(self.members.ids().len(), &mut self.rng).map(|index| self.members.ids()[index]);
+        let everybody = Round::new(self.members.ids().len(), &mut self.rng)
+            .map(|index| self.members.ids()[index]);
         let can_help = |id: &NodeId| {
             *id != self.id && *id != target && self.members.get(*id).state == MemberState::Alive
         };
@@ -471,8 +494,9 @@ mod tests {
         assert_eq!(pings.sum::<usize>(), MAX_INDIRECT);
         let mut out = Vec::new();
         detector.step(Time(0) + NACK_TIMEOUT, Input::Tick, &mut out);
-        let nacks =
-            sent(out).into_iter().filter(|(to, message)| *to == NodeId(2) && message.kind == Kind::Nack);
+        let nacks = sent(out)
+            .into_iter()
+            .filter(|(to, message)| *to == NodeId(2) && message.kind == Kind::Nack);
         assert_eq!(nacks.count(), MAX_INDIRECT);
     }
 }

@@ -10,13 +10,14 @@ use std::time::Duration;
 const SENDS_FACTOR: u32 = 4;
 /// A suspicion lasts at least this many periods, times log₁₀ of the number of members.
 const SUSPICION_FACTOR: u32 = 4;
-/// How long a suspicion lasts, in thousandths of the minimum, by the number of members that confirmed it. It falls from
-/// 6 times the minimum by 5 · ln(confirmations + 1) ÷ ln 4 (Lifeguard, "Dynamic Suspicion Timeouts").
+/// How long a suspicion lasts, in thousandths of the minimum, by the number of members that
+/// confirmed it. It falls from 6 times the minimum by 5 · ln(confirmations + 1) ÷ ln 4 (Lifeguard,
+/// "Dynamic Suspicion Timeouts").
 const SUSPICION_THOUSANDTHS: [u32; 4] = [6_000, 3_500, 2_038, 1_000];
 const MAX_CONFIRMATIONS: usize = SUSPICION_THOUSANDTHS.len() - 1;
 
-/// **Invariants:** `unsent` holds exactly the ids of the records with `sends_left > 0`; `suspicions` those of the
-/// suspects.
+/// **Invariants:** `unsent` holds exactly the ids of the records with `sends_left > 0`;
+/// `suspicions` those of the suspects.
 #[derive(Default)]
 pub struct Members {
     /// All members in ascending order, this one included.
@@ -63,7 +64,8 @@ impl Members {
         self.records.get(&id).map_or(unknown, |record| record.update)
     }
 
-    /// Adopts an update if it is new information, and then spreads it. Returns whether the member's state changed.
+    /// Adopts an update if it is new information, and then spreads it. Returns whether the member's
+    /// state changed.
     pub fn apply(&mut self, now: Time, update: Update) -> bool {
         if !self.contains(update.id) {
             return false;
@@ -83,8 +85,8 @@ impl Members {
 
     /// Counts `update` if it is another member's confirmation of a present suspicion.
     fn confirms(&mut self, update: Update) -> bool {
-        let is_current =
-            update.state == MemberState::Suspect && update.incarnation == self.get(update.id).incarnation;
+        let is_current = update.state == MemberState::Suspect
+            && update.incarnation == self.get(update.id).incarnation;
         let suspicion = self.suspicions.get_mut(&update.id).filter(|_| is_current);
         let Some(suspicion) =
             suspicion.filter(|s| s.by.len() <= MAX_CONFIRMATIONS && !s.by.contains(&update.by))
@@ -103,8 +105,8 @@ impl Members {
         self.unsent.push_front(update.id);
     }
 
-    /// The updates for the next message to `to`. If `to` is not considered alive, that update comes first, so that it
-    /// can refute (Lifeguard, "Buddy System").
+    /// The updates for the next message to `to`. If `to` is not considered alive, that update comes
+    /// first, so that it can refute (Lifeguard, "Buddy System").
     pub fn updates_for(&mut self, to: NodeId) -> Vec<Update> {
         let receiver = self.get(to);
         let mut updates = Vec::new();
@@ -130,7 +132,8 @@ impl Members {
 
     /// The suspects whose time to refute is over at `now`.
     pub fn expired(&self, now: Time, period: Duration) -> Vec<NodeId> {
-        let minimum = period * SUSPICION_FACTOR * log10_thousandths(self.ids.len()).max(1_000) / 1_000;
+        let minimum =
+            period * SUSPICION_FACTOR * log10_thousandths(self.ids.len()).max(1_000) / 1_000;
         // Confirmations that cannot come, because there are too few members, count as given.
         let absent = MAX_CONFIRMATIONS.saturating_sub(self.ids.len().saturating_sub(2));
         let is_expired = |suspicion: &Suspicion| {
@@ -150,12 +153,17 @@ impl Members {
         let unsent = self.records.iter().filter(|(_, record)| record.sends_left > 0);
         assert!(unsent.clone().all(|(id, _)| self.unsent.contains(id)), "what is unsent is queued");
         assert_eq!(unsent.count(), self.unsent.len(), "what is queued is unsent");
-        let suspects = self.records.iter().filter(|(_, record)| record.update.state == MemberState::Suspect);
-        assert!(suspects.map(|(id, _)| id).eq(self.suspicions.keys()), "each suspect has a suspicion");
+        let suspects =
+            self.records.iter().filter(|(_, record)| record.update.state == MemberState::Suspect);
+        assert!(
+            suspects.map(|(id, _)| id).eq(self.suspicions.keys()),
+            "each suspect has a suspicion"
+        );
     }
 }
 
-/// 1000 · log₁₀ of `n`, at most 3 % too low: the binary logarithm is interpolated between powers of two.
+/// 1000 · log₁₀ of `n`, at most 3 % too low: the binary logarithm is interpolated between powers of
+/// two.
 fn log10_thousandths(n: usize) -> u32 {
     let n = n.max(1) as u64;
     let whole = n.ilog2();
@@ -191,7 +199,11 @@ mod tests {
             members.apply(Time(0), update(2, old.0, old.1, 3));
             members.apply(Time(0), update(2, new.0, new.1, 3));
             let now = members.get(NodeId(2));
-            assert_eq!((now.incarnation, now.state), if adopted { new } else { old }, "{old:?} {new:?}");
+            assert_eq!(
+                (now.incarnation, now.state),
+                if adopted { new } else { old },
+                "{old:?} {new:?}"
+            );
             members.check_invariants();
         };
         check((1, Alive), (1, Suspect), true);
@@ -263,7 +275,9 @@ mod tests {
 
     #[test]
     fn logarithms_are_close() {
-        for (n, expect) in [(1, 0), (2, 301), (10, 1_000), (100, 2_000), (1_000, 3_000), (10_000, 4_000)] {
+        for (n, expect) in
+            [(1, 0), (2, 301), (10, 1_000), (100, 2_000), (1_000, 3_000), (10_000, 4_000)]
+        {
             let found = log10_thousandths(n);
             assert!(found <= expect && found + 30 >= expect, "{n}: {found}");
         }

@@ -19,10 +19,12 @@ pub enum MemberState {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Update {
     pub id: NodeId,
-    /// How often `id` has refuted since it started. Of two updates, the one with the higher incarnation is newer.
+    /// How often `id` has refuted since it started. Of two updates, the one with the higher
+    /// incarnation is newer.
     pub incarnation: u32,
     pub state: MemberState,
-    /// The member that observed this itself. The more members share a suspicion, the more credible it is.
+    /// The member that observed this itself. The more members share a suspicion, the more credible
+    /// it is.
     pub by: NodeId,
 }
 
@@ -44,7 +46,7 @@ pub enum Kind {
     PingReq {
         target: NodeId,
     },
-    /// The target of a `PingReq` has not responded yet. Proves that the link to the sender of the `Nack` works
-    /// (Lifeguard).
+    /// The target of a `PingReq` has not responded yet. Proves that the link to the sender of the
+    /// `Nack` works (Lifeguard).
     Nack,
 }

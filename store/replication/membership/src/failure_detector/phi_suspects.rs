@@ -1,7 +1,7 @@
 //! The members whose φ has exceeded a threshold.
 //!
-//! Such a suspicion stays on this node. Each node hears from a member at other moments, so if all of them spread their
-//! suspicions, a healthy member would have to refute all the time.
+//! Such a suspicion stays on this node. Each node hears from a member at other moments, so if all
+//! of them spread their suspicions, a healthy member would have to refute all the time.
 
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,8 @@ use std::ops::RangeInclusive;
 pub struct PhiThreshold(u32);
 
 impl PhiThreshold {
-    /// Below φ = 1, more than a tenth of the usual gaps look suspicious. Above 16, φ adds nothing to the probes.
+    /// Below φ = 1, more than a tenth of the usual gaps look suspicious. Above 16, φ adds nothing
+    /// to the probes.
     const THOUSANDTHS: RangeInclusive<u32> = 1_000..=16_000;
 
     /// `None` unless φ is between 1 and 16.
@@ -72,7 +73,13 @@ impl PhiSuspects {
 
     pub fn check_invariants(&self) {
         assert_eq!(self.queue.len(), self.deadlines.len(), "each deadline is queued once");
-        assert!(self.queue.iter().all(|(at, id)| self.deadlines.get(id) == Some(at)), "the queue is current");
-        assert!(self.suspects.iter().all(|id| !self.deadlines.contains_key(id)), "a suspect has no deadline");
+        assert!(
+            self.queue.iter().all(|(at, id)| self.deadlines.get(id) == Some(at)),
+            "the queue is current"
+        );
+        assert!(
+            self.suspects.iter().all(|id| !self.deadlines.contains_key(id)),
+            "a suspect has no deadline"
+        );
     }
 }

@@ -2,8 +2,9 @@
 
 use quorate_types::Rng;
 
-/// Yields every index below a length once. The start is random, and so is the distance from one index to the next,
-/// which has no common divisor with the length. A shuffled list would need one entry per member.
+/// Yields every index below a length once. The start is random, and so is the distance from one
+/// index to the next, which has no common divisor with the length. A shuffled list would need one
+/// entry per member.
 #[derive(Default)]
 pub struct Round {
     len: usize,
@@ -21,7 +22,8 @@ impl Round {
         let next = below_len();
         let first_stride = below_len() + 1;
         // Ends at the latest with a multiple of `len` plus 1.
-        let stride = (first_stride..).find(|stride| greatest_common_divisor(*stride, len) == 1).unwrap_or(1);
+        let stride =
+            (first_stride..).find(|stride| greatest_common_divisor(*stride, len) == 1).unwrap_or(1);
         Round { len, remaining: len, next, stride }
     }
 }

@@ -66,8 +66,11 @@ mod tests {
     }
 
     fn update() -> impl Strategy<Value = Update> {
-        let state =
-            prop_oneof![Just(MemberState::Alive), Just(MemberState::Suspect), Just(MemberState::Dead)];
+        let state = prop_oneof![
+            Just(MemberState::Alive),
+            Just(MemberState::Suspect),
+            Just(MemberState::Dead)
+        ];
         (id(), any::<u32>(), state, id()).prop_map(|(id, incarnation, state, by)| Update {
             id,
             incarnation,
@@ -80,7 +83,11 @@ mod tests {
         let ping_req = id().prop_map(|target| Kind::PingReq { target });
         let kind = prop_oneof![Just(Kind::Ping), Just(Kind::Ack), ping_req, Just(Kind::Nack)];
         let updates = prop::collection::vec(update(), 0..=MAX_UPDATES);
-        (kind, any::<u32>(), updates).prop_map(|(kind, number, updates)| Message { kind, number, updates })
+        (kind, any::<u32>(), updates).prop_map(|(kind, number, updates)| Message {
+            kind,
+            number,
+            updates,
+        })
     }
 
     proptest! {
@@ -101,14 +108,17 @@ mod tests {
 
     #[test]
     fn the_layout_is_fixed() {
-        let update = Update { id: NodeId(5), incarnation: 200, state: MemberState::Suspect, by: NodeId(6) };
-        let message = Message { kind: Kind::PingReq { target: NodeId(9) }, number: 7, updates: vec![update] };
+        let update =
+            Update { id: NodeId(5), incarnation: 200, state: MemberState::Suspect, by: NodeId(6) };
+        let message =
+            Message { kind: Kind::PingReq { target: NodeId(9) }, number: 7, updates: vec![update] };
         assert_eq!(message.encoded(), [3, 7, 9, 1, 5, 200, 1, 1, 6]);
     }
 
     #[test]
     fn malformed_messages_are_rejected() {
-        let check = |input: &[u8], expect| assert_eq!(decode(Bytes::copy_from_slice(input)), Err(expect));
+        let check =
+            |input: &[u8], expect| assert_eq!(decode(Bytes::copy_from_slice(input)), Err(expect));
         check(&[], DecodeError::Truncated);
         check(&[5, 0, 0], DecodeError::Invalid { field: "message kind" });
         check(&[1, 0xff, 0xff, 0xff, 0xff, 0x1f, 0], DecodeError::Invalid { field: "number" });

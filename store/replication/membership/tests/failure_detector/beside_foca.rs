@@ -1,12 +1,13 @@
-//! The same cluster, losses and slow members for our detector and for the library `foca`, which implements SWIM without
-//! Lifeguard.
+//! The same cluster, losses and slow members for our detector and for the library `foca`, which
+//! implements SWIM without Lifeguard.
 //!
-//! `TEST_SCALE=20 cargo test --release -p quorate-membership beside_foca -- --ignored --nocapture` prints the figures.
+//! `TEST_SCALE=20 cargo test --release -p quorate-membership beside_foca -- --ignored
+//! --nocapture` prints the figures.
 
 use super::world::{Change, Member, Outbox, World};
 use foca::{
-    AccumulatingRuntime, Config, Foca, Identity, NoCustomBroadcast, OwnedNotification, PeriodicParams,
-    PostcardCodec, Timer,
+    AccumulatingRuntime, Config, Foca, Identity, NoCustomBroadcast, OwnedNotification,
+    PeriodicParams, PostcardCodec, Timer,
 };
 use quorate_membership::failure_detector::{Detector, MemberState, PERIOD};
 use quorate_testkit::scaled;
@@ -64,8 +65,12 @@ impl FocaMember {
         }
         while let Some(notification) = self.runtime.to_notify() {
             match notification {
-                OwnedNotification::MemberUp(peer) => out.changed.push((NodeId(peer.id), MemberState::Alive)),
-                OwnedNotification::MemberDown(peer) => out.changed.push((NodeId(peer.id), MemberState::Dead)),
+                OwnedNotification::MemberUp(peer) => {
+                    out.changed.push((NodeId(peer.id), MemberState::Alive))
+                }
+                OwnedNotification::MemberDown(peer) => {
+                    out.changed.push((NodeId(peer.id), MemberState::Dead))
+                }
                 _ => {}
             }
         }
@@ -88,11 +93,22 @@ fn config(members: usize) -> Config {
 impl Member for FocaMember {
     fn start(id: NodeId, members: &Arc<[NodeId]>, now: Time, seed: u64, out: &mut Outbox) -> Self {
         let peer = |id: &NodeId| Peer { id: id.0, generation: 0 };
-        let foca = Foca::new(peer(&id), config(members.len()), SmallRng::seed_from_u64(seed), PostcardCodec);
-        let mut member =
-            FocaMember { foca, runtime: AccumulatingRuntime::new(), timers: BTreeMap::new(), timer_count: 0 };
-        let others =
-            members.iter().filter(|other| **other != id).map(|other| foca::Member::alive(peer(other)));
+        let foca = Foca::new(
+            peer(&id),
+            config(members.len()),
+            SmallRng::seed_from_u64(seed),
+            PostcardCodec,
+        );
+        let mut member = FocaMember {
+            foca,
+            runtime: AccumulatingRuntime::new(),
+            timers: BTreeMap::new(),
+            timer_count: 0,
+        };
+        let others = members
+            .iter()
+            .filter(|other| **other != id)
+            .map(|other| foca::Member::alive(peer(other)));
         member.foca.apply_many(others, false, &mut member.runtime).expect("all members are valid");
         member.drain(now, out);
         out.changed.clear();
@@ -140,7 +156,9 @@ fn outcome<M: Member>(loss_per_mille: u64, slow: usize, seed: u64) -> Outcome {
     world.nodes[last].member = None;
     world.run(Duration::from_secs(60));
     let mut found = BTreeMap::new();
-    for change in world.changes.iter().filter(|change| change.at > stopped_at && change.subject == last) {
+    for change in
+        world.changes.iter().filter(|change| change.at > stopped_at && change.subject == last)
+    {
         if change.state == MemberState::Dead {
             found.entry(change.observer).or_insert(change.at.since(stopped_at));
         }
@@ -150,12 +168,16 @@ fn outcome<M: Member>(loss_per_mille: u64, slow: usize, seed: u64) -> Outcome {
 }
 
 fn sum<M: Member>(name: &str, seeds: u64, loss_per_mille: u64, slow: usize) -> usize {
-    let outcomes: Vec<Outcome> = (0..seeds).map(|seed| outcome::<M>(loss_per_mille, slow, seed)).collect();
-    let detection = outcomes.iter().map(|outcome| outcome.detection).sum::<Duration>() / seeds as u32;
+    let outcomes: Vec<Outcome> =
+        (0..seeds).map(|seed| outcome::<M>(loss_per_mille, slow, seed)).collect();
+    let detection =
+        outcomes.iter().map(|outcome| outcome.detection).sum::<Duration>() / seeds as u32;
     let false_deaths = outcomes.iter().map(|outcome| outcome.false_deaths).sum();
-    let bytes =
-        outcomes.iter().map(|outcome| outcome.sent_bytes).sum::<u64>() / (seeds * 60 * MEMBERS as u64);
-    println!("| {loss_per_mille} ‰ | {slow} | {name} | {detection:.1?} | {false_deaths} | {bytes} |");
+    let bytes = outcomes.iter().map(|outcome| outcome.sent_bytes).sum::<u64>()
+        / (seeds * 60 * MEMBERS as u64);
+    println!(
+        "| {loss_per_mille} ‰ | {slow} | {name} | {detection:.1?} | {false_deaths} | {bytes} |"
+    );
     false_deaths
 }
 

@@ -39,7 +39,8 @@ fn time_until_accurate(world: &mut Cluster, limit: Duration) -> Duration {
 }
 
 fn wrong_verdicts(world: &Cluster, state: MemberState) -> usize {
-    let is_wrong = |change: &&Change| change.state == state && world.nodes[change.subject].member.is_some();
+    let is_wrong =
+        |change: &&Change| change.state == state && world.nodes[change.subject].member.is_some();
     world.changes.iter().filter(is_wrong).count()
 }
 
@@ -68,7 +69,10 @@ fn suspicions_of_healthy_members_are_refuted() {
     for seed in seeds(3) {
         let mut world = Cluster::new(30, 150, seed);
         world.run(seconds(60));
-        assert!(wrong_verdicts(&world, MemberState::Suspect) > 100, "so many lost messages cause suspicions");
+        assert!(
+            wrong_verdicts(&world, MemberState::Suspect) > 100,
+            "so many lost messages cause suspicions"
+        );
         assert_eq!(wrong_verdicts(&world, MemberState::Dead), 0);
         world.loss_per_mille = 0;
         time_until_accurate(&mut world, seconds(30));
@@ -114,7 +118,10 @@ fn a_paused_member_accuses_nobody_when_it_resumes() {
     world.run(seconds(5));
     world.nodes[3].paused_until = world.now + seconds(40);
     world.run(seconds(39));
-    assert!(running(&world).all(|(at, node)| at == 3 || node.state(world.nodes[3].id) == MemberState::Dead));
+    assert!(
+        running(&world)
+            .all(|(at, node)| at == 3 || node.state(world.nodes[3].id) == MemberState::Dead)
+    );
     world.run(seconds(2));
     time_until_accurate(&mut world, seconds(20));
     assert!(world.changes.iter().all(|change| change.observer != 3));
@@ -127,7 +134,8 @@ fn a_slow_member_blames_itself() {
     world.run(seconds(10));
     for _ in 0..60 {
         world.run(seconds(1));
-        let blames_itself = |(at, member): (usize, &Detector)| (member.local_health() >= 3) == (at == 3);
+        let blames_itself =
+            |(at, member): (usize, &Detector)| (member.local_health() >= 3) == (at == 3);
         assert!(running(&world).all(blames_itself));
     }
     let is_accusation = |change: &&Change| change.observer == 3 && change.is_first_hand;
@@ -136,7 +144,9 @@ fn a_slow_member_blames_itself() {
         accusations <= 5,
         "{accusations} accusations, though no response comes within a healthy member's period"
     );
-    assert!(world.changes.iter().all(|change| change.subject == 3 || change.state != MemberState::Dead));
+    assert!(
+        world.changes.iter().all(|change| change.subject == 3 || change.state != MemberState::Dead)
+    );
 }
 
 #[test]

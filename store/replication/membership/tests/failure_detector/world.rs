@@ -1,5 +1,5 @@
-//! A cluster of failure detectors in one thread and in virtual time, on a network with message loss, delays and
-//! partitions. Everything follows from the seed.
+//! A cluster of failure detectors in one thread and in virtual time, on a network with message
+//! loss, delays and partitions. Everything follows from the seed.
 
 use quorate_membership::failure_detector::{Detector, Effect, Input, MemberState};
 use quorate_types::codec::{Codec, decode_whole};
@@ -128,7 +128,8 @@ impl<M: Member> World<M> {
     pub fn new(count: usize, loss_per_mille: u64, seed: u64) -> World<M> {
         let mut rng = Rng::new(seed);
         // Random ids, as in production: short ones would make messages look shorter than they are.
-        let mut ids: Vec<NodeId> = (0..count).map(|_| NodeId((rng.next_u64() >> 1).max(1))).collect();
+        let mut ids: Vec<NodeId> =
+            (0..count).map(|_| NodeId((rng.next_u64() >> 1).max(1))).collect();
         ids.sort_unstable();
         let new_node = |id: &NodeId| Node {
             id: *id,
@@ -159,7 +160,8 @@ impl<M: Member> World<M> {
     pub fn start(&mut self, at: usize) {
         let mut out = Outbox::default();
         let seed = self.rng.next_u64();
-        self.nodes[at].member = Some(M::start(self.nodes[at].id, &self.ids, self.now, seed, &mut out));
+        self.nodes[at].member =
+            Some(M::start(self.nodes[at].id, &self.ids, self.now, seed, &mut out));
         self.take_out(at, out, true);
     }
 
@@ -212,7 +214,8 @@ impl<M: Member> World<M> {
             let is_cut = self.nodes[at].partition != self.nodes[to].partition
                 || [Some((at, to)), Some((to, at))].contains(&self.broken_link);
             if !is_cut && !self.rng.chance(self.loss_per_mille, 1_000) {
-                let delay = Duration::from_micros(self.rng.between(200, 20_000)) + self.nodes[to].lag;
+                let delay =
+                    Duration::from_micros(self.rng.between(200, 20_000)) + self.nodes[to].lag;
                 let from = self.nodes[at].id;
                 self.schedule(self.now + delay, to, Event::Message { from, bytes });
             }

@@ -1,10 +1,12 @@
-//! Keys with leases that are renewed for a while: none may be deleted too early, and none may exist for too long.
+//! Keys with leases that are renewed for a while: none may be deleted too early, and none may exist
+//! for too long.
 //!
-//! **Idea.** A lease exists at least for its TTL, counted from before it was granted or last renewed. If a reader
-//! misses the key later than that, it records a `delete` that may have happened before. If it misses the key earlier,
-//! it does not, and then no register can have this history. Whether a key exists for too long is not a question of
-//! order, so this workload checks it itself. After the fault and the last renewal, a key may outlive its lease by one
-//! TTL, because a new leader restarts every lease, plus some slack for a busy machine.
+//! **Idea.** A lease exists at least for its TTL, counted from before it was granted or last
+//! renewed. If a reader misses the key later than that, it records a `delete` that may have
+//! happened before. If it misses the key earlier, it does not, and then no register can have this
+//! history. Whether a key exists for too long is not a question of order, so this workload checks
+//! it itself. After the fault and the last renewal, a key may outlive its lease by one TTL, because
+//! a new leader restarts every lease, plus some slack for a busy machine.
 
 use super::scene::{Scene, failed};
 use super::{join, mix};
@@ -17,7 +19,8 @@ const CLIENTS: usize = 3;
 const TTL_S: i64 = 2;
 const MAX_RENEWALS: u64 = 5;
 const RENEWAL_INTERVAL: Duration = Duration::from_millis(500);
-/// Time for the election of a leader after the fault, for the expiry of a lease, and for a busy machine.
+/// Time for the election of a leader after the fault, for the expiry of a lease, and for a busy
+/// machine.
 const SLACK: Duration = Duration::from_secs(4);
 
 pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
@@ -51,7 +54,8 @@ struct Leased {
 }
 
 impl Leased {
-    /// Called before recording that the key does not exist: records that it may be deleted, if that is allowed.
+    /// Called before recording that the key does not exist: records that it may be deleted, if that
+    /// is allowed.
     fn is_missed(&mut self, expiry: &mut history::Client) {
         if !self.may_be_gone && Instant::now() >= self.alive_until {
             self.may_be_gone = true;
@@ -72,7 +76,9 @@ impl Caller {
             }
             let key = format!("leased/{}/{turn}", self.at);
             match self.make(key, turn as i64 + 1).await {
-                Some(leased) => self.watch_over(leased, mix(self.at, turn) % (MAX_RENEWALS + 1)).await,
+                Some(leased) => {
+                    self.watch_over(leased, mix(self.at, turn) % (MAX_RENEWALS + 1)).await
+                }
                 None => self.scene.pace(false).await,
             }
         }
@@ -110,16 +116,18 @@ impl Caller {
             let requested_at = Instant::now();
             match keep_alive.renew().await {
                 Ok(ttl_s) => {
-                    leased.alive_until =
-                        leased.alive_until.max(requested_at + lifetime(ttl_s) - self.scene.lease_slack);
+                    leased.alive_until = leased
+                        .alive_until
+                        .max(requested_at + lifetime(ttl_s) - self.scene.lease_slack);
                     self.scene.wrote();
                 }
                 Err(Error::LeaseGone { .. }) => {
                     let early = leased.alive_until.saturating_duration_since(Instant::now());
                     if !early.is_zero() {
                         let lease = leased.lease;
-                        self.scene
-                            .find(format!("lease {lease:x} was reported as expired {early:?} too early"));
+                        self.scene.find(format!(
+                            "lease {lease:x} was reported as expired {early:?} too early"
+                        ));
                     }
                     break;
                 }
@@ -192,8 +200,8 @@ mod tests {
     use quorate_check::model::Kind;
     use quorate_check::verdict::VerdictKind;
 
-    /// A key is written, and is missing although its lease has `lifetime` left. With `comes_back`, it exists again
-    /// later.
+    /// A key is written, and is missing although its lease has `lifetime` left. With `comes_back`,
+    /// it exists again later.
     fn missed(lifetime: Duration, comes_back: bool) -> VerdictKind {
         let recorder = Recorder::new(10);
         let mut client = recorder.client("c");

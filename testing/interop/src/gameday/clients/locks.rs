@@ -1,12 +1,14 @@
-//! Locks as etcd's users implement them: a key with a lease that exists while somebody holds the lock; its revision is
-//! the fencing token.
+//! Locks as etcd's users implement them: a key with a lease that exists while somebody holds the
+//! lock; its revision is the fencing token.
 //!
-//! **Problem.** A holder loses its lock silently when the lease expires, and the checker must know when that was
-//! possible; if it was always possible, two holders at a time would never be a violation. **Idea.** The lease of each
-//! holder cannot expire before a known time: its TTL, counted from before the request. From then on, if the lock was
-//! not released, the history contains an `expire` that may take effect at any time, but never before. The resource is a
-//! key with the newest accepted token; a transaction compares it with the holder's token before writing. **Invariant.**
-//! Before a response is recorded, every `expire` that may have led to it is recorded.
+//! **Problem.** A holder loses its lock silently when the lease expires, and the checker must know
+//! when that was possible; if it was always possible, two holders at a time would never be a
+//! violation. **Idea.** The lease of each holder cannot expire before a known time: its TTL,
+//! counted from before the request. From then on, if the lock was not released, the history
+//! contains an `expire` that may take effect at any time, but never before. The resource is a key
+//! with the newest accepted token; a transaction compares it with the holder's token before
+//! writing. **Invariant.** Before a response is recorded, every `expire` that may have led to it is
+//! recorded.
 
 use super::scene::{Scene, certainly_did_nothing, failed};
 use super::{join, mix};
@@ -61,7 +63,9 @@ impl Held {
 pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
     let first = scene.client(0);
     for lock in 0..LOCKS {
-        scene.insist("making a resource", async || first.put(resource(&name(lock)), token(0)).await).await?;
+        scene
+            .insist("making a resource", async || first.put(resource(&name(lock)), token(0)).await)
+            .await?;
     }
     let held = Arc::new(Held::default());
     let clients = (0..CLIENTS).map(|at| {

@@ -1,8 +1,11 @@
-//! The etcd clients of a game day that record each request. `applications.py` starts them, and checks the histories.
+//! The etcd clients of a game day that record each request. `applications.py` starts them, and
+//! checks the histories.
 //!
-//! Each line on the standard input makes them hurry for some seconds, because a fault begins or ends. At the end of
-//! the input, they make their last requests, write their histories, and print a result for each workload as JSON.
-//! **Invariant:** a request is recorded as failed only if it certainly had no effect. So every violation is real.
+//! Each line on the standard input makes them hurry for some seconds, because a fault begins or
+//! ends. At the end of the input, they make their last requests, write their histories, and print a
+//! result for each workload as JSON.
+//! **Invariant:** a request is recorded as failed only if it certainly had no effect. So every
+//! violation is real.
 
 mod leases;
 mod locks;
@@ -54,13 +57,16 @@ pub fn run(arguments: &[String]) -> Result<(), String> {
     let [user, password, ca_file, lease_slack_ms, endpoints @ ..] = arguments else {
         return Err("usage: USER PASSWORD CA_FILE LEASE_SLACK_MS ENDPOINT…".to_owned());
     };
-    let lease_slack = Duration::from_millis(lease_slack_ms.parse().map_err(|_| "the slack is no number")?);
+    let lease_slack =
+        Duration::from_millis(lease_slack_ms.parse().map_err(|_| "the slack is no number")?);
     let mut config = Config::new(endpoints);
     config.user = Some(User { name: user.clone(), password: password.clone() });
     // In the long form, the nodes require a certificate.
     let file = |variable| std::env::var_os(variable).map(Into::into);
-    let identity = file("QUORATE_CERT").zip(file("QUORATE_KEY")).map(|(cert, key)| Identity { cert, key });
-    config.tls = Some(TlsOptions { trusted_ca: Some(ca_file.into()), identity, ..TlsOptions::default() });
+    let identity =
+        file("QUORATE_CERT").zip(file("QUORATE_KEY")).map(|(cert, key)| Identity { cert, key });
+    config.tls =
+        Some(TlsOptions { trusted_ca: Some(ca_file.into()), identity, ..TlsOptions::default() });
 
     let scenes = Workload::ALL.map(|_| Arc::new(Scene::new(config.clone(), lease_slack)));
     let directed = scenes.clone();
@@ -73,7 +79,10 @@ pub fn run(arguments: &[String]) -> Result<(), String> {
         let playing: Vec<_> = Workload::ALL.into_iter().zip(scenes).map(play).collect();
 
         for workload in playing {
-            println!("{}", workload.await.map_err(|error| format!("a workload has failed: {error}"))??);
+            println!(
+                "{}",
+                workload.await.map_err(|error| format!("a workload has failed: {error}"))??
+            );
         }
         Ok(())
     })
@@ -108,8 +117,11 @@ impl Workload {
         }
 
         let file = format!("{}.jsonl", self.name());
-        let write = |created| format::write_jsonl(&scene.recorder().snapshot(), BufWriter::new(created));
-        File::create(&file).and_then(write).map_err(|source| format!("cannot write {file}: {source}"))?;
+        let write =
+            |created| format::write_jsonl(&scene.recorder().snapshot(), BufWriter::new(created));
+        File::create(&file)
+            .and_then(write)
+            .map_err(|source| format!("cannot write {file}: {source}"))?;
 
         let (model, level) = self.demand();
         Ok(json!({ "file": file, "model": model, "level": level, "violations": violations }))
@@ -147,8 +159,8 @@ async fn join(tasks: Vec<tokio::task::JoinHandle<()>>) -> Result<(), String> {
 
 /// Pseudorandom bits that depend only on these numbers; that is enough to select requests.
 fn mix(client: usize, turn: u64) -> u64 {
-    let mut bits =
-        (client as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ turn.wrapping_mul(0xd6e8_feb8_6659_fd93);
+    let mut bits = (client as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        ^ turn.wrapping_mul(0xd6e8_feb8_6659_fd93);
     bits ^= bits >> 32;
     bits = bits.wrapping_mul(0xd6e8_feb8_6659_fd93);
     bits ^ (bits >> 32)

@@ -44,8 +44,8 @@ impl Caller {
             if self.scene.is_over() {
                 return;
             }
-            // Several consecutive requests of one client use the same key, so that it can know the value that it
-            // replaces.
+            // Several consecutive requests of one client use the same key, so that it can know the
+            // value that it replaces.
             let key = name(mix(self.at, turn / 4) % KEYS);
             let value = (turn * CLIENTS as u64 + self.at as u64 + 1) as i64;
             let is_well = match mix(self.at, turn) >> 8 & 3 {

@@ -14,7 +14,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// More than any run needs.
 const MAX_OPS: usize = 500_000;
-/// All clients send a request at each multiple of this time. So their requests overlap, although the load is light.
+/// All clients send a request at each multiple of this time. So their requests overlap, although
+/// the load is light.
 const ROUND: Duration = Duration::from_secs(1);
 /// The same for the first seconds of a fault, and those after it.
 const HURRIED_ROUND: Duration = Duration::from_millis(100);
@@ -70,7 +71,8 @@ impl Scene {
         self.config.endpoints.len()
     }
 
-    /// A client that starts with the member `at`, modulo their number, and switches to the others when it fails.
+    /// A client that starts with the member `at`, modulo their number, and switches to the others
+    /// when it fails.
     pub fn client(&self, at: usize) -> Client {
         let mut endpoints = self.config.endpoints.clone();
         endpoints.rotate_left(at % self.member_count());
@@ -143,7 +145,11 @@ impl Scene {
     ///
     /// # Errors
     /// The last error, after the timeout.
-    pub async fn insist<T>(&self, what: &str, call: impl AsyncFn() -> Result<T, Error>) -> Result<T, String> {
+    pub async fn insist<T>(
+        &self,
+        what: &str,
+        call: impl AsyncFn() -> Result<T, Error>,
+    ) -> Result<T, String> {
         let begun = Instant::now();
         loop {
             match call().await {
@@ -165,8 +171,9 @@ pub fn failed(call: Pending<'_>, error: &Error) {
     }
 }
 
-/// Whether a write with this error certainly did not happen, and never will. If a server was too slow or has lost its
-/// leader, it may have proposed the write already: the client returns an unknown outcome then.
+/// Whether a write with this error certainly did not happen, and never will. If a server was too
+/// slow or has lost its leader, it may have proposed the write already: the client returns an
+/// unknown outcome then.
 pub fn certainly_did_nothing(error: &Error) -> bool {
     matches!(error, Error::Unavailable { .. } | Error::Refused { .. })
 }

@@ -1,8 +1,8 @@
 //! Lists with reads and appends, several in one transaction.
 //!
-//! **Idea.** etcd transactions cannot append. So the lists are read first, and a transaction writes the longer lists
-//! only if none of the keys has changed since. If one has changed, the transaction had no effect; if it commits,
-//! everything that was read was true at that moment.
+//! **Idea.** etcd transactions cannot append. So the lists are read first, and a transaction writes
+//! the longer lists only if none of the keys has changed since. If one has changed, the transaction
+//! had no effect; if it commits, everything that was read was true at that moment.
 
 use super::scene::{Scene, failed};
 use super::{join, mix};
@@ -65,7 +65,8 @@ impl Caller {
             let start = bits % ACTIVE_LISTS;
             // One list in every fourth transaction, else two or three.
             let count = 1 + (bits >> 8) % 4 * 2 / 3;
-            let keys: Vec<String> = (0..count).map(|n| name(first + (start + n) % ACTIVE_LISTS)).collect();
+            let keys: Vec<String> =
+                (0..count).map(|n| name(first + (start + n) % ACTIVE_LISTS)).collect();
             let is_well = match bits >> 16 & 3 {
                 0 => self.read_only(&keys).await,
                 _ => self.append(&keys, turn as i64 + 1).await,
@@ -93,9 +94,16 @@ impl Caller {
         let Ok(lists) = read(&self.client, keys).await else { return false };
         let last = lists.len() - 1;
         let is_written = |at: usize| at == 0 || at == last;
-        let append = |list: &List| Value::list(["append".into(), list.key.as_str().into(), element.into()]);
+        let append =
+            |list: &List| Value::list(["append".into(), list.key.as_str().into(), element.into()]);
         let mut mops: Vec<Value> = lists.iter().map(seen).collect();
-        mops.extend(lists.iter().enumerate().filter(|(at, _)| is_written(*at)).map(|(_, list)| append(list)));
+        mops.extend(
+            lists
+                .iter()
+                .enumerate()
+                .filter(|(at, _)| is_written(*at))
+                .map(|(_, list)| append(list)),
+        );
         let mut txn = Txn::new();
         for (at, list) in lists.iter().enumerate() {
             txn = txn.when(Compare::mod_revision(list.key.clone()).eq(list.mod_revision));
@@ -151,12 +159,15 @@ async fn read(client: &Client, keys: &[String]) -> Result<Vec<List>, Error> {
     });
     let list = |(key, mut found): (&String, Vec<quorate_client::mvccpb::KeyValue>)| {
         let found = found.pop();
-        let text =
-            found.as_ref().map(|pair| String::from_utf8_lossy(&pair.value).into_owned()).unwrap_or_default();
+        let text = found
+            .as_ref()
+            .map(|pair| String::from_utf8_lossy(&pair.value).into_owned())
+            .unwrap_or_default();
         List {
             key: key.clone(),
             mod_revision: found.map_or(0, |pair| pair.mod_revision),
-            // A value that is not a number was never written; with -1, the checker reports it as unexpected.
+            // A value that is not a number was never written; with -1, the checker reports it as
+            // unexpected.
             elements: text.split_whitespace().map(|word| word.parse().unwrap_or(-1)).collect(),
         }
     };

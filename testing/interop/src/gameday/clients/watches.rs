@@ -1,11 +1,13 @@
 //! Watches of a range that others write to: every change must arrive once and in order.
 //!
-//! **Idea.** Watchers start at different members before the first write, and continue through the fault. After the
-//! fault, a last key is written; a watcher that does not receive it in time has failed. Then a new watch reads the
-//! whole history of changes from the first revision, and each watcher must have received exactly that: the same changes
-//! with the same revisions in the same order. That history must contain each acknowledged write at the revision in its
-//! response, and must end with the current content of the range. In addition, `quorate analyze history` checks the
-//! values as elements of a set: every watcher received each added element once, and nothing else.
+//! **Idea.** Watchers start at different members before the first write, and continue through the
+//! fault. After the fault, a last key is written; a watcher that does not receive it in time has
+//! failed. Then a new watch reads the whole history of changes from the first revision, and each
+//! watcher must have received exactly that: the same changes with the same revisions in the same
+//! order. That history must contain each acknowledged write at the revision in its response, and
+//! must end with the current content of the range. In addition, `quorate analyze history` checks
+//! the values as elements of a set: every watcher received each added element once, and nothing
+//! else.
 
 use super::scene::{Scene, failed};
 use super::{join, mix};
@@ -23,7 +25,8 @@ const WATCHERS: usize = 4;
 const KEYS: u64 = 6;
 const PREFIX: &str = "watched/";
 const LAST_KEY: &str = "watched/last";
-/// Time from the last write until a watcher receives it; noticing that a server was paused takes longest.
+/// Time from the last write until a watcher receives it; noticing that a server was paused takes
+/// longest.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,11 +69,14 @@ pub(super) async fn run(scene: &Arc<Scene>) -> Result<(), String> {
 
     scene.insist("the last write", async || first.put(LAST_KEY, "0").await).await?;
     let past = timeout(DELIVERY_TIMEOUT, received(&scene.client(1), start)).await;
-    let past = past.map_err(|_| "a new watch did not deliver the old changes in time".to_owned())??;
+    let past =
+        past.map_err(|_| "a new watch did not deliver the old changes in time".to_owned())??;
     for (at, mut watcher) in watchers.into_iter().enumerate() {
         let Ok(received) = timeout(DELIVERY_TIMEOUT, &mut watcher).await else {
             watcher.abort();
-            scene.find(format!("watcher {at} did not receive the last write within {DELIVERY_TIMEOUT:?}"));
+            scene.find(format!(
+                "watcher {at} did not receive the last write within {DELIVERY_TIMEOUT:?}"
+            ));
             continue;
         };
         let received = received.map_err(|error| format!("a watcher failed: {error}"))??;
@@ -125,8 +131,9 @@ impl Writer {
             .zip(pairs)
             .map(|(recorded, (_, element))| recorded.invoke("add", Value::Nil, *element))
             .collect();
-        let put =
-            |txn: Txn, (key, element): &(String, i64)| txn.then(Op::put(key.clone(), element.to_string()));
+        let put = |txn: Txn, (key, element): &(String, i64)| {
+            txn.then(Op::put(key.clone(), element.to_string()))
+        };
         match self.client.txn(pairs.iter().fold(Txn::new(), put)).await {
             Ok(response) => {
                 calls.into_iter().for_each(|call| call.ok(Value::Nil));
@@ -161,7 +168,12 @@ async fn received(client: &Client, start: i64) -> Result<Vec<Change>, String> {
             let key = text(&pair.key);
             let is_last = key == LAST_KEY;
             let value = is_put.then(|| text(&pair.value));
-            received.push(Change { revision: pair.mod_revision, key, value, version: pair.version });
+            received.push(Change {
+                revision: pair.mod_revision,
+                key,
+                value,
+                version: pair.version,
+            });
             if is_last {
                 return Ok(received);
             }
@@ -171,21 +183,29 @@ async fn received(client: &Client, start: i64) -> Result<Vec<Change>, String> {
 
 /// Records the values that a watcher received, as the elements of a set.
 fn record(scene: &Scene, name: &str, received: &[Change]) {
-    let values =
-        received.iter().filter(|change| change.key != LAST_KEY).filter_map(|change| change.value.as_deref());
-    let elements = values.map(|value| value.parse::<i64>().map_or_else(|_| Value::text(value), Value::Int));
+    let values = received
+        .iter()
+        .filter(|change| change.key != LAST_KEY)
+        .filter_map(|change| change.value.as_deref());
+    let elements =
+        values.map(|value| value.parse::<i64>().map_or_else(|_| Value::text(value), Value::Int));
     scene.recorder().client(name).invoke("read", Value::Nil, Value::Nil).ok(Value::list(elements));
 }
 
 /// The first difference between the changes of a watcher and the expected ones.
 fn difference(past: &[Change], received: &[Change]) -> Option<String> {
     let at = past.iter().zip(received).position(|(past, received)| past != received);
-    let at = at.or_else(|| (past.len() != received.len()).then(|| past.len().min(received.len())))?;
+    let at =
+        at.or_else(|| (past.len() != received.len()).then(|| past.len().min(received.len())))?;
     Some(format!("change {at} is {:?}, but it received {:?}", past.get(at), received.get(at)))
 }
 
 /// Inconsistencies in the expected changes themselves.
-fn flaws(past: &[Change], found: &BTreeMap<String, String>, acknowledged: &[Acknowledged]) -> Vec<String> {
+fn flaws(
+    past: &[Change],
+    found: &BTreeMap<String, String>,
+    acknowledged: &[Acknowledged],
+) -> Vec<String> {
     let mut flaws = Vec::new();
     for pair in past.windows(2) {
         let is_ordered = pair[0].revision < pair[1].revision
@@ -211,8 +231,10 @@ fn flaws(past: &[Change], found: &BTreeMap<String, String>, acknowledged: &[Ackn
                 && change.value.as_ref() == Some(&write.value)
         });
         if !is_there {
-            flaws
-                .push(format!("{} = {} is not there at revision {}", write.key, write.value, write.revision));
+            flaws.push(format!(
+                "{} = {} is not there at revision {}",
+                write.key, write.value, write.revision
+            ));
         }
     }
     flaws

@@ -1,8 +1,10 @@
-//! `cargo xtask compat redis-failover`: client libraries must leave a leader that is cut off or killed.
+//! `cargo xtask compat redis-failover`: client libraries must leave a leader that is cut off or
+//! killed.
 //!
-//! **Idea.** Three members run in network namespaces. Clients of Redis Sentinel or Redis Cluster increment counters,
-//! wait for list elements and subscribe (`clients.py`, `clients.js`). Then the leader is cut off from the other
-//! members, but not from the clients, or it is killed. Each client must work again, without help from the application.
+//! **Idea.** Three members run in network namespaces. Clients of Redis Sentinel or Redis Cluster
+//! increment counters, wait for list elements and subscribe (`clients.py`, `clients.js`). Then the
+//! leader is cut off from the other members, but not from the clients, or it is killed. Each client
+//! must work again, without help from the application.
 
 use super::MEMBERS;
 use crate::cluster::empty_dir;
@@ -22,7 +24,8 @@ const PYTHON: [&str; 2] = ["redis==8.2.1", "valkey-glide-sync==2.6.0"];
 const JAVASCRIPT: [&str; 2] = ["ioredis@6.2.0", "redis@6.4.0"];
 const DIR: &str = "target/redis-failover";
 const TIMING: &str = "election-timeout = 1000\n";
-const KEYSPACE: &str = "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
+const KEYSPACE: &str =
+    "[[keyspace]]\nname = \"redis\"\nlevel = \"linearizable\"\ndata = \"redis\"\n";
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -33,8 +36,8 @@ enum Fault {
 /// Runs the test.
 ///
 /// # Errors
-/// If a client does not recover, or the test could not be run. Exits with [`EXIT_SKIPPED`] if this machine does not
-/// support it.
+/// If a client does not recover, or the test could not be run. Exits with [`EXIT_SKIPPED`] if this
+/// machine does not support it.
 pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     let (target, others) = Target::take(arguments);
     match &others[..] {
@@ -48,7 +51,10 @@ pub fn run(root: &Path, arguments: &[String]) -> Result<(), String> {
     }
     packages::need(&["redis-tools"])?;
     Libraries::install(&root.join(DIR), &PYTHON, &JAVASCRIPT)?;
-    match namespaces::enter("redis-failover", &[OsString::from("--binary"), target.binary(root)?.into()])? {
+    match namespaces::enter(
+        "redis-failover",
+        &[OsString::from("--binary"), target.binary(root)?.into()],
+    )? {
         0 => Ok(()),
         _ => Err("a client did not recover; see above".to_owned()),
     }
@@ -80,14 +86,19 @@ fn test(root: &Path, quorate: &Path, followers: &str, fault: Fault) -> Result<()
     let libraries = root.join(DIR);
     let start = |interpreter: PathBuf, program: &str| {
         let mut command = Command::new(interpreter);
-        command.arg(root.join("testing/interop/src/redis_faults/failover").join(program)).args(&arguments);
+        command
+            .arg(root.join("testing/interop/src/redis_faults/failover").join(program))
+            .args(&arguments);
         let log = dir.join(format!("{program}.log"));
-        let mut process = Process::start(command.env("NODE_PATH", libraries.join("node_modules")), &log);
+        let mut process =
+            Process::start(command.env("NODE_PATH", libraries.join("node_modules")), &log);
         process.wait_for("all clients work");
         process
     };
-    let clients =
-        [start(libraries.join("environment/bin/python"), "clients.py"), start("node".into(), "clients.js")];
+    let clients = [
+        start(libraries.join("environment/bin/python"), "clients.py"),
+        start("node".into(), "clients.js"),
+    ];
     match fault {
         Fault::Killed => nodes[leader].kill(),
         Fault::CutOff => {
@@ -101,7 +112,11 @@ fn test(root: &Path, quorate: &Path, followers: &str, fault: Fault) -> Result<()
     clients.iter().for_each(|client| client.signal("USR2"));
     let reports = clients.map(|mut client| client.wait_for("finished")).concat();
     reports.lines().filter(|line| line.starts_with("  ")).for_each(|line| println!("{line}"));
-    if reports.contains("does not recover") { Err("a client did not recover".to_owned()) } else { Ok(()) }
+    if reports.contains("does not recover") {
+        Err("a client did not recover".to_owned())
+    } else {
+        Ok(())
+    }
 }
 
 /// The member that leads the keyspace for Redis clients.
@@ -109,6 +124,7 @@ fn redis_leader() -> Result<usize, String> {
     let ask = |at, command| output(Command::new("redis-cli").args(["-h", &address(at), command]));
     // This waits for a leader.
     ask(0, "DBSIZE")?;
-    let leader = (0..MEMBERS).find(|at| ask(*at, "ROLE").is_ok_and(|role| role.starts_with("master")));
+    let leader =
+        (0..MEMBERS).find(|at| ask(*at, "ROLE").is_ok_and(|role| role.starts_with("master")));
     leader.ok_or_else(|| "the keyspace has no leader".to_owned())
 }

@@ -1,6 +1,7 @@
 //! Alert rules for Prometheus.
 //!
-//! Nodes decide what is wrong, and show it in `quorate_finding`. The other rules are about what no node can know.
+//! Nodes decide what is wrong, and show it in `quorate_finding`. The other rules are about what no
+//! node can know.
 
 use super::JOB;
 use quorate_health::Severity;
@@ -113,7 +114,8 @@ const ALERTS: [Alert; 13] = [
         name: "QuorateConsumerLostMessages",
         severity: Severity::Critical,
         lasting: "0s",
-        // Not `increase`: a consumer that was down finds the loss before it is scraped for the first time.
+        // Not `increase`: a consumer that was down finds the loss before it is scraped for the
+        // first time.
         condition: "quorate_consumer_lost_messages_total > 0 \
                     unless quorate_consumer_lost_messages_total == quorate_consumer_lost_messages_total offset 1h",
         summary: "{{ $value }} messages were deleted before {{ $labels.instance }} read them",
@@ -174,9 +176,14 @@ mod tests {
         for alert in &ALERTS {
             let words = alert.condition.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
             let metrics = words.filter(|word| word.starts_with("quorate_"));
-            metrics
-                .for_each(|name| assert!(known.iter().any(|known| known == name), "{}: {name}", alert.name));
-            assert!(!alert.summary.contains('\'') && !alert.description.contains('\''), "{}", alert.name);
+            metrics.for_each(|name| {
+                assert!(known.iter().any(|known| known == name), "{}: {name}", alert.name)
+            });
+            assert!(
+                !alert.summary.contains('\'') && !alert.description.contains('\''),
+                "{}",
+                alert.name
+            );
         }
     }
 
@@ -191,11 +198,15 @@ mod tests {
     fn alerts_fire_when_they_should() {
         let dir = tempfile::tempdir().expect("a directory");
         std::fs::write(dir.path().join("alerts.yml"), alerts()).expect("written");
-        std::fs::write(dir.path().join("test.yml"), include_str!("alerts_test.yml")).expect("written");
-        let tested = Command::new("promtool").args(["test", "rules", "test.yml"]).current_dir(&dir).output();
+        std::fs::write(dir.path().join("test.yml"), include_str!("alerts_test.yml"))
+            .expect("written");
+        let tested =
+            Command::new("promtool").args(["test", "rules", "test.yml"]).current_dir(&dir).output();
         match tested {
             Err(_) => quorate_processes::skip("promtool is not installed"),
-            Ok(output) => assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr)),
+            Ok(output) => {
+                assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr))
+            }
         }
     }
 }

@@ -4,8 +4,8 @@ use super::JOB;
 use quorate_health::Severity;
 use serde_json::{Value, json};
 
-/// A question, Grafana's name for the unit, the legend, and PromQL. There, `NODES` stands for the selected nodes,
-/// `KEYSPACES` also for the selected keyspaces, and `[]` for the interval of rates.
+/// A question, Grafana's name for the unit, the legend, and PromQL. There, `NODES` stands for the
+/// selected nodes, `KEYSPACES` also for the selected keyspaces, and `[]` for the interval of rates.
 type Chart = (&'static str, &'static str, &'static str, &'static str);
 
 const KEYSPACE: &str = "{{keyspace}}";
@@ -140,7 +140,12 @@ const ROWS: [(&str, &[Chart]); 4] = [
                 "{{keyspace}} {{status}}",
                 "sum by (keyspace, status) (rate(quorate_sagas_ended_total{KEYSPACES}[]))",
             ),
-            ("How old is the oldest event in an outbox?", "s", NODE, "quorate_relay_oldest_event_seconds"),
+            (
+                "How old is the oldest event in an outbox?",
+                "s",
+                NODE,
+                "quorate_relay_oldest_event_seconds",
+            ),
             ("How late are the consumers?", "s", NODE, "quorate_consumer_delay_seconds"),
         ],
     ),
@@ -151,8 +156,10 @@ const HEIGHT: usize = 6;
 
 /// The dashboard as JSON, to import into Grafana.
 pub(crate) fn dashboard() -> String {
-    let mut panels =
-        laid_out([findings(), tolerance(), firing()].into_iter().chain(FIRST_SCREEN.iter().map(chart)), 0);
+    let mut panels = laid_out(
+        [findings(), tolerance(), firing()].into_iter().chain(FIRST_SCREEN.iter().map(chart)),
+        0,
+    );
     for (y, (title, charts)) in (panels.len().div_ceil(COLUMNS) * HEIGHT..).zip(ROWS) {
         panels.push(json!({
             "type": "row", "title": title, "collapsed": true, "panels": laid_out(charts.iter().map(chart), y + 1),
@@ -189,7 +196,8 @@ fn number(panel: &mut Value, id: &mut u64) {
     inner.into_iter().flatten().for_each(|inner| number(inner, id));
 }
 
-/// What is wrong, above everything else. Every node shows the whole cluster, so the selection of nodes does not apply.
+/// What is wrong, above everything else. Every node shows the whole cluster, so the selection of
+/// nodes does not apply.
 fn findings() -> Value {
     let target = |(value, severity): (usize, Severity)| {
         let name = severity.name();
@@ -199,7 +207,8 @@ fn findings() -> Value {
             "legendFormat": "{{kind}} {{node}} {{peer}} {{keyspace}} {{region}}",
         })
     };
-    let targets = [(3, Severity::Critical), (2, Severity::Warning), (1, Severity::Note)].map(target);
+    let targets =
+        [(3, Severity::Critical), (2, Severity::Warning), (1, Severity::Note)].map(target);
     json!({
         "type": "state-timeline",
         "title": "What is wrong?",
@@ -272,8 +281,7 @@ fn variable(label: &str, title: &str, metric: &str) -> Value {
 fn laid_out(panels: impl Iterator<Item = Value>, y: usize) -> Vec<Value> {
     let width = GRID_WIDTH / COLUMNS;
     let place = |(at, mut panel): (usize, Value)| {
-        panel["gridPos"] =
-            json!({ "x": at % COLUMNS * width, "y": y + at / COLUMNS * HEIGHT, "w": width, "h": HEIGHT });
+        panel["gridPos"] = json!({ "x": at % COLUMNS * width, "y": y + at / COLUMNS * HEIGHT, "w": width, "h": HEIGHT });
         panel
     };
     panels.enumerate().map(place).collect()
@@ -303,16 +311,19 @@ mod tests {
         let text = dashboard();
         assert!(!text.contains("null"), "Grafana's schema has no such values");
         let json: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-        let visible = json["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
+        let visible =
+            json["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row");
         assert_eq!(
-            visible.map(|panel| panel["title"].as_str().unwrap().ends_with('?')).collect::<Vec<_>>(),
+            visible
+                .map(|panel| panel["title"].as_str().unwrap().ends_with('?'))
+                .collect::<Vec<_>>(),
             [true; 12]
         );
         let known = metric_names();
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        for name in
-            words.filter(|word| ["quorate_", "etcd_", "process_"].iter().any(|start| word.starts_with(start)))
-        {
+        for name in words.filter(|word| {
+            ["quorate_", "etcd_", "process_"].iter().any(|start| word.starts_with(start))
+        }) {
             assert!(known.iter().any(|known| known == name.trim_end_matches("_bucket")), "{name}");
         }
     }

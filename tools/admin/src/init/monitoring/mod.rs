@@ -24,7 +24,8 @@ fn metric_names() -> Vec<String> {
 
 /// The configuration of Prometheus for nodes with these addresses for metrics.
 pub(crate) fn scraping(addresses: &[String]) -> String {
-    let targets = addresses.iter().map(|address| format!("          - \"{address}\"\n")).collect::<String>();
+    let targets =
+        addresses.iter().map(|address| format!("          - \"{address}\"\n")).collect::<String>();
     format!(
         "# Prometheus: prometheus --config.file prometheus.yml
 global:

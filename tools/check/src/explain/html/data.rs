@@ -31,8 +31,8 @@ pub struct Page {
     pub level_views: Vec<Option<usize>>,
 }
 
-/// One operation: id, row, call, return (-1 for never), outcome, function, key, input, output, node, session, lines,
-/// times.
+/// One operation: id, row, call, return (-1 for never), outcome, function, key, input, output,
+/// node, session, lines, times.
 #[derive(Serialize)]
 pub struct Bar(
     u32,
@@ -116,10 +116,15 @@ fn views(history: &History, report: &Report) -> (Vec<Explained>, Vec<Option<usiz
     let mut first = None;
     for (level, verdict) in &report.levels {
         let view = match verdict {
-            Verdict::Violated(violation) if matches!(violation.refutation, Refutation::Implied(_)) => None,
+            Verdict::Violated(violation)
+                if matches!(violation.refutation, Refutation::Implied(_)) =>
+            {
+                None
+            }
             Verdict::Violated(violation) => {
                 let at = of_violation(history, violation, Some(*level), &mut known, &mut views);
-                // The last one belongs to the weakest violated level, so it also explains most of the others.
+                // The last one belongs to the weakest violated level, so it also explains most of
+                // the others.
                 first = Some(at);
                 Some(at)
             }
@@ -176,8 +181,10 @@ fn implied_view(report: &Report, at: usize, level_views: &[Option<usize>]) -> Op
 
 impl Explained {
     fn violation(history: &History, violation: &Violation, level: Option<Level>) -> Explained {
-        let name = level.map_or_else(String::new, |level| format!("{level} violated: ")) + violation.anomaly;
-        let names = descriptions::names(violation).into_iter().map(|(id, name)| (id.0, name)).collect();
+        let name = level.map_or_else(String::new, |level| format!("{level} violated: "))
+            + violation.anomaly;
+        let names =
+            descriptions::names(violation).into_iter().map(|(id, name)| (id.0, name)).collect();
         let mut view = Explained {
             name,
             text: descriptions::text(history, violation),
@@ -202,7 +209,9 @@ impl Explained {
 
     fn orders(history: &History, level: Level, sequences: &[Sequence]) -> Explained {
         let kept = sequences.iter().filter(|sequence| !sequence.ops.is_empty()).take(MAX_ORDERS);
-        let orders = kept.map(|sequence| Drawn::of(history, sequence.scope.clone(), &sequence.ops)).collect();
+        let orders = kept
+            .map(|sequence| Drawn::of(history, sequence.scope.clone(), &sequence.ops))
+            .collect();
         let text = "The numbers show an order of all operations that explains each result.";
         Explained::order(format!("{level} holds"), text, orders)
     }
@@ -247,8 +256,11 @@ impl Arrow {
             Relation::WriteWrite => "ww",
             Relation::ReadWrite => "rw",
         };
-        let why =
-            if edge.why.is_empty() { describe_relation(edge.relation).to_owned() } else { edge.why.clone() };
+        let why = if edge.why.is_empty() {
+            describe_relation(edge.relation).to_owned()
+        } else {
+            edge.why.clone()
+        };
         Arrow { from: edge.from.0, to: edge.to.0, rel: edge.relation.to_string(), kind, why }
     }
 }
@@ -261,7 +273,8 @@ fn drawn(history: &History, views: &[Explained]) -> Vec<OpId> {
     }
     let mut is_drawn = vec![false; count];
     let mut left = MAX_DRAWN;
-    let named: Vec<usize> = views.iter().flat_map(|view| &view.ops).map(|id| *id as usize).collect();
+    let named: Vec<usize> =
+        views.iter().flat_map(|view| &view.ops).map(|id| *id as usize).collect();
     // In increasing distance from the named operations, or from the start if there are none.
     let centres = if named.is_empty() { vec![0] } else { named };
     for away in 0..count {
@@ -279,7 +292,8 @@ fn drawn(history: &History, views: &[Explained]) -> Vec<OpId> {
     (0..count).filter(|at| is_drawn[*at]).map(|at| OpId(at as u32)).collect()
 }
 
-/// One row for each process with a bar, sorted with numbers before names; and the row of each process.
+/// One row for each process with a bar, sorted with numbers before names; and the row of each
+/// process.
 fn rows(history: &History, drawn: &[OpId]) -> (Vec<String>, Vec<usize>) {
     let mut used: Vec<u32> = drawn.iter().map(|id| history.op(*id).process.0).collect();
     used.sort_unstable();

@@ -1,7 +1,7 @@
 //! Shows a history and its report as an HTML page.
 //!
-//! **Idea.** The page is a single file. Results and explanations are also included as text, for browsers without
-//! scripts. The script draws everything else.
+//! **Idea.** The page is a single file. Results and explanations are also included as text, for
+//! browsers without scripts. The script draws everything else.
 
 mod data;
 
@@ -17,8 +17,8 @@ pub use data::MAX_DRAWN;
 const STYLE: &str = include_str!("page.css");
 const PROGRAM: &str =
     concat!(include_str!("page.js"), include_str!("drawing.js"), include_str!("pointing.js"));
-/// A self-contained page. If the history has more than [`MAX_DRAWN`] operations, the page shows those that the
-/// violations name and their neighbors, and says so.
+/// A self-contained page. If the history has more than [`MAX_DRAWN`] operations, the page shows
+/// those that the violations name and their neighbors, and says so.
 pub fn html(history: &History, report: &Report, title: &str) -> String {
     let page = Page::of(history, report);
     let mut out = format!("<header>\n<h1>{}</h1>\n", escape_html(title));
@@ -84,7 +84,8 @@ fn statistics(out: &mut String, history: &History, report: &Report) {
     let ops = history.ops.len();
     let processes = history.processes.len();
     let model = escape_html(report.model);
-    let _ = write!(out, "<p class=\"facts\"><b>{model}</b> · {ops} operations · {processes} processes");
+    let _ =
+        write!(out, "<p class=\"facts\"><b>{model}</b> · {ops} operations · {processes} processes");
     for (name, figure) in &report.statistics {
         let _ = write!(out, " · {} {}", escape_html(name), escape_html(figure));
     }
@@ -97,7 +98,8 @@ fn statistics(out: &mut String, history: &History, report: &Report) {
 fn strongest(report: &Report) -> Vec<Level> {
     let levels = report.levels.iter().filter(|(_, verdict)| verdict.kind() == VerdictKind::Holds);
     let holds: Vec<Level> = levels.map(|(level, _)| *level).collect();
-    let is_top = |level: &Level| holds.iter().all(|other| other == level || !other.is_at_least(*level));
+    let is_top =
+        |level: &Level| holds.iter().all(|other| other == level || !other.is_at_least(*level));
     holds.iter().copied().filter(is_top).collect()
 }
 
@@ -117,7 +119,8 @@ fn levels(out: &mut String, report: &Report, page: &Page) {
         };
         let why = escape_html(&why);
         let text = format!("<span>{level}</span> <b>{verdict_kind}</b>");
-        // A result that follows from another level opens the explanation of that level. It is not the initial view.
+        // A result that follows from another level opens the explanation of that level. It is not
+        // the initial view.
         let own = if is_own(verdict) { "data-own" } else { "data-of" };
         let _ = match view {
             Some(view) => writeln!(
@@ -125,7 +128,10 @@ fn levels(out: &mut String, report: &Report, page: &Page) {
                 "<li><button class=\"level {verdict_kind}\" type=\"button\" data-view=\"{view}\" {own}=\"{view}\" title=\"{why}\">{text}</button></li>"
             ),
             None => {
-                writeln!(out, "<li><span class=\"level {verdict_kind}\" title=\"{why}\">{text}</span></li>")
+                writeln!(
+                    out,
+                    "<li><span class=\"level {verdict_kind}\" title=\"{why}\">{text}</span></li>"
+                )
             }
         };
     }

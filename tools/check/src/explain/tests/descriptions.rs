@@ -59,7 +59,12 @@ fn reads_of_unwritten_values_are_described() {
         &["process 1 read 7 (lines 3, 4), a value that was never written."],
     );
     let failed = "0 1-2! w7; 1 3-4 r7";
-    says(failed, &[0, 1], Refutation::Direct, &["although process 0's write of 7 (lines 1, 2) had failed."]);
+    says(
+        failed,
+        &[0, 1],
+        Refutation::Direct,
+        &["although process 0's write of 7 (lines 1, 2) had failed."],
+    );
     let future = "1 1-2 r7; 0 3-4 w7";
     let expect = "process 1 read 7 (lines 1, 2) and had returned before process 0's write of 7 (lines 3, 4), the first of that \
                   value, began.";
@@ -70,7 +75,12 @@ fn reads_of_unwritten_values_are_described() {
 fn lost_updates_are_described() {
     let lost = "0 1-2 wx1; 0 3-6 rx=1 wx2; 1 3-6 rx=1 wx3";
     let expect = "both replaced the version 1 of :x, and neither saw the other.";
-    says(lost, &[1, 2], Refutation::Direct, &[expect, "process 0's txn [[:r :x 1] [:w :x 2]] (lines 3, 6)"]);
+    says(
+        lost,
+        &[1, 2],
+        Refutation::Direct,
+        &[expect, "process 0's txn [[:r :x 1] [:w :x 2]] (lines 3, 6)"],
+    );
 }
 
 #[test]
@@ -101,7 +111,8 @@ fn long_texts_are_shortened_and_wrapped() {
 fn every_violation_can_be_described() {
     let history: History = history(STALE);
     for ops in [&[][..], &[0], &[2], &[0, 1, 2]] {
-        for refutation in [Refutation::Direct, Refutation::Cycle(Vec::new()), stuck(&[], "", &[2])] {
+        for refutation in [Refutation::Direct, Refutation::Cycle(Vec::new()), stuck(&[], "", &[2])]
+        {
             let Verdict::Violated(violation) = violated(ops, refutation) else { unreachable!() };
             assert!(text(&history, &violation).starts_with("stale read\n"));
         }

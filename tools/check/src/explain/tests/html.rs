@@ -23,9 +23,17 @@ fn the_page_loads_nothing() {
     let history = history(STALE);
     let verdict = violated(&[0, 2, 3], stuck(&[0, 2], "2", &[3]));
     let page = html(&history, &report(vec![(Level::Linearizable, verdict)]), "t");
-    for outside in
-        ["http:", "https:", "src=", "href=", "@import", "url(h", "//cdn", "fetch(", "XMLHttpRequest"]
-    {
+    for outside in [
+        "http:",
+        "https:",
+        "src=",
+        "href=",
+        "@import",
+        "url(h",
+        "//cdn",
+        "fetch(",
+        "XMLHttpRequest",
+    ] {
         let allowed = page.matches("http://www.w3.org/2000/svg").count();
         let expect = if outside == "http:" { allowed } else { 0 };
         assert_eq!(page.matches(outside).count(), expect, "{outside}");
@@ -53,7 +61,9 @@ fn input_never_becomes_markup() {
     builder.call(call).unwrap();
     builder.fault(EVIL.into(), Value::text(EVIL), Stamp::Next, 2);
     let history = builder.finish().unwrap();
-    let Verdict::Violated(mut violation) = violated(&[0], stuck(&[0], EVIL, &[0])) else { unreachable!() };
+    let Verdict::Violated(mut violation) = violated(&[0], stuck(&[0], EVIL, &[0])) else {
+        unreachable!()
+    };
     violation.reason = EVIL.to_owned();
     let mut report = report(vec![(Level::Linearizable, Verdict::Violated(violation.clone()))]);
     report.statistics.push((EVIL.to_owned(), EVIL.to_owned()));
@@ -67,16 +77,17 @@ fn input_never_becomes_markup() {
     assert_eq!(page.matches("</script>").count(), 2);
     assert_eq!(data(&page)["rows"][0], EVIL);
     assert_eq!(data(&page)["ops"][0][5], EVIL);
-    assert!(
-        page.contains("<h1>&lt;/script&gt;&lt;!--&lt;script&gt;&lt;b a=&quot;x&quot; c=&#39;y&#39;&gt;&amp;")
-    );
+    assert!(page.contains(
+        "<h1>&lt;/script&gt;&lt;!--&lt;script&gt;&lt;b a=&quot;x&quot; c=&#39;y&#39;&gt;&amp;"
+    ));
 }
 
 #[test]
 fn the_page_contains_operations_results_and_proofs() {
     let history = history(STALE);
     let stuck = violated(&[0, 2, 3], stuck(&[0, 2], "2", &[3]));
-    let cycle = violated(&[0, 2], edges(&[(0, 2, Relation::RealTime), (2, 0, Relation::ReadWrite)]));
+    let cycle =
+        violated(&[0, 2], edges(&[(0, 2, Relation::RealTime), (2, 0, Relation::ReadWrite)]));
     let unknown = Unknown { cause: Cause::NoMethod, progress: "nothing fits".to_owned() };
     let levels = vec![
         (Level::Linearizable, stuck),
@@ -94,7 +105,8 @@ fn the_page_contains_operations_results_and_proofs() {
         data["ops"][0],
         serde_json::json!([0, 0, 0, 2, 0, "write", "", "1", "1", "", "0", [1, 2], times])
     );
-    let ends: Vec<i64> = data["ops"].as_array().unwrap().iter().map(|op| op[4].as_i64().unwrap()).collect();
+    let ends: Vec<i64> =
+        data["ops"].as_array().unwrap().iter().map(|op| op[4].as_i64().unwrap()).collect();
     assert_eq!(ends, [0, 1, 0, 0, 2]);
     assert_eq!(data["ops"][4][3], -1);
     assert_eq!(data["first"], 1);
@@ -139,10 +151,14 @@ fn a_long_history_is_reduced_to_the_neighborhood_of_the_violation() {
     }
     let history: History = builder.finish().unwrap();
     let named = [count as u32 - 1];
-    let page =
-        html(&history, &report(vec![(Level::Linearizable, violated(&named, Refutation::Direct))]), "long");
+    let page = html(
+        &history,
+        &report(vec![(Level::Linearizable, violated(&named, Refutation::Direct))]),
+        "long",
+    );
     let data = data(&page);
-    let drawn: Vec<u64> = data["ops"].as_array().unwrap().iter().map(|op| op[0].as_u64().unwrap()).collect();
+    let drawn: Vec<u64> =
+        data["ops"].as_array().unwrap().iter().map(|op| op[0].as_u64().unwrap()).collect();
     assert_eq!((drawn.len(), drawn[0], drawn[MAX_DRAWN - 1]), (MAX_DRAWN, 50, u64::from(named[0])));
     assert!(page.contains("shows 100000 of 100050 operations"));
     assert!(page.contains("only within sessions"));

@@ -11,10 +11,11 @@ use crate::limits::Budget;
 use crate::model::Kind;
 use crate::verdict::{Edge, Refutation, Relation, Sequence, Stuck, Verdict, Violation, Witness};
 
-/// Parses operations that are separated by `;`, each in the form `process from-until mop…`. `until` is `?` if the
-/// outcome is unknown, and ends with `!` if the operation failed. A mop is `w1`, `r1`, `r` (nil), `c12` (compare 1 and
-/// set 2), or `x:w1` for a key; in transactions, `ax1`, `wx1`, `rx=1.2` or `rx=`. An operation with such mops, or with
-/// several mops, is a transaction. The times are also the line numbers.
+/// Parses operations that are separated by `;`, each in the form `process from-until mop…`. `until`
+/// is `?` if the outcome is unknown, and ends with `!` if the operation failed. A mop is `w1`,
+/// `r1`, `r` (nil), `c12` (compare 1 and set 2), or `x:w1` for a key; in transactions, `ax1`,
+/// `wx1`, `rx=1.2` or `rx=`. An operation with such mops, or with several mops, is a transaction.
+/// The times are also the line numbers.
 pub fn history(text: &str) -> History {
     let mut builder = Builder::new(Order::RealTime);
     let ops: Vec<&str> = text.split(';').map(str::trim).filter(|op| !op.is_empty()).collect();
@@ -43,7 +44,17 @@ pub fn history(text: &str) -> History {
             let f = op.f.into();
             let key = op.key;
             let input = op.input;
-            let call = Invoke { process: words[0], session: None, node: None, f, key, input, at, line, time };
+            let call = Invoke {
+                process: words[0],
+                session: None,
+                node: None,
+                f,
+                key,
+                input,
+                at,
+                line,
+                time,
+            };
             builder.call(call).unwrap();
         }
     }
@@ -114,12 +125,23 @@ pub fn violated(numbers: &[u32], refutation: Refutation) -> Verdict {
 }
 
 pub fn violation(numbers: &[u32], refutation: Refutation) -> Violation {
-    Violation { anomaly: "stale read", ops: ids(numbers), reason: "it cannot be".to_owned(), refutation }
+    Violation {
+        anomaly: "stale read",
+        ops: ids(numbers),
+        reason: "it cannot be".to_owned(),
+        refutation,
+    }
 }
 
 pub fn stuck(order: &[u32], state: &str, blocked: &[u32]) -> Refutation {
-    let blocked = blocked.iter().map(|id| (OpId(*id), "its result is another".to_owned())).collect();
-    Refutation::Stuck(Stuck { scope: String::new(), order: ids(order), state: state.to_owned(), blocked })
+    let blocked =
+        blocked.iter().map(|id| (OpId(*id), "its result is another".to_owned())).collect();
+    Refutation::Stuck(Stuck {
+        scope: String::new(),
+        order: ids(order),
+        state: state.to_owned(),
+        blocked,
+    })
 }
 
 pub fn edges(edges: &[(u32, u32, Relation)]) -> Refutation {

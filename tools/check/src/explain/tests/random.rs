@@ -17,7 +17,8 @@ fn ops(rng: &mut Rng) -> String {
     let op = |at: u64, rng: &mut Rng| {
         let from = rng.below(8);
         let value = rng.between(1, 2);
-        let until = if rng.chance(1, 5) { "?".to_owned() } else { (from + rng.between(1, 5)).to_string() };
+        let until =
+            if rng.chance(1, 5) { "?".to_owned() } else { (from + rng.between(1, 5)).to_string() };
         let what = match rng.below(5) {
             0 => format!("c{value}{}", 3 - value),
             1 | 2 => format!("w{value}"),
@@ -75,7 +76,8 @@ fn agree(history: &History, text: &str, level: Level, confirm: &dyn Fn(&Verdict)
     let mut is_confirmed = false;
     each_order(count, &mut |order| {
         let sequence = Sequence { scope: String::new(), ops: order.to_vec() };
-        is_confirmed |= confirm(&Verdict::Holds(Witness::Orders(vec![sequence]))) == Check::Confirmed;
+        is_confirmed |=
+            confirm(&Verdict::Holds(Witness::Orders(vec![sequence]))) == Check::Confirmed;
     });
     let all: Vec<u32> = (0..count).collect();
     let refuted = confirm(&direct_violation(&all));
@@ -108,13 +110,17 @@ fn replay_and_search_agree_on_transactions() {
         let txns = Txns::new(&history);
         for (at, level) in TXN_LEVELS.into_iter().enumerate() {
             let confirm = |verdict: &Verdict| txns.verdict(level, verdict, &free());
-            held[at] += u64::from(agree(&history, &format!("{text} (seed {seed})"), level, &confirm));
+            held[at] +=
+                u64::from(agree(&history, &format!("{text} (seed {seed})"), level, &confirm));
         }
     }
     // Weaker levels hold more often.
     for (at, level) in TXN_LEVELS.into_iter().enumerate() {
         for (other, weaker) in TXN_LEVELS.into_iter().enumerate() {
-            assert!(!level.is_at_least(weaker) || held[at] <= held[other], "{level} {weaker} {held:?}");
+            assert!(
+                !level.is_at_least(weaker) || held[at] <= held[other],
+                "{level} {weaker} {held:?}"
+            );
         }
     }
     assert_coverage!(held[0] > 10 && held[0] < held[TXN_LEVELS.len() - 1], "{held:?}");
@@ -150,7 +156,8 @@ fn closed_parts_of_correct_histories_are_correct() {
         for level in TXN_LEVELS {
             let holds = |history: &History| {
                 let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-                Txns::new(history).verdict(level, &direct_violation(&all), &free()) != Check::Confirmed
+                Txns::new(history).verdict(level, &direct_violation(&all), &free())
+                    != Check::Confirmed
             };
             let restricted = whole.restrict(&part);
             assert!(!holds(&whole) || holds(&restricted), "{txns} cut to {part:?} (seed {seed})");
@@ -183,21 +190,27 @@ fn once_written(rng: &mut Rng) -> String {
     (0..count).map(op).collect::<Vec<_>>().join(";")
 }
 
-/// The definition of a session guarantee: tries all orders of writes and all sets of writes that each operation could
-/// see.
+/// The definition of a session guarantee: tries all orders of writes and all sets of writes that
+/// each operation could see.
 fn is_guaranteed(history: &History, level: Level) -> bool {
-    let writes: Vec<OpId> = history.iter().filter(|(_, op)| &*op.f == "write").map(|(id, _)| id).collect();
+    let writes: Vec<OpId> =
+        history.iter().filter(|(_, op)| &*op.f == "write").map(|(id, _)| id).collect();
     let in_session = |a: OpId, b: OpId| history.op(a).session == history.op(b).session && a < b;
-    let source =
-        |read: OpId| writes.iter().copied().find(|w| history.op(*w).input == history.op(read).output);
+    let source = |read: OpId| {
+        writes.iter().copied().find(|w| history.op(*w).input == history.op(read).output)
+    };
     let is_read = |id: OpId| &*history.op(id).f == "read";
     // The writes that must be visible together with a write, and before it.
     let before = |write: OpId| -> Vec<OpId> {
         match level {
-            Level::MonotonicWrites => writes.iter().copied().filter(|w| in_session(*w, write)).collect(),
+            Level::MonotonicWrites => {
+                writes.iter().copied().filter(|w| in_session(*w, write)).collect()
+            }
             Level::WritesFollowReads => {
-                let reads =
-                    history.iter().map(|(id, _)| id).filter(|id| is_read(*id) && in_session(*id, write));
+                let reads = history
+                    .iter()
+                    .map(|(id, _)| id)
+                    .filter(|id| is_read(*id) && in_session(*id, write));
                 reads.filter_map(source).collect()
             }
             _ => Vec::new(),
@@ -216,7 +229,8 @@ fn is_guaranteed(history: &History, level: Level) -> bool {
                 let mine: Vec<OpId> = order.iter().copied().filter(|w| own.contains(w)).collect();
                 level != Level::ReadYourWrites || mine.is_sorted()
             };
-            let keeps = || order.iter().all(|w| before(*w).iter().all(|b| position(*b) < position(*w)));
+            let keeps =
+                || order.iter().all(|w| before(*w).iter().all(|b| position(*b) < position(*w)));
             if is_found || !is_whole || !own_order() || !keeps() {
                 return;
             }
@@ -224,8 +238,9 @@ fn is_guaranteed(history: &History, level: Level) -> bool {
             let mut seen: Vec<u32> = vec![0];
             for (at, id) in own.iter().enumerate() {
                 let sets = (0..1_u32 << writes.len()).filter(|set| {
-                    let has =
-                        |w: OpId| writes.iter().position(|x| *x == w).is_some_and(|at| set >> at & 1 == 1);
+                    let has = |w: OpId| {
+                        writes.iter().position(|x| *x == w).is_some_and(|at| set >> at & 1 == 1)
+                    };
                     let visible = || order.iter().copied().filter(|w| has(*w));
                     let mine = own[..at].iter().copied().filter(|id| !is_read(*id));
                     let same = |w: &OpId| history.op(*w).key == history.op(*id).key;
@@ -262,8 +277,9 @@ fn session_guarantees_match_their_definitions() {
         let history = history(&text);
         let objects = register(&history);
         let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-        for (at, level) in
-            [MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads].into_iter().enumerate()
+        for (at, level) in [MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads]
+            .into_iter()
+            .enumerate()
         {
             let holds = is_guaranteed(&history, level);
             let expect = if holds { Check::Flawed(Flaw::OrderExists) } else { Check::Confirmed };
@@ -286,8 +302,8 @@ fn a_violation_of_a_level_violates_all_stronger_levels() {
         let history = history(&text);
         let objects = register(&history);
         let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-        let checks =
-            OBJECT_LEVELS.map(|level| (level, objects.verdict(level, &direct_violation(&all), &free())));
+        let checks = OBJECT_LEVELS
+            .map(|level| (level, objects.verdict(level, &direct_violation(&all), &free())));
         for (level, check) in &checks {
             for (weaker, other) in &checks {
                 let is_missed = matches!(check, Check::Flawed(_)) && *other == Check::Confirmed;

@@ -9,7 +9,8 @@ use crate::limits::Budget;
 
 fn is_violated(history: &History) -> bool {
     let all: Vec<u32> = (0..history.ops.len() as u32).collect();
-    register(history).verdict(Level::Linearizable, &direct_violation(&all), &free()) == Check::Confirmed
+    register(history).verdict(Level::Linearizable, &direct_violation(&all), &free())
+        == Check::Confirmed
 }
 
 fn shrunk(text: &str, core: &[u32], budget: &Budget<'_>) -> Shrunk {
@@ -22,7 +23,8 @@ const LONG: &str = "0 1-2 w1; 1 1-4 r1; 0 3-6 w2; 2 5-8 r2; 3 6-7 w3; 0 8-9 r3; 
 
 #[test]
 fn the_reported_operations_are_tried_first() {
-    // By call: the writes of 1, 2 and 3 are operations 0, 2 and 4, and the stale read is operation 6.
+    // By call: the writes of 1, 2 and 3 are operations 0, 2 and 4, and the stale read is
+    // operation 6.
     let text = history(LONG);
     assert_eq!(text.op(OpId(6)).output, 1.into());
     let found = shrunk(LONG, &[0, 2, 6], &free());
@@ -64,12 +66,17 @@ fn a_read_is_removed_with_its_write() {
 fn whole_keys_processes_and_sessions_are_removed() {
     let mut ops: Vec<String> =
         (0..60).map(|at| format!("{at} {}-{} k{}:w{at}", at, at + 3, at % 6)).collect();
-    ops.extend(["70 100-101 z:w1".to_owned(), "71 102-103 z:w2".to_owned(), "72 104-105 z:r1".to_owned()]);
+    ops.extend([
+        "70 100-101 z:w1".to_owned(),
+        "71 102-103 z:w2".to_owned(),
+        "72 104-105 z:r1".to_owned(),
+    ]);
     let text = ops.join(";");
     let h = history(&text);
     let keep = register(&h).keep(Level::Linearizable);
     let is_stale = |part: &History| {
-        let of_z: Vec<OpId> = part.iter().filter(|(_, op)| op.key == "z".into()).map(|(id, _)| id).collect();
+        let of_z: Vec<OpId> =
+            part.iter().filter(|(_, op)| op.key == "z".into()).map(|(id, _)| id).collect();
         is_violated(&part.restrict(&of_z))
     };
     let found = shrink(&h, &[], &keep, &mut { is_stale }, &free());
@@ -99,11 +106,12 @@ fn unnecessary_readers_of_transactions_are_removed() {
     let keep = Keep::txns(&history);
     let mut violates = |part: &History| {
         let all: Vec<u32> = (0..part.ops.len() as u32).collect();
-        Txns::new(part).verdict(Level::Serializable, &direct_violation(&all), &free()) == Check::Confirmed
+        Txns::new(part).verdict(Level::Serializable, &direct_violation(&all), &free())
+            == Check::Confirmed
     };
     let found = shrink(&history, &[], &keep, &mut violates, &free());
-    // The two transactions that missed each other, and the one whose append both had read. Later reads are not
-    // necessary.
+    // The two transactions that missed each other, and the one whose append both had read. Later
+    // reads are not necessary.
     assert_eq!(found.ops, ids(&[0, 2, 3]));
     assert!(found.is_minimal);
 }

@@ -27,8 +27,8 @@ const REGISTER: &str = "0 1-4 w1; 1 2-3 r; 1 5-8 r1; 2 6-? w2; 0 9-10 r2; 2x 1-3
 
 #[test]
 fn linearizations_are_verified() {
-    // By call: the write of 1, the failed write of 7, a read of nil, a read of 1, the write of 2 with unknown outcome,
-    // a read of 2.
+    // By call: the write of 1, the failed write of 7, a read of nil, a read of 1, the write of 2
+    // with unknown outcome, a read of 2.
     let h = history(REGISTER);
     let f: Vec<_> = h.ops.iter().map(|op| op.outcome).collect();
     assert_eq!(f[1], crate::history::Outcome::Fail, "{f:?}");
@@ -78,14 +78,20 @@ fn small_violations_are_verified_exhaustively() {
         assert_eq!(objects(STALE, Level::Linearizable, &verdict), Check::Confirmed);
         assert_eq!(flawed(objects(STALE, Level::Sequential, &verdict)), Flaw::OrderExists);
     }
-    assert_eq!(flawed(objects(STALE, Level::Linearizable, &direct_violation(&[0, 2]))), Flaw::OrderExists);
+    assert_eq!(
+        flawed(objects(STALE, Level::Linearizable, &direct_violation(&[0, 2]))),
+        Flaw::OrderExists
+    );
     // The write of the value is added automatically.
     assert_eq!(objects(STALE, Level::Linearizable, &direct_violation(&[1, 2])), Check::Confirmed);
     // Without it, the read alone violates every level, which says nothing about the whole history.
     let torn = objects("0 1-2 w1; 1 3-4 r1", Level::Linearizable, &direct_violation(&[1]));
     assert_eq!(torn, Check::Unconfirmed(Why::NotClosed));
     let with_reads = "0 1-2 w1; 0 3-4 w2; 2 3-4 w7; 2 5-6 r7; 1 5-6 r1";
-    assert_eq!(objects(with_reads, Level::Linearizable, &direct_violation(&[0, 1, 4])), Check::Confirmed);
+    assert_eq!(
+        objects(with_reads, Level::Linearizable, &direct_violation(&[0, 1, 4])),
+        Check::Confirmed
+    );
 }
 
 #[test]
@@ -132,11 +138,17 @@ fn edges_between_operations_are_verified() {
         let from = OpId(edge.0);
         let to = OpId(edge.1);
         let relation = edge.2;
-        assert_eq!(flawed(objects(text, level, &with(at, edge))), Flaw::NoSuchEdge { from, to, relation });
+        assert_eq!(
+            flawed(objects(text, level, &with(at, edge))),
+            Flaw::NoSuchEdge { from, to, relation }
+        );
     }
     let timed = with(0, (0, 1, RealTime));
     assert_eq!(objects(text, Level::Linearizable, &timed), Check::Confirmed);
-    assert_eq!(flawed(objects(text, Level::Sequential, &timed)), Flaw::Permitted(Level::Sequential));
+    assert_eq!(
+        flawed(objects(text, Level::Sequential, &timed)),
+        Flaw::Permitted(Level::Sequential)
+    );
     let reversed = violated(&[0, 1], edges(&[(0, 1, Session), (1, 0, Session)]));
     assert!(matches!(flawed(objects(text, Level::Sequential, &reversed)), Flaw::NoSuchEdge { .. }));
     let open = violated(&[0, 1, 2, 3], edges(&cycle[..3]));
@@ -175,7 +187,10 @@ fn views_are_verified() {
         let missing = views(&right[..3]);
         assert_eq!(flawed(objects(text, level, &missing)), Flaw::Illegal(OpId(3)));
     }
-    assert_eq!(flawed(objects(text, Level::Sequential, &views(&right))), Flaw::WrongForm(Level::Sequential));
+    assert_eq!(
+        flawed(objects(text, Level::Sequential, &views(&right))),
+        Flaw::WrongForm(Level::Sequential)
+    );
 }
 
 #[test]
@@ -186,7 +201,8 @@ fn views_of_causal_memory_must_contain_causes() {
     assert_eq!(objects(text, Level::Pram, &verdict), Check::Confirmed);
     let flaw = flawed(objects(text, Level::CausalMemory, &verdict));
     assert!(matches!(flaw, Flaw::OutOfOrder { relation: Relation::Derived, .. }), "{flaw:?}");
-    // A write on which no read depends may come before a session's own write without being its cause.
+    // A write on which no read depends may come before a session's own write without being its
+    // cause.
     let text = "0 1-2 w1; 1 3-4 w2; 2 5-6 r2; 2 7-8 r1";
     let loose = views(&[(0, &[0]), (1, &[0, 1]), (2, &[1, 2, 0, 3])]);
     assert_eq!(objects(text, Level::CausalMemory, &loose), Check::Confirmed);
@@ -212,7 +228,10 @@ fn serial_orders_are_verified() {
     let flaw = flawed(txns(late, Level::StrictSerializable, &order(&[1, 0])));
     assert_eq!(flaw, Flaw::OutOfOrder { first: OpId(1), second: OpId(0), relation: RealTime });
     assert_eq!(txns(late, Level::SnapshotIsolation, &order(&[0, 1])), Check::Confirmed);
-    assert_eq!(flawed(txns(late, Level::StrongSnapshotIsolation, &order(&[0, 1]))), Flaw::Illegal(OpId(1)));
+    assert_eq!(
+        flawed(txns(late, Level::StrongSnapshotIsolation, &order(&[0, 1]))),
+        Flaw::Illegal(OpId(1))
+    );
 }
 
 #[test]
@@ -223,7 +242,10 @@ fn the_first_committer_wins_with_snapshot_isolation() {
         assert!(matches!(txns(skew, Level::Serializable, &order(&numbers)), Check::Flawed(_)));
     }
     let lost = "0 1-2 wx1; 0 3-6 rx=1 wx2; 1 3-6 rx=1 wx3";
-    assert_eq!(flawed(txns(lost, Level::SnapshotIsolation, &order(&[0, 1, 2]))), Flaw::Illegal(OpId(2)));
+    assert_eq!(
+        flawed(txns(lost, Level::SnapshotIsolation, &order(&[0, 1, 2]))),
+        Flaw::Illegal(OpId(2))
+    );
     assert_eq!(txns(lost, Level::ReadAtomic, &order(&[0, 1, 2])), Check::Confirmed);
     let own = "0 1-2 wx1 rx=1 wx2 rx=2; 1 3-4 rx=2";
     assert_eq!(txns(own, Level::StrictSerializable, &order(&[0, 1])), Check::Confirmed);
@@ -246,9 +268,18 @@ fn weak_levels_check_what_transactions_saw() {
     // Session 2 sees an effect without its cause.
     let cause = "0 1-2 wx1; 1 3-4 rx=1 wy1; 2 5-6 ry=1; 2 7-8 rx=";
     assert_eq!(check(cause, Level::ReadAtomic, &[0, 1, 2, 3]), Check::Confirmed);
-    assert_eq!(flawed(check(cause, Level::TransactionalCausal, &[0, 1, 2, 3])), Flaw::Illegal(OpId(3)));
-    assert_eq!(txns(cause, Level::TransactionalCausal, &direct_violation(&[0, 1, 2, 3])), Check::Confirmed);
-    assert_eq!(flawed(txns(cause, Level::ReadAtomic, &direct_violation(&[0, 1, 2, 3]))), Flaw::OrderExists);
+    assert_eq!(
+        flawed(check(cause, Level::TransactionalCausal, &[0, 1, 2, 3])),
+        Flaw::Illegal(OpId(3))
+    );
+    assert_eq!(
+        txns(cause, Level::TransactionalCausal, &direct_violation(&[0, 1, 2, 3])),
+        Check::Confirmed
+    );
+    assert_eq!(
+        flawed(txns(cause, Level::ReadAtomic, &direct_violation(&[0, 1, 2, 3]))),
+        Flaw::OrderExists
+    );
 }
 
 #[test]
@@ -269,7 +300,10 @@ fn edges_between_transactions_are_verified() {
     let reversed = cycle(&[(0, 3, WriteRead), (3, 0, WriteRead)]);
     assert!(matches!(flawed(txns(skew, Level::Serializable, &reversed)), Flaw::NoSuchEdge { .. }));
     let timed = cycle(&[(0, 1, RealTime), (1, 0, ReadWrite)]);
-    assert_eq!(flawed(txns(skew, Level::Serializable, &timed)), Flaw::Permitted(Level::Serializable));
+    assert_eq!(
+        flawed(txns(skew, Level::Serializable, &timed)),
+        Flaw::Permitted(Level::Serializable)
+    );
     // A transaction that contradicts itself is sufficient.
     let internal = "0 1-2 ax1; 1 3-4 rx=1. ax2 rx=1.";
     assert_eq!(txns(internal, Level::ReadCommitted, &direct_violation(&[1])), Check::Confirmed);
@@ -277,7 +311,10 @@ fn edges_between_transactions_are_verified() {
     let order = "0 1-2 ax1; 0 3-4 ax2; 1 5-6 rx=2.1";
     let cycle = violated(&[0, 1, 2], edges(&[(1, 0, WriteWrite), (0, 1, Session)]));
     assert_eq!(txns(order, Level::StrongSessionSerializable, &cycle), Check::Confirmed);
-    assert_eq!(flawed(txns(order, Level::Serializable, &cycle)), Flaw::Permitted(Level::Serializable));
+    assert_eq!(
+        flawed(txns(order, Level::Serializable, &cycle)),
+        Flaw::Permitted(Level::Serializable)
+    );
 }
 
 #[test]
@@ -292,7 +329,8 @@ fn versions_of_registers_follow_from_reads_and_writes() {
     let nil = "0 1-2 wx1 wy1; 1 3-4 ry=1 rx=";
     let right = violated(&[0, 1], edges(&[(1, 0, ReadWrite), (0, 1, WriteRead)]));
     assert_eq!(txns(nil, Level::SnapshotIsolation, &right), Check::Confirmed);
-    // A transaction that reads its own append sees only what was there before, and such a list lacks later appends.
+    // A transaction that reads its own append sees only what was there before, and such a list
+    // lacks later appends.
     let own = "0 1-3 ax1 rx=1.; 1 1-5 rx= ax2; 1 6-7 rx=1.; 2 1-2 ay1; 0 8-9 ay2; 1 8-9 ry=1.";
     let lost = violated(&[0, 1], edges(&[(0, 1, ReadWrite), (1, 0, ReadWrite)]));
     assert_eq!(txns(own, Level::Serializable, &lost), Check::Confirmed);
@@ -301,7 +339,8 @@ fn versions_of_registers_follow_from_reads_and_writes() {
     assert_eq!(txns(unseen, Level::StrictSerializable, &cycle), Check::Confirmed);
     // If nothing determines the order, all orders are tried.
     let loose = "0 1-2 wx1; 1 1-2 wx2; 2 3-4 rx=1; 2 5-6 rx=2; 3 3-4 rx=2; 3 5-6 rx=1";
-    let guess = violated(&[0, 1, 2, 3, 4, 5], edges(&[(2, 1, ReadWrite), (1, 2, Relation::Derived)]));
+    let guess =
+        violated(&[0, 1, 2, 3, 4, 5], edges(&[(2, 1, ReadWrite), (1, 2, Relation::Derived)]));
     assert_eq!(txns(loose, Level::StrongSessionSerializable, &guess), Check::Confirmed);
     assert_eq!(flawed(txns(loose, Level::Serializable, &guess)), Flaw::OrderExists);
 }
@@ -390,9 +429,15 @@ fn session_guarantees_are_verified() {
     let second = OpId(0);
     let flaw = Flaw::OutOfOrder { first, second, relation: Session };
     assert_eq!(flawed(objects(own, Level::ReadYourWrites, &backward)), flaw);
-    assert_eq!(objects(own, Level::ReadYourWrites, &direct_violation(&[0, 1, 2])), Check::Confirmed);
+    assert_eq!(
+        objects(own, Level::ReadYourWrites, &direct_violation(&[0, 1, 2])),
+        Check::Confirmed
+    );
     let right = views(&[(0, &[0, 1])]);
-    assert_eq!(objects("0 1-2 w1; 0 3-4 w2; 0 5-6 r2", Level::ReadYourWrites, &right), Check::Confirmed);
+    assert_eq!(
+        objects("0 1-2 w1; 0 3-4 w2; 0 5-6 r2", Level::ReadYourWrites, &right),
+        Check::Confirmed
+    );
     let follow = "0 1-2 x:w1; 1 3-4 x:r1; 1 5-6 x:w2";
     let wrong = views(&[(0, &[2, 0]), (1, &[2, 0])]);
     let first = OpId(2);

@@ -1,12 +1,14 @@
 //! Verifies causal consistency and causal convergence, with the causes that follow from values.
 //!
-//! **Causal (CC):** let an operation read a value from a write `w`. Its causes must not include another write of the
-//! same object that itself has `w` among its causes. If it read the initial value, its causes must not include any
-//! write of this object. **Convergence (CCv):** one order of all operations respects causes. Of the writes among an
-//! operation's causes, the last one of each object is the one that the operation read.
+//! **Causal (CC):** let an operation read a value from a write `w`. Its causes must not include
+//! another write of the same object that itself has `w` among its causes. If it read the initial
+//! value, its causes must not include any write of this object. **Convergence (CCv):** one order of
+//! all operations respects causes. Of the writes among an operation's causes, the last one of each
+//! object is the one that the operation read.
 //!
-//! Source: Bouajjani et al. 2017, §4.2 and §5. An operation that reads several objects can contradict itself in ways
-//! that only a search finds. For such operations, causal consistency is not confirmed.
+//! Source: Bouajjani et al. 2017, §4.2 and §5. An operation that reads several objects can
+//! contradict itself in ways that only a search finds. For such operations, causal consistency is
+//! not confirmed.
 
 use super::operations::Operations;
 use super::rw_sets::{Causes, Cell, ReadWriteSets, Sessions};
@@ -31,9 +33,13 @@ impl Known {
     /// Derives the causes from the values.
     ///
     /// # Errors
-    /// If values do not determine the causes, an operation read a value that nobody wrote, or an operation is among its
-    /// own causes.
-    pub fn of(operations: &Operations<'_>, level: Level, budget: &Budget<'_>) -> Result<Known, NotConfirmed> {
+    /// If values do not determine the causes, an operation read a value that nobody wrote, or an
+    /// operation is among its own causes.
+    pub fn of(
+        operations: &Operations<'_>,
+        level: Level,
+        budget: &Budget<'_>,
+    ) -> Result<Known, NotConfirmed> {
         let sessions = Sessions::of(operations);
         let rw_sets = ReadWriteSets::of(operations, budget)?.ok_or(Why::NoMethod(level))?;
         let session_of = |id: OpId| operations.history.op(id).session.0 as usize;
@@ -57,7 +63,8 @@ impl Known {
     fn last_writes(&self, of: OpId, cell: Cell) -> impl Iterator<Item = OpId> {
         self.causes[of.at()].iter().enumerate().filter_map(move |(session, count)| {
             let writers = self.writers.get(&(cell, session))?;
-            let known = writers.partition_point(|write| self.sessions.positions[write.at()] < *count);
+            let known =
+                writers.partition_point(|write| self.sessions.positions[write.at()] < *count);
             known.checked_sub(1).map(|last| writers[last])
         })
     }
@@ -97,13 +104,16 @@ pub fn convergence(
             return Err(Flaw::Twice(*id).into());
         }
         budget.step(shown.len() as u64)?;
-        if let Some(of) = shown.iter().zip(&known.causes[id.at()]).position(|(shown, cause)| shown < cause) {
+        if let Some(of) =
+            shown.iter().zip(&known.causes[id.at()]).position(|(shown, cause)| shown < cause)
+        {
             let second = known.sessions.ops[of][shown[of] as usize];
             return Err(Flaw::OutOfOrder { first: *id, second, relation: Relation::Derived }.into());
         }
         shown[session] = known.sessions.positions[id.at()] + 1;
     }
-    if let Some(item) = operations.items.iter().find(|item| item.certain && positions[item.id.at()].is_none())
+    if let Some(item) =
+        operations.items.iter().find(|item| item.certain && positions[item.id.at()].is_none())
     {
         return Err(Flaw::Missing(item.id).into());
     }

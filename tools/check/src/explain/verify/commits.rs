@@ -1,10 +1,11 @@
 //! Verifies an order of commits by replaying it on simple maps.
 //!
-//! **Serializable:** each transaction runs alone on the state that the previous one left. **Snapshot isolation:** each
-//! transaction reads the state after a prefix of the order, together with its own writes. This prefix contains all
-//! earlier transactions that wrote the same keys (first committer wins). For the strong forms, the prefix must contain
-//! all transactions that returned before this one was called. For the strong session forms, it must contain the
-//! session's earlier transactions.
+//! **Serializable:** each transaction runs alone on the state that the previous one left.
+//! **Snapshot isolation:** each transaction reads the state after a prefix of the order, together
+//! with its own writes. This prefix contains all earlier transactions that wrote the same keys
+//! (first committer wins). For the strong forms, the prefix must contain all transactions that
+//! returned before this one was called. For the strong session forms, it must contain the session's
+//! earlier transactions.
 //!
 //! Source: Berenson et al. 1995 §4.2; Adya 1999 §4.3; Daudjee & Salem 2006 for the strong forms.
 
@@ -65,7 +66,8 @@ impl<'t> Commits<'t> {
     /// Adds the next commit.
     pub fn commit(&mut self, txn: &'t Txn<'t>) -> Result<(), Flaw> {
         let lowest = self.ordered(txn)?;
-        let lowest = if is_serial(self.level) { self.count } else { lowest.max(self.conflicts(txn)) };
+        let lowest =
+            if is_serial(self.level) { self.count } else { lowest.max(self.conflicts(txn)) };
         self.read(txn, lowest)?;
         self.write(txn);
         self.count += 1;
@@ -81,7 +83,8 @@ impl<'t> Commits<'t> {
         Ok(())
     }
 
-    /// The minimum number of commits that must precede the transaction because of the order that the level requires.
+    /// The minimum number of commits that must precede the transaction because of the order that
+    /// the level requires.
     fn ordered(&self, txn: &Txn<'_>) -> Result<usize, Flaw> {
         let mut lowest = 0;
         let before = self.sessions.get(&txn.op.session).filter(|_| is_by_session(self.level));
@@ -95,7 +98,11 @@ impl<'t> Commits<'t> {
         }
         if is_by_time(self.level) {
             if let Some((_, first)) = self.latest_call.filter(|(call, _)| txn.op.ret < *call) {
-                return Err(Flaw::OutOfOrder { first, second: txn.id, relation: Relation::RealTime });
+                return Err(Flaw::OutOfOrder {
+                    first,
+                    second: txn.id,
+                    relation: Relation::RealTime,
+                });
             }
             let before = self.returned.partition_point(|(ret, _)| *ret < txn.op.call);
             lowest = lowest.max(before.checked_sub(1).map_or(0, |last| self.returned[last].1));
@@ -103,9 +110,14 @@ impl<'t> Commits<'t> {
         Ok(lowest)
     }
 
-    /// The minimum number of commits that the transaction must have seen because they wrote the same keys.
+    /// The minimum number of commits that the transaction must have seen because they wrote the
+    /// same keys.
     fn conflicts(&self, txn: &Txn<'_>) -> usize {
-        let keys = txn.mops.iter().filter_map(|mop| mop.written()).filter_map(|(key, _)| self.keys.get(key));
+        let keys = txn
+            .mops
+            .iter()
+            .filter_map(|mop| mop.written())
+            .filter_map(|(key, _)| self.keys.get(key));
         keys.filter_map(|key| key.versions.last()).map(|(count, _)| *count).max().unwrap_or(0)
     }
 
@@ -129,7 +141,8 @@ impl<'t> Commits<'t> {
         if spans.is_empty() { Err(Flaw::Illegal(txn.id)) } else { Ok(()) }
     }
 
-    /// After how many commits `key` has the value `seen` for a transaction that has written `mine`. `None` if never.
+    /// After how many commits `key` has the value `seen` for a transaction that has written `mine`.
+    /// `None` if never.
     fn spans(&self, key: &Value, seen: &Value, mine: &[&Value]) -> Option<Vec<Span>> {
         let nothing = Key::default();
         let known = self.keys.get(key).unwrap_or(&nothing);
@@ -164,7 +177,8 @@ impl Key<'_> {
     fn list_span(&self, seen: &[Value], mine: &[&Value], count: usize) -> Option<Span> {
         let base = seen.len().checked_sub(mine.len())?;
         let is_mine = seen[base..].iter().eq(mine.iter().copied());
-        let is_prefix = base <= self.list.len() && seen[..base].iter().eq(self.list[..base].iter().copied());
+        let is_prefix =
+            base <= self.list.len() && seen[..base].iter().eq(self.list[..base].iter().copied());
         (is_mine && is_prefix).then_some(())?;
         let at = self.versions.partition_point(|(_, len)| *len < base);
         let (from, next) = match base {
@@ -208,14 +222,19 @@ fn both(first: &[Span], second: &[Span]) -> Vec<Span> {
 
 /// Whether transactions run one after another.
 pub fn is_serial(level: Level) -> bool {
-    matches!(level, Level::Serializable | Level::StrongSessionSerializable | Level::StrictSerializable)
+    matches!(
+        level,
+        Level::Serializable | Level::StrongSessionSerializable | Level::StrictSerializable
+    )
 }
 
 /// Whether each transaction reads a snapshot.
 pub fn is_snapshot(level: Level) -> bool {
     matches!(
         level,
-        Level::SnapshotIsolation | Level::StrongSessionSnapshotIsolation | Level::StrongSnapshotIsolation
+        Level::SnapshotIsolation
+            | Level::StrongSessionSnapshotIsolation
+            | Level::StrongSnapshotIsolation
     )
 }
 

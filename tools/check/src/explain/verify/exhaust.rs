@@ -1,8 +1,8 @@
 //! Tries every order, for histories that are small enough.
 //!
-//! **Idea.** Place one operation after another, try all possible next ones, and backtrack if none fits. There is no
-//! memoization, no heuristic and no shortcut. The only code that is shared with the checkers is the sequential
-//! specification.
+//! **Idea.** Place one operation after another, try all possible next ones, and backtrack if none
+//! fits. There is no memoization, no heuristic and no shortcut. The only code that is shared with
+//! the checkers is the sequential specification.
 
 use super::operations::Operations;
 use super::{NotConfirmed, Why};
@@ -28,7 +28,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// `precedes(a, b)` says whether `a` must come before `b`. `is_required(a)` says whether `a` must be included.
+    /// `precedes(a, b)` says whether `a` must come before `b`. `is_required(a)` says whether `a`
+    /// must be included.
     ///
     /// # Errors
     /// If there are too many operations.
@@ -47,11 +48,16 @@ impl Shape {
         Ok(Shape { before, required: bits(&is_required) })
     }
 
-    /// Whether there is an order of all required operations, and possibly others, that can be appended to `start`.
+    /// Whether there is an order of all required operations, and possibly others, that can be
+    /// appended to `start`.
     ///
     /// # Errors
     /// If there are too many orders.
-    pub fn some_order<G: Appendable>(&self, start: &G, budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
+    pub fn some_order<G: Appendable>(
+        &self,
+        start: &G,
+        budget: &Budget<'_>,
+    ) -> Result<bool, NotConfirmed> {
         let mut tries = 0;
         self.place(0, start, &mut tries, budget)
     }
@@ -85,8 +91,8 @@ impl Shape {
     }
 }
 
-/// Whether an order of `ops` that respects `precedes` is legal. With `observer`, only the results of this session
-/// count, and only its operations are required.
+/// Whether an order of `ops` that respects `precedes` is legal. With `observer`, only the results
+/// of this session count, and only its operations are required.
 pub fn some_order_of_objects(
     operations: &Operations<'_>,
     ops: &[OpId],

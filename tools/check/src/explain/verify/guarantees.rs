@@ -1,8 +1,8 @@
 //! Verifies the four session guarantees. Each session has its own order of all writes.
 //!
-//! **Idea.** An operation sees the writes that it read and those that the guarantee requires, and no others, because
-//! seeing more only adds conditions. For each object that it reads, it must return the last visible write in its
-//! session's order.
+//! **Idea.** An operation sees the writes that it read and those that the guarantee requires, and
+//! no others, because seeing more only adds conditions. For each object that it reads, it must
+//! return the last visible write in its session's order.
 //!
 //! | guarantee | an operation also sees | the order respects |
 //! |---|---|---|
@@ -57,13 +57,15 @@ impl<'o, 'h> Guarantees<'o, 'h> {
     pub fn views(&self, views: &[View], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let mut has_view = vec![false; self.sessions.ops.len()];
         for view in views {
-            let slot = has_view.get_mut(view.session.0 as usize).ok_or(Flaw::WrongForm(self.level))?;
+            let slot =
+                has_view.get_mut(view.session.0 as usize).ok_or(Flaw::WrongForm(self.level))?;
             if view.op.is_some() || std::mem::replace(slot, true) {
                 return Err(Flaw::WrongForm(self.level).into());
             }
             self.view(view.session, &view.order, budget)?;
         }
-        let missing = has_view.iter().zip(&self.sessions.ops).find(|(has, ops)| !**has && !ops.is_empty());
+        let missing =
+            has_view.iter().zip(&self.sessions.ops).find(|(has, ops)| !**has && !ops.is_empty());
         missing.map_or(Ok(()), |(_, ops)| Err(Flaw::Missing(ops[0]).into()))
     }
 
@@ -71,7 +73,12 @@ impl<'o, 'h> Guarantees<'o, 'h> {
     ///
     /// # Errors
     /// If it does not, or if the budget is exhausted.
-    pub fn view(&self, session: SessionId, order: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+    pub fn view(
+        &self,
+        session: SessionId,
+        order: &[OpId],
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         let positions = self.positions(order)?;
         self.keeps_order(session, order, &positions, budget)?;
         let mut seen: FxHashSet<OpId> = FxHashSet::default();
@@ -87,11 +94,14 @@ impl<'o, 'h> Guarantees<'o, 'h> {
                 let own = reads.iter().filter_map(|(_, source)| source.as_ref());
                 budget.step((seen.len() + reads.len()) as u64)?;
                 let newest = seen.iter().chain(own).filter(|write| self.writes(**write, *cell));
-                let newest =
-                    newest.filter(|write| **write != *id).filter_map(|write| positions[write.at()]).max();
+                let newest = newest
+                    .filter(|write| **write != *id)
+                    .filter_map(|write| positions[write.at()])
+                    .max();
                 let is_own_later = source.is_some_and(|from| {
                     let of = self.operations.history.op(from).session;
-                    of == session && self.sessions.positions[from.at()] >= self.sessions.positions[id.at()]
+                    of == session
+                        && self.sessions.positions[from.at()] >= self.sessions.positions[id.at()]
                 });
                 if newest != source.and_then(|from| positions[from.at()]) || is_own_later {
                     return Err(Flaw::Illegal(*id).into());
@@ -123,8 +133,9 @@ impl<'o, 'h> Guarantees<'o, 'h> {
             }
         }
         let mut items = self.operations.items.iter();
-        let missing = items
-            .find(|item| !self.rw_sets.writes[item.id.at()].is_empty() && positions[item.id.at()].is_none());
+        let missing = items.find(|item| {
+            !self.rw_sets.writes[item.id.at()].is_empty() && positions[item.id.at()].is_none()
+        });
         missing.map_or(Ok(positions), |item| Err(Flaw::Missing(item.id)))
     }
 
@@ -143,7 +154,9 @@ impl<'o, 'h> Guarantees<'o, 'h> {
             budget.step(1)?;
             let is_own = self.level == Level::ReadYourWrites && of == session.0 as usize;
             if is_own || self.level == Level::MonotonicWrites {
-                if let Some(first) = last[of].filter(|last| self.sessions.positions[last.at()] > position) {
+                if let Some(first) =
+                    last[of].filter(|last| self.sessions.positions[last.at()] > position)
+                {
                     let relation = Relation::Session;
                     return Err(Flaw::OutOfOrder { first, second: *id, relation }.into());
                 }
@@ -159,9 +172,15 @@ impl<'o, 'h> Guarantees<'o, 'h> {
                 let sources = self.rw_sets.reads[id.at()].iter().filter_map(|(_, source)| *source);
                 newest = newest.into_iter().chain(sources).max_by_key(|from| positions[from.at()]);
                 if let Some(second) = newest.filter(|from| {
-                    !self.rw_sets.writes[id.at()].is_empty() && positions[from.at()] > positions[id.at()]
+                    !self.rw_sets.writes[id.at()].is_empty()
+                        && positions[from.at()] > positions[id.at()]
                 }) {
-                    return Err(Flaw::OutOfOrder { first: *id, second, relation: Relation::WriteRead }.into());
+                    return Err(Flaw::OutOfOrder {
+                        first: *id,
+                        second,
+                        relation: Relation::WriteRead,
+                    }
+                    .into());
                 }
             }
         }
@@ -169,7 +188,11 @@ impl<'o, 'h> Guarantees<'o, 'h> {
     }
 
     /// All writes that are visible to an operation that sees `sources`.
-    fn closure(&self, sources: Vec<OpId>, budget: &Budget<'_>) -> Result<FxHashSet<OpId>, NotConfirmed> {
+    fn closure(
+        &self,
+        sources: Vec<OpId>,
+        budget: &Budget<'_>,
+    ) -> Result<FxHashSet<OpId>, NotConfirmed> {
         let mut seen = FxHashSet::default();
         let mut next = sources;
         // For each session, how many of its operations were followed.
@@ -184,9 +207,13 @@ impl<'o, 'h> Guarantees<'o, 'h> {
             for id in self.sessions.ops[of].iter().take(until).skip(followed[of]) {
                 budget.step(1)?;
                 match self.level {
-                    Level::MonotonicWrites if !self.rw_sets.writes[id.at()].is_empty() => next.push(*id),
+                    Level::MonotonicWrites if !self.rw_sets.writes[id.at()].is_empty() => {
+                        next.push(*id)
+                    }
                     Level::WritesFollowReads => {
-                        next.extend(self.rw_sets.reads[id.at()].iter().filter_map(|(_, source)| *source));
+                        next.extend(
+                            self.rw_sets.reads[id.at()].iter().filter_map(|(_, source)| *source),
+                        );
                     }
                     _ => {}
                 }

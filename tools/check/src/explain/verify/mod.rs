@@ -1,8 +1,9 @@
 //! Verifies results without trusting the checkers.
 //!
-//! **Idea.** Finding a proof is hard, but checking one is easy. An order of operations is replayed. For a cycle, each
-//! edge is verified with the history. For a small part without a valid order, all orders are tried. Each of these
-//! programs is deliberately simple, shares no code with the checkers, and can be reviewed on its own:
+//! **Idea.** Finding a proof is hard, but checking one is easy. An order of operations is replayed.
+//! For a cycle, each edge is verified with the history. For a small part without a valid order, all
+//! orders are tried. Each of these programs is deliberately simple, shares no code with the
+//! checkers, and can be reviewed on its own:
 //!
 //! | file | verifies |
 //! |---|---|
@@ -17,8 +18,9 @@
 //! | `objects.rs`, `txns.rs` | complete results, including the edges of cycles |
 //! | `exhaust.rs` | that there is no order, by trying all |
 //!
-//! **Invariant:** `Confirmed` depends only on the history, the sequential specification and the files above. Anything
-//! that they cannot verify is `Unconfirmed`, with the reason. Only a wrong certificate is a [`Flaw`].
+//! **Invariant:** `Confirmed` depends only on the history, the sequential specification and the
+//! files above. Anything that they cannot verify is `Unconfirmed`, with the reason. Only a wrong
+//! certificate is a [`Flaw`].
 
 mod causes;
 mod commits;
@@ -156,7 +158,8 @@ impl From<Result<(), NotConfirmed>> for Check {
     }
 }
 
-/// Verifies all results of a report. An implied result is as reliable as the result that it follows from.
+/// Verifies all results of a report. An implied result is as reliable as the result that it follows
+/// from.
 fn report(report: &Report, confirm: &dyn Fn(Level, &Verdict) -> Check) -> Vec<(Level, Check)> {
     let own: Vec<(Level, Check)> =
         report.levels.iter().map(|(level, verdict)| (*level, confirm(*level, verdict))).collect();

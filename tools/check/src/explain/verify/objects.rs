@@ -1,9 +1,9 @@
 //! Verifies results about operations on objects.
 //!
-//! **Idea.** The history shows which operations must come before others: by real time, by session order, and by values
-//! that only one operation wrote. A cycle of such edges proves a violation. All other proofs are verified by trying all
-//! orders of the named operations. The result applies to the whole history only if these operations do not depend on
-//! others ([`Keep::is_closed`]).
+//! **Idea.** The history shows which operations must come before others: by real time, by session
+//! order, and by values that only one operation wrote. A cycle of such edges proves a violation.
+//! All other proofs are verified by trying all orders of the named operations. The result applies
+//! to the whole history only if these operations do not depend on others ([`Keep::is_closed`]).
 
 use super::causes;
 use super::exhaust::{some_order_of_objects, some_order_passes};
@@ -42,7 +42,12 @@ impl<'h> Objects<'h> {
         self.confirm(level, verdict, budget).into()
     }
 
-    fn confirm(&self, level: Level, verdict: &Verdict, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+    fn confirm(
+        &self,
+        level: Level,
+        verdict: &Verdict,
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         if let Some(result) = implied(level, verdict) {
             return result;
         }
@@ -57,7 +62,9 @@ impl<'h> Objects<'h> {
             }
             Verdict::Holds(Witness::Views(views)) => views::views(&self.0, level, views, budget),
             // The argument itself is not checked. Instead, the level is decided again.
-            Verdict::Holds(Witness::Argument(_)) if level == Level::Causal => causes::causal(&self.0, budget),
+            Verdict::Holds(Witness::Argument(_)) if level == Level::Causal => {
+                causes::causal(&self.0, budget)
+            }
             Verdict::Holds(Witness::Argument(_) | Witness::Implied(_)) => Err(Why::Argument.into()),
             Verdict::Violated(violation) => self.violation(level, violation, budget),
         }
@@ -93,7 +100,9 @@ impl<'h> Objects<'h> {
                 stuck.order.iter().try_for_each(|op| self.0.known(*op))?;
                 self.exhaust(level, &violation.ops, budget)
             }
-            Refutation::Direct | Refutation::Implied(_) => self.exhaust(level, &violation.ops, budget),
+            Refutation::Direct | Refutation::Implied(_) => {
+                self.exhaust(level, &violation.ops, budget)
+            }
         }
     }
 
@@ -110,15 +119,20 @@ impl<'h> Objects<'h> {
             Relation::RealTime if self.0.history.order != Order::RealTime => {
                 return Err(Flaw::NoRealTime.into());
             }
-            Relation::RealTime if level != Level::Linearizable => return Err(Flaw::Permitted(level).into()),
+            Relation::RealTime if level != Level::Linearizable => {
+                return Err(Flaw::Permitted(level).into());
+            }
             Relation::RealTime => self.0.history.precedes(from, to),
-            Relation::WriteRead => return self.is_read_from(first, second).map_or_else(no_such_edge, Ok),
+            Relation::WriteRead => {
+                return self.is_read_from(first, second).map_or_else(no_such_edge, Ok);
+            }
             Relation::WriteWrite | Relation::ReadWrite | Relation::Derived => return Ok(false),
         };
         if has { Ok(true) } else { no_such_edge() }
     }
 
-    /// Whether `reader` read a value that only `writer` wrote. `None` if it read no value of `writer`.
+    /// Whether `reader` read a value that only `writer` wrote. `None` if it read no value of
+    /// `writer`.
     fn is_read_from(&self, writer: &Item, reader: &Item) -> Option<bool> {
         let mut wrote = Vec::new();
         let mut saw = Vec::new();
@@ -139,7 +153,8 @@ impl<'h> Objects<'h> {
                 _ => {}
             }
         }
-        let shared: Vec<_> = wrote.iter().filter_map(written).filter(|value| seen.contains(value)).collect();
+        let shared: Vec<_> =
+            wrote.iter().filter_map(written).filter(|value| seen.contains(value)).collect();
         if shared.is_empty() {
             return None;
         }
@@ -150,16 +165,20 @@ impl<'h> Objects<'h> {
             if !self.0.model.accesses(item.call, item.certain, &mut accesses) {
                 return Some(false);
             }
-            accesses.iter().filter_map(written).for_each(|value| *writers.entry(value).or_default() += 1);
+            accesses
+                .iter()
+                .filter_map(written)
+                .for_each(|value| *writers.entry(value).or_default() += 1);
         }
         Some(shared.iter().any(|value| writers[value] == 1))
     }
 
-    /// Checks that no order explains the operations, and that the rest of the history does not matter. For
-    /// linearizability, it is sufficient to consider the history until the last of them returned ([`History::until`]),
-    /// which contains fewer dependencies.
+    /// Checks that no order explains the operations, and that the rest of the history does not
+    /// matter. For linearizability, it is sufficient to consider the history until the last of them
+    /// returned ([`History::until`]), which contains fewer dependencies.
     fn exhaust(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
-        let returns = ops.iter().map(|op| self.0.history.op(*op).ret).filter(|ret| *ret != Point::NEVER);
+        let returns =
+            ops.iter().map(|op| self.0.history.op(*op).ret).filter(|ret| *ret != Point::NEVER);
         let (Level::Linearizable, Some(last)) = (level, returns.max()) else {
             return self.exhaust_closed(level, ops, budget);
         };
@@ -169,8 +188,14 @@ impl<'h> Objects<'h> {
         Objects::new(calls, &seen).exhaust_closed(level, &ops, budget)
     }
 
-    /// Like [`Self::exhaust`], for the whole history. Adds the operations that the given ones depend on.
-    fn exhaust_closed(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+    /// Like [`Self::exhaust`], for the whole history. Adds the operations that the given ones
+    /// depend on.
+    fn exhaust_closed(
+        &self,
+        level: Level,
+        ops: &[OpId],
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         let happened = |ops: &[OpId]| -> Vec<OpId> {
             ops.iter().copied().filter(|op| self.0.may_have_happened(*op)).collect()
         };
@@ -187,17 +212,28 @@ impl<'h> Objects<'h> {
     }
 
     /// Whether the level permits a history that consists of only these operations.
-    fn is_explained(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
+    fn is_explained(
+        &self,
+        level: Level,
+        ops: &[OpId],
+        budget: &Budget<'_>,
+    ) -> Result<bool, NotConfirmed> {
         let mut ops = ops.to_vec();
         ops.sort_unstable();
         ops.dedup();
         let history = &self.0.history.restrict(&ops);
-        let Ok(calls) = self.0.model.parse(history) else { return Err(Why::NoMethod(level).into()) };
+        let Ok(calls) = self.0.model.parse(history) else {
+            return Err(Why::NoMethod(level).into());
+        };
         let part = Operations::new(calls, history);
         let in_session = |a: OpId, b: OpId| history.op(a).session == history.op(b).session && a < b;
         let result = match level {
-            Level::Linearizable if history.order != Order::RealTime => return Err(Flaw::NoRealTime.into()),
-            Level::Linearizable => return some_order(&part, &|a, b| history.precedes(a, b), budget),
+            Level::Linearizable if history.order != Order::RealTime => {
+                return Err(Flaw::NoRealTime.into());
+            }
+            Level::Linearizable => {
+                return some_order(&part, &|a, b| history.precedes(a, b), budget);
+            }
             Level::Sequential => return some_order(&part, &in_session, budget),
             Level::Pram => return each_session(&part, &in_session, budget),
             Level::Causal => causes::causal(&part, budget),
@@ -227,7 +263,8 @@ fn some_order(
     some_order_of_objects(part, &ops, precedes, None, budget)
 }
 
-/// Whether each session has its own legal order, in which the results of other sessions do not count.
+/// Whether each session has its own legal order, in which the results of other sessions do not
+/// count.
 fn each_session(
     part: &Operations<'_>,
     precedes: &dyn Fn(OpId, OpId) -> bool,
@@ -248,9 +285,11 @@ fn each_session(
 /// Tries every order of all operations.
 fn converges(part: &Operations<'_>, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
     let ops: Vec<OpId> = part.items.iter().map(|item| item.id).collect();
-    let in_session = |a: OpId, b: OpId| part.history.op(a).session == part.history.op(b).session && a < b;
+    let in_session =
+        |a: OpId, b: OpId| part.history.op(a).session == part.history.op(b).session && a < b;
     let check = |order: &[OpId]| causes::convergence(part, order, budget);
-    // If a problem affects every order, such as values that do not determine the causes, it affects the first one.
+    // If a problem affects every order, such as values that do not determine the causes, it affects
+    // the first one.
     if let Err(NotConfirmed::Unconfirmed(why)) = check(&ops) {
         return Err(why.into());
     }
@@ -259,7 +298,11 @@ fn converges(part: &Operations<'_>, budget: &Budget<'_>) -> Result<(), NotConfir
 }
 
 /// Tries every order of all writes for each session.
-fn is_guaranteed(part: &Operations<'_>, level: Level, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+fn is_guaranteed(
+    part: &Operations<'_>,
+    level: Level,
+    budget: &Budget<'_>,
+) -> Result<(), NotConfirmed> {
     let guarantees = Guarantees::of(part, level, budget)?;
     let writes = guarantees.all_writes();
     for item in &part.items {
@@ -271,7 +314,8 @@ fn is_guaranteed(part: &Operations<'_>, level: Level, budget: &Budget<'_>) -> Re
     Ok(())
 }
 
-/// Whether the edges from a session's operations apply to all sessions. Only then does a cycle prove a violation.
+/// Whether the edges from a session's operations apply to all sessions. Only then does a cycle
+/// prove a violation.
 fn binds_all(level: Level) -> bool {
     use Level::{Causal, CausalConvergence, CausalMemory, Linearizable, Sequential};
     matches!(level, Linearizable | Sequential | CausalMemory | CausalConvergence | Causal)

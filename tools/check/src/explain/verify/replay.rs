@@ -9,8 +9,9 @@ use crate::model::Item;
 use crate::verdict::{Relation, Sequence};
 use rustc_hash::FxHashMap;
 
-/// Checks that the orders prove the level: every operation that certainly happened is in exactly one of them, all
-/// operations of an object are in the same one, real time or session order is respected, and every result is correct.
+/// Checks that the orders prove the level: every operation that certainly happened is in exactly
+/// one of them, all operations of an object are in the same one, real time or session order is
+/// respected, and every result is correct.
 pub fn orders(
     operations: &Operations<'_>,
     level: Level,
@@ -28,7 +29,8 @@ pub fn orders(
             if stands_in[id.at()].replace(number).is_some() {
                 return Err(Flaw::Twice(*id).into());
             }
-            // For linearizability, each object can have its own order. Other levels need a single one.
+            // For linearizability, each object can have its own order. Other levels need a single
+            // one.
             let scope = if level == Level::Linearizable { operations.object(item) } else { 0 };
             if *object_in.entry(scope).or_insert(number) != number {
                 return Err(Flaw::Apart(*id).into());
@@ -42,7 +44,8 @@ pub fn orders(
         }
         legal(operations, &sequence.ops, &|item| item.certain)?;
     }
-    let missing = operations.items.iter().find(|item| item.certain && stands_in[item.id.at()].is_none());
+    let missing =
+        operations.items.iter().find(|item| item.certain && stands_in[item.id.at()].is_none());
     missing.map_or(Ok(()), |item| Err(Flaw::Missing(item.id).into()))
 }
 
@@ -52,9 +55,12 @@ fn real_time(operations: &Operations<'_>, order: &[OpId]) -> Result<(), NotConfi
     for id in order {
         let item = operations.item(*id)?;
         if let Some(first) = latest.filter(|first| item.until < first.from) {
-            return Err(
-                Flaw::OutOfOrder { first: first.id, second: *id, relation: Relation::RealTime }.into()
-            );
+            return Err(Flaw::OutOfOrder {
+                first: first.id,
+                second: *id,
+                relation: Relation::RealTime,
+            }
+            .into());
         }
         if latest.is_none_or(|first| first.from < item.from) {
             latest = Some(item);
@@ -76,7 +82,8 @@ fn session_order(operations: &Operations<'_>, order: &[OpId]) -> Result<(), NotC
     Ok(())
 }
 
-/// Applies the operations to their objects in this order. `is_seen` selects the operations whose results count.
+/// Applies the operations to their objects in this order. `is_seen` selects the operations whose
+/// results count.
 pub fn legal(
     operations: &Operations<'_>,
     order: &[OpId],

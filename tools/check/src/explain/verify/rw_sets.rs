@@ -1,13 +1,13 @@
 //! Derives from values which write each operation read, and the causes of each operation.
 //!
-//! **Idea.** If each value of a register is written once, a read identifies its write. A set whose elements are added
-//! once is equivalent to one register per element. The causes of an operation are its session's earlier operations, the
-//! writes that it read, and their causes. One number per session describes them, because a cause includes all earlier
-//! operations of its session.
+//! **Idea.** If each value of a register is written once, a read identifies its write. A set whose
+//! elements are added once is equivalent to one register per element. The causes of an operation
+//! are its session's earlier operations, the writes that it read, and their causes. One number per
+//! session describes them, because a cause includes all earlier operations of its session.
 //!
-//! **Invariant:** there are facts only if all operations have known values, every write has the same effect in any
-//! state, and no value that was read has two writers. For such histories, these are the minimal causes in any execution
-//! (Bouajjani et al. 2017, §4).
+//! **Invariant:** there are facts only if all operations have known values, every write has the
+//! same effect in any state, and no value that was read has two writers. For such histories, these
+//! are the minimal causes in any execution (Bouajjani et al. 2017, §4).
 
 use super::operations::Operations;
 use super::{Flaw, NotConfirmed};
@@ -64,7 +64,8 @@ impl ReadWriteSets {
         let count = operations.history.ops.len();
         let mut writers: FxHashMap<(Cell, u32), Option<OpId>> = FxHashMap::default();
         let mut elements: FxHashMap<u32, Vec<u32>> = FxHashMap::default();
-        let mut rw_sets = ReadWriteSets { reads: vec![Vec::new(); count], writes: vec![Vec::new(); count] };
+        let mut rw_sets =
+            ReadWriteSets { reads: vec![Vec::new(); count], writes: vec![Vec::new(); count] };
         let mut found = Vec::with_capacity(operations.items.len());
         for item in &operations.items {
             let Some(accesses) = sure_accesses(operations, item) else { return Ok(None) };
@@ -91,7 +92,8 @@ impl ReadWriteSets {
                     Access::Read { object, value: None } => reads.push(((object, None), None)),
                     Access::Read { object, value: Some(value) } => {
                         let cell = (object, None);
-                        let Some(writer) = writers.get(&(cell, value)).ok_or(Flaw::Illegal(id))? else {
+                        let Some(writer) = writers.get(&(cell, value)).ok_or(Flaw::Illegal(id))?
+                        else {
                             return Ok(None);
                         };
                         reads.push((cell, Some(*writer)));
@@ -100,7 +102,8 @@ impl ReadWriteSets {
                         let seen: FxHashSet<u32> = values.iter().copied().collect();
                         let known = elements.get(&object).map_or(&[][..], Vec::as_slice);
                         budget.step(known.len() as u64 + 1)?;
-                        let is_known = |value: &u32| writers.contains_key(&((object, Some(*value)), *value));
+                        let is_known =
+                            |value: &u32| writers.contains_key(&((object, Some(*value)), *value));
                         if !seen.iter().all(is_known) {
                             return Err(Flaw::Illegal(id).into());
                         }
@@ -118,7 +121,11 @@ impl ReadWriteSets {
     }
 
     /// The causes of each operation. `None` if an operation is among its own causes.
-    pub fn causes(&self, sessions: &Sessions, session_of: &dyn Fn(OpId) -> usize) -> Option<Causes> {
+    pub fn causes(
+        &self,
+        sessions: &Sessions,
+        session_of: &dyn Fn(OpId) -> usize,
+    ) -> Option<Causes> {
         let mut causes: Causes = vec![Vec::new(); self.reads.len()];
         let mut done = vec![0_usize; sessions.ops.len()];
         let mut left: usize = sessions.ops.iter().map(Vec::len).sum();
@@ -151,7 +158,8 @@ impl ReadWriteSets {
     }
 }
 
-/// The reads and writes of an operation, if all are known and its writes do not depend on the state.
+/// The reads and writes of an operation, if all are known and its writes do not depend on the
+/// state.
 fn sure_accesses(operations: &Operations<'_>, item: &Item) -> Option<Vec<Access>> {
     let mut accesses = Vec::new();
     let mut blind = Vec::new();

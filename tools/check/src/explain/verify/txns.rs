@@ -1,10 +1,11 @@
 //! Verifies results about transactions, with the reads and writes from the history.
 //!
-//! **Idea.** An order of commits is replayed ([`Commits`]). Each edge of a cycle must follow from values. For a list,
-//! every read shows the order of its elements. For a register, a transaction that read one value and wrote another
-//! comes after the writer of the first one and before the transactions that read the second one. Snapshot isolation
-//! permits cycles with two consecutive read-write edges (Fekete et al. 2005), so such a cycle is no proof there. All
-//! other proofs are verified by trying all orders.
+//! **Idea.** An order of commits is replayed ([`Commits`]). Each edge of a cycle must follow from
+//! values. For a list, every read shows the order of its elements. For a register, a transaction
+//! that read one value and wrote another comes after the writer of the first one and before the
+//! transactions that read the second one. Snapshot isolation permits cycles with two consecutive
+//! read-write edges (Fekete et al. 2005), so such a cycle is no proof there. All other proofs are
+//! verified by trying all orders.
 
 use super::commits::{Commits, is_by_session, is_by_time, is_serial, is_snapshot};
 use super::exhaust::Shape;
@@ -60,7 +61,12 @@ impl<'h> Txns<'h> {
         self.confirm(level, verdict, budget).into()
     }
 
-    fn confirm(&self, level: Level, verdict: &Verdict, budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+    fn confirm(
+        &self,
+        level: Level,
+        verdict: &Verdict,
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         if let Some(result) = implied(level, verdict) {
             return result;
         }
@@ -79,7 +85,12 @@ impl<'h> Txns<'h> {
         }
     }
 
-    fn order(&self, level: Level, sequences: &[Sequence], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
+    fn order(
+        &self,
+        level: Level,
+        sequences: &[Sequence],
+        budget: &Budget<'_>,
+    ) -> Result<(), NotConfirmed> {
         let [sequence] = sequences else { return Err(Flaw::WrongForm(level).into()) };
         budget.step(sequence.ops.len() as u64)?;
         let mut is_in = vec![false; self.history.ops.len()];
@@ -215,7 +226,9 @@ impl<'h> Txns<'h> {
         let mut shares_key = false;
         for mop in &from.mops {
             let Mop::Read(key, seen) = *mop else { continue };
-            if from.id != to.id && to.mops.iter().any(|mop| matches!(mop, Mop::Append(k, _) if *k == key)) {
+            if from.id != to.id
+                && to.mops.iter().any(|mop| matches!(mop, Mop::Append(k, _) if *k == key))
+            {
                 shares_key = true;
                 if lacks(seen, key, to) && self.has_happened(to) {
                     return Ok(Some(true));
@@ -236,7 +249,8 @@ impl<'h> Txns<'h> {
                 continue;
             };
             let Some(writer) = self.only_writer(key, value) else { continue };
-            let in_order = writer.id != to.id && self.is_before(level, writer, to) && is_certain(to);
+            let in_order =
+                writer.id != to.id && self.is_before(level, writer, to) && is_certain(to);
             if in_order || self.comes_later(key, value, to, budget)? {
                 return Ok(Some(true));
             }
@@ -244,8 +258,8 @@ impl<'h> Txns<'h> {
         Ok(if shares_key { None } else { Some(false) })
     }
 
-    /// Whether `to` wrote `key` after `value` had been written. This follows from a list that contains both, or from a
-    /// chain of transactions that each read and wrote the key.
+    /// Whether `to` wrote `key` after `value` had been written. This follows from a list that
+    /// contains both, or from a chain of transactions that each read and wrote the key.
     fn comes_later(
         &self,
         key: &'h Value,
@@ -262,16 +276,21 @@ impl<'h> Txns<'h> {
             if self.only_writer(key, value).is_none() {
                 continue;
             }
-            for reader in readers.iter().map(|at| &self.txns[*at as usize]).filter(|txn| is_certain(txn)) {
+            for reader in
+                readers.iter().map(|at| &self.txns[*at as usize]).filter(|txn| is_certain(txn))
+            {
                 for mop in &reader.mops {
                     let Mop::Read(k, seen) = *mop else { continue };
                     if k != key {
                         continue;
                     }
                     let Value::List(elements) = seen else { continue };
-                    let Some(at) = elements.iter().position(|element| element == value) else { continue };
+                    let Some(at) = elements.iter().position(|element| element == value) else {
+                        continue;
+                    };
                     let is_later = |later: &Value| to.wrote(key, later) && self.is_only(key, later);
-                    // If a list contains one element but not the other, the other was appended later.
+                    // If a list contains one element but not the other, the other was appended
+                    // later.
                     if elements[at + 1..].iter().any(is_later)
                         || (lacks(seen, key, to) && self.has_happened(to))
                     {
@@ -286,14 +305,15 @@ impl<'h> Txns<'h> {
                     return Ok(true);
                 }
                 let last = reader.last_writes().into_iter().find(|(k, _)| *k == key);
-                reached.extend(last.map(|(_, value)| value).filter(|value| !reached.contains(value)));
+                reached
+                    .extend(last.map(|(_, value)| value).filter(|value| !reached.contains(value)));
             }
         }
         Ok(false)
     }
 
-    /// Checks that no order explains these transactions, and that the rest of the history does not matter. Adds the
-    /// transactions that they depend on.
+    /// Checks that no order explains these transactions, and that the rest of the history does not
+    /// matter. Adds the transactions that they depend on.
     fn exhaust(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<(), NotConfirmed> {
         let named = ops.iter().filter_map(|op| self.txn(*op).ok());
         if named.filter(|txn| txn.is_certain()).any(|txn| txn.contradicts_itself()) {
@@ -311,7 +331,12 @@ impl<'h> Txns<'h> {
     }
 
     /// Whether there is an order that explains these transactions.
-    fn some_order(&self, level: Level, ops: &[OpId], budget: &Budget<'_>) -> Result<bool, NotConfirmed> {
+    fn some_order(
+        &self,
+        level: Level,
+        ops: &[OpId],
+        budget: &Budget<'_>,
+    ) -> Result<bool, NotConfirmed> {
         let txns: Vec<Txn<'h>> = ops
             .iter()
             .filter_map(|op| self.txn(*op).ok())
@@ -350,12 +375,13 @@ impl<'h> Txns<'h> {
         self.only_writer(key, value).is_some()
     }
 
-    /// Whether the transaction certainly committed, because of its result or because another transaction read its
-    /// writes.
+    /// Whether the transaction certainly committed, because of its result or because another
+    /// transaction read its writes.
     fn has_happened(&self, txn: &Txn<'_>) -> bool {
         let was_read = |(key, value): (&Value, &Value)| {
             let readers = self.readers.get(key).into_iter().flatten();
-            let mut readers = readers.map(|at| &self.txns[*at as usize]).filter(|reader| reader.id != txn.id);
+            let mut readers =
+                readers.map(|at| &self.txns[*at as usize]).filter(|reader| reader.id != txn.id);
             self.is_only(key, value)
                 && readers.any(|reader| {
                     reader.is_certain()

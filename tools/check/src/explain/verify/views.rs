@@ -1,14 +1,16 @@
 //! Verifies one order of operations per session.
 //!
-//! **Idea.** A view contains the operations of its session with their results, and those of other sessions with only
-//! their effects. If the view omits an operation of another session but contains a later one of that session, the
-//! omitted operation is inserted immediately before the later one. So the view contains a prefix of each session.
-//! Operations that are omitted at the end can follow the session's last operation, where they are not observed.
+//! **Idea.** A view contains the operations of its session with their results, and those of other
+//! sessions with only their effects. If the view omits an operation of another session but contains
+//! a later one of that session, the omitted operation is inserted immediately before the later one.
+//! So the view contains a prefix of each session. Operations that are omitted at the end can follow
+//! the session's last operation, where they are not observed.
 //!
-//! Causal memory also requires that a view contains the causes of an operation before it. The causes of an operation
-//! are everything that its own session's view contains before it, so the views define the causal order. For registers
-//! with unique values, a smaller set of causes is sufficient: the session's earlier operations, the writes that they
-//! read, and their causes (Ahamad et al. 1995).
+//! Causal memory also requires that a view contains the causes of an operation before it. The
+//! causes of an operation are everything that its own session's view contains before it, so the
+//! views define the causal order. For registers with unique values, a smaller set of causes is
+//! sufficient: the session's earlier operations, the writes that they read, and their causes
+//! (Ahamad et al. 1995).
 
 use super::operations::Operations;
 use super::replay::legal;
@@ -102,7 +104,11 @@ impl Sessions {
     }
 
     /// The causes of each operation are everything that its session's view contains before it.
-    fn causes_by_views(&self, operations: &Operations<'_>, views: &[Vec<OpId>]) -> Result<Causes, Flaw> {
+    fn causes_by_views(
+        &self,
+        operations: &Operations<'_>,
+        views: &[Vec<OpId>],
+    ) -> Result<Causes, Flaw> {
         let mut causes = vec![Vec::new(); operations.history.ops.len()];
         for (session, view) in views.iter().enumerate() {
             let mut shown = vec![0; self.ops.len()];
@@ -129,7 +135,8 @@ impl Sessions {
             let mut shown = vec![0; self.ops.len()];
             budget.step((view.len() * self.ops.len()) as u64)?;
             for id in view {
-                let wanting = shown.iter().zip(&causes[id.at()]).position(|(shown, cause)| shown < cause);
+                let wanting =
+                    shown.iter().zip(&causes[id.at()]).position(|(shown, cause)| shown < cause);
                 if let Some(of) = wanting {
                     let second = self.ops[of][shown[of] as usize];
                     let relation = Relation::Derived;

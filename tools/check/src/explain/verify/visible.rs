@@ -1,12 +1,14 @@
-//! Verifies an order of commits for the levels without snapshots: read committed, read atomic, transactional causal
-//! consistency.
+//! Verifies an order of commits for the levels without snapshots: read committed, read atomic,
+//! transactional causal consistency.
 //!
-//! **Idea.** Each read identifies its version. The reader must not have seen any version that comes later in the commit
-//! order. For read committed, these are the versions of transactions from which it had already read. For read atomic,
-//! those of all transactions from which it reads. For transactional causal consistency, those of all its causes; there
-//! the commit order must also respect sessions.
+//! **Idea.** Each read identifies its version. The reader must not have seen any version that comes
+//! later in the commit order. For read committed, these are the versions of transactions from which
+//! it had already read. For read atomic, those of all transactions from which it reads. For
+//! transactional causal consistency, those of all its causes; there the commit order must also
+//! respect sessions.
 //!
-//! Source: Biswas & Enea 2019, Fig. 2. A list shows the order of its appends, and the commit order must agree with it.
+//! Source: Biswas & Enea 2019, Fig. 2. A list shows the order of its appends, and the commit order
+//! must agree with it.
 
 use super::exhaust::Appendable;
 use super::{Flaw, NotConfirmed, Why};
@@ -24,8 +26,8 @@ pub struct Visible<'t> {
     is_list: bool,
     count: usize,
     keys: FxHashMap<&'t Value, Key<'t>>,
-    /// For each commit, its session, its position there, and the number of transactions of each session among its
-    /// causes, including itself.
+    /// For each commit, its session, its position there, and the number of transactions of each
+    /// session among its causes, including itself.
     causes: Vec<(SessionId, u32, FxHashMap<SessionId, u32>)>,
     /// For each session, its last commit.
     last: FxHashMap<SessionId, (OpId, Point, usize)>,
@@ -41,7 +43,8 @@ struct Key<'t> {
     by_value: FxHashMap<&'t Value, usize>,
 }
 
-/// A read of another transaction's version: the key and the version number, or `None` for the initial one.
+/// A read of another transaction's version: the key and the version number, or `None` for the
+/// initial one.
 type Source<'t> = (&'t Value, Option<usize>);
 
 /// Whether this is one of the three levels.
@@ -53,7 +56,8 @@ impl<'t> Visible<'t> {
     /// Creates an empty order.
     ///
     /// # Errors
-    /// If two transactions wrote the same value to a register, because then a read does not identify its version.
+    /// If two transactions wrote the same value to a register, because then a read does not
+    /// identify its version.
     pub fn new(level: Level, txns: &'t [Txn<'t>]) -> Result<Self, NotConfirmed> {
         let is_list = is_list(txns);
         let mut writers: FxHashMap<(&Value, &Value), OpId> = FxHashMap::default();
@@ -88,7 +92,8 @@ impl<'t> Visible<'t> {
             }
         }
         for (at, source) in sources.iter().enumerate() {
-            let read_before = if self.level == Level::ReadCommitted { &sources[..at] } else { &sources[..] };
+            let read_before =
+                if self.level == Level::ReadCommitted { &sources[..at] } else { &sources[..] };
             if self.later_makers(source).any(|maker| match self.level {
                 Level::TransactionalCausal => {
                     let (of, position, _) = &self.causes[maker];
@@ -164,15 +169,17 @@ impl<'t> Visible<'t> {
 }
 
 impl Key<'_> {
-    /// The version that corresponds to a list without the reader's own elements. `None` if there is none. A transaction
-    /// that has appended reads its own new version, which contains all earlier elements.
+    /// The version that corresponds to a list without the reader's own elements. `None` if there is
+    /// none. A transaction that has appended reads its own new version, which contains all earlier
+    /// elements.
     fn list_version(&self, seen: &[Value], mine: &[&Value]) -> Option<Option<usize>> {
         let base = seen.len().checked_sub(mine.len())?;
         if !mine.is_empty() && base != self.list.len() {
             return None;
         }
         let is_mine = seen[base..].iter().eq(mine.iter().copied());
-        let is_prefix = base <= self.list.len() && seen[..base].iter().eq(self.list[..base].iter().copied());
+        let is_prefix =
+            base <= self.list.len() && seen[..base].iter().eq(self.list[..base].iter().copied());
         if !is_mine || !is_prefix {
             return None;
         }

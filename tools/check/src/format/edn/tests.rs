@@ -142,7 +142,10 @@ fn errors_name_the_position_and_what_was_expected() {
         (": a", "0: found `:`, expected a keyword"),
         ("# a", "0: found `#`, expected a tag"),
         ("\"\\x\"", "1: found `\\\\x\\\"`, expected an escape such as \\n, \\\" or \\u00e9"),
-        ("\"\\ud83d\"", "1: found `\\\\ud83d\\\"`, expected an escape such as \\n, \\\" or \\u00e9"),
+        (
+            "\"\\ud83d\"",
+            "1: found `\\\\ud83d\\\"`, expected an escape such as \\n, \\\" or \\u00e9",
+        ),
         ("#a [1 )", "6: found `)`, expected another bracket or a value"),
         ("1 2", "more at 2"),
         (&*deep, "64: values are nested more than 64 deep"),

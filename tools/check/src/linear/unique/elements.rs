@@ -2,15 +2,17 @@
 //!
 //! **Problem.** Which additions had happened at each read, and in which order?
 //!
-//! **Idea.** Sorted by size, each read must contain the previous one (for a list: start with it). The *level* of an
-//! element is the size of the smallest read that contains it; in a list, it is the position. In every execution, an
-//! addition comes before the reads whose size is at least its level, and after all smaller reads. Reads of different
-//! sizes come in order of size. Elements that no read contains come last. Real time must never point from a level to a
-//! lower one. A single pass checks this by remembering the latest call so far. Within a level, the order of calls
-//! decides.
+//! **Idea.** Sorted by size, each read must contain the previous one (for a list: start with it).
+//! The *level* of an element is the size of the smallest read that contains it; in a list, it is
+//! the position. In every execution, an addition comes before the reads whose size is at least its
+//! level, and after all smaller reads. Reads of different sizes come in order of size. Elements
+//! that no read contains come last. Real time must never point from a level to a lower one. A
+//! single pass checks this by remembering the latest call so far. Within a level, the order of
+//! calls decides.
 //!
-//! **Why this is sufficient.** All these orders are necessary, because there is a read between two additions of
-//! different levels. If real time agrees with them, executing the levels one after another is a valid execution.
+//! **Why this is sufficient.** All these orders are necessary, because there is a read between two
+//! additions of different levels. If real time agrees with them, executing the levels one after
+//! another is a valid execution.
 //!
 //! Source: Lee & Mathur 2024 for sets. Deviation: reads return all elements instead of one.
 
@@ -74,7 +76,9 @@ fn run(blame: &ViolationBuilder<'_>, budget: &Budget<'_>) -> Decided {
     for level in order.chunk_by(|a, b| a.0 == b.0) {
         budget.step(level.len() as u64)?;
         if let Some(before) = latest {
-            let early = level.iter().find(|(_, at)| events[*at as usize].precedes(&events[before as usize]));
+            let early = level
+                .iter()
+                .find(|(_, at)| events[*at as usize].precedes(&events[before as usize]));
             if let Some((_, at)) = early {
                 return Ok(Err(blame.backward(before, *at, &ranks)));
             }
@@ -102,8 +106,11 @@ fn ranks(
         }
         let mut old = before.iter().peekable();
         for (position, value) in read.values.iter().enumerate() {
-            let is_old =
-                if blame.ordered { position < before.len() } else { old.next_if_eq(&value).is_some() };
+            let is_old = if blame.ordered {
+                position < before.len()
+            } else {
+                old.next_if_eq(&value).is_some()
+            };
             if is_old {
                 continue;
             }

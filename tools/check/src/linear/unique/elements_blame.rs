@@ -53,12 +53,22 @@ impl<'e> ViolationBuilder<'e> {
 
     pub fn never_added(&self, read: &Read<'_>) -> Box<Violation> {
         let reason = "It saw an element that no operation added.";
-        violation("read of a value that was never written", [self.at(read.event)], reason, Refutation::Direct)
+        violation(
+            "read of a value that was never written",
+            [self.at(read.event)],
+            reason,
+            Refutation::Direct,
+        )
     }
 
     pub fn duplicate(&self, read: &Read<'_>, add: u32) -> Box<Violation> {
         let reason = "It saw an element twice, which was added once.";
-        violation("duplicate element", [self.at(add), self.at(read.event)], reason, Refutation::Direct)
+        violation(
+            "duplicate element",
+            [self.at(add), self.at(read.event)],
+            reason,
+            Refutation::Direct,
+        )
     }
 
     /// The smaller read is not part of the larger one.
@@ -81,7 +91,8 @@ impl<'e> ViolationBuilder<'e> {
             let reader = if self.add_of(mine).is_none() { small } else { large };
             return Some(self.never_added(reader));
         };
-        let edges = vec![saw(mine, first), missed(first, other), saw(other, second), missed(second, mine)];
+        let edges =
+            vec![saw(mine, first), missed(first, other), saw(other, second), missed(second, mine)];
         let reason = "Of two reads each saw an element that the other one missed.";
         let events = [mine, other, first, second];
         Some(violation("long fork", events, reason, Refutation::Cycle(edges)))
@@ -94,7 +105,8 @@ impl<'e> ViolationBuilder<'e> {
         let time = by_time(last, first);
         match (first.action, last.action) {
             (Action::Add(_), Action::Saw(_)) => {
-                let reason = "It had seen an element before the addition of that element was called.";
+                let reason =
+                    "It had seen an element before the addition of that element was called.";
                 let cycle = Refutation::Cycle(vec![time, saw(first, last)]);
                 violation("read from the future", [first, last], reason, cycle)
             }
@@ -113,9 +125,13 @@ impl<'e> ViolationBuilder<'e> {
             (Action::Saw(_), _) => {
                 let is_lost = ranks[later as usize] == UNSEEN;
                 let anomaly = if is_lost { "lost element" } else { "stale read" };
-                let reason =
-                    "It did not see an element whose addition had returned before the read was called.";
-                violation(anomaly, [first, last], reason, Refutation::Cycle(vec![time, missed(first, last)]))
+                let reason = "It did not see an element whose addition had returned before the read was called.";
+                violation(
+                    anomaly,
+                    [first, last],
+                    reason,
+                    Refutation::Cycle(vec![time, missed(first, last)]),
+                )
             }
             _ => self.reordered(first, last, ranks[earlier as usize]),
         }
@@ -127,7 +143,8 @@ impl<'e> ViolationBuilder<'e> {
         read.expect("every read event is among the reads").values
     }
 
-    /// `last` had returned before `first` was called, but a read contains only `first`, or `first` before `last`.
+    /// `last` had returned before `first` was called, but a read contains only `first`, or `first`
+    /// before `last`.
     fn reordered(&self, first: &Event, last: &Event, rank: u32) -> Box<Violation> {
         let position = self.reads.partition_point(|read| 2 * (read.values.len() as u32) < rank);
         let read = &self.reads[position];

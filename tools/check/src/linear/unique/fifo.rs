@@ -1,26 +1,30 @@
 //! A queue with distinct values.
 //!
-//! **Problem.** Find an order in which values were added. They must have been removed in the same order.
+//! **Problem.** Find an order in which values were added. They must have been removed in the same
+//! order.
 //!
-//! **Idea.** Value `x` must come before `y` if its insertion returned before that of `y` was called, or if its removal
-//! returned before that of `y` was called. Both relations are interval orders. An operation that found the queue empty
-//! gets a time at which it can have been empty ([`super::presence`]), and is treated as a value that is added and
-//! removed at exactly this time. Repeatedly take any value that no other remaining value must precede. Then give each
-//! operation the earliest time that its interval and the previous operations permit.
+//! **Idea.** Value `x` must come before `y` if its insertion returned before that of `y` was
+//! called, or if its removal returned before that of `y` was called. Both relations are interval
+//! orders. An operation that found the queue empty gets a time at which it can have been empty
+//! ([`super::presence`]), and is treated as a value that is added and removed at exactly this time.
+//! Repeatedly take any value that no other remaining value must precede. Then give each operation
+//! the earliest time that its interval and the previous operations permit.
 //!
-//! **Why this is sufficient.** Let an insertion return no later than its removal, and let a removal be called no
-//! earlier than its insertion. In an interval order, `a < b` and `c < d` imply `a < d` or `c < b`. So every cycle in
-//! the union of the two orders contains a cycle of two values with one step in each order. Nothing else can stop the
-//! algorithm. The earliest times respect all deadlines: an operation could miss its deadline only because of an
-//! operation that must precede it and that was called after it had returned. If both are insertions, or both are
-//! removals, or if a removal had returned before an insertion was called, their values are in the opposite order. If an
-//! insertion `e` had returned before a removal `d` was called, only an empty queue between `d` and `e` can force `d` to
-//! be first, at a time `t` with `d ≤ t ≤ e`.
+//! **Why this is sufficient.** Let an insertion return no later than its removal, and let a removal
+//! be called no earlier than its insertion. In an interval order, `a < b` and `c < d` imply `a < d`
+//! or `c < b`. So every cycle in the union of the two orders contains a cycle of two values with
+//! one step in each order. Nothing else can stop the algorithm. The earliest times respect all
+//! deadlines: an operation could miss its deadline only because of an operation that must precede
+//! it and that was called after it had returned. If both are insertions, or both are removals, or
+//! if a removal had returned before an insertion was called, their values are in the opposite
+//! order. If an insertion `e` had returned before a removal `d` was called, only an empty queue
+//! between `d` and `e` can force `d` to be first, at a time `t` with `d ≤ t ≤ e`.
 //!
 //! A value that was never removed counts as removed after everything else.
 //!
-//! Source: Henzinger, Sezgin & Vafeiadis, CONCUR 2013 (the four possible violations); Lee & Mathur 2024 (removing
-//! values one by one). Deviation: the times at which the queue is empty are determined first.
+//! Source: Henzinger, Sezgin & Vafeiadis, CONCUR 2013 (the four possible violations); Lee & Mathur
+//! 2024 (removing values one by one). Deviation: the times at which the queue is empty are
+//! determined first.
 
 use super::Decided;
 use super::blame::{by_time, edge, violation};
@@ -59,11 +63,15 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
 }
 
 /// The values in an order that respects both relations, or two values that must precede each other.
-fn take_all(values: &[Stored], budget: &Budget<'_>) -> Result<Result<Vec<u32>, [Stored; 2]>, Exhausted> {
+fn take_all(
+    values: &[Stored],
+    budget: &Budget<'_>,
+) -> Result<Result<Vec<u32>, [Stored; 2]>, Exhausted> {
     let insert_until = |value: &Stored| value.insert_until.min(value.remove_until);
     let remove_from = |value: &Stored| value.remove_from.max(value.insert_from);
     let sorted = |key: &dyn Fn(&Stored) -> u32| {
-        let mut keys: Vec<(u32, u32)> = values.iter().zip(0..).map(|(value, at)| (key(value), at)).collect();
+        let mut keys: Vec<(u32, u32)> =
+            values.iter().zip(0..).map(|(value, at)| (key(value), at)).collect();
         keys.sort_unstable();
         keys
     };

@@ -1,7 +1,7 @@
 //! Converts operations to flat records of their effects.
 //!
-//! **Invariant:** records are in the order of the items, by `from`. Records of operations with an unknown outcome
-//! contain only effects.
+//! **Invariant:** records are in the order of the items, by `from`. Records of operations with an
+//! unknown outcome contain only effects.
 
 use crate::history::{OpId, Point};
 use crate::model::{Access, ErasedModel, Item};
@@ -70,7 +70,8 @@ pub(super) struct Gathered {
     pub contents: Vec<Box<[u32]>>,
 }
 
-/// `None` if an operation does not contain enough information, or if the operations do not fit together.
+/// `None` if an operation does not contain enough information, or if the operations do not fit
+/// together.
 pub(super) fn gather(model: &dyn ErasedModel, items: &[Item]) -> Option<Gathered> {
     let mut events = Vec::with_capacity(items.len());
     let mut contents = Vec::new();
@@ -85,7 +86,10 @@ pub(super) fn gather(model: &dyn ErasedModel, items: &[Item]) -> Option<Gathered
         if accesses.is_empty() && !item.certain {
             continue;
         }
-        if accesses.iter().any(|access| *object.get_or_insert(object_of(access)) != object_of(access)) {
+        if accesses
+            .iter()
+            .any(|access| *object.get_or_insert(object_of(access)) != object_of(access))
+        {
             return None;
         }
         let (action, of) = action(&mut accesses, &mut contents)?;
@@ -95,7 +99,13 @@ pub(super) fn gather(model: &dyn ErasedModel, items: &[Item]) -> Option<Gathered
             return None;
         }
         let until = if item.until == Point::NEVER { NEVER } else { item.until.0 + 1 };
-        events.push(Event { id: item.id, from: item.from.0 + 1, until, certain: item.certain, action });
+        events.push(Event {
+            id: item.id,
+            from: item.from.0 + 1,
+            until,
+            certain: item.certain,
+            action,
+        });
     }
     Some(Gathered { family: family.unwrap_or(Family::Register), events, contents })
 }
@@ -124,7 +134,9 @@ fn action(accesses: &mut Vec<Access>, contents: &mut Vec<Box<[u32]>>) -> Option<
     Some(match access {
         Access::Read { value, .. } => (Action::Read(value.unwrap_or(INITIAL)), Family::Register),
         Access::Write { value, .. } => (Action::Write(value), Family::Register),
-        Access::Insert { value, priority, .. } => (Action::Insert { value, priority }, Family::Container),
+        Access::Insert { value, priority, .. } => {
+            (Action::Insert { value, priority }, Family::Container)
+        }
         Access::Remove { value, .. } => (Action::Remove(value), Family::Container),
         Access::Empty { .. } => (Action::Empty, Family::Container),
         Access::Add { value, .. } => (Action::Add(value), elements(None)),

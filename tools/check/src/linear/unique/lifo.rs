@@ -1,29 +1,32 @@
 //! A stack with distinct values.
 //!
-//! **Problem.** Values must be nested: if two values are on the stack at the same time, the later one leaves first.
+//! **Problem.** Values must be nested: if two values are on the stack at the same time, the later
+//! one leaves first.
 //!
-//! **Idea.** A value that is not certainly on the stack at any time ([`super::presence`]) can be pushed and popped
-//! immediately, anywhere. The spans of the other values form separate runs. The stack can be empty between runs, but
-//! not within one. So each run has a value at the bottom: its push can be the first operation of the run (it was called
-//! before the run starts), and its pop the last one (it returns after the run ends). Remove this value. The rest of the
-//! run consists of smaller runs.
+//! **Idea.** A value that is not certainly on the stack at any time ([`super::presence`]) can be
+//! pushed and popped immediately, anywhere. The spans of the other values form separate runs. The
+//! stack can be empty between runs, but not within one. So each run has a value at the bottom: its
+//! push can be the first operation of the run (it was called before the run starts), and its pop
+//! the last one (it returns after the run ends). Remove this value. The rest of the run consists of
+//! smaller runs.
 //!
-//! **Why this is sufficient.** *The stack can be empty between runs:* in an execution, none of the values that are on
-//! the stack at such a time is certainly there. Pop those whose pop was already called immediately before this time,
-//! from the top. Push the others immediately after it, from the bottom. Nothing else changes. *There is a value at the
-//! bottom:* all pushes of a run come before its end, all its pops come after its start, and the stack is not empty in
-//! between. So the value that is pushed first is popped last. *Any possible value can be at the bottom:* if an
-//! execution has another value at the bottom, move the operations of the chosen value around all others. An operation
-//! that would then come too early is delayed until the call of the chosen push, which is before the start of the run.
-//! The same applies at the end.
-//! The push goes to the start of the run, and the pop to its end.
+//! **Why this is sufficient.** *The stack can be empty between runs:* in an execution, none of the
+//! values that are on the stack at such a time is certainly there. Pop those whose pop was already
+//! called immediately before this time, from the top. Push the others immediately after it, from
+//! the bottom. Nothing else changes. *There is a value at the bottom:* all pushes of a run come
+//! before its end, all its pops come after its start, and the stack is not empty in between. So the
+//! value that is pushed first is popped last. *Any possible value can be at the bottom:* if an
+//! execution has another value at the bottom, move the operations of the chosen value around all
+//! others. An operation that would then come too early is delayed until the call of the chosen
+//! push, which is before the start of the run. The same applies at the end. The push goes to the
+//! start of the run, and the pop to its end.
 //!
-//! If runs are visited from left to right, each before its parts, their start times never decrease. So each value is
-//! added to a tree once, as soon as its push was called early enough. For each run, the tree gives the value whose pop
-//! returns last.
+//! If runs are visited from left to right, each before its parts, their start times never decrease.
+//! So each value is added to a tree once, as soon as its push was called early enough. For each
+//! run, the tree gives the value whose pop returns last.
 //!
-//! Source: Bouajjani, Emmi, Enea & Hamza, ICALP 2015; Lee & Mathur 2024. Deviation: runs instead of pairs of values,
-//! and both trees.
+//! Source: Bouajjani, Emmi, Enea & Hamza, ICALP 2015; Lee & Mathur 2024. Deviation: runs instead of
+//! pairs of values, and both trees.
 
 use super::Decided;
 use super::blame::{by_time, edge, violation};
@@ -42,7 +45,8 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
         Ok(placed) => placed,
         Err(violation) => return Ok(Err(violation)),
     };
-    let (long, short): (Vec<_>, Vec<_>) = values.into_iter().partition(|value| value.presence().is_some());
+    let (long, short): (Vec<_>, Vec<_>) =
+        values.into_iter().partition(|value| value.presence().is_some());
     let mut steps = match Runs::new(long).nest(budget)? {
         Ok(steps) => steps,
         Err(values) => return Ok(Err(crossed(&values, events))),
@@ -60,7 +64,8 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
 /// The values that are certainly on the stack at some time, by the start of their span.
 struct Runs {
     values: Vec<Stored>,
-    /// The endpoints of all spans, in ascending order. Cell `n` is between `points[n]` and `points[n + 1]`.
+    /// The endpoints of all spans, in ascending order. Cell `n` is between `points[n]` and
+    /// `points[n + 1]`.
     points: Vec<u32>,
     covers: Covers,
     /// The values that can be at the bottom now, with the times at which their pops return.
@@ -90,7 +95,8 @@ impl Runs {
         let mut by_call: Vec<u32> = (0..values.len() as u32).collect();
         sort_by_key(&mut by_call, &|value| values[value as usize].insert_from.into());
         let pops = Greatest::new(values.len());
-        let mut runs = Runs { covers: Covers::new(points.len()), values, points, pops, by_call, entered: 0 };
+        let mut runs =
+            Runs { covers: Covers::new(points.len()), values, points, pops, by_call, entered: 0 };
         for at in 0..runs.values.len() {
             let (low, high) = runs.cells(at);
             runs.covers.add(low, high, 1);
@@ -169,8 +175,8 @@ impl Runs {
     }
 }
 
-/// From the start of the first span to the end of the last one, at least one of these values is always on the stack,
-/// but none can be at the bottom.
+/// From the start of the first span to the end of the last one, at least one of these values is
+/// always on the stack, but none can be at the bottom.
 fn crossed(values: &[Stored], events: &[Event]) -> Box<Violation> {
     let event = |position: u32| &events[position as usize];
     let involved = values.iter().flat_map(|value| value.events(events));

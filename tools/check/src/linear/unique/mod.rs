@@ -1,11 +1,11 @@
 //! Linearizability in O(n log n), for histories with unique values.
 //!
-//! **Problem.** Deciding linearizability is NP-complete. It becomes easy if each value is written or inserted at most
-//! once, because then each result identifies the operation that it comes from.
+//! **Problem.** Deciding linearizability is NP-complete. It becomes easy if each value is written
+//! or inserted at most once, because then each result identifies the operation that it comes from.
 //!
-//! **Idea.** This module uses only the [`Access`](crate::model::Access)es of operations. It collects them, detects the
-//! kind of object, and calls the method for it. Each method either builds an order, or finds a few operations that have
-//! no valid order on their own.
+//! **Idea.** This module uses only the [`Access`](crate::model::Access)es of operations. It
+//! collects them, detects the kind of object, and calls the method for it. Each method either
+//! builds an order, or finds a few operations that have no valid order on their own.
 //!
 //! | objects | file | time |
 //! |---|---|---|
@@ -15,12 +15,13 @@
 //! | priority queue | `priority` | O(n log n) |
 //! | set and list that only grow | `elements` | O(n log n) plus the size of all reads |
 //!
-//! **Invariant:** a method that is not certain returns `None`, and a search decides. Operations of unknown outcome have
-//! only effects (a write, an insertion). If no operation observes the effect, they can be omitted, because none of
-//! these objects needs an effect that no operation observes.
+//! **Invariant:** a method that is not certain returns `None`, and a search decides. Operations of
+//! unknown outcome have only effects (a write, an insertion). If no operation observes the effect,
+//! they can be omitted, because none of these objects needs an effect that no operation observes.
 //!
-//! Source: Gibbons & Korach 1997 for the register; Henzinger, Sezgin & Vafeiadis, CONCUR 2013, Bouajjani, Emmi, Enea &
-//! Hamza, ICALP 2015 and CONCUR 2017, and Lee & Mathur 2024 for the others. Each file describes its deviations.
+//! Source: Gibbons & Korach 1997 for the register; Henzinger, Sezgin & Vafeiadis, CONCUR 2013,
+//! Bouajjani, Emmi, Enea & Hamza, ICALP 2015 and CONCUR 2017, and Lee & Mathur 2024 for the others.
+//! Each file describes its deviations.
 
 mod blame;
 mod elements;
@@ -44,7 +45,8 @@ use gather::{Family, gather};
 /// The result of a method that applies: an order, or the reason why there is none.
 type Decided = Result<Result<Vec<OpId>, Box<Violation>>, Exhausted>;
 
-/// Decides the linearizability of one object's operations, which are sorted by `from`. `None` if no method applies.
+/// Decides the linearizability of one object's operations, which are sorted by `from`. `None` if no
+/// method applies.
 pub fn decide(model: &dyn ErasedModel, items: &[Item], budget: &Budget<'_>) -> Option<Verdict> {
     debug_assert!(items.is_sorted_by_key(|item| item.from));
     let gathered = gather(model, items)?;
@@ -53,7 +55,9 @@ pub fn decide(model: &dyn ErasedModel, items: &[Item], budget: &Budget<'_>) -> O
         (Family::Register, _) => register::decide(events, budget)?,
         (Family::Container, Discipline::Fifo) => stored::decide(events, 64, fifo::order, budget)?,
         (Family::Container, Discipline::Lifo) => stored::decide(events, 128, lifo::order, budget)?,
-        (Family::Container, Discipline::Priority) => stored::decide(events, 96, priority::order, budget)?,
+        (Family::Container, Discipline::Priority) => {
+            stored::decide(events, 96, priority::order, budget)?
+        }
         (Family::Elements { ordered: None | Some(false) }, Discipline::Set) => {
             elements::decide(events, &gathered.contents, false, budget)?
         }

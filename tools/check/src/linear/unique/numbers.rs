@@ -1,7 +1,8 @@
-//! A map from the numbers of values to positions: a table if the numbers are dense, otherwise a hash map.
+//! A map from the numbers of values to positions: a table if the numbers are dense, otherwise a
+//! hash map.
 //!
-//! All objects of a model share the numbers of values. So a single object can have few values with very different
-//! numbers.
+//! All objects of a model share the numbers of values. So a single object can have few values with
+//! very different numbers.
 
 use rustc_hash::FxHashMap;
 

@@ -1,9 +1,10 @@
 //! The times at which a container certainly has an element.
 //!
-//! **Idea.** A value is certainly present from the return of its insertion until the call of its removal. Outside of
-//! all these spans, the container can be empty: a value that is not certainly present at a time can be removed before
-//! it or inserted after it. Doing this for all such values at once preserves their order. So the container can have
-//! been empty at exactly these times, at all of them in the same execution.
+//! **Idea.** A value is certainly present from the return of its insertion until the call of its
+//! removal. Outside of all these spans, the container can be empty: a value that is not certainly
+//! present at a time can be removed before it or inserted after it. Doing this for all such values
+//! at once preserves their order. So the container can have been empty at exactly these times, at
+//! all of them in the same execution.
 //!
 //! **Invariant:** spans are open intervals, disjoint and in ascending order.
 
@@ -43,7 +44,8 @@ impl Presence {
     }
 }
 
-/// A few of these values, of which at least one is certainly present at each time from `from` to `until` (inclusive).
+/// A few of these values, of which at least one is certainly present at each time from `from` to
+/// `until` (inclusive).
 ///
 /// # Panics
 /// If the values together do not cover this range.
@@ -68,7 +70,8 @@ pub(super) fn cover<'v>(
                 best = Some((high, value));
             }
         }
-        let (high, value) = best.filter(|(high, _)| *high > at).expect("the values cover the whole span");
+        let (high, value) =
+            best.filter(|(high, _)| *high > at).expect("the values cover the whole span");
         chosen.push(value);
         if high > until {
             return chosen;
@@ -77,8 +80,8 @@ pub(super) fn cover<'v>(
     }
 }
 
-/// For each operation that found the container empty, a time at which it can have been empty; or a violation if there
-/// is none.
+/// For each operation that found the container empty, a time at which it can have been empty; or a
+/// violation if there is none.
 pub(super) fn place_empties(
     values: &[Stored],
     empties: &[u32],
@@ -94,7 +97,12 @@ pub(super) fn place_empties(
             let involved = values.iter().flat_map(|value| value.events(events)).chain([event]);
             let reason = "It found the container empty, although at each moment it held some value whose insertion had \
                           returned and whose removal had not been called.";
-            return Err(violation("empty although not empty", involved, reason, Refutation::Direct));
+            return Err(violation(
+                "empty although not empty",
+                involved,
+                reason,
+                Refutation::Direct,
+            ));
         }
         placed.push((at, *empty));
     }

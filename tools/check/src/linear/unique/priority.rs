@@ -1,20 +1,22 @@
 //! A priority queue with distinct values.
 //!
-//! **Problem.** When a value is removed, the queue must not contain one with a lower priority number.
+//! **Problem.** When a value is removed, the queue must not contain one with a lower priority
+//! number.
 //!
-//! **Idea.** Remove each value at the first time of its removal at which no value with a lower priority number is
-//! certainly present ([`super::presence`]). Insert it as late as its insertion and this time permit. If a removal has
-//! no such time, there is no execution.
+//! **Idea.** Remove each value at the first time of its removal at which no value with a lower
+//! priority number is certainly present ([`super::presence`]). Insert it as late as its insertion
+//! and this time permit. If a removal has no such time, there is no execution.
 //!
-//! **Why this is sufficient.** The condition is clearly necessary. Suppose that `y`, with a lower priority number, were
-//! present at the time `t` at which `x` is removed. It is not certainly present, so its removal at `u > t` had been
-//! called by `t` (or its insertion had not returned, and then it is inserted at `u`, or after `t`). The removal was
-//! delayed until `u` because values with still lower priority numbers were certainly present at all times until then,
-//! including `t`. But these exclude `t` for `x` as well. An operation that found the queue empty counts as a removal
-//! after all priorities. At equal times, the lower priority number comes first.
+//! **Why this is sufficient.** The condition is clearly necessary. Suppose that `y`, with a lower
+//! priority number, were present at the time `t` at which `x` is removed. It is not certainly
+//! present, so its removal at `u > t` had been called by `t` (or its insertion had not returned,
+//! and then it is inserted at `u`, or after `t`). The removal was delayed until `u` because values
+//! with still lower priority numbers were certainly present at all times until then, including `t`.
+//! But these exclude `t` for `x` as well. An operation that found the queue empty counts as a
+//! removal after all priorities. At equal times, the lower priority number comes first.
 //!
-//! Source: Bouajjani, Enea & Wang, CONCUR 2017 (one value with the highest priority number at a time). Deviation: all
-//! values in one pass, with the union of the spans of lower priority numbers.
+//! Source: Bouajjani, Enea & Wang, CONCUR 2017 (one value with the highest priority number at a
+//! time). Deviation: all values in one pass, with the union of the spans of lower priority numbers.
 
 use super::Decided;
 use super::blame::violation;
@@ -43,7 +45,8 @@ pub(super) fn order(contents: Contents, events: &[Event], budget: &Budget<'_>) -
             if moment > value.remove_until {
                 return Ok(Err(overtaken(value, &values[..start], events)));
             }
-            // At equal times, sort by priority and then by value. This keeps the two operations of a value together.
+            // At equal times, sort by priority and then by value. This keeps the two operations of
+            // a value together.
             steps.push((value.insert_until.min(moment), position, false, value.insert));
             if value.remove != NOTHING {
                 steps.push((moment, position, true, value.remove));
@@ -77,7 +80,9 @@ impl Spans {
     }
 
     fn add(&mut self, mut low: u32, mut high: u32) {
-        while let Some((before, end)) = self.0.range(..high).next_back().map(|(low, high)| (*low, *high)) {
+        while let Some((before, end)) =
+            self.0.range(..high).next_back().map(|(low, high)| (*low, *high))
+        {
             if end <= low {
                 break;
             }

@@ -1,7 +1,7 @@
 //! The values of a queue, stack or priority queue, with their insertions and removals.
 //!
-//! **Invariant:** each value was inserted once and removed at most once. No removal returned before the insertion was
-//! called. A value that was never removed has the removal time [`NEVER`].
+//! **Invariant:** each value was inserted once and removed at most once. No removal returned before
+//! the insertion was called. A value that was never removed has the removal time [`NEVER`].
 
 use super::Decided;
 use super::blame::{by_time, edge, violation};
@@ -24,8 +24,8 @@ pub(super) struct Stored {
 }
 
 impl Stored {
-    /// The time during which the value was certainly present: between the return of its insertion and the call of its
-    /// removal (exclusive).
+    /// The time during which the value was certainly present: between the return of its insertion
+    /// and the call of its removal (exclusive).
     pub fn presence(&self) -> Option<(u32, u32)> {
         (self.insert_until < self.remove_from).then_some((self.insert_until, self.remove_from))
     }
@@ -42,8 +42,8 @@ pub(super) struct Contents {
     pub empties: Vec<u32>,
 }
 
-/// Matches insertions with removals, and calls `order` to decide. `order` needs `bytes_each` bytes per event. `None` if
-/// a value was inserted twice.
+/// Matches insertions with removals, and calls `order` to decide. `order` needs `bytes_each` bytes
+/// per event. `None` if a value was inserted twice.
 pub(super) fn decide(
     events: &[Event],
     bytes_each: usize,
@@ -115,10 +115,20 @@ fn remove(stored: &mut Stored, at: u32, events: &[Event]) -> Option<Box<Violatio
     let remove = &events[at as usize];
     if let Some(before) = events.get(stored.remove as usize) {
         let reason = "Two operations removed the same value, which was inserted once.";
-        return Some(violation("duplicate dequeue", [insert, before, remove], reason, Refutation::Direct));
+        return Some(violation(
+            "duplicate dequeue",
+            [insert, before, remove],
+            reason,
+            Refutation::Direct,
+        ));
     }
     if remove.precedes(insert) {
-        let given = edge(insert, remove, Relation::WriteRead, "the other removed the value that it inserted");
+        let given = edge(
+            insert,
+            remove,
+            Relation::WriteRead,
+            "the other removed the value that it inserted",
+        );
         let cycle = Refutation::Cycle(vec![by_time(remove, insert), given]);
         let reason = "It had removed a value before the insertion of that value was called.";
         return Some(violation("dequeue from the future", [insert, remove], reason, cycle));

@@ -1,9 +1,11 @@
-//! Two segment trees: one finds the next covered or uncovered cell in a range, the other one the maximum of a range.
+//! Two segment trees: one finds the next covered or uncovered cell in a range, the other one the
+//! maximum of a range.
 
 /// The number of spans that cover each cell.
 pub(super) struct Covers {
     width: usize,
-    /// For each node, the minimum and the maximum in its range, without what was added to its ancestors.
+    /// For each node, the minimum and the maximum in its range, without what was added to its
+    /// ancestors.
     least: Vec<i32>,
     most: Vec<i32>,
     added: Vec<i32>,
@@ -37,8 +39,10 @@ impl Covers {
         for leaf in [first, last] {
             let mut node = leaf / 2;
             while node > 0 {
-                self.least[node] = self.least[2 * node].min(self.least[2 * node + 1]) + self.added[node];
-                self.most[node] = self.most[2 * node].max(self.most[2 * node + 1]) + self.added[node];
+                self.least[node] =
+                    self.least[2 * node].min(self.least[2 * node + 1]) + self.added[node];
+                self.most[node] =
+                    self.most[2 * node].max(self.most[2 * node + 1]) + self.added[node];
                 node /= 2;
             }
         }
@@ -50,12 +54,15 @@ impl Covers {
         self.added[node] += by;
     }
 
-    /// The first cell in `low..high` that is covered or, if `covered` is false, not covered. `high` if there is none.
+    /// The first cell in `low..high` that is covered or, if `covered` is false, not covered. `high`
+    /// if there is none.
     pub fn first(&self, low: usize, high: usize, covered: bool) -> usize {
-        // The nodes to visit, the leftmost on top, with the sum of what was added to their ancestors.
+        // The nodes to visit, the leftmost on top, with the sum of what was added to their
+        // ancestors.
         let mut open = vec![(1, 0, self.width, 0)];
         while let Some((node, start, size, above)) = open.pop() {
-            let has = if covered { self.most[node] + above > 0 } else { self.least[node] + above == 0 };
+            let has =
+                if covered { self.most[node] + above > 0 } else { self.least[node] + above == 0 };
             if !has || start + size <= low || high <= start {
                 continue;
             }

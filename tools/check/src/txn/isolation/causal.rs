@@ -1,10 +1,11 @@
 //! Decides transactional causal consistency.
 //!
-//! **Idea.** The rule is the one of read atomic ([`super::weak`]), but it applies to all transactions that the reader
-//! could know, `(so ∪ wr)+`, instead of only those that it read from. A vector clock per transaction contains the
-//! number of known transactions of each session. Of the known writers of a key in a session, only the last one matters,
-//! because the others precede it. This takes O(n·k) for `k` sessions (AWDIT, PLDI 2025). Clocks are only kept while
-//! other transactions need them.
+//! **Idea.** The rule is the one of read atomic ([`super::weak`]), but it applies to all
+//! transactions that the reader could know, `(so ∪ wr)+`, instead of only those that it read from.
+//! A vector clock per transaction contains the number of known transactions of each session. Of the
+//! known writers of a key in a session, only the last one matters, because the others precede it.
+//! This takes O(n·k) for `k` sessions (AWDIT, PLDI 2025). Clocks are only kept while other
+//! transactions need them.
 //!
 //! Source: Biswas & Enea 2019, Fig. 2 (causal consistency).
 
@@ -23,7 +24,11 @@ use crate::verdict::Verdict;
 ///
 /// # Errors
 /// If the budget is exhausted.
-pub fn decide(included: &Included<'_>, history: &History, budget: &Budget<'_>) -> Result<Verdict, Exhausted> {
+pub fn decide(
+    included: &Included<'_>,
+    history: &History,
+    budget: &Budget<'_>,
+) -> Result<Verdict, Exhausted> {
     let mut held = budget.hold(0)?;
     let reads = Reads::new(included, &mut held, budget)?;
     let causes = Rows::build(included.len(), &mut held, |emit| {
@@ -88,7 +93,10 @@ impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
             for (writer, index) in chain.chain(loose).filter(|writer| included.has(writer.0.0)) {
                 let txn = writer.0;
                 let session = included.txns.txns[txn as usize].session.0;
-                all.push((key as u32, Writer { session, number: included.number(txn) + 1, txn, index }));
+                all.push((
+                    key as u32,
+                    Writer { session, number: included.number(txn) + 1, txn, index },
+                ));
             }
         }
         let bytes = 24 * all.len() as u64;
@@ -102,7 +110,9 @@ impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
             included,
             writers,
             clock: vec![NONE; included.len()],
-            missing_causes: (0..included.len() as u32).map(|txn| causes.row(txn).len() as u32).collect(),
+            missing_causes: (0..included.len() as u32)
+                .map(|txn| causes.row(txn).len() as u32)
+                .collect(),
             clocks: Vec::new(),
             free: Vec::new(),
             width: included.txns.session_count as usize,
@@ -123,17 +133,26 @@ impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
             let sources = reads.sources.row(reader);
             known.fill(0);
             let before = self.included.before(reader);
-            let writers = sources.iter().map(|source| source.writer).filter(|writer| *writer != INITIAL);
+            let writers =
+                sources.iter().map(|source| source.writer).filter(|writer| *writer != INITIAL);
             for cause in before.into_iter().chain(writers.clone()) {
                 budget.step(1 + self.width as u64 / 8)?;
                 self.learn(cause, &mut known);
             }
             for (at, source) in sources.iter().enumerate() {
-                let is_repeated = sources[..at].iter().rev().take_while(|other| other.key == source.key);
+                let is_repeated =
+                    sources[..at].iter().rev().take_while(|other| other.key == source.key);
                 if !is_repeated.into_iter().any(|other| other == source) {
                     budget.step(1 + self.writers.row(source.key).len() as u64 / 8)?;
                     let before_rule = forced.len();
-                    self.use_rule(reader, source.key, source.writer, source.index, &known, &mut forced);
+                    self.use_rule(
+                        reader,
+                        source.key,
+                        source.writer,
+                        source.index,
+                        &known,
+                        &mut forced,
+                    );
                     count(&mut self.held, before_rule, &forced)?;
                 }
             }
@@ -158,7 +177,8 @@ impl<'c, 'b, 'a> CausalPast<'c, 'b, 'a> {
         *known = (*known).max(self.included.number(cause) + 1);
     }
 
-    /// For each session, the last writer of the key that the reader knows must precede the writer that it read from.
+    /// For each session, the last writer of the key that the reader knows must precede the writer
+    /// that it read from.
     fn use_rule(
         &self,
         reader: u32,
@@ -224,9 +244,12 @@ fn way(included: &Included<'_>, reads: &Reads, from: u32, to: u32) -> Vec<Step> 
         }
         let sources = reads.sources.row(node).iter().filter(|source| source.writer != INITIAL);
         let sources = sources.map(|source| (source.writer, Why::WriteRead { key: source.key }));
-        for (cause, why) in sources.chain(included.before(node).map(|before| (before, Why::Session))) {
+        for (cause, why) in
+            sources.chain(included.before(node).map(|before| (before, Why::Session)))
+        {
             if cause != to && reached_by[cause as usize].is_none() {
-                reached_by[cause as usize] = Some(Step { from: cause, to: node, why, derived: None });
+                reached_by[cause as usize] =
+                    Some(Step { from: cause, to: node, why, derived: None });
                 queue.push(cause);
             }
         }

@@ -1,14 +1,15 @@
 //! Searches for the order of each key's runs of versions.
 //!
-//! **Idea.** The search starts with any order of the nodes and checks whether it is a valid execution. If two
-//! neighbouring runs conflict in this order, it makes a choice: the earlier run comes first, which adds edges. If an
-//! edge closes a cycle, the choices on the cycle contradict each other. The search learns a clause from this and
-//! reverts choices accordingly (conflict-driven clause learning, Marques-Silva & Sakallah 1999, with the graph as
-//! theory as in MonoSAT, AAAI 2015). Only pairs that conflict in some tried order become choices. In typical histories,
-//! these are few of the quadratic number.
+//! **Idea.** The search starts with any order of the nodes and checks whether it is a valid
+//! execution. If two neighbouring runs conflict in this order, it makes a choice: the earlier run
+//! comes first, which adds edges. If an edge closes a cycle, the choices on the cycle contradict
+//! each other. The search learns a clause from this and reverts choices accordingly
+//! (conflict-driven clause learning, Marques-Silva & Sakallah 1999, with the graph as theory as in
+//! MonoSAT, AAAI 2015). Only pairs that conflict in some tried order become choices. In typical
+//! histories, these are few of the quadratic number.
 //!
-//! **Invariant:** each learned clause holds in every execution. Its proof lists the cycles and clauses that it follows
-//! from.
+//! **Invariant:** each learned clause holds in every execution. Its proof lists the cycles and
+//! clauses that it follows from.
 
 use super::included::NONE;
 use super::live::{Link, Live};
@@ -17,7 +18,8 @@ use super::rows::Rows;
 use crate::limits::{Budget, Exhausted, Held};
 use rustc_hash::FxHashMap;
 
-/// A decided choice: twice the number of the pair, plus one if the second run of the pair comes first.
+/// A decided choice: twice the number of the pair, plus one if the second run of the pair comes
+/// first.
 pub type Literal = u32;
 
 fn not(literal: Literal) -> Literal {
@@ -39,7 +41,8 @@ pub struct Proof {
 pub enum Outcome {
     /// An order of the nodes that is a valid execution.
     Found(Vec<u32>),
-    /// There is none. A cycle of certain edges and choices remained, and all alternatives of the choices were refuted.
+    /// There is none. A cycle of certain edges and choices remained, and all alternatives of the
+    /// choices were refuted.
     Refuted(Vec<Link>),
     /// The step limit was reached.
     GivenUp,
@@ -143,7 +146,9 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
         let certain = self.guesses.first().copied().unwrap_or(self.trail.len());
         let pairs = self.pairs.len();
         let learned = self.clauses.len();
-        format!("the order of {certain} of {pairs} pairs of writers is certain, {learned} dead ends")
+        format!(
+            "the order of {certain} of {pairs} pairs of writers is certain, {learned} dead ends"
+        )
     }
 
     /// The two runs that a literal orders, earlier one first.
@@ -163,7 +168,8 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
         let mut used = vec![false; self.proofs.len()];
         let mut next = 0;
         let mut clauses: Vec<u32> = self.refuted_by.into_iter().collect();
-        let forced_by = |literal: Literal| Some(self.forced_by[variable(literal)]).filter(|by| *by != NONE);
+        let forced_by =
+            |literal: Literal| Some(self.forced_by[variable(literal)]).filter(|by| *by != NONE);
         loop {
             while let Some((.., choice)) = links.get(next) {
                 clauses.extend(choice.and_then(forced_by));
@@ -175,7 +181,9 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
                 links.extend(proof.cycle.iter().map(|(from, to, _)| (*from, *to, None)));
                 clauses.extend(&proof.clauses);
                 // A clause forces its last literal only because its others were refuted.
-                clauses.extend(self.clauses[clause as usize].iter().filter_map(|other| forced_by(*other)));
+                clauses.extend(
+                    self.clauses[clause as usize].iter().filter_map(|other| forced_by(*other)),
+                );
             }
         }
     }
@@ -232,7 +240,8 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
         self.trail.push(literal);
     }
 
-    /// Processes all new literals: adds their edges, then applies clauses that have only one choice left.
+    /// Processes all new literals: adds their edges, then applies clauses that have only one choice
+    /// left.
     fn propagate(&mut self) -> Result<Option<Conflict>, Exhausted> {
         while let Some(literal) = self.trail.get(self.edges.len()).copied() {
             self.edges.push(self.live.depth());
@@ -259,7 +268,8 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
         found
     }
 
-    /// Checks the clauses that contain a literal which became false. Returns one that cannot be satisfied any more.
+    /// Checks the clauses that contain a literal which became false. Returns one that cannot be
+    /// satisfied any more.
     fn visit_watches(&mut self, fallen: Literal) -> Result<Option<u32>, Exhausted> {
         let watching = std::mem::take(&mut self.watches[fallen as usize]);
         let mut conflict = None;
@@ -294,7 +304,8 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
         Ok(conflict)
     }
 
-    /// Learns the clause of the first unique implication point, reverts the choices that contradict it, and applies it.
+    /// Learns the clause of the first unique implication point, reverts the choices that contradict
+    /// it, and applies it.
     fn learn(&mut self, conflict: Conflict) -> Result<(), Exhausted> {
         let mut proof = Proof { cycle: Vec::new(), clauses: Vec::new() };
         let mut reason: Vec<Literal> = match conflict {
@@ -327,7 +338,9 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
             }
             let pivot = loop {
                 at -= 1;
-                if self.marked[variable(self.trail[at])] && self.depths[variable(self.trail[at])] == depth {
+                if self.marked[variable(self.trail[at])]
+                    && self.depths[variable(self.trail[at])] == depth
+                {
                     break self.trail[at];
                 }
             };
@@ -347,7 +360,8 @@ impl<'p, 'g, 'b, 'a> Choices<'p, 'g, 'b, 'a> {
     fn adopt(&mut self, mut clause: Vec<Literal>, proof: Proof) -> Result<(), Exhausted> {
         let bytes = 12 * proof.cycle.len() + 4 * (proof.clauses.len() + clause.len()) + 96;
         self.held.grow(bytes as u64)?;
-        // The second literal must be the one decided last, so that both watched literals become undecided together.
+        // The second literal must be the one decided last, so that both watched literals become
+        // undecided together.
         if let Some(at) = (1..clause.len()).max_by_key(|at| self.depths[variable(clause[*at])]) {
             clause.swap(1, at);
         }

@@ -1,8 +1,8 @@
 //! Explains edges, and finds the simplest cycle.
 //!
-//! **Idea.** Edges have no labels, because there may be millions. A function enumerates all edges with their reasons,
-//! and the graph stores only the edges. If there is a cycle, the function is called again to get the reasons of the few
-//! edges in its component.
+//! **Idea.** Edges have no labels, because there may be millions. A function enumerates all edges
+//! with their reasons, and the graph stores only the edges. If there is a cycle, the function is
+//! called again to get the reasons of the few edges in its component.
 
 use super::graph;
 use super::included::NONE;
@@ -54,7 +54,8 @@ impl Why {
 
 const PLAINNESS_MAX: u8 = 5;
 
-/// Finds a short cycle among nodes that could not be sorted, using only the simplest possible kinds of edges.
+/// Finds a short cycle among nodes that could not be sorted, using only the simplest possible kinds
+/// of edges.
 ///
 /// # Errors
 /// If the budget is exhausted.
@@ -64,7 +65,8 @@ pub fn plainest(
     each: &EdgeSource<'_>,
     budget: &Budget<'_>,
 ) -> Result<Vec<(u32, u32, Why)>, Exhausted> {
-    let members = graph::component(graph, stuck, budget)?.expect("what cannot be sorted holds a cycle");
+    let members =
+        graph::component(graph, stuck, budget)?.expect("what cannot be sorted holds a cycle");
     let mut held = budget.hold(4 * graph.len() as u64 + 32 * members.len() as u64)?;
     let mut local = vec![NONE; graph.len()];
     for (at, node) in members.iter().enumerate() {

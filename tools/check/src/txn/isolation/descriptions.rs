@@ -1,9 +1,9 @@
 //! Names cycles of transactions and describes them.
 //!
-//! Names follow Adya 1999 and Elle (VLDB 2020): `G0` for cycles of write-write edges, `G1c` if they also contain
-//! write-read edges, `G-single` with one read-write edge, `G-nonadjacent` with several that do not follow each other
-//! directly, and `G2-item` otherwise. The suffix is `-process` or `-realtime` if the cycle needs session order or real
-//! time.
+//! Names follow Adya 1999 and Elle (VLDB 2020): `G0` for cycles of write-write edges, `G1c` if they
+//! also contain write-read edges, `G-single` with one read-write edge, `G-nonadjacent` with several
+//! that do not follow each other directly, and `G2-item` otherwise. The suffix is `-process` or
+//! `-realtime` if the cycle needs session order or real time.
 
 use super::cycle::Why;
 use super::included::{INITIAL, Included};
@@ -110,25 +110,41 @@ impl Describer<'_> {
             Why::Session => format!("{from} came before {to} in its session"),
             Why::Time => format!("{from} had returned before {to} was called"),
             Why::WriteRead { key } => {
-                format!("{to} read what {from} {wrote} at {}:{}", self.key(key), self.value(step.from, key))
+                format!(
+                    "{to} read what {from} {wrote} at {}:{}",
+                    self.key(key),
+                    self.value(step.from, key)
+                )
             }
             Why::WriteWrite { key } => {
                 let [earlier, later] = [step.from, step.to].map(|txn| self.value(txn, key));
-                format!("{to} {wrote}{later} at {} after{earlier}, which {from} {wrote}", self.key(key))
+                format!(
+                    "{to} {wrote}{later} at {} after{earlier}, which {from} {wrote}",
+                    self.key(key)
+                )
             }
             Why::ReadWrite { key, .. } if self.included.txns.kind == Kind::ListAppend => {
                 let misses = self.misses(step.from, step.to, key);
-                misses.unwrap_or_else(|| format!("{from} read {} without what {to} appended", self.key(key)))
+                misses.unwrap_or_else(|| {
+                    format!("{from} read {} without what {to} appended", self.key(key))
+                })
             }
             Why::ReadWrite { key, source } => {
                 let later = self.value(step.to, key);
                 let seen = match source {
                     INITIAL => "the initial version".to_owned(),
                     source => {
-                        format!("{}, which {} {wrote},", self.value(source, key).trim(), self.name(source))
+                        format!(
+                            "{}, which {} {wrote},",
+                            self.value(source, key).trim(),
+                            self.name(source)
+                        )
                     }
                 };
-                format!("{from} read {seen} at {} and did not see{later}, which {to} {wrote}", self.key(key))
+                format!(
+                    "{from} read {seen} at {} and did not see{later}, which {to} {wrote}",
+                    self.key(key)
+                )
             }
         }
     }
@@ -139,7 +155,8 @@ impl Describer<'_> {
             Why::ReadWrite { source, .. } => Some(source),
             _ => None,
         });
-        let members = steps.iter().map(|step| step.from).chain(sources).chain(evidence.iter().copied());
+        let members =
+            steps.iter().map(|step| step.from).chain(sources).chain(evidence.iter().copied());
         let edges = steps.iter().map(|step| Edge {
             from: self.op(step.from),
             to: self.op(step.to),
@@ -156,9 +173,12 @@ impl Describer<'_> {
     pub fn contradiction(&self, found: Contradiction) -> Violation {
         match found {
             Contradiction::TwoVersions { key, reader, first, second } => {
-                let reads = Step { from: second, to: reader, why: Why::WriteRead { key }, derived: None };
+                let reads =
+                    Step { from: second, to: reader, why: Why::WriteRead { key }, derived: None };
                 let other = match first {
-                    INITIAL if self.included.txns.kind == Kind::ListAppend => "an earlier version".to_owned(),
+                    INITIAL if self.included.txns.kind == Kind::ListAppend => {
+                        "an earlier version".to_owned()
+                    }
                     INITIAL => "the initial version".to_owned(),
                     first => format!(
                         "{}, which {} {}",
@@ -177,10 +197,16 @@ impl Describer<'_> {
                 self.cycle("non-repeatable read", &[reads, misses], &[])
             }
             Contradiction::LostUpdate { key, source, first, second } => {
-                let missed = |from, to| Step { from, to, why: Why::ReadWrite { key, source }, derived: None };
+                let missed = |from, to| Step {
+                    from,
+                    to,
+                    why: Why::ReadWrite { key, source },
+                    derived: None,
+                };
                 let mut violation =
                     self.cycle("lost update", &[missed(first, second), missed(second, first)], &[]);
-                violation.reason += "; whichever wrote first, the other overwrote it without having seen it";
+                violation.reason +=
+                    "; whichever wrote first, the other overwrote it without having seen it";
                 violation
             }
         }
@@ -201,7 +227,8 @@ fn relation(step: &Step) -> Relation {
 
 /// The name of a cycle.
 pub fn anomaly(steps: &[Step]) -> &'static str {
-    // Derived steps hide other kinds of edges, so the name of the remaining shape would be too severe.
+    // Derived steps hide other kinds of edges, so the name of the remaining shape would be too
+    // severe.
     if steps.iter().any(|step| step.derived.is_some()) {
         return "no version order";
     }

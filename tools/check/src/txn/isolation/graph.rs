@@ -1,7 +1,8 @@
 //! Sorts directed graphs topologically, or finds short cycles.
 //!
-//! **Idea.** Kahn's algorithm removes nodes without predecessors. The remaining nodes contain a strongly connected
-//! component (Tarjan 1972, with an explicit stack). A breadth-first search in this component finds a shortest cycle.
+//! **Idea.** Kahn's algorithm removes nodes without predecessors. The remaining nodes contain a
+//! strongly connected component (Tarjan 1972, with an explicit stack). A breadth-first search in
+//! this component finds a shortest cycle.
 
 use super::rows::Rows;
 use crate::limits::{Budget, Exhausted};
@@ -18,7 +19,8 @@ pub enum Sorted {
     Stuck(Vec<u32>),
 }
 
-/// Sorts the nodes topologically. Among several candidates, the one with the lowest priority value comes first.
+/// Sorts the nodes topologically. Among several candidates, the one with the lowest priority value
+/// comes first.
 ///
 /// # Errors
 /// If the budget is exhausted.
@@ -43,10 +45,13 @@ pub fn sort(
             }
         }
         Some(priority) => {
-            let mut heap: BinaryHeap<_> = free.map(|node| Reverse((priority(node), node))).collect();
+            let mut heap: BinaryHeap<_> =
+                free.map(|node| Reverse((priority(node), node))).collect();
             while let Some(Reverse((_, node))) = heap.pop() {
                 order.push(node);
-                release(graph, node, &mut open, budget, |to| heap.push(Reverse((priority(to), to))))?;
+                release(graph, node, &mut open, budget, |to| {
+                    heap.push(Reverse((priority(to), to)))
+                })?;
             }
         }
     }
@@ -122,10 +127,13 @@ pub fn component(
                 low[*parent as usize] = low[*parent as usize].min(reached);
             }
             if reached == number {
-                let start = stack.iter().rposition(|other| *other == node).expect("a node is on the stack");
+                let start =
+                    stack.iter().rposition(|other| *other == node).expect("a node is on the stack");
                 stack[start..].iter().for_each(|member| low[*member as usize] = DONE);
                 let members = stack.split_off(start);
-                if members.len() > 1 && smallest.as_ref().is_none_or(|best| members.len() < best.len()) {
+                if members.len() > 1
+                    && smallest.as_ref().is_none_or(|best| members.len() < best.len())
+                {
                     smallest = Some(members);
                 }
             }
@@ -134,8 +142,8 @@ pub fn component(
     Ok(smallest)
 }
 
-/// Finds a shortest cycle and returns its nodes in order. In large graphs, the effort is limited and the cycle may not
-/// be the shortest.
+/// Finds a shortest cycle and returns its nodes in order. In large graphs, the effort is limited
+/// and the cycle may not be the shortest.
 ///
 /// # Errors
 /// If the budget is exhausted.
@@ -199,7 +207,9 @@ mod tests {
     fn graph(count: usize, edges: &[(u32, u32)]) -> Rows<u32> {
         let budget = Budget::unlimited();
         let mut held = budget.hold(0).unwrap();
-        let rows = Rows::build(count, &mut held, |emit| edges.iter().for_each(|(from, to)| emit(*from, *to)));
+        let rows = Rows::build(count, &mut held, |emit| {
+            edges.iter().for_each(|(from, to)| emit(*from, *to))
+        });
         rows.unwrap()
     }
 
@@ -235,9 +245,13 @@ mod tests {
                         assert_eq!(found, None, "seed {seed}");
                     }
                     Sorted::Stuck(_) => {
-                        let found = found.as_ref().expect("a graph that cannot be sorted has a cycle");
+                        let found =
+                            found.as_ref().expect("a graph that cannot be sorted has a cycle");
                         let pairs = found.iter().zip(found.iter().cycle().skip(1));
-                        assert!(pairs.into_iter().all(|(a, b)| edges.contains(&(*a, *b))), "seed {seed}");
+                        assert!(
+                            pairs.into_iter().all(|(a, b)| edges.contains(&(*a, *b))),
+                            "seed {seed}"
+                        );
                     }
                 }
             }

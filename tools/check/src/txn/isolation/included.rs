@@ -1,12 +1,14 @@
 //! The transactions to consider, and what session order and real time say about them.
 //!
-//! **Idea.** A transaction is included if it committed, or if its outcome is unknown but one of its writes was read.
-//! The others can be ignored: removing a transaction whose writes were not read from a valid execution leaves it valid.
-//! No level requires the presence of a transaction, so no condition is added. Conditions that depended on it (`a`
-//! before it before `b`) still hold, because version orders, commit orders, sessions and real time are transitive.
+//! **Idea.** A transaction is included if it committed, or if its outcome is unknown but one of its
+//! writes was read. The others can be ignored: removing a transaction whose writes were not read
+//! from a valid execution leaves it valid. No level requires the presence of a transaction, so no
+//! condition is added. Conditions that depended on it (`a` before it before `b`) still hold,
+//! because version orders, commit orders, sessions and real time are transitive.
 //!
-//! Real time orders a quadratic number of pairs. A chain of moments represents them: a transaction has an edge to the
-//! first moment after its return, and each moment has edges to the next one and to the calls that follow it.
+//! Real time orders a quadratic number of pairs. A chain of moments represents them: a transaction
+//! has an edge to the first moment after its return, and each moment has edges to the next one and
+//! to the calls that follow it.
 
 use super::super::{Txns, Versions};
 use crate::history::Outcome;
@@ -36,10 +38,15 @@ impl<'a> Included<'a> {
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn new(txns: &'a Txns, versions: &'a [Versions], held: &mut Held<'_, '_>) -> Result<Self, Exhausted> {
+    pub fn new(
+        txns: &'a Txns,
+        versions: &'a [Versions],
+        held: &mut Held<'_, '_>,
+    ) -> Result<Self, Exhausted> {
         let count = txns.txns.len();
         held.grow(9 * count as u64 + 4 * u64::from(txns.session_count))?;
-        let mut present: Vec<bool> = txns.txns.iter().map(|txn| txn.outcome == Outcome::Ok).collect();
+        let mut present: Vec<bool> =
+            txns.txns.iter().map(|txn| txn.outcome == Outcome::Ok).collect();
         for writer in versions.iter().flat_map(|key| key.chain.iter().chain(&key.loose)) {
             let txn = &txns.txns[writer.0 as usize];
             present[writer.0 as usize] |= txn.outcome == Outcome::Info;
@@ -117,8 +124,11 @@ impl Moments {
         }
         events.sort_unstable();
         budget.step(events.len() as u64)?;
-        let mut moments =
-            Moments { after: vec![NONE; included.len()], until: vec![NONE; included.len()], count: 0 };
+        let mut moments = Moments {
+            after: vec![NONE; included.len()],
+            until: vec![NONE; included.len()],
+            count: 0,
+        };
         let mut returned = false;
         for (_, kind, txn) in events {
             if kind == RETURN {

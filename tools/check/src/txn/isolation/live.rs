@@ -1,8 +1,9 @@
 //! Maintains a topological order while edges are added and removed.
 //!
-//! **Idea.** Adding an edge that points forward needs no work. For one that points backward, only nodes between its
-//! ends move: those reachable from its target are placed after those that reach its source (Pearce & Kelly, *A dynamic
-//! topological sort algorithm*, JEA 2006). Removing an edge keeps the order valid, so reverting needs no work either.
+//! **Idea.** Adding an edge that points forward needs no work. For one that points backward, only
+//! nodes between its ends move: those reachable from its target are placed after those that reach
+//! its source (Pearce & Kelly, *A dynamic topological sort algorithm*, JEA 2006). Removing an edge
+//! keeps the order valid, so reverting needs no work either.
 //!
 //! **Invariant:** every edge points forward in `position`.
 
@@ -30,7 +31,8 @@ pub struct Live<'g, 'b, 'a> {
     last_out: Vec<u32>,
     last_in: Vec<u32>,
     position: Vec<u32>,
-    /// For the current search: whether a node was visited, from which node, and through which choice.
+    /// For the current search: whether a node was visited, from which node, and through which
+    /// choice.
     seen: Vec<u32>,
     search: u32,
     came: Vec<(u32, u32)>,
@@ -47,7 +49,11 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn new(out: &'g Rows<u32>, order: &[u32], budget: &'b Budget<'a>) -> Result<Self, Exhausted> {
+    pub fn new(
+        out: &'g Rows<u32>,
+        order: &[u32],
+        budget: &'b Budget<'a>,
+    ) -> Result<Self, Exhausted> {
         let mut held = budget.hold(28 * order.len() as u64)?;
         let into = out.reversed(&mut held)?;
         let mut position = vec![0; order.len()];
@@ -96,11 +102,17 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
         }
     }
 
-    /// Adds an edge. If it would close a cycle, returns the cycle's edges in order instead, with the new edge last.
+    /// Adds an edge. If it would close a cycle, returns the cycle's edges in order instead, with
+    /// the new edge last.
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn insert(&mut self, from: u32, to: u32, choice: u32) -> Result<Option<Vec<Link>>, Exhausted> {
+    pub fn insert(
+        &mut self,
+        from: u32,
+        to: u32,
+        choice: u32,
+    ) -> Result<Option<Vec<Link>>, Exhausted> {
         self.budget.step(1)?;
         if from == to {
             return Ok(Some(vec![(from, to, Some(choice))]));
@@ -122,8 +134,8 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
         Ok(None)
     }
 
-    /// Collects in `ahead` the nodes reachable from `start`, up to the position of `goal`. Returns whether `goal` is
-    /// reachable.
+    /// Collects in `ahead` the nodes reachable from `start`, up to the position of `goal`. Returns
+    /// whether `goal` is reachable.
     fn look_ahead(&mut self, start: u32, goal: u32) -> Result<bool, Exhausted> {
         let limit = self.position[goal as usize];
         self.search += 1;
@@ -178,7 +190,8 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
                 Some(edge.from)
             });
             for from in row.iter().copied().chain(extras) {
-                if self.position[from as usize] >= limit && self.seen[from as usize] != self.search {
+                if self.position[from as usize] >= limit && self.seen[from as usize] != self.search
+                {
                     self.seen[from as usize] = self.search;
                     self.behind.push(from);
                 }
@@ -187,7 +200,8 @@ impl<'g, 'b, 'a> Live<'g, 'b, 'a> {
         Ok(())
     }
 
-    /// Reassigns the positions of all collected nodes: first to those in `behind`, then to those in `ahead`.
+    /// Reassigns the positions of all collected nodes: first to those in `behind`, then to those in
+    /// `ahead`.
     fn reorder(&mut self) {
         let position = &mut self.position;
         self.indexes.clear();
@@ -229,13 +243,15 @@ mod tests {
             let count = rng.between(2, 9) as u32;
             let budget = Budget::unlimited();
             let mut held = budget.hold(0).unwrap();
-            // Certain edges lead from lower to higher numbers, so the numeric order is a valid start.
+            // Certain edges lead from lower to higher numbers, so the numeric order is a valid
+            // start.
             let certain: Vec<(u32, u32)> = (0..rng.below(6))
                 .map(|_| (rng.below(u64::from(count)) as u32, rng.below(u64::from(count)) as u32))
                 .filter(|(from, to)| from < to)
                 .collect();
-            let rows =
-                Rows::build(count as usize, &mut held, |emit| certain.iter().for_each(|(a, b)| emit(*a, *b)));
+            let rows = Rows::build(count as usize, &mut held, |emit| {
+                certain.iter().for_each(|(a, b)| emit(*a, *b))
+            });
             let rows = rows.unwrap();
             let order: Vec<u32> = (0..count).collect();
             let mut live = Live::new(&rows, &order, &budget).unwrap();
@@ -251,7 +267,9 @@ mod tests {
                     None => chosen.push((from, to)),
                     Some(cycle) => {
                         let is_edge = |a, b| {
-                            certain.contains(&(a, b)) || chosen.contains(&(a, b)) || (a, b) == (from, to)
+                            certain.contains(&(a, b))
+                                || chosen.contains(&(a, b))
+                                || (a, b) == (from, to)
                         };
                         assert!(cycle.iter().all(|(a, b, _)| is_edge(*a, *b)), "seed {seed}");
                         let next = cycle.iter().cycle().skip(1);

@@ -1,19 +1,20 @@
 //! Decides which isolation levels a history of transactions satisfies.
 //!
-//! **Problem.** A level holds if there is an execution of that level that explains every read. For levels above
-//! transactional causal consistency, this is NP-complete in general (Papadimitriou 1979; Biswas & Enea 2019). For the
-//! others it is polynomial.
+//! **Problem.** A level holds if there is an execution of that level that explains every read. For
+//! levels above transactional causal consistency, this is NP-complete in general (Papadimitriou
+//! 1979; Biswas & Enea 2019). For the others it is polynomial.
 //!
-//! **Idea.** Everything that the reads reveal becomes a graph. For weak levels, edges are added until nothing changes,
-//! and the level holds if there is no cycle (`weak`, `causal`). For strong levels, a search determines the order of
-//! versions that the reads do not reveal (`strong`). `docs/reference/consistency.md` contains all definitions.
+//! **Idea.** Everything that the reads reveal becomes a graph. For weak levels, edges are added
+//! until nothing changes, and the level holds if there is no cycle (`weak`, `causal`). For strong
+//! levels, a search determines the order of versions that the reads do not reveal (`strong`).
+//! `docs/reference/consistency.md` contains all definitions.
 //!
-//! **Invariant:** `Holds` contains a commit order that proves the level and can be checked in linear time. `Violated`
-//! contains a cycle.
+//! **Invariant:** `Holds` contains a commit order that proves the level and can be checked in
+//! linear time. `Violated` contains a cycle.
 //!
-//! Source: Biswas & Enea, *On the Complexity of Checking Transactional Consistency*, OOPSLA 2019 (weak levels); Adya
-//! 1999 and Cerone & Gotsman 2018 (strong levels). Deviation: a list reveals the order of its appends, which every
-//! commit order must respect.
+//! Source: Biswas & Enea, *On the Complexity of Checking Transactional Consistency*, OOPSLA 2019
+//! (weak levels); Adya 1999 and Cerone & Gotsman 2018 (strong levels). Deviation: a list reveals
+//! the order of its appends, which every commit order must respect.
 
 mod causal;
 mod choices;
@@ -59,9 +60,9 @@ fn halted(why: Exhausted, progress: String) -> Halted {
 
 /// Decides one of [`crate::level::TXN_LEVELS`]. Any other level is `Unknown`.
 ///
-/// `versions` must have one entry for each key of `txns`. This function does not look for reads of values that were
-/// never written, reads of aborted or intermediate writes, and transactions that contradict themselves. The caller must
-/// check them first.
+/// `versions` must have one entry for each key of `txns`. This function does not look for reads of
+/// values that were never written, reads of aborted or intermediate writes, and transactions that
+/// contradict themselves. The caller must check them first.
 pub fn decide(
     level: Level,
     txns: &Txns,
@@ -94,7 +95,9 @@ fn try_decide(
         Level::StrictSerializable => in_time(history, |respects| strong(Shape::Serial, respects)),
         Level::StrongSessionSerializable => strong(Shape::Serial, RequiredOrder::Sessions),
         Level::Serializable => strong(Shape::Serial, RequiredOrder::Nothing),
-        Level::StrongSnapshotIsolation => in_time(history, |respects| strong(Shape::Snapshot, respects)),
+        Level::StrongSnapshotIsolation => {
+            in_time(history, |respects| strong(Shape::Snapshot, respects))
+        }
         Level::StrongSessionSnapshotIsolation => strong(Shape::Snapshot, RequiredOrder::Sessions),
         Level::SnapshotIsolation => strong(Shape::Snapshot, RequiredOrder::Nothing),
         Level::TransactionalCausal => Ok(causal::decide(&included, history, budget)?),
@@ -107,8 +110,8 @@ fn try_decide(
     }
 }
 
-/// Decides a level that involves real time. If the history has no real-time order, the level is violated if it is
-/// violated with session order only, and otherwise unknown.
+/// Decides a level that involves real time. If the history has no real-time order, the level is
+/// violated if it is violated with session order only, and otherwise unknown.
 fn in_time(
     history: &History,
     decide: impl Fn(RequiredOrder) -> Result<Verdict, Halted>,

@@ -1,14 +1,15 @@
 //! A graph of the certain order of transactions, plus the pairs of runs whose order is open.
 //!
-//! **Idea.** A transaction takes its snapshot at one point and commits at another. In a serializable execution, both
-//! are the same point. `b` depends on `a` if `a` commits before `b`'s snapshot, and `a` misses `b` if `a`'s snapshot
-//! precedes `b`'s commit. A history satisfies snapshot isolation if and only if all these points can be ordered (Adya
-//! 1999; equivalent to an acyclic `(ww ∪ wr);rw?`, Cerone & Gotsman, J. ACM 2018). It is serializable if and only if
-//! this is possible with one point per transaction. So one graph works for all six levels: [`Shape`] determines the
-//! nodes of a transaction, and sessions and real time add edges.
+//! **Idea.** A transaction takes its snapshot at one point and commits at another. In a
+//! serializable execution, both are the same point. `b` depends on `a` if `a` commits before `b`'s
+//! snapshot, and `a` misses `b` if `a`'s snapshot precedes `b`'s commit. A history satisfies
+//! snapshot isolation if and only if all these points can be ordered (Adya 1999; equivalent to an
+//! acyclic `(ww ∪ wr);rw?`, Cerone & Gotsman, J. ACM 2018). It is serializable if and only if this
+//! is possible with one point per transaction. So one graph works for all six levels: [`Shape`]
+//! determines the nodes of a transaction, and sessions and real time add edges.
 //!
-//! **Invariant:** an order of the nodes is a valid execution if and only if it satisfies all edges and no two
-//! neighbouring runs of a key conflict in it ([`Polygraph::clash`]).
+//! **Invariant:** an order of the nodes is a valid execution if and only if it satisfies all edges
+//! and no two neighbouring runs of a key conflict in it ([`Polygraph::clash`]).
 
 use super::cycle::Why;
 use super::included::{INITIAL, Included, Moments, NONE};
@@ -58,8 +59,8 @@ pub struct Polygraph<'a> {
     pub segments: &'a Segments,
     sessions: bool,
     moments: Option<&'a Moments>,
-    /// By key: the node between the readers of the first run's last version and the heads of all other runs, if both
-    /// exist.
+    /// By key: the node between the readers of the first run's last version and the heads of all
+    /// other runs, if both exist.
     gates: Vec<u32>,
     count: u32,
 }
@@ -78,7 +79,8 @@ impl<'a> Polygraph<'a> {
         held: &mut Held<'_, '_>,
     ) -> Result<Self, Exhausted> {
         held.grow(4 * u64::from(segments.key_count()))?;
-        let mut count = included.len() as u32 * shape.width() + moments.map_or(0, |moments| moments.count);
+        let mut count =
+            included.len() as u32 * shape.width() + moments.map_or(0, |moments| moments.count);
         let mut gates = vec![NONE; segments.key_count() as usize];
         for key in 0..segments.key_count() {
             let tail = segments.tail(segments.first(key));
@@ -100,7 +102,11 @@ impl<'a> Polygraph<'a> {
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn rows(&self, held: &mut Held<'_, '_>, budget: &Budget<'_>) -> Result<Rows<u32>, Exhausted> {
+    pub fn rows(
+        &self,
+        held: &mut Held<'_, '_>,
+        budget: &Budget<'_>,
+    ) -> Result<Rows<u32>, Exhausted> {
         budget.step(u64::from(self.count))?;
         Rows::build(self.count as usize, held, |emit| self.each(&mut |from, to, _| emit(from, to)))
     }
@@ -172,7 +178,13 @@ impl<'a> Polygraph<'a> {
     }
 
     /// The edges if `next` wrote the version directly after the one at `index`.
-    fn each_of_neighbours(&self, key: u32, index: u32, next: u32, emit: &mut dyn FnMut(u32, u32, Why)) {
+    fn each_of_neighbours(
+        &self,
+        key: u32,
+        index: u32,
+        next: u32,
+        emit: &mut dyn FnMut(u32, u32, Why),
+    ) {
         let source = self.segments.writer(index);
         self.depends(source, next, Why::WriteWrite { key }, emit);
         for reader in self.segments.readers(index) {
@@ -222,7 +234,8 @@ impl<'a> Polygraph<'a> {
         let at = |node: u32| position[node as usize];
         let tail = self.segments.tail(earlier);
         let head = self.segments.head(later);
-        let follows = at(self.shape.commit(self.segments.writer(tail))) < at(self.shape.begin(head));
+        let follows =
+            at(self.shape.commit(self.segments.writer(tail))) < at(self.shape.begin(head));
         let missed = at(self.shape.commit(head));
         let mut readers = self.segments.readers(tail).iter();
         !follows || readers.any(|reader| at(self.shape.begin(*reader)) > missed)
@@ -233,11 +246,16 @@ impl<'a> Polygraph<'a> {
         (0..self.segments.key_count()).any(|key| self.segments.others(key).len() > 1)
     }
 
-    /// Sorts the runs of each key by their first commit in this order, and returns the neighbours that conflict.
+    /// Sorts the runs of each key by their first commit in this order, and returns the neighbours
+    /// that conflict.
     ///
     /// # Errors
     /// If the budget is exhausted.
-    pub fn clashes(&self, position: &[u32], budget: &Budget<'_>) -> Result<Vec<(u32, u32)>, Exhausted> {
+    pub fn clashes(
+        &self,
+        position: &[u32],
+        budget: &Budget<'_>,
+    ) -> Result<Vec<(u32, u32)>, Exhausted> {
         let mut found = Vec::new();
         let mut runs: Vec<u32> = Vec::new();
         for key in 0..self.segments.key_count() {

@@ -13,7 +13,8 @@ pub struct Source {
     pub key: u32,
     /// The writer, or [`INITIAL`].
     pub writer: u32,
-    /// Position in the key's chain, starting at 1; 0 for the initial version, [`NONE`] if it is not in the chain.
+    /// Position in the key's chain, starting at 1; 0 for the initial version, [`NONE`] if it is not
+    /// in the chain.
     pub index: u32,
 }
 
@@ -49,7 +50,11 @@ impl Reads {
                     Some(writer) if !included.has(writer.0) || writer == reader => continue,
                     Some(writer) => {
                         let (of, index) = indexes[writer.0 as usize];
-                        Source { key, writer: writer.0, index: if of == key { index } else { NONE } }
+                        Source {
+                            key,
+                            writer: writer.0,
+                            index: if of == key { index } else { NONE },
+                        }
                     }
                 };
                 if included.has(reader.0) {
@@ -65,7 +70,8 @@ impl Reads {
         drop(all);
         let writes = Rows::build(included.len(), held, |emit| {
             for (key, known) in included.versions.iter().enumerate() {
-                let writers = known.chain.iter().chain(&known.loose).filter(|writer| included.has(writer.0));
+                let writers =
+                    known.chain.iter().chain(&known.loose).filter(|writer| included.has(writer.0));
                 writers.for_each(|writer| emit(writer.0, key as u32));
             }
         })?;
@@ -109,9 +115,9 @@ impl Writers {
         Ok(Writers { writers })
     }
 
-    /// Returns the reads of a transaction in order: the key, and the version's writer or [`INITIAL`]. Reads of its own
-    /// writes are omitted. If a list ends with the reader's own elements, its source is the writer of the element
-    /// before them.
+    /// Returns the reads of a transaction in order: the key, and the version's writer or
+    /// [`INITIAL`]. Reads of its own writes are omitted. If a list ends with the reader's own
+    /// elements, its source is the writer of the element before them.
     pub fn reads(&self, included: &Included<'_>, txn: u32, out: &mut Vec<(u32, u32)>) {
         out.clear();
         let span = &included.txns.txns[txn as usize];
@@ -126,7 +132,8 @@ impl Writers {
                 Seen::Value(value) => writer(value),
                 Seen::List { start, end } => {
                     let elements = &included.txns.elements[*start as usize..*end as usize];
-                    let others = elements.iter().rev().map(writer).find(|writer| *writer != Some(txn));
+                    let others =
+                        elements.iter().rev().map(writer).find(|writer| *writer != Some(txn));
                     others.unwrap_or(Some(INITIAL))
                 }
             };

@@ -1,8 +1,9 @@
-//! Many short lists in two allocations: adjacency lists, readers of a version, keys of a transaction.
+//! Many short lists in two allocations: adjacency lists, readers of a version, keys of a
+//! transaction.
 //!
-//! **Idea.** The items of all rows are stored one after the other, and a second array contains the start of each row.
-//! The callback that enumerates the items runs twice, first to count and then to store them, so that nothing has to be
-//! moved.
+//! **Idea.** The items of all rows are stored one after the other, and a second array contains the
+//! start of each row. The callback that enumerates the items runs twice, first to count and then to
+//! store them, so that nothing has to be moved.
 
 use crate::limits::{Exhausted, Held};
 
@@ -13,8 +14,8 @@ pub struct Rows<T> {
 }
 
 impl<T: Copy + Default> Rows<T> {
-    /// Builds `count` rows. `each` enumerates all items with their rows, and must do so twice in the same way. Items of
-    /// a row keep their order.
+    /// Builds `count` rows. `each` enumerates all items with their rows, and must do so twice in
+    /// the same way. Items of a row keep their order.
     ///
     /// # Errors
     /// If the memory limit is reached.
@@ -39,7 +40,8 @@ impl<T: Copy + Default> Rows<T> {
             starts[at] += starts[at - 1];
         }
         let mut items = vec![T::default(); total as usize];
-        // During filling, a row's start is the position of its next item. At the end, it is the start of the next row.
+        // During filling, a row's start is the position of its next item. At the end, it is the
+        // start of the next row.
         each(&mut |row, item| {
             let next = &mut starts[row as usize];
             items[*next as usize] = item;

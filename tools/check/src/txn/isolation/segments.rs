@@ -1,13 +1,14 @@
 //! Groups the versions of each key into runs with a known order.
 //!
-//! **Idea.** At snapshot isolation and above, a transaction that read a version and overwrote it wrote the version
-//! directly after it. Otherwise, it would have overwritten a version in between without seeing it. So versions form
-//! runs, and only the order of runs is open. The first run of a key starts with its initial version and precedes all
-//! others. Cobra (OSDI 2020, §4) combines writes in the same way. For lists, the first run is the chain that was read,
-//! and each append that was never read is a separate run.
+//! **Idea.** At snapshot isolation and above, a transaction that read a version and overwrote it
+//! wrote the version directly after it. Otherwise, it would have overwritten a version in between
+//! without seeing it. So versions form runs, and only the order of runs is open. The first run of a
+//! key starts with its initial version and precedes all others. Cobra (OSDI 2020, §4) combines
+//! writes in the same way. For lists, the first run is the chain that was read, and each append
+//! that was never read is a separate run.
 //!
-//! **Invariant:** each version is in exactly one run. Neighbours in a run are neighbours in every execution of the
-//! level. A reader has one source per key.
+//! **Invariant:** each version is in exactly one run. Neighbours in a run are neighbours in every
+//! execution of the level. A reader has one source per key.
 
 use super::super::{TxnId, Versions};
 use super::included::{INITIAL, Included, NONE};
@@ -95,7 +96,8 @@ impl Segments {
         budget: &Budget<'_>,
     ) -> Result<Result<Self, Contradiction>, Exhausted> {
         let reads: usize = included.versions.iter().map(|key| key.reads.len()).sum();
-        let writes: usize = included.versions.iter().map(|key| key.chain.len() + key.loose.len() + 1).sum();
+        let writes: usize =
+            included.versions.iter().map(|key| key.chain.len() + key.loose.len() + 1).sum();
         let _held = budget.hold(16 * included.len() as u64 + 8 * reads as u64)?;
         held.grow(8 * writes as u64 + 8 * included.versions.len() as u64)?;
         let mut versions = Vec::with_capacity(writes);
@@ -114,9 +116,12 @@ impl Segments {
             }
             key.lay_out(&mut versions, &mut starts);
             keys.push(starts.len() as u32 - 1);
-            readings.extend(key.reads.iter().map(|(reader, slot)| (key.placed[*slot as usize], *reader)));
+            readings.extend(
+                key.reads.iter().map(|(reader, slot)| (key.placed[*slot as usize], *reader)),
+            );
             let slot = |writer: TxnId| slots.get(number, writer.0);
-            let pairs = known_pairs(known).filter_map(|(earlier, later)| slot(earlier).zip(slot(later)));
+            let pairs =
+                known_pairs(known).filter_map(|(earlier, later)| slot(earlier).zip(slot(later)));
             let pairs = pairs.filter(|(earlier, later)| key.next[*earlier as usize] != *later);
             ordered.extend(pairs.map(|(a, b)| (key.placed[a as usize], key.placed[b as usize])));
         }
@@ -223,14 +228,24 @@ impl Key {
     }
 
     /// Connects each transaction that read and overwrote a version with this version.
-    fn link(&mut self, number: u32, slots: &Notes, sources: &mut Notes) -> Result<(), Contradiction> {
+    fn link(
+        &mut self,
+        number: u32,
+        slots: &Notes,
+        sources: &mut Notes,
+    ) -> Result<(), Contradiction> {
         for (reader, slot) in &self.reads {
             match sources.get(number, *reader) {
                 Some(other) if other != *slot => {
                     let first = other.min(*slot);
                     let second = other.max(*slot);
                     let [first, second] = [first, second].map(|slot| self.writers[slot as usize]);
-                    return Err(Contradiction::TwoVersions { key: number, reader: *reader, first, second });
+                    return Err(Contradiction::TwoVersions {
+                        key: number,
+                        reader: *reader,
+                        first,
+                        second,
+                    });
                 }
                 _ => sources.set(number, *reader, *slot),
             }
@@ -246,14 +261,19 @@ impl Key {
             let first = self.writers[next as usize];
             if sources.get(number, first) == Some(source) {
                 let source = self.writers[source as usize];
-                return Err(Contradiction::LostUpdate { key: number, source, first, second: reader });
+                return Err(Contradiction::LostUpdate {
+                    key: number,
+                    source,
+                    first,
+                    second: reader,
+                });
             }
         }
         Ok(())
     }
 
-    /// Stores the runs, starting with the initial version's. If writers read from each other in a cycle, each becomes a
-    /// separate run. The cycle is then found in the graph.
+    /// Stores the runs, starting with the initial version's. If writers read from each other in a
+    /// cycle, each becomes a separate run. The cycle is then found in the graph.
     fn lay_out(&mut self, versions: &mut Vec<u32>, starts: &mut Vec<u32>) {
         self.placed = vec![NONE; self.writers.len()];
         let heads = (0..self.writers.len()).filter(|slot| !self.has_previous[*slot]);

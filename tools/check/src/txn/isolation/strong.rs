@@ -1,14 +1,17 @@
-//! Decides snapshot isolation and serializability, each without further orders, with session order, and with real time.
+//! Decides snapshot isolation and serializability, each without further orders, with session order,
+//! and with real time.
 //!
-//! **Idea.** Sort the graph of known edges ([`super::polygraph`]). A cycle refutes the level. If no order of runs is
-//! open, or no runs conflict in the sorted order, this order is the proof. Otherwise the search ([`super::choices`])
-//! starts with it.
+//! **Idea.** Sort the graph of known edges ([`super::polygraph`]). A cycle refutes the level. If no
+//! order of runs is open, or no runs conflict in the sorted order, this order is the proof.
+//! Otherwise the search ([`super::choices`]) starts with it.
 //!
-//! Most histories that satisfy a level also satisfy a stronger one. So the search first assumes session order and real
-//! time as hints, which leaves few choices. The complete search runs only if no hint leads to an execution.
+//! Most histories that satisfy a level also satisfy a stronger one. So the search first assumes
+//! session order and real time as hints, which leaves few choices. The complete search runs only if
+//! no hint leads to an execution.
 //!
-//! For serializability, lists never need a search: appends that were never read follow the chain in any order. Snapshot
-//! isolation may need one, because two writers of the same key must not overlap.
+//! For serializability, lists never need a search: appends that were never read follow the chain in
+//! any order. Snapshot isolation may need one, because two writers of the same key must not
+//! overlap.
 
 use super::choices::{Choices, Outcome};
 use super::cycle::{self, Why};
@@ -80,7 +83,9 @@ pub fn decide(
     if respects == RequiredOrder::RealTime {
         let moments = Moments::new(included, &|txn| problem.span(txn, 0), &mut held, budget)?;
         attempt = Attempt { moments: Some(&moments), effort: u64::MAX, ..attempt };
-        return Ok(problem.solve(attempt, budget)?.expect("a search without a step limit always decides"));
+        return Ok(problem
+            .solve(attempt, budget)?
+            .expect("a search without a step limit always decides"));
     }
     if let Some(verdict) = problem.solve(attempt, budget)? {
         return Ok(verdict);
@@ -93,8 +98,9 @@ pub fn decide(
 }
 
 impl Problem<'_> {
-    /// Assumes more order than the level requires: session order, and real time, exactly or with a tolerance. An
-    /// execution found this way satisfies the level. If there is none, nothing follows.
+    /// Assumes more order than the level requires: session order, and real time, exactly or with a
+    /// tolerance. An execution found this way satisfies the level. If there is none, nothing
+    /// follows.
     fn with_hints(&self, budget: &Budget<'_>) -> Result<Option<Verdict>, Halted> {
         let holds = |verdict: &Verdict| matches!(verdict, Verdict::Holds(_));
         let effort = STEPS_PER_TXN * self.included.len() as u64;
@@ -108,7 +114,8 @@ impl Problem<'_> {
         for factor in [0, 4, 16, 64] {
             let mut held = budget.hold(0)?;
             let tolerance = concurrent.saturating_mul(factor);
-            let moments = Moments::new(self.included, &|txn| self.span(txn, tolerance), &mut held, budget)?;
+            let moments =
+                Moments::new(self.included, &|txn| self.span(txn, tolerance), &mut held, budget)?;
             let sessions = self.respects != RequiredOrder::Nothing;
             let hinted = Attempt { sessions, moments: Some(&moments), effort };
             if let Some(verdict) = self.solve(hinted, budget)?.filter(holds) {
@@ -118,14 +125,15 @@ impl Problem<'_> {
         Ok(None)
     }
 
-    /// The call and return time of a transaction, with `tolerance` added to its return. If the history has no real-time
-    /// order, all sessions are assumed to progress at the same rate.
+    /// The call and return time of a transaction, with `tolerance` added to its return. If the
+    /// history has no real-time order, all sessions are assumed to progress at the same rate.
     fn span(&self, txn: u32, tolerance: u32) -> (u32, u32) {
         let span = &self.included.txns.txns[txn as usize];
         let (from, until) = match self.history.order {
             Order::RealTime => (span.from.0, span.until.0),
             Order::Sessions => {
-                let round = self.included.number(txn).saturating_mul(self.included.txns.session_count);
+                let round =
+                    self.included.number(txn).saturating_mul(self.included.txns.session_count);
                 (2 * round, 2 * round + 1)
             }
         };
@@ -139,7 +147,8 @@ impl Problem<'_> {
         let history = self.history;
         let describer = Describer { included, history };
         let Attempt { sessions, moments, .. } = attempt;
-        let polygraph = Polygraph::new(self.shape, included, self.segments, sessions, moments, &mut held)?;
+        let polygraph =
+            Polygraph::new(self.shape, included, self.segments, sessions, moments, &mut held)?;
         let graph = polygraph.rows(&mut held, budget)?;
         let priority = |node| self.rank(node, &polygraph);
         let priority = polygraph.is_open().then_some(&priority as &dyn Fn(u32) -> u64);
@@ -147,7 +156,8 @@ impl Problem<'_> {
             Sorted::Order(order) => order,
             Sorted::Stuck(stuck) => {
                 let links = cycle::plainest(&graph, &stuck, &|emit| polygraph.each(emit), budget)?;
-                let links: Vec<_> = links.into_iter().map(|(from, to, why)| (from, to, why, None)).collect();
+                let links: Vec<_> =
+                    links.into_iter().map(|(from, to, why)| (from, to, why, None)).collect();
                 let steps = join(&polygraph, &links);
                 let evidence = evidence(self.segments, &steps);
                 let violation = describer.cycle(name(included, &steps), &steps, &evidence);
@@ -174,7 +184,8 @@ impl Problem<'_> {
     /// The probable time of a node. The better the initial order, the fewer conflicts it contains.
     fn rank(&self, node: u32, polygraph: &Polygraph<'_>) -> u64 {
         let Some(txn) = polygraph.txn(node) else { return 0 };
-        // After its snapshot, a transaction commits as early as possible, so that few transactions overlap.
+        // After its snapshot, a transaction commits as early as possible, so that few transactions
+        // overlap.
         if node != self.shape.begin(txn) {
             return 0;
         }
@@ -195,7 +206,8 @@ fn holds(polygraph: &Polygraph<'_>, position: &[u32]) -> Verdict {
     Verdict::Holds(Witness::Orders(vec![Sequence { scope, ops }]))
 }
 
-/// Converts a cycle of nodes to a cycle of transactions. A path through auxiliary nodes becomes one step.
+/// Converts a cycle of nodes to a cycle of transactions. A path through auxiliary nodes becomes one
+/// step.
 fn join(polygraph: &Polygraph<'_>, links: &[(u32, u32, Why, Option<String>)]) -> Vec<Step> {
     let starts = |(from, _, why, _): &(u32, u32, Why, Option<String>)| {
         polygraph.txn(*from).is_some() && *why != Why::Inside
@@ -224,7 +236,8 @@ fn name(included: &Included<'_>, steps: &[Step]) -> &'static str {
     let is_lost_update = |key: u32| {
         let known = &included.versions[key as usize];
         let source = |txn: u32| known.reads.iter().find(|read| read.0.0 == txn).map(|read| read.1);
-        let writes = |txn: u32| known.chain.iter().chain(&known.loose).any(|writer| writer.0 == txn);
+        let writes =
+            |txn: u32| known.chain.iter().chain(&known.loose).any(|writer| writer.0 == txn);
         let [one, other] = [&steps[0], &steps[1]].map(|step| step.from);
         writes(one) && writes(other) && source(one).is_some() && source(one) == source(other)
     };
@@ -259,8 +272,11 @@ fn refuted(
     cycle: &[Link],
     describer: &Describer<'_>,
 ) -> Violation {
-    let mut certain: FxHashMap<(u32, u32), Why> =
-        cycle.iter().filter(|link| link.2.is_none()).map(|link| ((link.0, link.1), Why::Inside)).collect();
+    let mut certain: FxHashMap<(u32, u32), Why> = cycle
+        .iter()
+        .filter(|link| link.2.is_none())
+        .map(|link| ((link.0, link.1), Why::Inside))
+        .collect();
     polygraph.each(&mut |from, to, why| {
         if let Some(label) = certain.get_mut(&(from, to)) {
             *label = why;
@@ -278,7 +294,12 @@ fn refuted(
             });
             let proof = choices.proof_of(*literal).filter(|proof| proof.clauses.is_empty());
             let contrary = proof.map(|proof| round(polygraph, &proof.cycle, describer));
-            (*from, *to, why, Some(forced(polygraph, earlier, later, contrary.as_deref(), describer)))
+            (
+                *from,
+                *to,
+                why,
+                Some(forced(polygraph, earlier, later, contrary.as_deref(), describer)),
+            )
         }
     });
     let steps = join(polygraph, &links.collect::<Vec<_>>());

@@ -1,13 +1,15 @@
 //! Decides read committed and read atomic.
 //!
-//! **Idea.** Both levels have this rule: if `reader` read key `x` from `later`, and read something from `earlier`,
-//! which also wrote `x`, then `earlier` precedes `later` in the commit order. For read committed, this applies only if
-//! the read from `earlier` came first (Biswas & Enea 2019, Fig. 2). Each application of the rule adds an edge. The
-//! level holds if and only if these edges and those revealed by reads and lists form no cycle. For each pair of a
-//! reader and a transaction that it read from, the algorithm visits the shorter of two lists: the reader's reads or the
+//! **Idea.** Both levels have this rule: if `reader` read key `x` from `later`, and read something
+//! from `earlier`, which also wrote `x`, then `earlier` precedes `later` in the commit order. For
+//! read committed, this applies only if the read from `earlier` came first (Biswas & Enea 2019,
+//! Fig. 2). Each application of the rule adds an edge. The level holds if and only if these edges
+//! and those revealed by reads and lists form no cycle. For each pair of a reader and a transaction
+//! that it read from, the algorithm visits the shorter of two lists: the reader's reads or the
 //! other's writes. This takes O(n^1.5) in total, which is optimal (AWDIT, PLDI 2025).
 //!
-//! **Invariant:** every commit order of the level contains every edge. Edges implied by others are omitted.
+//! **Invariant:** every commit order of the level contains every edge. Edges implied by others are
+//! omitted.
 
 use super::cycle::{self, Why};
 use super::descriptions::{Describer, Step, anomaly};
@@ -65,10 +67,11 @@ pub fn read_atomic(
         seen.dedup();
         for earlier in seen.iter().copied() {
             spans.each_written(reader, earlier, &reads, budget, |key, start, end| {
-                let mut later: Vec<u32> = sources[start..end].iter().map(|source| source.writer).collect();
+                let mut later: Vec<u32> =
+                    sources[start..end].iter().map(|source| source.writer).collect();
                 later.dedup();
-                // Two versions of one key already contradict the level, and the edges between them are enough to show
-                // it.
+                // Two versions of one key already contradict the level, and the edges between them
+                // are enough to show it.
                 let later = later.into_iter().filter(|later| *later != earlier).take(2);
                 forced.extend(later.map(|later| Forced { earlier, later, reader, key }));
             })?;
@@ -98,12 +101,16 @@ pub fn read_committed(
     for reader in included.members() {
         let before = forced.len();
         writers.reads(included, reader, &mut in_order);
-        // Values with several writers do not identify a version. Only reads with known sources count.
+        // Values with several writers do not identify a version. Only reads with known sources
+        // count.
         let known = reads.sources.row(reader);
         in_order.retain(|read| known.iter().any(|source| (source.key, source.writer) == *read));
         // Key, position among the reads, and writer, sorted in this order.
-        let mut sources: Vec<(u32, u32, u32)> =
-            in_order.iter().enumerate().map(|(at, (key, writer))| (*key, at as u32, *writer)).collect();
+        let mut sources: Vec<(u32, u32, u32)> = in_order
+            .iter()
+            .enumerate()
+            .map(|(at, (key, writer))| (*key, at as u32, *writer))
+            .collect();
         sources.sort_unstable();
         spans.set(reader, sources.iter().map(|source| source.0));
         for pair in sources.windows(2) {
@@ -119,7 +126,8 @@ pub fn read_committed(
         seen.dedup_by_key(|seen| seen.0);
         for (earlier, first) in seen.into_iter().filter(|seen| seen.0 != INITIAL) {
             spans.each_written(reader, earlier, &reads, budget, |key, start, end| {
-                // Only the next read of the key matters, because each later one follows from the one before it.
+                // Only the next read of the key matters, because each later one follows from the
+                // one before it.
                 let span = &sources[start..end];
                 let next = span.get(span.partition_point(|source| source.1 <= first));
                 let next = next.map(|source| source.2).filter(|later| *later != earlier);
@@ -181,7 +189,8 @@ impl Spans {
             emit(key, start as usize, end as usize);
         };
         if written.len() <= self.keys.len() {
-            let written = written.iter().copied().filter(|key| self.reader[*key as usize] == reader);
+            let written =
+                written.iter().copied().filter(|key| self.reader[*key as usize] == reader);
             written.for_each(&mut emit);
         } else {
             let read = self.keys.iter().copied().filter(|key| reads.has_written(writer, *key));
@@ -252,7 +261,8 @@ pub fn conclude(
             emit(forced.earlier, forced.later, Why::Forced { number: number as u32 });
         }
     };
-    let graph = Rows::build(included.len(), &mut held, |emit| each(&mut |from, to, _| emit(from, to)))?;
+    let graph =
+        Rows::build(included.len(), &mut held, |emit| each(&mut |from, to, _| emit(from, to)))?;
     match graph::sort(&graph, None, budget)? {
         Sorted::Order(order) => {
             let members = order.into_iter().filter(|txn| included.has(*txn));

@@ -1,8 +1,8 @@
 //! Tests with histories in a short notation.
 //!
-//! There is one transaction per line: `NAME @FROM-UNTIL OUTCOME : MOPS`. Without a name, each line is its own session.
-//! Without times, all transactions overlap. Without an outcome, it is committed. `a x 1` appends, `w x 1` writes, and
-//! `r x 1`, `r x nil` and `r x [1 2]` read.
+//! There is one transaction per line: `NAME @FROM-UNTIL OUTCOME : MOPS`. Without a name, each line
+//! is its own session. Without times, all transactions overlap. Without an outcome, it is
+//! committed. `a x 1` appends, `w x 1` writes, and `r x 1`, `r x nil` and `r x [1 2]` read.
 
 mod properties;
 mod reference;
@@ -41,7 +41,8 @@ pub fn lines(text: &str) -> Vec<Line> {
             let from = at;
             let until = 1000 + at;
             let outcome = Outcome::Ok;
-            let mut line = Line { process: format!("#{at}"), from, until, outcome, mops: Vec::new() };
+            let mut line =
+                Line { process: format!("#{at}"), from, until, outcome, mops: Vec::new() };
             for word in head.split_whitespace() {
                 match (word, word.strip_prefix('@')) {
                     (_, Some(times)) => {

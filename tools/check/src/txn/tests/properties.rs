@@ -52,8 +52,10 @@ fn serial(rng: &mut Rng, kind: Kind, count: usize) -> Vec<Line> {
             1 => Outcome::Info,
             _ => Outcome::Ok,
         };
-        // A transaction with unknown outcome takes effect with a probability of 1/2. Its reads are not known.
-        let happens = if outcome == Outcome::Info && rng.chance(1, 2) { Outcome::Ok } else { outcome };
+        // A transaction with unknown outcome takes effect with a probability of 1/2. Its reads are
+        // not known.
+        let happens =
+            if outcome == Outcome::Info && rng.chance(1, 2) { Outcome::Ok } else { outcome };
         let mut mops = Vec::new();
         let own = lines.len();
         for _ in 0..1 + rng.below(4) {
@@ -86,7 +88,8 @@ fn a_serial_database_has_no_anomalies() {
     }
 }
 
-/// Adds the transactions of a faulty database. They use their own keys and run in the middle of the history.
+/// Adds the transactions of a faulty database. They use their own keys and run in the middle of the
+/// history.
 fn with_bug(lines: &mut Vec<Line>, bug: &str) {
     let moment = lines[lines.len() / 2].from;
     for (at, mut line) in super::lines(bug).into_iter().enumerate() {
@@ -150,7 +153,9 @@ fn names_do_not_matter() {
         let mut lines = serial(&mut Rng::new(seed), Kind::ListAppend, 30);
         with_bug(&mut lines, ": a b 1\n : a c 1\n : r b [1], r c []\n : r b [], r c [1]\n");
         with_bug(&mut lines, ": r d [], a e 1\n : r e [], a d 1\n");
-        for (at, line) in lines.iter_mut().enumerate().filter(|(_, line)| line.process.starts_with("bug")) {
+        for (at, line) in
+            lines.iter_mut().enumerate().filter(|(_, line)| line.process.starts_with("bug"))
+        {
             line.process = format!("bug {at}");
         }
         let renamed: Vec<Line> = lines.iter().map(renamed).collect();
@@ -159,7 +164,9 @@ fn names_do_not_matter() {
             let mut found: Vec<_> = analysis
                 .findings
                 .into_iter()
-                .map(|finding| (finding.violation.anomaly, finding.violation.ops, finding.rules_out))
+                .map(|finding| {
+                    (finding.violation.anomaly, finding.violation.ops, finding.rules_out)
+                })
                 .collect();
             found.sort();
             found
@@ -178,6 +185,7 @@ fn renamed(line: &Line) -> Line {
             other => other.clone(),
         }
     }
-    let mops = line.mops.iter().map(|(f, key, seen)| (*f, format!("z{key}"), value(seen))).collect();
+    let mops =
+        line.mops.iter().map(|(f, key, seen)| (*f, format!("z{key}"), value(seen))).collect();
     Line { process: format!("p{}", line.process), mops, ..line.clone() }
 }

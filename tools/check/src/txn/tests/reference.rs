@@ -1,6 +1,7 @@
 //! Finds cycles by brute force: it lists all edges of a small history and tries every simple cycle.
 //!
-//! It shares no code with the analysis. It takes writers, version order and edges from the test notation.
+//! It shares no code with the analysis. It takes writers, version order and edges from the test
+//! notation.
 
 use super::{Line, analysed, history, names};
 use crate::history::{Order, Outcome, Value};
@@ -13,7 +14,8 @@ use std::collections::BTreeSet;
 
 type Edges = BTreeSet<(usize, usize, Relation)>;
 
-/// A random history in which only the order may be wrong: every read returned an existing prefix or value.
+/// A random history in which only the order may be wrong: every read returned an existing prefix or
+/// value.
 fn random(rng: &mut Rng, kind: Kind) -> Vec<Line> {
     let count = 2 + rng.below(4) as usize;
     let mut next = 0;
@@ -52,12 +54,18 @@ fn random(rng: &mut Rng, kind: Kind) -> Vec<Line> {
                 let seen = rng.below(others.len() as u64 + 1) as usize;
                 let value = match kind {
                     Kind::ListAppend => Value::list(others[..seen].iter().copied().map(Value::Int)),
-                    Kind::RwRegister => others[..seen].last().map_or(Value::Nil, |value| Value::Int(*value)),
+                    Kind::RwRegister => {
+                        others[..seen].last().map_or(Value::Nil, |value| Value::Int(*value))
+                    }
                 };
                 mops.push(('r', name.clone(), value));
             }
             if let Some(value) = write {
-                mops.push((if kind == Kind::ListAppend { 'a' } else { 'w' }, name, Value::Int(value)));
+                mops.push((
+                    if kind == Kind::ListAppend { 'a' } else { 'w' },
+                    name,
+                    Value::Int(value),
+                ));
             }
         }
         lines.push(Line { process: process.to_string(), from, until, outcome: Outcome::Ok, mops });
@@ -66,18 +74,23 @@ fn random(rng: &mut Rng, kind: Kind) -> Vec<Line> {
 }
 
 fn writer(lines: &[Line], key: &str, value: &Value) -> usize {
-    let wrote = |line: &Line| line.mops.iter().any(|mop| mop.0 != 'r' && mop.1 == key && mop.2 == *value);
+    let wrote =
+        |line: &Line| line.mops.iter().any(|mop| mop.0 != 'r' && mop.1 == key && mop.2 == *value);
     lines.iter().position(wrote).unwrap()
 }
 
 fn writers<'a>(lines: &'a [Line], key: &'a str) -> impl Iterator<Item = usize> + 'a {
-    (0..lines.len()).filter(move |at| lines[*at].mops.iter().any(|mop| mop.0 != 'r' && mop.1 == key))
+    (0..lines.len())
+        .filter(move |at| lines[*at].mops.iter().any(|mop| mop.0 != 'r' && mop.1 == key))
 }
 
 /// Reads of a key: the reader and the result.
 fn reads<'a>(lines: &'a [Line], key: &'a str) -> impl Iterator<Item = (usize, &'a Value)> + 'a {
     lines.iter().enumerate().flat_map(move |(at, line)| {
-        line.mops.iter().filter(move |mop| mop.0 == 'r' && mop.1 == key).map(move |mop| (at, &mop.2))
+        line.mops
+            .iter()
+            .filter(move |mop| mop.0 == 'r' && mop.1 == key)
+            .map(move |mop| (at, &mop.2))
     })
 }
 
@@ -86,17 +99,21 @@ pub fn edges(lines: &[Line], kind: Kind, order: Order) -> Edges {
     let mut edges = Edges::new();
     for key in ["x", "y"] {
         // Versions with known order, directly or indirectly. `None` is the initial version.
-        let mut before: BTreeSet<(Option<usize>, usize)> = writers(lines, key).map(|to| (None, to)).collect();
+        let mut before: BTreeSet<(Option<usize>, usize)> =
+            writers(lines, key).map(|to| (None, to)).collect();
         let mut sources: Vec<(usize, Option<usize>)> = Vec::new();
         if kind == Kind::ListAppend {
-            let longest =
-                reads(lines, key).map(|(_, seen)| seen.as_list().unwrap()).max_by_key(|seen| seen.len());
+            let longest = reads(lines, key)
+                .map(|(_, seen)| seen.as_list().unwrap())
+                .max_by_key(|seen| seen.len());
             let chain: Vec<usize> =
                 longest.unwrap_or(&[]).iter().map(|value| writer(lines, key, value)).collect();
             for (at, first) in chain.iter().enumerate() {
                 before.extend(chain[at + 1..].iter().map(|second| (Some(*first), *second)));
                 before.extend(
-                    writers(lines, key).filter(|to| !chain.contains(to)).map(|to| (Some(*first), to)),
+                    writers(lines, key)
+                        .filter(|to| !chain.contains(to))
+                        .map(|to| (Some(*first), to)),
                 );
             }
             for (reader, seen) in reads(lines, key) {
@@ -175,7 +192,10 @@ fn walk(
 /// All levels that some cycle or lost update rules out.
 fn ruled_out(found: impl IntoIterator<Item = Level>) -> BTreeSet<Level> {
     let found: Vec<Level> = found.into_iter().collect();
-    TXN_LEVELS.into_iter().filter(|level| found.iter().any(|weaker| level.is_at_least(*weaker))).collect()
+    TXN_LEVELS
+        .into_iter()
+        .filter(|level| found.iter().any(|weaker| level.is_at_least(*weaker)))
+        .collect()
 }
 
 fn check(lines: &[Line], kind: Kind, order: Order, seed: u64) -> BTreeSet<&'static str> {
@@ -185,10 +205,14 @@ fn check(lines: &[Line], kind: Kind, order: Order, seed: u64) -> BTreeSet<&'stat
     let line_of = |op: crate::history::OpId| {
         let op = history.op(op);
         let process = &history.processes[op.process.0 as usize];
-        let mut same: Vec<usize> = (0..lines.len()).filter(|at| lines[*at].process == **process).collect();
+        let mut same: Vec<usize> =
+            (0..lines.len()).filter(|at| lines[*at].process == **process).collect();
         same.sort_by_key(|at| lines[*at].from);
-        let position =
-            history.ops.iter().filter(|other| other.process == op.process && other.call < op.call).count();
+        let position = history
+            .ops
+            .iter()
+            .filter(|other| other.process == op.process && other.call < op.call)
+            .count();
         same[position]
     };
     let mut expect = BTreeSet::new();

@@ -134,7 +134,8 @@ fn assumptions_about_keys_order_their_versions() {
     let check = |assumptions, text, expect: &[&str]| {
         let history = history(&lines(text), Order::RealTime);
         let txns = parse(&history, Kind::RwRegister).unwrap();
-        let analysis = analyse_with(assumptions, &txns, &history, &Budget::unlimited(), &InTurn).unwrap();
+        let analysis =
+            analyse_with(assumptions, &txns, &history, &Budget::unlimited(), &InTurn).unwrap();
         let found: Vec<&str> = names(&analysis).into_iter().collect();
         assert_eq!(found, expect, "{assumptions:?} {text}\n{:#?}", analysis.findings);
     };
@@ -168,8 +169,7 @@ fn a_value_with_two_writers_is_ambiguous() {
 
 #[test]
 fn edges_are_described() {
-    let text =
-        "A @1-2 : a x 1\n B @3-9 : r x [1], r y []\n C @4-5 : a y 1, a x 2\n D @6-7 : r y [1], r x [1 2]";
+    let text = "A @1-2 : a x 1\n B @3-9 : r x [1], r y []\n C @4-5 : a y 1, a x 2\n D @6-7 : r y [1], r x [1 2]";
     let (_, analysis) = analysed(&history(&lines(text), Order::RealTime), Kind::ListAppend);
     assert_eq!(analysis.findings, []);
     let text = ": a x 4\n : a x 5, a y 1\n : r x [4 5], r y []";

@@ -24,7 +24,8 @@ impl Object for Sets {
             return Request { f: "read", key, input: Value::Nil };
         }
         let is_other = self.draw.is_special(40, rng);
-        let present = self.elements.get(&key).and_then(BTreeSet::first).filter(|_| is_other).cloned();
+        let present =
+            self.elements.get(&key).and_then(BTreeSet::first).filter(|_| is_other).cloned();
         let input = present.unwrap_or_else(|| self.draw.value(rng));
         let f = match rng.below(2) {
             _ if !is_other => "add",
@@ -199,7 +200,9 @@ impl Object for Leaderboards {
                     return rank.map_or(Value::Nil, |rank| Value::Int(rank as i64));
                 }
                 let top = best.iter().take(number as usize);
-                Value::list(top.map(|(score, name)| Value::list([Value::text(name), Value::Int(*score)])))
+                Value::list(
+                    top.map(|(score, name)| Value::list([Value::text(name), Value::Int(*score)])),
+                )
             }
         }
     }

@@ -56,7 +56,9 @@ fn spoil(value: &Value, rng: &mut Rng) -> Value {
         }
         Value::Set(values) => {
             let dropped = rng.index(values.len().max(1));
-            Value::set(values.iter().enumerate().filter(|(at, _)| *at != dropped).map(|(_, v)| v.clone()))
+            Value::set(
+                values.iter().enumerate().filter(|(at, _)| *at != dropped).map(|(_, v)| v.clone()),
+            )
         }
         Value::List(values) if values.is_empty() => Value::list([Value::Int(-1)]),
         // In a transaction, changes the value of one read.

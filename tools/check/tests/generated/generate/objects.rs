@@ -83,7 +83,10 @@ enum Client {
 /// # Panics
 /// If there are no processes or no keys.
 pub fn objects(options: &Objects) -> History {
-    assert!(options.processes > 0 && options.keys > 0, "there must be at least one process and one key");
+    assert!(
+        options.processes > 0 && options.keys > 0,
+        "there must be at least one process and one key"
+    );
     Simulation::new(options).run()
 }
 

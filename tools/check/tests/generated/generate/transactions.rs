@@ -137,12 +137,14 @@ impl<'a> Simulation<'a> {
     }
 
     fn run(mut self) -> History {
-        let (fault, mut left) = self.options.fault.map_or((None, 0), |(fault, times)| (Some(fault), times));
+        let (fault, mut left) =
+            self.options.fault.map_or((None, 0), |(fault, times)| (Some(fault), times));
         let between = self.options.txns / (left as usize + 1);
         let mut clients: Vec<Client> = self.names.iter().map(|_| Client::Idle).collect();
         let mut busy = 0;
         while self.calls < self.options.txns || busy > 0 {
-            if let Some(fault) = fault.filter(|_| left > 0 && self.calls >= between * left as usize) {
+            if let Some(fault) = fault.filter(|_| left > 0 && self.calls >= between * left as usize)
+            {
                 left -= 1;
                 self.inject(fault, left);
             }

@@ -1,7 +1,8 @@
 //! Transactions that read lists and append to them.
 //!
-//! Most are a single `MULTI`. Every third transaction that both reads and appends first watches and reads its lists,
-//! and then appends in a separate `MULTI`. Then only the locks on watched keys prevent write skew.
+//! Most are a single `MULTI`. Every third transaction that both reads and appends first watches and
+//! reads its lists, and then appends in a separate `MULTI`. Then only the locks on watched keys
+//! prevent write skew.
 
 use super::{Step, end, exec, parse, send, watch};
 use crate::client::state::{End, Next, Why};
@@ -25,7 +26,8 @@ fn list(number: u64) -> String {
 /// The commands that read some lists, and append to some.
 pub(super) fn commands(reads: &[u64], appends: &[(u64, u64)]) -> Vec<Command> {
     let reads = reads.iter().map(|key| parse(&["LRANGE", &list(*key), "0", "-1"]));
-    let appends = appends.iter().map(|(key, element)| parse(&["RPUSH", &list(*key), &element.to_string()]));
+    let appends =
+        appends.iter().map(|(key, element)| parse(&["RPUSH", &list(*key), &element.to_string()]));
     reads.chain(appends).collect()
 }
 
@@ -44,18 +46,24 @@ pub(super) fn begin(reads: &[u64], appends: &[(u64, u64)]) -> (Step, Next) {
             if element.is_multiple_of(2) {
                 commands.push(parse(&["LSET", "list/missing", "0", "0"]));
             }
-            (Step::Strict, send(Request::Transaction { watched: Vec::new(), commands, is_strict: true }))
+            (
+                Step::Strict,
+                send(Request::Transaction { watched: Vec::new(), commands, is_strict: true }),
+            )
         }
         _ => (Step::Only, multi(Vec::new(), reads, appends)),
     }
 }
 
-/// The end of an `EXEC.STRICT`. After an error, the checker requires that nobody reads its elements.
+/// The end of an `EXEC.STRICT`. After an error, the checker requires that nobody reads its
+/// elements.
 pub(super) fn end_strict(call: &ApiCall, replies: &[Reply]) -> End {
     let has_failed = |reply: &Reply| *reply == Reply::error("ERR no such key");
     match replies {
         [Reply::Array(all)] if !all.iter().any(has_failed) => end(call, replies),
-        [Reply::Array(_)] => End::failed(Why::Message("a command has failed, and others have replies")),
+        [Reply::Array(_)] => {
+            End::failed(Why::Message("a command has failed, and others have replies"))
+        }
         [reply] if has_failed(reply) => End::failed(Why::Message("a command has failed")),
         _ => panic!("{call:?} got the replies {replies:?}"),
     }
@@ -63,7 +71,9 @@ pub(super) fn end_strict(call: &ApiCall, replies: &[Reply]) -> End {
 
 impl Watching {
     pub(super) fn on_response(&mut self, call: &ApiCall, body: Response) -> Next {
-        let ApiCall::Transact { reads, appends } = call else { unreachable!("{call:?} uses no lists") };
+        let ApiCall::Transact { reads, appends } = call else {
+            unreachable!("{call:?} uses no lists")
+        };
         match (&mut *self, body) {
             (Watching::Read(watched), Response::Watching(more)) => {
                 watched.extend(more);
@@ -76,7 +86,9 @@ impl Watching {
                 multi(watched, &[], appends)
             }
             (Watching::Append(read), Response::Replies(replies)) => Next::End(match replies[..] {
-                [Reply::NullArray] => End::failed(Why::Message("a list has changed since it was read")),
+                [Reply::NullArray] => {
+                    End::failed(Why::Message("a list has changed since it was read"))
+                }
                 _ => end(call, read),
             }),
             (step, body) => panic!("{call:?} got the response {body:?} in step {step:?}"),

@@ -1,4 +1,5 @@
-//! Pipelines that use all paths of the router. They have keys of their own, so their replies are known in advance.
+//! Pipelines that use all paths of the router. They have keys of their own, so their replies are
+//! known in advance.
 
 use super::{parse, scripts};
 use crate::client::state::ClientMemory;
@@ -6,7 +7,8 @@ use quorate_redis_data::Command;
 use quorate_resp::Reply;
 
 /// Copies the value of a key to one that it does not declare.
-const COPY: &str = "local value = redis.call('GET', KEYS[1]) redis.call('SET', ARGV[1], value) return value";
+const COPY: &str =
+    "local value = redis.call('GET', KEYS[1]) redis.call('SET', ARGV[1], value) return value";
 
 /// Commands and their replies. No other call has this `number`.
 pub(super) fn with_replies(number: u64, knows: &ClientMemory) -> (Vec<Command>, Vec<Reply>) {

@@ -1,4 +1,5 @@
-//! Calls scripts as Redis clients do: with `EVAL` until that has succeeded, and then with `EVALSHA`.
+//! Calls scripts as Redis clients do: with `EVAL` until that has succeeded, and then with
+//! `EVALSHA`.
 
 use super::in_database;
 use crate::client::state::ClientMemory;

@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of events in a page. For longer runs, the earliest messages, log writes and applied entries are
-/// omitted.
+/// Maximum number of events in a page. For longer runs, the earliest messages, log writes and
+/// applied entries are omitted.
 pub const MAX_DRAWN: usize = 200_000;
 /// Maximum length of an event's text, in characters.
 const MAX_DESCRIPTION_CHARS: usize = 600;
@@ -29,7 +29,8 @@ pub struct Page {
     lanes: Vec<(String, u8, Value)>,
     /// Kinds of messages, in order of first appearance.
     kinds: Vec<&'static str>,
-    /// Time in nanoseconds, lane, type (the position in [`EventKind`]), and further values that depend on the type.
+    /// Time in nanoseconds, lane, type (the position in [`EventKind`]), and further values that
+    /// depend on the type.
     events: Vec<Value>,
     faults: Vec<Band>,
     violation: Option<Broken>,
@@ -142,9 +143,20 @@ fn row(
                 kinds.push(kind);
                 kinds.len() - 1
             });
-            json!([at, lane, 0, number(*message), node(to), kind, number(term.0), shortened(description)])
+            json!([
+                at,
+                lane,
+                0,
+                number(*message),
+                node(to),
+                kind,
+                number(term.0),
+                shortened(description)
+            ])
         }
-        EventKind::Delivered { message, from } => json!([at, lane, 1, number(*message), node(from)]),
+        EventKind::Delivered { message, from } => {
+            json!([at, lane, 1, number(*message), node(from)])
+        }
         EventKind::Lost { message, why } => json!([at, lane, 2, number(*message), why]),
         EventKind::Became { role, term, leader } => {
             let role = match role {
@@ -154,7 +166,8 @@ fn row(
                 Role::Leader => 3,
                 Role::Learner => 4,
             };
-            let term = protocol.map_or_else(|| number(term.0), |protocol| json!(protocol.leadership(term.0)));
+            let term = protocol
+                .map_or_else(|| number(term.0), |protocol| json!(protocol.leadership(term.0)));
             json!([at, lane, 3, role, term, leader.map(|id| number(id.0))])
         }
         EventKind::Persisted { last } => json!([at, lane, 4, number(last.0)]),
@@ -163,7 +176,9 @@ fn row(
         EventKind::Started { description } => json!([at, lane, 7, shortened(description)]),
         EventKind::Crashed { how } => json!([at, lane, 8, how]),
         EventKind::Refused { description } => json!([at, lane, 9, shortened(description)]),
-        EventKind::FaultBegan { fault, description } => json!([at, lane, 10, fault, shortened(description)]),
+        EventKind::FaultBegan { fault, description } => {
+            json!([at, lane, 10, fault, shortened(description)])
+        }
         EventKind::FaultEnded { fault } => json!([at, lane, 11, fault]),
         EventKind::Invoked { operation, description } => {
             json!([at, lane, 12, operation, shortened(description)])
@@ -181,7 +196,8 @@ fn row(
     }
 }
 
-/// The faults with the nodes that they affected. For faults of "the leader", earlier events show which node that was.
+/// The faults with the nodes that they affected. For faults of "the leader", earlier events show
+/// which node that was.
 fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -> Vec<Band> {
     let mut bands: Vec<Band> = Vec::new();
     let mut leading: BTreeMap<Actor, u64> = BTreeMap::new();
@@ -212,7 +228,8 @@ fn bands(story: &Explanation<'_>, lane_of: &BTreeMap<Actor, usize>, end: Time) -
                     description,
                     from: number(event.at.0),
                     until: drawn.filter(|fault| fault.for_us > 0).map(|fault| {
-                        let lasts = Time(event.at.0.saturating_add(fault.for_us.saturating_mul(1000)));
+                        let lasts =
+                            Time(event.at.0.saturating_add(fault.for_us.saturating_mul(1000)));
                         number(lasts.min(end).0)
                     }),
                     lanes: struck.iter().filter_map(|actor| lane_of.get(actor).copied()).collect(),
@@ -271,7 +288,8 @@ mod tests {
     #[test]
     fn a_long_run_keeps_changes_of_the_cluster_and_the_latest_events() {
         let event = |at: u64, what: EventKind| Event { at: Time(at), actor: Actor::World, what };
-        let bulk = |at| event(at, EventKind::Delivered { message: at, from: quorate_types::NodeId(1) });
+        let bulk =
+            |at| event(at, EventKind::Delivered { message: at, from: quorate_types::NodeId(1) });
         let note = |at| event(at, EventKind::Note { description: at.to_string() });
         let events = [note(0), bulk(1), bulk(2), note(3), bulk(4)];
         let times = |most| drawn(&events, most).iter().map(|event| event.at.0).collect::<Vec<_>>();

@@ -1,7 +1,7 @@
 //! Shows a run as an HTML page.
 //!
-//! **Idea:** the page is a single file. It shows the violation as text, and a timeline with one lane for each node and
-//! client.
+//! **Idea:** the page is a single file. It shows the violation as text, and a timeline with one
+//! lane for each node and client.
 
 mod data;
 
@@ -22,13 +22,15 @@ const PROGRAM: &str = concat!(
     include_str!("view.js"),
     include_str!("list.js")
 );
-/// A self-contained page with a space–time diagram of the run. If the run has more than [`MAX_DRAWN`] events, the page
-/// omits the earliest messages and says so.
+/// A self-contained page with a space–time diagram of the run. If the run has more than
+/// [`MAX_DRAWN`] events, the page omits the earliest messages and says so.
 #[must_use]
 pub fn html(story: &Explanation<'_>) -> String {
     let page = Page::of(story);
     let title = match story.violation {
-        Some(violation) => format!("Broken: {}", violation.invariant.guarantee_in(story.scenario.protocol)),
+        Some(violation) => {
+            format!("Broken: {}", violation.invariant.guarantee_in(story.scenario.protocol))
+        }
         None => "No violation found".to_owned(),
     };
     let mut out = String::new();
@@ -45,7 +47,10 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
     if let Some(violation) = story.violation {
         let description = escape_html(&violation.description);
         let at = violation.at;
-        let _ = writeln!(out, "<p class=\"description\">{description} <span class=\"at\">at {at}</span></p>");
+        let _ = writeln!(
+            out,
+            "<p class=\"description\">{description} <span class=\"at\">at {at}</span></p>"
+        );
     }
     let command = escape_html(story.command);
     let _ = writeln!(
@@ -60,7 +65,10 @@ fn header(out: &mut String, story: &Explanation<'_>, title: &str, left_out: usiz
         .map_or_else(String::new, |protocol| format!("<b>{}</b> · ", protocol.title()));
     let _ = write!(out, "<p class=\"facts\">{protocol}{size} · {} events", story.events.len());
     if left_out > 0 {
-        let _ = write!(out, " (the earliest {left_out} messages, writes and applied entries are left out)");
+        let _ = write!(
+            out,
+            " (the earliest {left_out} messages, writes and applied entries are left out)"
+        );
     }
     if let Some(bug) = &story.scenario.bug {
         let _ = write!(out, " · injected bug: <b>{}</b>", escape_html(bug));

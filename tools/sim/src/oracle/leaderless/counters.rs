@@ -1,5 +1,5 @@
-//! **Convergence** of counters: at the end, a counter includes all acknowledged increments, and at most those with an
-//! unknown result in addition.
+//! **Convergence** of counters: at the end, a counter includes all acknowledged increments, and at
+//! most those with an unknown result in addition.
 
 use super::requests::OpenRequest;
 use crate::oracle::broken::{Check, broken};
@@ -10,8 +10,8 @@ use quorate_resp::Reply;
 use quorate_types::{Bytes, Dot, NodeId, RequestFailure};
 use std::collections::BTreeMap;
 
-/// The acknowledged increments of a counter, with their updates if known, and the number of increments with an unknown
-/// result.
+/// The acknowledged increments of a counter, with their updates if known, and the number of
+/// increments with an unknown result.
 #[derive(Default)]
 struct Count {
     acknowledged: Vec<Option<Dot>>,
@@ -24,11 +24,14 @@ pub(super) struct Counters(BTreeMap<Bytes, Count>);
 /// The counters that a request increments, with the position of the command.
 fn increments(body: &ShardRequest) -> impl Iterator<Item = (usize, &Bytes)> {
     let commands = match body {
-        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => &commands[..],
+        ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } => {
+            &commands[..]
+        }
         _ => &[],
     };
     let counter = |command: &'static str, parsed: &Command| parsed.spec().name == command;
-    let increments = commands.iter().enumerate().filter(move |(_, command)| counter("incr", command));
+    let increments =
+        commands.iter().enumerate().filter(move |(_, command)| counter("incr", command));
     increments.map(|(position, command)| (position, &command.arguments()[1]))
 }
 
@@ -56,7 +59,8 @@ impl Counters {
         match response {
             Ok(RedisResponse { body: ShardResponse::Replies(replies), .. }) => {
                 let replies = if let [Reply::Array(all)] = &replies[..] { all } else { replies };
-                let is_done = |position: usize| matches!(replies.get(position), Some(Reply::Integer(_)));
+                let is_done =
+                    |position: usize| matches!(replies.get(position), Some(Reply::Integer(_)));
                 for (_, counter) in increments(body).filter(|(position, _)| is_done(*position)) {
                     self.of(counter).acknowledged.push(open.written);
                 }
@@ -66,15 +70,18 @@ impl Counters {
         }
     }
 
-    /// Checks the counters at the end. If `may_lose` is set, acknowledged increments can be lost, with a node or with
-    /// its memory. Another check covers the updates of removed nodes.
+    /// Checks the counters at the end. If `may_lose` is set, acknowledged increments can be lost,
+    /// with a node or with its memory. Another check covers the updates of removed nodes.
     pub(super) fn check_end(&self, node: NodeId, replica: &Replica, may_lose: bool) -> Check {
         let version = replica.core().version();
         for (counter, Count { acknowledged, unknown }) in &self.0 {
             let get = Command::parse(vec![Bytes::from_static(b"get"), counter.clone()], 0);
-            let reply = replica.data().dataset().read(UnixMs(i64::MIN), 0, &get.expect("it is a command"));
+            let reply =
+                replica.data().dataset().read(UnixMs(i64::MIN), 0, &get.expect("it is a command"));
             let value = match &reply {
-                Reply::Bulk(text) => std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()),
+                Reply::Bulk(text) => {
+                    std::str::from_utf8(text).ok().and_then(|text| text.parse().ok())
+                }
                 _ => Some(0),
             };
             let is_here = |dot: &&Option<Dot>| dot.is_none_or(|dot| version.contains(dot));

@@ -1,5 +1,6 @@
-//! **Convergence** of values that only grow: at the end, sets, bitmaps, best scores and HyperLogLogs include every
-//! acknowledged write. A value includes a write if repeating it changes nothing.
+//! **Convergence** of values that only grow: at the end, sets, bitmaps, best scores and
+//! HyperLogLogs include every acknowledged write. A value includes a write if repeating it changes
+//! nothing.
 
 use super::requests::OpenRequest;
 use crate::oracle::broken::{Check, broken};
@@ -20,7 +21,8 @@ impl Merges {
         let is_done = matches!(&response.body, ShardResponse::Replies(replies) if matches!(replies[..], [Reply::Array(_)]));
         // Clients use `PEXPIRE` for the keys that expire during the run.
         let is_lasting = renewal.spec().name == "expire";
-        if is_done && is_lasting && ["sadd", "setbit", "zadd", "pfadd"].contains(&write.spec().name) {
+        if is_done && is_lasting && ["sadd", "setbit", "zadd", "pfadd"].contains(&write.spec().name)
+        {
             self.0.extend(open.written.map(|dot| (dot, write.clone())));
         }
     }
@@ -29,14 +31,17 @@ impl Merges {
     pub(super) fn check_end(&self, node: NodeId, replica: &Replica) -> Check {
         let mut dataset = replica.data().dataset().clone();
         let before = dataset.state_hash();
-        for (dot, write) in self.0.iter().filter(|(dot, _)| replica.core().version().contains(*dot)) {
+        for (dot, write) in self.0.iter().filter(|(dot, _)| replica.core().version().contains(*dot))
+        {
             dataset.evaluate(UnixMs(0), 0, write);
             if dataset.state_hash() != before {
                 let words = write.arguments().join(&b' ');
                 let write = String::from_utf8_lossy(&words);
                 return broken(
                     Invariant::Convergence,
-                    format!("At the end, node {node} has the update {dot}, but has lost its `{write}`."),
+                    format!(
+                        "At the end, node {node} has the update {dot}, but has lost its `{write}`."
+                    ),
                 );
             }
         }

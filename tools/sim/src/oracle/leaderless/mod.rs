@@ -65,8 +65,8 @@ impl Terms {
     }
 }
 
-/// Observes one shard of a leaderless keyspace. `now` is always simulated time. Like [`Oracle`](super::Oracle), it
-/// changes nothing and keeps the first violation.
+/// Observes one shard of a leaderless keyspace. `now` is always simulated time. Like
+/// [`Oracle`](super::Oracle), it changes nothing and keeps the first violation.
 pub struct LeaderlessOracle {
     updates: Updates,
     requests: Requests,
@@ -97,7 +97,9 @@ impl LeaderlessOracle {
     /// The catalog or the members have changed.
     pub fn set_declared(&mut self, declared: &Declared<Keyspace>) {
         let nodes = self.requests.nodes();
-        self.requests.set_declared(declared.map(|keyspace| Terms::of(keyspace, nodes, self.clocks_are_true)));
+        self.requests.set_declared(
+            declared.map(|keyspace| Terms::of(keyspace, nodes, self.clocks_are_true)),
+        );
     }
 
     /// The shard begins to serve with this value of a counter.
@@ -171,7 +173,8 @@ impl LeaderlessOracle {
         self.requests.on_taken(request, body, replica);
     }
 
-    /// The replica will handle requests in its next step that another node has sent. `age` is how long ago.
+    /// The replica will handle requests in its next step that another node has sent. `age` is how
+    /// long ago.
     pub fn on_forwarded(&mut self, age: Duration, replica: &Replica) {
         self.requests.on_forwarded(age, replica);
     }
@@ -194,8 +197,8 @@ impl LeaderlessOracle {
         self.run_check(now, |this| this.updates.on_persisted(node, write));
     }
 
-    /// A request has ended. `responder` is the other node whose replica executed it, if any. `placement` are the nodes
-    /// that store the data now.
+    /// A request has ended. `responder` is the other node whose replica executed it, if any.
+    /// `placement` are the nodes that store the data now.
     pub fn on_response(
         &mut self,
         now: Time,
@@ -204,12 +207,15 @@ impl LeaderlessOracle {
         response: &Result<RedisResponse, RequestFailure>,
         placement: Option<&Placement>,
     ) {
-        let keeping = placement.map_or(Vec::new(), |placement| placement.replicas.nodes().collect());
+        let keeping =
+            placement.map_or(Vec::new(), |placement| placement.replicas.nodes().collect());
         self.deadlines.on_ended(request);
         self.run_check(now, |this| {
             let Some(mut open) = this.requests.take(request) else { return Ok(()) };
             open.find_executor(responder, response, &this.updates);
-            responder.into_iter().for_each(|responder| this.requests.on_responder(&mut open, responder));
+            responder
+                .into_iter()
+                .for_each(|responder| this.requests.on_responder(&mut open, responder));
             this.counters.on_response(&open, response);
             if let Ok(response) = response {
                 this.merges.on_response(&open, response);
@@ -218,14 +224,18 @@ impl LeaderlessOracle {
         });
     }
 
-    /// Checks the final state, after all messages have arrived. `replicas` are those of the healed members.
+    /// Checks the final state, after all messages have arrived. `replicas` are those of the healed
+    /// members.
     pub fn on_end(&mut self, now: Time, placement: &Placement, replicas: &[(NodeId, &Replica)]) {
         let healed: Vec<NodeId> = replicas.iter().map(|(node, _)| *node).collect();
         let keeps = |node: &NodeId| placement.replicas.next.contains_key(node);
         let (keeping, mut others): (Vec<_>, Vec<_>) =
             replicas.iter().copied().partition(|(node, _)| keeps(node));
-        // While a node of the old or new replicas is missing, data that moves must stay where it was.
-        if placement.replicas.is_moving() && placement.replicas.nodes().any(|node| !healed.contains(&node)) {
+        // While a node of the old or new replicas is missing, data that moves must stay where it
+        // was.
+        if placement.replicas.is_moving()
+            && placement.replicas.nodes().any(|node| !healed.contains(&node))
+        {
             others.retain(|(node, _)| !placement.replicas.current.contains_key(node));
         }
         self.run_check(now, |this| {

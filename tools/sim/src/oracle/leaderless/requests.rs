@@ -1,8 +1,9 @@
-//! **Durability:** an acknowledged write has the declared number of copies. **Fresh reads:** if reads and writes
-//! overlap on at least one node, a read returns every write that was acknowledged before. **Sessions:** no client sees
-//! data that a crash of its node can lose. **Availability:** a causal keyspace responds on every node, whatever other
-//! nodes that one can reach. **No late writes:** a write that a partition has delayed is not executed long after its
-//! client got an error.
+//! **Durability:** an acknowledged write has the declared number of copies. **Fresh reads:** if
+//! reads and writes overlap on at least one node, a read returns every write that was acknowledged
+//! before. **Sessions:** no client sees data that a crash of its node can lose. **Availability:** a
+//! causal keyspace responds on every node, whatever other nodes that one can reach. **No late
+//! writes:** a write that a partition has delayed is not executed long after its client got an
+//! error.
 
 use super::Terms;
 use super::updates::Updates;
@@ -16,10 +17,11 @@ use quorate_types::{Dot, NodeId, RequestFailure, Time, VersionVector};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Maximum response time of a causal keyspace. Its node may first have to detect that others are unreachable.
+/// Maximum response time of a causal keyspace. Its node may first have to detect that others are
+/// unreachable.
 const TIMEOUT: Duration = Duration::from_millis(2_200);
-/// A replica must not execute writes that another node has sent longer ago than this. The client may already have got
-/// an error and written a newer value.
+/// A replica must not execute writes that another node has sent longer ago than this. The client
+/// may already have got an error and written a newer value.
 const HELD_UP_MAX: Duration = Duration::from_secs(1);
 
 /// Writes that were acknowledged on disk with the declared number of copies, by that number.
@@ -53,20 +55,20 @@ pub(super) struct Requests {
     open: BTreeMap<RequestId, OpenRequest>,
     /// The request that the next step handles, and the number that its update would get.
     next: Option<(RequestId, Dot)>,
-    /// The number that an update would get in the next step, if this step handles requests that were delayed for too
-    /// long.
+    /// The number that an update would get in the next step, if this step handles requests that
+    /// were delayed for too long.
     late: Option<Dot>,
     /// The smallest number of nodes that any replica knew to store the data.
     fewest: usize,
-    /// Whether a disk was replaced by an old copy. Others still count the copies of updates that it has lost, so reads
-    /// can miss them.
+    /// Whether a disk was replaced by an old copy. Others still count the copies of updates that it
+    /// has lost, so reads can miss them.
     has_reverted: bool,
     acknowledged: Acknowledged,
 }
 
 impl OpenRequest {
-    /// Determines from the response which update the request has made, if another node executed it or if it had to
-    /// wait.
+    /// Determines from the response which update the request has made, if another node executed it
+    /// or if it had to wait.
     pub(super) fn find_executor(
         &mut self,
         responder: Option<NodeId>,
@@ -79,7 +81,8 @@ impl OpenRequest {
             return;
         };
         if self.is_local {
-            // The node may have executed the request itself, or forwarded it after it stopped storing the data.
+            // The node may have executed the request itself, or forwarded it after it stopped
+            // storing the data.
             self.earlier = Acknowledged::new();
             self.shown = VersionVector::new();
         } else {
@@ -122,7 +125,12 @@ impl Requests {
 
     /// What all declarations from `oldest` on guarantee.
     fn terms(&self, oldest: Position) -> Terms {
-        self.declared.since(oldest).iter().copied().reduce(Terms::common).expect("there is a declaration")
+        self.declared
+            .since(oldest)
+            .iter()
+            .copied()
+            .reduce(Terms::common)
+            .expect("there is a declaration")
     }
 
     /// Whether the keyspace has ever acknowledged writes from memory.
@@ -130,12 +138,15 @@ impl Requests {
         self.terms(Position::default()).from_memory
     }
 
-    /// The updates that a response must include: the earlier writes whose quorum overlaps with that of the read.
+    /// The updates that a response must include: the earlier writes whose quorum overlaps with that
+    /// of the read.
     fn floor(&self, open: &OpenRequest) -> VersionVector {
         let Terms { from_memory, read_quorum, .. } = self.terms(open.declaration);
         let may_be_stale = read_quorum == 1 || from_memory || self.has_reverted;
-        let met =
-            open.earlier.iter().filter(|(copies, _)| !may_be_stale && *copies + read_quorum > self.nodes);
+        let met = open
+            .earlier
+            .iter()
+            .filter(|(copies, _)| !may_be_stale && *copies + read_quorum > self.nodes);
         merged(met.map(|(_, writes)| writes))
     }
 
@@ -144,7 +155,13 @@ impl Requests {
         open.declaration = open.declaration.min(self.declared.oldest_at(responder));
     }
 
-    pub(super) fn on_request(&mut self, now: Time, node: NodeId, request: RequestId, body: &ShardRequest) {
+    pub(super) fn on_request(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        request: RequestId,
+        body: &ShardRequest,
+    ) {
         let is_read = commands(body).iter().any(|command| command.spec().is_read());
         let open = OpenRequest {
             node,
@@ -167,8 +184,10 @@ impl Requests {
         self.next = Some((request, core.next_dot()));
         if let Some(open) = self.open.get_mut(&request) {
             // The updates that the client has seen on another node may be unreachable.
-            open.is_hindered |= matches!(body, ShardRequest::Session { seen, .. } if !core.covers(seen));
-            open.is_local = core.has_data() && core.replicas().next.contains_key(&core.replica().node);
+            open.is_hindered |=
+                matches!(body, ShardRequest::Session { seen, .. } if !core.covers(seen));
+            open.is_local =
+                core.has_data() && core.replicas().next.contains_key(&core.replica().node);
         }
     }
 
@@ -182,7 +201,10 @@ impl Requests {
     }
 
     pub(super) fn on_hindered(&mut self, node: NodeId) {
-        self.open.values_mut().filter(|open| open.node == node).for_each(|open| open.is_hindered = true);
+        self.open
+            .values_mut()
+            .filter(|open| open.node == node)
+            .for_each(|open| open.is_hindered = true);
     }
 
     pub(super) fn on_stepped(&mut self, node: NodeId, replica: &Replica) -> Check {
@@ -200,8 +222,8 @@ impl Requests {
         if let Some((request, dot)) = self.next.take()
             && let Some(open) = self.open.get_mut(&request)
         {
-            // A replica serves no requests before it knows the other replicas and has their data, and none after its
-            // removal.
+            // A replica serves no requests before it knows the other replicas and has their data,
+            // and none after its removal.
             open.is_hindered |= !open.is_local;
             open.written = version.contains(dot).then_some(dot);
             open.shown = replica.shown_version();
@@ -255,14 +277,18 @@ impl Requests {
         }
         // The other node may have crashed or left since it responded.
         let has = if open.executor.is_some() { updates.ever(node) } else { updates.now(node) };
-        // A removed node that does not know of its removal can still accept writes. Other nodes do not wait for them.
+        // A removed node that does not know of its removal can still accept writes. Other nodes do
+        // not wait for them.
         if let Some(dot) = missing(&self.floor(open), has, updates, keeping) {
             let description = format!(
                 "Node {node} serves a read with the updates {has}, but without {dot}, which was acknowledged before."
             );
             return broken(Invariant::FreshReads, description);
         }
-        if !terms.from_memory && open.executor.is_none() && !updates.stored(node).includes(&open.shown) {
+        if !terms.from_memory
+            && open.executor.is_none()
+            && !updates.stored(node).includes(&open.shown)
+        {
             let description = format!(
                 "Node {node} shows the updates {}, but only {} is on its disk.",
                 open.shown,
@@ -286,13 +312,16 @@ impl Requests {
             return broken(Invariant::Durability, description);
         }
         if copies >= declared && !terms.from_memory {
-            self.acknowledged.entry(terms.write_quorum).or_default().raise(dot.replica, dot.sequence);
+            self.acknowledged
+                .entry(terms.write_quorum)
+                .or_default()
+                .raise(dot.replica, dot.sequence);
         }
         Ok(())
     }
 
-    /// Checks at the end that the replicas have every acknowledged update, unless all nodes with a copy are gone.
-    /// `healed` are the working members.
+    /// Checks at the end that the replicas have every acknowledged update, unless all nodes with a
+    /// copy are gone. `healed` are the working members.
     pub(super) fn check_end(
         &self,
         updates: &Updates,
@@ -304,8 +333,9 @@ impl Requests {
         };
         let version = replica.core().version();
         if let Some(dot) = missing(&merged(self.acknowledged.values()), version, updates, healed) {
-            let description =
-                format!("At the end, node {node} has {version}, but {dot} was acknowledged and is lost.");
+            let description = format!(
+                "At the end, node {node} has {version}, but {dot} was acknowledged and is lost."
+            );
             return broken(Invariant::Durability, description);
         }
         Ok(())
@@ -318,7 +348,8 @@ fn merged<'a>(versions: impl Iterator<Item = &'a VersionVector>) -> VersionVecto
     all
 }
 
-/// An update that is in `required` but not in `version`, although one of `nodes` had it on its disk.
+/// An update that is in `required` but not in `version`, although one of `nodes` had it on its
+/// disk.
 fn missing(
     required: &VersionVector,
     version: &VersionVector,
@@ -326,7 +357,8 @@ fn missing(
     nodes: &[NodeId],
 ) -> Option<Dot> {
     let lacks = |(replica, upto)| {
-        (version.get(replica).unwrap_or(0) + 1..=upto).map(move |sequence| Dot { replica, sequence })
+        (version.get(replica).unwrap_or(0) + 1..=upto)
+            .map(move |sequence| Dot { replica, sequence })
     };
     required.iter().flat_map(lacks).find(|dot| updates.were_copied_to(*dot, nodes))
 }

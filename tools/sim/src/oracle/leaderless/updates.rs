@@ -1,9 +1,9 @@
-//! **Causality:** a replica has an update only together with its causes. **Convergence:** it shows exactly the merged
-//! state of its updates. So replicas with the same updates show the same data. **Disk durability:** a restart loses no
-//! synced data.
+//! **Causality:** a replica has an update only together with its causes. **Convergence:** it shows
+//! exactly the merged state of its updates. So replicas with the same updates show the same data.
+//! **Disk durability:** a restart loses no synced data.
 //!
-//! Each replica logs the updates that it creates and delivers, in order. The oracle reads them from there. The causes
-//! of an update are everything that its writer had when it created the update.
+//! Each replica logs the updates that it creates and delivers, in order. The oracle reads them from
+//! there. The causes of an update are everything that its writer had when it created the update.
 
 use crate::oracle::broken::{Check, broken};
 use crate::violation::Invariant;
@@ -17,8 +17,8 @@ use quorate_types::codec::decode_whole;
 use quorate_types::{Dot, GroupId, LogIndex, NodeId, ReplicaId, StateHash, VersionVector};
 use std::collections::BTreeMap;
 
-/// For 1 of this many sets of updates, the oracle merges them itself and compares the result with the data of the
-/// replica.
+/// For 1 of this many sets of updates, the oracle merges them itself and compares the result with
+/// the data of the replica.
 const MERGED_ONE_OF: usize = 64;
 
 struct KnownUpdate {
@@ -35,7 +35,8 @@ pub(super) struct Held {
     ever: VersionVector,
     /// The updates that were ever on its disk.
     copied: VersionVector,
-    /// The updates that must survive a crash: everything on its disk since it last started to store the data.
+    /// The updates that must survive a crash: everything on its disk since it last started to store
+    /// the data.
     stored: VersionVector,
     /// The part of `stored` that its synced log contains or refers to.
     logged: VersionVector,
@@ -131,14 +132,21 @@ impl Updates {
             }
             self.made.remove(&dot);
             let has = |updates: &[(ReplicaId, u64)]| {
-                updates.iter().any(|(replica, upto)| *replica == dot.replica && *upto >= dot.sequence)
+                updates
+                    .iter()
+                    .any(|(replica, upto)| *replica == dot.replica && *upto >= dot.sequence)
             };
             self.shown.retain(|updates, _| !has(updates));
         }
         Ok(())
     }
 
-    pub(super) fn on_stepped(&mut self, node: NodeId, replica: &Replica, effects: &[Effect]) -> Check {
+    pub(super) fn on_stepped(
+        &mut self,
+        node: NodeId,
+        replica: &Replica,
+        effects: &[Effect],
+    ) -> Check {
         let own = self.group;
         let appended = effects.iter().filter_map(|effect| match effect {
             Effect::Append { group, log, .. } if *group == own => Some(records(log)),
@@ -151,7 +159,8 @@ impl Updates {
         let kept_data = std::mem::replace(&mut held.keeps_data, keeps_data(replica));
         if !held.keeps_data {
             if kept_data {
-                // Other nodes store the data now. If this node stores it again later, it starts without any data.
+                // Other nodes store the data now. If this node stores it again later, it starts
+                // without any data.
                 held.stored.clone_from(version);
                 held.logged.clone_from(version);
                 held.left_at = replica.core().position();
@@ -160,14 +169,17 @@ impl Updates {
             return Ok(());
         }
         if !held.now.includes(version) {
-            let description =
-                format!("Node {node} has the updates {version}, but it delivered only {}.", held.now);
+            let description = format!(
+                "Node {node} has the updates {version}, but it delivered only {}.",
+                held.now
+            );
             return broken(Invariant::Causality, description);
         }
         self.check_shown(node, replica)
     }
 
-    /// Rows from another replica may have become durable on `node`. They count when its replica knows it.
+    /// Rows from another replica may have become durable on `node`. They count when its replica
+    /// knows it.
     fn on_rows(&mut self, node: NodeId, version: &VersionVector) -> Check {
         let held = self.nodes.entry(node).or_default();
         let Some(mut rows) = held.rows.take() else { return Ok(()) };
@@ -177,7 +189,8 @@ impl Updates {
         }
         held.now.merge(&rows);
         let now = &held.now;
-        let lacks = |(dot, made): &(&Dot, &KnownUpdate)| now.contains(**dot) && !now.includes(&made.causes);
+        let lacks =
+            |(dot, made): &(&Dot, &KnownUpdate)| now.contains(**dot) && !now.includes(&made.causes);
         match self.made.iter().find(lacks) {
             Some((dot, made)) => without_causes(node, *dot, &made.causes, now),
             None => Ok(()),
@@ -190,8 +203,9 @@ impl Updates {
         let held = self.nodes.entry(node).or_default();
         match self.made.get(&dot) {
             Some(made) if made.update != update => {
-                let description =
-                    format!("Two different updates have the number {dot}. Node {node} has the second one.");
+                let description = format!(
+                    "Two different updates have the number {dot}. Node {node} has the second one."
+                );
                 return broken(Invariant::Convergence, description);
             }
             Some(made) if !held.now.includes(&made.causes) => {
@@ -208,17 +222,20 @@ impl Updates {
         Ok(())
     }
 
-    /// Compares the data of a replica with another one that has the same updates, and sometimes with the merged
-    /// updates.
+    /// Compares the data of a replica with another one that has the same updates, and sometimes
+    /// with the merged updates.
     fn check_shown(&mut self, node: NodeId, replica: &Replica) -> Check {
         let version = replica.core().version();
-        let updates: Vec<(ReplicaId, u64)> = version.iter().filter(|(_, sequence)| *sequence > 0).collect();
+        let updates: Vec<(ReplicaId, u64)> =
+            version.iter().filter(|(_, sequence)| *sequence > 0).collect();
         let hash = replica.state_hash();
         match self.shown.get(&updates) {
             Some((_, shown)) if *shown == hash => Ok(()),
-            // The data contains rows from another replica that are not in the version yet, or never will be because the
-            // replica has stopped.
-            _ if replica.status().is_merging_rows || replica.core().next_deadline().is_none() => Ok(()),
+            // The data contains rows from another replica that are not in the version yet, or never
+            // will be because the replica has stopped.
+            _ if replica.status().is_merging_rows || replica.core().next_deadline().is_none() => {
+                Ok(())
+            }
             Some((other, _)) => {
                 let description = format!(
                     "Nodes {other} and {node} have the same updates {version}, but show different data."
@@ -240,7 +257,9 @@ impl Updates {
         let version = replica.core().version();
         let mut merged = MergedData::new(DATABASES_MAX, self.level);
         let no_rows = MemoryTables::new();
-        for (dot, KnownUpdate { update, .. }) in self.made.iter().filter(|(dot, _)| version.contains(**dot)) {
+        for (dot, KnownUpdate { update, .. }) in
+            self.made.iter().filter(|(dot, _)| version.contains(**dot))
+        {
             if merged.merge(&no_rows, *dot, update.time, &update.body).is_err() {
                 return broken(Invariant::Convergence, format!("Update {dot} cannot be decoded."));
             }
@@ -250,7 +269,9 @@ impl Updates {
         }
         broken(
             Invariant::Convergence,
-            format!("The data of node {node} differs from the merged state of its updates {version}."),
+            format!(
+                "The data of node {node} differs from the merged state of its updates {version}."
+            ),
         )
     }
 
@@ -289,8 +310,8 @@ impl Updates {
         held.rows = None;
     }
 
-    /// The tables of a node are deleted while it is down. The node must detect this if its log refers to the lost data.
-    /// The other updates do not have to survive.
+    /// The tables of a node are deleted while it is down. The node must detect this if its log
+    /// refers to the lost data. The other updates do not have to survive.
     pub(super) fn on_tables_deleted(&mut self, node: NodeId) {
         let held = self.nodes.entry(node).or_default();
         held.stored.clone_from(&held.logged);
@@ -304,14 +325,16 @@ impl Updates {
             let ours = replica.core().version();
             let theirs = other.core().version();
             if !(ours.includes(theirs) && theirs.includes(ours)) {
-                let description =
-                    format!("At the end, node {first} has the updates {theirs}, and node {node} has {ours}.");
+                let description = format!(
+                    "At the end, node {first} has the updates {theirs}, and node {node} has {ours}."
+                );
                 return broken(Invariant::Convergence, description);
             }
             self.check_merged(*node, replica)?;
             let tombstones = replica.data().tombstones();
             if is_whole && tombstones > 0 {
-                let description = format!("At the end, node {node} still has {tombstones} tombstones.");
+                let description =
+                    format!("At the end, node {node} still has {tombstones} tombstones.");
                 return broken(Invariant::Convergence, description);
             }
         }
@@ -322,8 +345,9 @@ impl Updates {
     pub(super) fn check_left(&self, replicas: &[(NodeId, &Replica)]) -> Check {
         match replicas.iter().find(|(_, replica)| replica.data().registers() > 0) {
             Some((node, _)) => {
-                let description =
-                    format!("At the end, node {node} still has data that only other nodes should store.");
+                let description = format!(
+                    "At the end, node {node} still has data that only other nodes should store."
+                );
                 broken(Invariant::Convergence, description)
             }
             None => Ok(()),
@@ -336,7 +360,12 @@ fn keeps_data(replica: &Replica) -> bool {
     replica.core().has_data() || replica.core().is_outdated()
 }
 
-fn without_causes(node: NodeId, dot: Dot, causes: &VersionVector, version: &VersionVector) -> Check {
+fn without_causes(
+    node: NodeId,
+    dot: Dot,
+    causes: &VersionVector,
+    version: &VersionVector,
+) -> Check {
     let description =
         format!("Node {node} has the update {dot} without its causes {causes}: it has {version}.");
     broken(Invariant::Causality, description)

@@ -31,7 +31,10 @@ impl<C: Core> World<'_, C> {
         } else {
             String::new()
         };
-        self.happened(node.map_or(Actor::World, Actor::Node), EventKind::FaultBegan { fault, description });
+        self.happened(
+            node.map_or(Actor::World, Actor::Node),
+            EventKind::FaultBegan { fault, description },
+        );
         let all: Vec<u64> = (1..=self.scenario.nodes).collect();
         let links = planned.kind.blocked_links(node.map(|id| id.0), &all);
         self.network.partition(&links);
@@ -77,7 +80,9 @@ impl<C: Core> World<'_, C> {
             FaultKind::MisdirectedWrite { place, .. }
             | FaultKind::FlipBit { place, .. }
             | FaultKind::LatentSectorError { place, .. } => self.damage(id, false, *place, end),
-            FaultKind::Wipe { what, .. } => self.damage(id, *what != Wiped::Tables, fault as u64, end),
+            FaultKind::Wipe { what, .. } => {
+                self.damage(id, *what != Wiped::Tables, fault as u64, end)
+            }
             FaultKind::ClockJump { by_ms, .. } | FaultKind::ClockStrobe { by_ms, .. } => {
                 self.host(id).clock.jump(now, *by_ms);
                 self.schedule_tick(id);
@@ -110,7 +115,9 @@ impl<C: Core> World<'_, C> {
             }
             (FaultKind::Degrade { .. }, _) => self.network.restore(fault),
             (FaultKind::Pause { .. }, Some(id)) => self.resume(id),
-            (FaultKind::SlowDisk { .. }, Some(id)) => drop(self.host(id).disk.slow_us.remove(&fault)),
+            (FaultKind::SlowDisk { .. }, Some(id)) => {
+                drop(self.host(id).disk.slow_us.remove(&fault))
+            }
             (FaultKind::Crash { .. }, Some(id)) => self.host(id).crash_after = None,
             // The clock jumps back once, and does not strobe.
             (FaultKind::ClockStrobe { by_ms, .. }, Some(id)) => {
@@ -137,7 +144,8 @@ impl<C: Core> World<'_, C> {
     pub(super) fn heal(&mut self) {
         let description = "phase two: all faults in the core end".to_owned();
         self.happened(Actor::World, EventKind::Note { description });
-        self.queue.retain(|event| !matches!(event, Event::BeginFault { .. } | Event::EndFault { .. }));
+        self.queue
+            .retain(|event| !matches!(event, Event::BeginFault { .. } | Event::EndFault { .. }));
         let all: Vec<u64> = (1..=self.scenario.nodes).collect();
         // Byzantine members stay Byzantine.
         let healed = [&self.scenario.core[..], &self.scenario.liars].concat();

@@ -109,8 +109,8 @@ impl<C: Core> Disk<C> {
         self.writes.push_back((self.records.len(), then));
     }
 
-    /// Starts a sync for everything that was written, unless one is running or nothing was written. Returns whether it
-    /// does.
+    /// Starts a sync for everything that was written, unless one is running or nothing was written.
+    /// Returns whether it does.
     pub fn begin_sync(&mut self) -> bool {
         let begins = self.syncing == 0 && !self.writes.is_empty();
         if begins {

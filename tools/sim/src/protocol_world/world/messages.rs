@@ -61,7 +61,9 @@ impl<C: Core> World<'_, C> {
         for attempt in 0..ATTEMPTS {
             match self.network.fate((from.0, to.0)) {
                 Fate::Lost("loss") => {}
-                Fate::Arrives(delays) => return Fate::Arrives(vec![delays[0] + attempt * REPEAT_NS]),
+                Fate::Arrives(delays) => {
+                    return Fate::Arrives(vec![delays[0] + attempt * REPEAT_NS]);
+                }
                 fate @ Fate::Lost(_) => return fate,
             }
         }
@@ -85,7 +87,8 @@ impl<C: Core> World<'_, C> {
         self.step(to, Input::Message { from, message });
     }
 
-    /// Whether a message arrives on the current connection. If a connection has ended, both ends learn of it.
+    /// Whether a message arrives on the current connection. If a connection has ended, both ends
+    /// learn of it.
     fn is_connected(&mut self, to: NodeId, from: NodeId, place: MessagePosition) -> bool {
         let arrival = self.connections.receive(to, from, place);
         if self.bug == Some(Bug::ConnectionForgotten) {

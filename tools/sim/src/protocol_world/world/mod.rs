@@ -142,7 +142,9 @@ impl<'a, C: Core> World<'a, C> {
             noise,
             now: Time(0),
             queue,
-            hosts: clocks.map(|(id, clock)| Host::new(NodeId(id), HostClock::new(*clock))).collect(),
+            hosts: clocks
+                .map(|(id, clock)| Host::new(NodeId(id), HostClock::new(*clock)))
+                .collect(),
             network: Network::new(settings.network.clone(), noise),
             faults: ActiveFaults::default(),
             connections: Connections::default(),
@@ -223,7 +225,9 @@ impl<'a, C: Core> World<'a, C> {
                     self.step(node, Input::Disconnected { from });
                 }
             }
-            Event::Own { node, incarnation, message } if self.host(node).incarnation == incarnation => {
+            Event::Own { node, incarnation, message }
+                if self.host(node).incarnation == incarnation =>
+            {
                 self.step(node, Input::Message { from: node, message });
             }
             Event::Synced { node, incarnation } if self.host(node).incarnation == incarnation => {

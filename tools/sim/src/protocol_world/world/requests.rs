@@ -1,5 +1,5 @@
-//! Passes requests and responses between clients and members. They take as long as messages between members, but only
-//! crashes lose them.
+//! Passes requests and responses between clients and members. They take as long as messages between
+//! members, but only crashes lose them.
 
 use super::{Event, World};
 use crate::client::describe_call;
@@ -38,8 +38,11 @@ impl<C: Core> World<'_, C> {
 
     pub(super) fn note_call(&mut self, client: u64, operation: usize) {
         let Operation { node, call, .. } = &self.scenario.operations[operation];
-        let description =
-            if self.trace.keeps() { format!("node {node}: {}", describe_call(call)) } else { String::new() };
+        let description = if self.trace.keeps() {
+            format!("node {node}: {}", describe_call(call))
+        } else {
+            String::new()
+        };
         self.happened(Actor::Client(client), EventKind::Invoked { operation, description });
     }
 
@@ -71,7 +74,9 @@ impl<C: Core> World<'_, C> {
     pub(super) fn on_response(&mut self, command: Command, from: NodeId, reply: Reply) {
         let client = self.client_of(command);
         let position = self.agreed.position(command).unwrap_or_default();
-        let Some(ended) = self.clients.on_reply(client, command, from, reply, position) else { return };
+        let Some(ended) = self.clients.on_reply(client, command, from, reply, position) else {
+            return;
+        };
         self.counts.done += 1;
         let place = self.words.position;
         let is_true = self.agreed.result(command, Position::MAX) == Some(ended.reply);
@@ -86,10 +91,12 @@ impl<C: Core> World<'_, C> {
             EventKind::Returned { operation, outcome: CallOutcome::Done, description },
         );
         if !is_true {
-            let senders: Vec<String> = ended.senders.iter().map(|id| format!("node {id}")).collect();
+            let senders: Vec<String> =
+                ended.senders.iter().map(|id| format!("node {id}")).collect();
             let command = name(Some(command));
             let senders = senders.join(" and ");
-            let description = format!("the client of {command} accepts a false result, which {senders} sent");
+            let description =
+                format!("the client of {command} accepts a false result, which {senders} sent");
             return self.fail((Invariant::TrueResponses, description));
         }
         if position <= ended.after {

@@ -1,9 +1,9 @@
 //! Byzantine members of PBFT, called liars here.
 //!
-//! **Idea:** a liar runs the protocol, and changes what it sends. It echoes every vote: a member that votes for a value
-//! gets the liar's votes for the same value. As a primary, it proposes different values to different members. With f
-//! liars, the others still agree. With f + 1 of them, two quorums can have only liars in common, and the others execute
-//! different values.
+//! **Idea:** a liar runs the protocol, and changes what it sends. It echoes every vote: a member
+//! that votes for a value gets the liar's votes for the same value. As a primary, it proposes
+//! different values to different members. With f liars, the others still agree. With f + 1 of them,
+//! two quorums can have only liars in common, and the others execute different values.
 
 use super::{Message, NewView, Pbft, Proposal, Signed, ViewChange};
 use crate::protocols::{Command, Core, Effect, Effects, Input, Position, Summary, Value, name};
@@ -74,7 +74,10 @@ impl fmt::Display for Lie {
             Lie::Equivocation { to, number, value, honest } => {
                 let value = name(value);
                 let honest = name(honest);
-                write!(f, "proposes {value} to node {to} instead of {honest}, at sequence number {number}")
+                write!(
+                    f,
+                    "proposes {value} to node {to} instead of {honest}, at sequence number {number}"
+                )
             }
             Lie::UncheckedVote { to, view, number } => {
                 write!(
@@ -107,7 +110,11 @@ impl Pbft {
         };
         // Only sometimes, because another liar would respond again.
         if *from != self.config.id && self.rng.chance(1, 2) {
-            out.push(Effect::Lie(Lie::UncheckedVote { to: *from, view: vote.view, number: vote.number }));
+            out.push(Effect::Lie(Lie::UncheckedVote {
+                to: *from,
+                view: vote.view,
+                number: vote.number,
+            }));
             let votes = [Message::Prepare(self.signer.sign(vote)), Message::Commit(vote)];
             out.extend(votes.map(|message| Effect::Send { to: *from, message }));
         }
@@ -122,8 +129,9 @@ impl Pbft {
                     self.lie(to, message, out).map(|message| Effect::Send { to, message })
                 }
                 Effect::Write { records, then } => {
-                    let then =
-                        then.into_iter().filter_map(|(to, message)| Some((to, self.lie(to, message, out)?)));
+                    let then = then
+                        .into_iter()
+                        .filter_map(|(to, message)| Some((to, self.lie(to, message, out)?)));
                     Some(Effect::Write { records, then: then.collect() })
                 }
                 effect @ (Effect::Apply { .. } | Effect::Lie(_)) => Some(effect),
@@ -138,11 +146,16 @@ impl Pbft {
             return Some(message);
         }
         if self.rng.chance(1, SILENT_ONE_OF) {
-            out.push(Effect::Lie(Lie::Silence { to, kind: message.describe(Summary::new(false)).kind }));
+            out.push(Effect::Lie(Lie::Silence {
+                to,
+                kind: message.describe(Summary::new(false)).kind,
+            }));
             return None;
         }
         Some(match message {
-            Message::PrePrepare(proposal) => Message::PrePrepare(self.other_value(to, proposal, out)),
+            Message::PrePrepare(proposal) => {
+                Message::PrePrepare(self.other_value(to, proposal, out))
+            }
             Message::ViewChange(change) if self.rng.chance(1, HIDING_ONE_OF) => {
                 let ViewChange { view, stable, prepared } = change.said;
                 let ahead = self.rng.below(3);
@@ -158,7 +171,8 @@ impl Pbft {
                 }))
             }
             Message::NewView(start) if start.view == self.view && self.is_leader() => {
-                let proposals = start.proposals.iter().map(|proposal| self.other_value(to, *proposal, out));
+                let proposals =
+                    start.proposals.iter().map(|proposal| self.other_value(to, *proposal, out));
                 Message::NewView(NewView { proposals: proposals.collect(), ..start.clone() })
             }
             // Everybody else should change the view.
@@ -166,7 +180,11 @@ impl Pbft {
                 let view = self.view + 1;
                 let stable = self.stable.clone();
                 out.push(Effect::Lie(Lie::FalseViewChange { to, view }));
-                Message::ViewChange(self.signer.sign(ViewChange { view, stable, prepared: Vec::new() }))
+                Message::ViewChange(self.signer.sign(ViewChange {
+                    view,
+                    stable,
+                    prepared: Vec::new(),
+                }))
             }
             message => message,
         })
@@ -184,7 +202,8 @@ impl Pbft {
         }
         let waiting = self.waiting.iter().map(|command| Some(*command));
         let Proposal { number, value: honest, .. } = proposal.said;
-        let value = waiting.chain(self.executed.iter().copied()).find(|value| *value != honest).flatten();
+        let value =
+            waiting.chain(self.executed.iter().copied()).find(|value| *value != honest).flatten();
         if value != honest {
             out.push(Effect::Lie(Lie::Equivocation { to, number, value, honest }));
         }

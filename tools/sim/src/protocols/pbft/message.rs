@@ -1,8 +1,8 @@
 //! Signatures and messages of PBFT.
 //!
-//! **Idea:** in a simulator, a signature is the name of the signer. [`Signed`] has no public constructor but
-//! [`Signer::sign`], and each member has only its own signer. So a member that lies can sign what it wants, but not in
-//! the name of others.
+//! **Idea:** in a simulator, a signature is the name of the signer. [`Signed`] has no public
+//! constructor but [`Signer::sign`], and each member has only its own signer. So a member that lies
+//! can sign what it wants, but not in the name of others.
 
 use crate::protocols::{Command, Position, Summary, Value};
 use quorate_types::NodeId;
@@ -68,7 +68,8 @@ impl Proposal {
     }
 }
 
-/// The proof that a value is prepared: the proposal, and equal votes of a quorum without the primary.
+/// The proof that a value is prepared: the proposal, and equal votes of a quorum without the
+/// primary.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Certificate {
     pub proposal: Signed<Proposal>,
@@ -82,7 +83,8 @@ pub struct Checkpoint {
     pub digest: Digest,
 }
 
-/// A vote for a new view, with everything that the signer knows to be prepared after a stable checkpoint.
+/// A vote for a new view, with everything that the signer knows to be prepared after a stable
+/// checkpoint.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ViewChange {
     pub view: u64,
@@ -90,7 +92,8 @@ pub struct ViewChange {
     pub prepared: Vec<Certificate>,
 }
 
-/// The start of a view: the votes for it, and the proposals that follow from them. Any member can pass it on.
+/// The start of a view: the votes for it, and the proposals that follow from them. Any member can
+/// pass it on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NewView {
     pub view: u64,
@@ -132,7 +135,11 @@ impl Message {
             Message::ViewChange(signed) => view_change(summary.named("ViewChange"), signed),
             Message::NewView(NewView { view, changes, proposals }) => {
                 let start = summary.named("NewView").number("view", view);
-                start.proofs("votes", changes, view_change).list("pre-prepares", proposals, proposal)
+                start.proofs("votes", changes, view_change).list(
+                    "pre-prepares",
+                    proposals,
+                    proposal,
+                )
             }
             Message::Status { view, executed } => {
                 summary.named("Status").number("view", view).number("executed up to", executed)

@@ -1,7 +1,7 @@
 //! PBFT: agreement although some members are Byzantine (they lie).
 //!
-//! Source: Castro, Liskov, "Practical Byzantine Fault Tolerance" (1999). Section 4.2 (normal case), 4.3 (checkpoints),
-//! 4.4 (view changes).
+//! Source: Castro, Liskov, "Practical Byzantine Fault Tolerance" (1999). Section 4.2 (normal case),
+//! 4.3 (checkpoints), 4.4 (view changes).
 //!
 //! | term | meaning |
 //! |---|---|
@@ -12,18 +12,19 @@
 //! | committed | a quorum has this proof. So each later view finds it |
 //! | stable checkpoint | a quorum has executed the same history up to here. Everything before it can be forgotten |
 //!
-//! **Invariant:** if a member that does not lie has committed a value at a position, no such member ever commits
-//! another one there.
+//! **Invariant:** if a member that does not lie has committed a value at a position, no such member
+//! ever commits another one there.
 //!
-//! **Why three phases:** a primary that lies can propose different values to different members. The second phase finds
-//! out. The third one makes sure that the next primary knows.
+//! **Why three phases:** a primary that lies can propose different values to different members. The
+//! second phase finds out. The third one makes sure that the next primary knows.
 //!
 //! **Differences from the paper:**
-//! - A member that is behind requests the values that others have executed, and accepts f + 1 equal responses. The
-//!   paper transfers the state of a checkpoint.
-//! - All votes are signed, as in the version of 1999. With message authentication codes (2002), a proof cannot be
-//!   passed on, and view changes need another rule.
-//! - Every command is ordered, also reads. The paper's shortcut for reads can block clients forever.
+//! - A member that is behind requests the values that others have executed, and accepts f + 1 equal
+//!   responses. The paper transfers the state of a checkpoint.
+//! - All votes are signed, as in the version of 1999. With message authentication codes (2002), a
+//!   proof cannot be passed on, and view changes need another rule.
+//! - Every command is ordered, also reads. The paper's shortcut for reads can block clients
+//!   forever.
 
 mod liar;
 mod message;
@@ -35,7 +36,9 @@ pub use message::{
     Certificate, Checkpoint, Digest, Message, NewView, Proposal, Signed, Signer, ViewChange, Vote,
 };
 
-use crate::protocols::{Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
+use crate::protocols::{
+    Bug, Command, Config, Core, Effect, Effects, Input, Position, Summary, Value,
+};
 use quorate_consensus::raft::Role;
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,8 +96,9 @@ pub struct Pbft {
     new_view: Option<NewView>,
     /// The values that other members report as executed, after this member's position.
     reports: BTreeMap<Position, BTreeMap<NodeId, Value>>,
-    /// When to give up the primary, if requests wait or a view change is in progress. The request is the one that this
-    /// member waits for. Others do not count as progress: a primary could ignore one client forever.
+    /// When to give up the primary, if requests wait or a view change is in progress. The request
+    /// is the one that this member waits for. Others do not count as progress: a primary could
+    /// ignore one client forever.
     timeout: Option<(Time, Option<Command>)>,
     /// The number of view changes since the last progress. Each one doubles the timeout.
     failures: u32,
@@ -132,8 +136,12 @@ impl Core for Pbft {
         let mut executed = Vec::new();
         for record in records {
             match record {
-                Record::View(view, has_started) => (pbft.view, pbft.has_started) = (view, has_started),
-                Record::Proposal(proposal) => pbft.slot(proposal.said.number).proposal = Some(proposal),
+                Record::View(view, has_started) => {
+                    (pbft.view, pbft.has_started) = (view, has_started)
+                }
+                Record::Proposal(proposal) => {
+                    pbft.slot(proposal.said.number).proposal = Some(proposal)
+                }
                 Record::Prepared(proof) => {
                     let number = proof.proposal.said.number;
                     pbft.slot(number).prepared = Some(proof);
@@ -196,7 +204,10 @@ impl Core for Pbft {
 
     fn check_invariants(&self) {
         let oldest = self.slots.first_key_value().map_or(u64::MAX, |(number, _)| *number);
-        assert!(oldest > self.stable_number(), "everything up to the stable checkpoint is forgotten");
+        assert!(
+            oldest > self.stable_number(),
+            "everything up to the stable checkpoint is forgotten"
+        );
     }
 
     fn describe(message: &Message, summary: Summary) -> Summary {
@@ -239,7 +250,12 @@ impl Pbft {
     }
 
     /// Writes a record, and then sends a message to all members, including this one.
-    fn write_and_send(&self, record: impl Into<Option<Record>>, message: &Message, out: &mut Effects<Self>) {
+    fn write_and_send(
+        &self,
+        record: impl Into<Option<Record>>,
+        message: &Message,
+        out: &mut Effects<Self>,
+    ) {
         let then = self.config.members().map(|to| (to, message.clone())).collect();
         out.push(Effect::Write { records: record.into().into_iter().collect(), then });
     }
@@ -281,14 +297,18 @@ impl Pbft {
         if self.is_leader() {
             self.propose_waiting(out);
         } else {
-            out.push(Effect::Send { to: self.primary(self.view), message: Message::Request { command } });
+            out.push(Effect::Send {
+                to: self.primary(self.view),
+                message: Message::Request { command },
+            });
         }
     }
 
     /// Assigns the next positions to the requests that have none.
     fn propose_waiting(&mut self, out: &mut Effects<Self>) {
         let current = self.slots.values().filter_map(|slot| slot.proposal);
-        let current = current.map(|signed| signed.said).filter(|proposal| proposal.view == self.view);
+        let current =
+            current.map(|signed| signed.said).filter(|proposal| proposal.view == self.view);
         let proposed: BTreeMap<Position, Value> =
             current.map(|proposal| (proposal.number, proposal.value)).collect();
         let last = proposed.last_key_value().map_or(0, |(number, _)| *number);
@@ -304,13 +324,15 @@ impl Pbft {
             if !self.is_in_window(number) {
                 return;
             }
-            let proposal = self.signer.sign(Proposal { view: self.view, number, value: Some(command) });
+            let proposal =
+                self.signer.sign(Proposal { view: self.view, number, value: Some(command) });
             self.slot(number).proposal = Some(proposal);
             self.write_and_send(Record::Proposal(proposal), &Message::PrePrepare(proposal), out);
         }
     }
 
-    /// Accepts a proposal, unless this member has accepted another one for the position in this view.
+    /// Accepts a proposal, unless this member has accepted another one for the position in this
+    /// view.
     fn on_pre_prepare(&mut self, proposal: Signed<Proposal>, out: &mut Effects<Self>) {
         let Proposal { view, number, value } = proposal.said;
         // Only the start of a view can contain empty proposals.
@@ -330,7 +352,8 @@ impl Pbft {
             return;
         }
         self.slot(number).proposal = Some(proposal);
-        if let Some(command) = proposal.said.value.filter(|command| !self.executed.contains(&Some(*command)))
+        if let Some(command) =
+            proposal.said.value.filter(|command| !self.executed.contains(&Some(*command)))
         {
             self.waiting.insert(command);
             self.start_timer();
@@ -352,7 +375,8 @@ impl Pbft {
         let ignores_digest = self.config.has(Bug::DigestUncompared);
         let slot = self.slots.entry(vote.said.number).or_default();
         slot.prepares.insert(vote.by, vote);
-        let Some(proposal) = slot.proposal.filter(|proposal| proposal.said.view == vote.said.view) else {
+        let Some(proposal) = slot.proposal.filter(|proposal| proposal.said.view == vote.said.view)
+        else {
             return;
         };
         let expected = proposal.said.vote();
@@ -375,8 +399,9 @@ impl Pbft {
         let proof = slot.prepared.as_ref().filter(|proof| proof.proposal.said.view == self.view)?;
         let proposal = proof.proposal.said;
         let ignores_digest = self.config.has(Bug::DigestUncompared);
-        let agrees =
-            |vote: &&Vote| **vote == proposal.vote() || (ignores_digest && vote.view == proposal.view);
+        let agrees = |vote: &&Vote| {
+            **vote == proposal.vote() || (ignores_digest && vote.view == proposal.view)
+        };
         (slot.commits.values().filter(agrees).count() >= self.quorum()).then_some(proposal.value)
     }
 
@@ -394,8 +419,11 @@ impl Pbft {
     fn execute(&mut self, out: &mut Effects<Self>) {
         loop {
             let number = self.done() + 1;
-            let Some(value) = self.reported(number).or_else(|| self.committed(number)) else { break };
-            let is_stored = self.reports.remove(&number).is_some_and(|by| by.contains_key(&self.config.id));
+            let Some(value) = self.reported(number).or_else(|| self.committed(number)) else {
+                break;
+            };
+            let is_stored =
+                self.reports.remove(&number).is_some_and(|by| by.contains_key(&self.config.id));
             out.push(Effect::Apply { value });
             self.executed.push(value);
             self.history = self.history.then(value);
@@ -435,7 +463,8 @@ impl Pbft {
         }
         let known = self.checkpoints.entry(number).or_default();
         known.insert(checkpoint.by, checkpoint);
-        let equal: Vec<_> = known.values().filter(|other| other.said == checkpoint.said).copied().collect();
+        let equal: Vec<_> =
+            known.values().filter(|other| other.said == checkpoint.said).copied().collect();
         if equal.len() >= self.quorum() {
             self.stabilize(equal, out);
         }

@@ -15,8 +15,10 @@ impl Pbft {
         }
         self.next_beat = self.now + self.config.heartbeat;
         self.config.broadcast(&Message::Status { view: self.view, executed: self.done() }, out);
-        let own_checkpoints = self.checkpoints.values().filter_map(|known| known.get(&self.config.id));
-        own_checkpoints.for_each(|checkpoint| self.config.broadcast(&Message::Checkpoint(*checkpoint), out));
+        let own_checkpoints =
+            self.checkpoints.values().filter_map(|known| known.get(&self.config.id));
+        own_checkpoints
+            .for_each(|checkpoint| self.config.broadcast(&Message::Checkpoint(*checkpoint), out));
         if self.has_started {
             self.repeat_votes(out);
         } else {
@@ -28,11 +30,14 @@ impl Pbft {
         }
     }
 
-    /// Repeats this member's votes for the next position, because they may have been lost. The records are written
-    /// already, but not necessarily durable.
+    /// Repeats this member's votes for the next position, because they may have been lost. The
+    /// records are written already, but not necessarily durable.
     fn repeat_votes(&self, out: &mut Effects<Self>) {
         let Some(slot) = self.slots.get(&(self.done() + 1)) else { return };
-        let Some(proposal) = slot.proposal.filter(|proposal| proposal.said.view == self.view) else { return };
+        let Some(proposal) = slot.proposal.filter(|proposal| proposal.said.view == self.view)
+        else {
+            return;
+        };
         let vote = proposal.said.vote();
         let own = match self.is_leader() {
             true => Message::PrePrepare(proposal),
@@ -44,10 +49,20 @@ impl Pbft {
         }
     }
 
-    pub(super) fn on_status(&self, from: NodeId, view: u64, executed: Position, out: &mut Effects<Self>) {
+    pub(super) fn on_status(
+        &self,
+        from: NodeId,
+        view: u64,
+        executed: Position,
+        out: &mut Effects<Self>,
+    ) {
         if executed < self.done() {
-            let values = self.executed.iter().skip(executed as usize).take(EXECUTED_MAX).copied().collect();
-            out.push(Effect::Send { to: from, message: Message::Executed { first: executed + 1, values } });
+            let values =
+                self.executed.iter().skip(executed as usize).take(EXECUTED_MAX).copied().collect();
+            out.push(Effect::Send {
+                to: from,
+                message: Message::Executed { first: executed + 1, values },
+            });
         }
         if let Some(start) = self.new_view.as_ref().filter(|start| start.view > view) {
             out.push(Effect::Send { to: from, message: Message::NewView(start.clone()) });

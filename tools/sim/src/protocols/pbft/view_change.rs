@@ -1,10 +1,12 @@
 //! View changes of PBFT (section 4.4).
 //!
-//! **Idea:** the votes for a view contain all proofs of prepared values. If a value was committed, a quorum has its
-//! proof, so any quorum of votes contains it. The proposals of the new view follow from the votes, and each backup
-//! computes them itself.
+//! **Idea:** the votes for a view contain all proofs of prepared values. If a value was committed,
+//! a quorum has its proof, so any quorum of votes contains it. The proposals of the new view follow
+//! from the votes, and each backup computes them itself.
 
-use super::{Certificate, Checkpoint, Message, NewView, Pbft, Proposal, Record, Signed, ViewChange, Vote};
+use super::{
+    Certificate, Checkpoint, Message, NewView, Pbft, Proposal, Record, Signed, ViewChange, Vote,
+};
 use crate::protocols::{Bug, Core, Effect, Effects, Position, Value};
 use quorate_types::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,7 +32,9 @@ impl Pbft {
         if view <= self.view && self.has_started {
             // The sender has missed the start of the view.
             let start = self.new_view.clone().filter(|start| start.view >= view);
-            out.extend(start.map(|start| Effect::Send { to: from, message: Message::NewView(start) }));
+            out.extend(
+                start.map(|start| Effect::Send { to: from, message: Message::NewView(start) }),
+            );
             return;
         }
         if !self.is_valid(&change) {
@@ -53,7 +57,8 @@ impl Pbft {
     /// If f + 1 members want a higher view, at least one of them does not lie.
     fn join_others(&mut self, out: &mut Effects<Self>) {
         let needed = if self.config.has(Bug::OneLiarMovesView) { 1 } else { self.faulty_max() + 1 };
-        let higher = self.changes.values().map(|change| change.said.view).filter(|view| *view > self.view);
+        let higher =
+            self.changes.values().map(|change| change.said.view).filter(|view| *view > self.view);
         let higher: Vec<u64> = higher.collect();
         if higher.len() >= needed
             && let Some(lowest) = higher.into_iter().min()
@@ -84,27 +89,35 @@ impl Pbft {
     /// Checks the votes and computes the proposals again, because the primary can lie.
     fn follows_from_votes(&self, start: &NewView) -> bool {
         let voters: BTreeSet<NodeId> = start.changes.iter().map(|change| change.by).collect();
-        let are_valid =
-            start.changes.iter().all(|change| change.said.view == start.view && self.is_valid(change));
+        let are_valid = start
+            .changes
+            .iter()
+            .all(|change| change.said.view == start.view && self.is_valid(change));
         let is_signed = |proposal: &Signed<Proposal>| {
             proposal.by == self.primary(start.view) && proposal.said.view == start.view
         };
-        let proposed: BTreeMap<Position, Value> =
-            start.proposals.iter().map(|proposal| (proposal.said.number, proposal.said.value)).collect();
+        let proposed: BTreeMap<Position, Value> = start
+            .proposals
+            .iter()
+            .map(|proposal| (proposal.said.number, proposal.said.value))
+            .collect();
         voters.len() >= self.quorum()
             && are_valid
             && start.proposals.iter().all(is_signed)
-            && (proposed == self.values_of(&start.changes).1 || self.config.has(Bug::NewViewUnchecked))
+            && (proposed == self.values_of(&start.changes).1
+                || self.config.has(Bug::NewViewUnchecked))
     }
 
-    /// The newest stable checkpoint in these votes, and the value of each later position: the one that was prepared in
-    /// the highest view, or nothing.
+    /// The newest stable checkpoint in these votes, and the value of each later position: the one
+    /// that was prepared in the highest view, or nothing.
     fn values_of(
         &self,
         changes: &[Signed<ViewChange>],
     ) -> (Vec<Signed<Checkpoint>>, BTreeMap<Position, Value>) {
-        let number_of = |proof: &Vec<Signed<Checkpoint>>| proof.first().map_or(0, |first| first.said.number);
-        let stable = changes.iter().map(|change| &change.said.stable).max_by_key(|proof| number_of(proof));
+        let number_of =
+            |proof: &Vec<Signed<Checkpoint>>| proof.first().map_or(0, |first| first.said.number);
+        let stable =
+            changes.iter().map(|change| &change.said.stable).max_by_key(|proof| number_of(proof));
         let stable = stable.cloned().unwrap_or_default();
         let first = number_of(&stable) + 1;
         let mut newest: BTreeMap<Position, Proposal> = BTreeMap::new();
@@ -154,8 +167,10 @@ impl Pbft {
         let first = stable.first().map(|checkpoint| checkpoint.said);
         let signers: BTreeSet<NodeId> = stable.iter().map(|checkpoint| checkpoint.by).collect();
         let is_stable = stable.is_empty()
-            || (signers.len() >= self.quorum() && stable.iter().all(|other| Some(other.said) == first));
-        is_stable && prepared.iter().all(|proof| proof.proposal.said.view < *view && self.is_proof(proof))
+            || (signers.len() >= self.quorum()
+                && stable.iter().all(|other| Some(other.said) == first));
+        is_stable
+            && prepared.iter().all(|proof| proof.proposal.said.view < *view && self.is_proof(proof))
     }
 
     /// Whether a quorum has prepared the proposal.

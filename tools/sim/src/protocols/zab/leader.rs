@@ -45,7 +45,9 @@ impl Zab {
         leadership.heard.insert(from, self.now);
         match message {
             Message::Follow { accepted_epoch } => self.on_follow(from, accepted_epoch, out),
-            Message::AcceptEpoch { epoch, promised, current_epoch, history } if epoch == leadership.epoch => {
+            Message::AcceptEpoch { epoch, promised, current_epoch, history }
+                if epoch == leadership.epoch =>
+            {
                 leadership.joined.insert(from);
                 if promised {
                     leadership.promises.insert(from, (current_epoch, history));
@@ -63,12 +65,15 @@ impl Zab {
                 }
             }
             // The messages that this member sends to itself as a follower.
-            Message::NewEpoch { epoch } if from == self.config.id => self.on_new_epoch(from, epoch, out),
+            Message::NewEpoch { epoch } if from == self.config.id => {
+                self.on_new_epoch(from, epoch, out)
+            }
             _ => {}
         }
     }
 
-    /// Phase 1: with a quorum of followers, the new epoch is higher than any that they have accepted.
+    /// Phase 1: with a quorum of followers, the new epoch is higher than any that they have
+    /// accepted.
     fn on_follow(&mut self, from: NodeId, accepted_epoch: u64, out: &mut Effects<Self>) {
         let majority = self.config.majority();
         let Some(leadership) = &mut self.leadership else { return };
@@ -91,8 +96,8 @@ impl Zab {
         }
     }
 
-    /// Phase 2: sends the newest history of a quorum to all members that have accepted the epoch, or the leader's
-    /// history to one that has joined later.
+    /// Phase 2: sends the newest history of a quorum to all members that have accepted the epoch,
+    /// or the leader's history to one that has joined later.
     fn synchronize(&mut self, out: &mut Effects<Self>) {
         let by_zxid = self.config.has(Bug::ZxidBeforeEpoch);
         let Some(leadership) = &mut self.leadership else { return };
@@ -137,7 +142,8 @@ impl Zab {
         out.extend(others.map(|to| Effect::Send { to, message: Message::UpToDate { committed } }));
     }
 
-    /// Phase 3. Members that were sent the history also get all later proposals, even if they have not stored it yet.
+    /// Phase 3. Members that were sent the history also get all later proposals, even if they have
+    /// not stored it yet.
     pub(super) fn propose(&mut self, command: Command, out: &mut Effects<Self>) {
         let Some(leadership) = &self.leadership else { return };
         let epoch = leadership.epoch;

@@ -48,8 +48,8 @@ pub enum Message {
     NewEpoch {
         epoch: u64,
     },
-    /// I follow nobody in an older epoch, and have this history (ACK-E). If `promised` is false, I had accepted this
-    /// epoch before, maybe from another leader.
+    /// I follow nobody in an older epoch, and have this history (ACK-E). If `promised` is false, I
+    /// had accepted this epoch before, maybe from another leader.
     AcceptEpoch {
         epoch: u64,
         promised: bool,
@@ -99,8 +99,9 @@ pub enum Record {
 
 impl Message {
     pub(super) fn describe(&self, summary: Summary) -> Summary {
-        let proposal =
-            |summary: Summary, (zxid, command): &Proposal| summary.number("zxid", zxid).value(*command);
+        let proposal = |summary: Summary, (zxid, command): &Proposal| {
+            summary.number("zxid", zxid).value(*command)
+        };
         match self {
             Message::Request { command } => summary.named("Request").value(*command),
             Message::Vote { candidate: Candidate { current_epoch, last, .. }, leader } => {
@@ -113,7 +114,8 @@ impl Message {
             }
             Message::NewEpoch { epoch } => summary.named("NewEpoch").number("epoch", epoch),
             Message::AcceptEpoch { epoch, promised, current_epoch, history } => {
-                let accept = summary.named("AcceptEpoch").number("epoch", epoch).flag("promised", *promised);
+                let accept =
+                    summary.named("AcceptEpoch").number("epoch", epoch).flag("promised", *promised);
                 accept.number("current epoch", current_epoch).list("history", history, proposal)
             }
             Message::NewLeader { epoch, history } => {
@@ -122,8 +124,12 @@ impl Message {
             Message::HistoryStored { epoch, last } => {
                 summary.named("HistoryStored").number("epoch", epoch).number("last zxid", last)
             }
-            Message::UpToDate { committed } => summary.named("UpToDate").number("committed zxid", committed),
-            Message::Propose { zxid, command } => proposal(summary.named("Propose"), &(*zxid, *command)),
+            Message::UpToDate { committed } => {
+                summary.named("UpToDate").number("committed zxid", committed)
+            }
+            Message::Propose { zxid, command } => {
+                proposal(summary.named("Propose"), &(*zxid, *command))
+            }
             Message::Ack { zxid } => summary.named("Ack").number("zxid", zxid),
             Message::Commit { zxid } => summary.named("Commit").number("zxid", zxid),
             Message::Ping => summary.named("Ping"),

@@ -1,6 +1,8 @@
-//! ZAB, the protocol of ZooKeeper: a primary broadcasts changes over connections that keep their order.
+//! ZAB, the protocol of ZooKeeper: a primary broadcasts changes over connections that keep their
+//! order.
 //!
-//! Source: Junqueira, Reed, Serafini, "Zab: High-performance broadcast for primary-backup systems" (2011).
+//! Source: Junqueira, Reed, Serafini, "Zab: High-performance broadcast for primary-backup systems"
+//! (2011).
 //!
 //! | term | meaning |
 //! |---|---|
@@ -17,15 +19,16 @@
 //! | 2, synchronization | a quorum stores the newest of these histories. Then all of it is committed |
 //! | 3, broadcast | the leader proposes commands. What a quorum has stored is committed, in order |
 //!
-//! **Invariant:** a history is on disk before the current epoch that names it. So of a quorum of histories, the one
-//! with the highest current epoch and then the highest zxid contains everything that is committed.
+//! **Invariant:** a history is on disk before the current epoch that names it. So of a quorum of
+//! histories, the one with the highest current epoch and then the highest zxid contains everything
+//! that is committed.
 //!
-//! **Channels:** unlike the other protocols, ZAB needs connections that deliver everything in order. When one ends, the
-//! follower begins again with phase 0, and its leader forgets it.
+//! **Channels:** unlike the other protocols, ZAB needs connections that deliver everything in
+//! order. When one ends, the follower begins again with phase 0, and its leader forgets it.
 //!
-//! **Differences from the paper:** phase 0 is a simple vote, which the paper leaves open. A leader that hears of a
-//! higher accepted epoch steps down, because the member that has it could never follow. ZooKeeper sends only the
-//! differences between histories.
+//! **Differences from the paper:** phase 0 is a simple vote, which the paper leaves open. A leader
+//! that hears of a higher accepted epoch steps down, because the member that has it could never
+//! follow. ZooKeeper sends only the differences between histories.
 
 mod leader;
 mod message;
@@ -51,7 +54,8 @@ pub struct Zab {
     /// The member that this one follows, which can be itself. `None` in phase 0.
     leader: Option<NodeId>,
     leadership: Option<Leadership>,
-    /// Whether the leader has sent its history since this member follows it. Everything before that is out of date.
+    /// Whether the leader has sent its history since this member follows it. Everything before that
+    /// is out of date.
     is_synchronized: bool,
     /// Phase 0: the latest vote of each other member, and when it came.
     votes: BTreeMap<NodeId, (Candidate, NodeId, Time)>,
@@ -102,7 +106,9 @@ impl Core for Zab {
             Input::Request { command } => {
                 // The client repeats its request if there is no leader.
                 let leader = self.leader.filter(|leader| *leader != self.config.id);
-                out.extend(leader.map(|to| Effect::Send { to, message: Message::Request { command } }));
+                out.extend(
+                    leader.map(|to| Effect::Send { to, message: Message::Request { command } }),
+                );
             }
             Input::Disconnected { from } => {
                 if let Some(leadership) = &mut self.leadership {
@@ -117,7 +123,11 @@ impl Core for Zab {
     }
 
     fn next_deadline(&self) -> Time {
-        if self.leader.is_some() && self.leadership.is_none() { self.timeout } else { self.next_beat }
+        if self.leader.is_some() && self.leadership.is_none() {
+            self.timeout
+        } else {
+            self.next_beat
+        }
     }
 
     fn leadership(&self) -> u64 {
@@ -138,11 +148,17 @@ impl Core for Zab {
     }
 
     fn check_invariants(&self) {
-        assert!(self.accepted_epoch >= self.current_epoch, "a member follows only an accepted epoch");
+        assert!(
+            self.accepted_epoch >= self.current_epoch,
+            "a member follows only an accepted epoch"
+        );
         assert!(self.applied <= self.history.len(), "applied proposals are in the history");
         if let [.., (before, _), (last, _)] = self.history[..] {
             let follows = before.epoch == last.epoch && last.counter == before.counter + 1;
-            assert!(follows || (before.epoch < last.epoch && last.counter == 1), "no proposal is missing");
+            assert!(
+                follows || (before.epoch < last.epoch && last.counter == 1),
+                "no proposal is missing"
+            );
         }
     }
 
@@ -186,7 +202,9 @@ impl Zab {
             Message::Request { command } if self.is_leader() => self.propose(command, out),
             Message::Vote { candidate, leader } => self.on_vote(from, candidate, leader, out),
             // A member ignores followers until it leads, so they try again.
-            Message::Leads if self.leader.is_none_or(|leader| leader == from && !self.is_synchronized) => {
+            Message::Leads
+                if self.leader.is_none_or(|leader| leader == from && !self.is_synchronized) =>
+            {
                 self.follow(from, out);
             }
             // A vote for this member, which does not lead yet.
@@ -213,7 +231,13 @@ impl Zab {
         self.config.broadcast(&Message::Vote { candidate: self.candidate(), leader }, out);
     }
 
-    fn on_vote(&mut self, from: NodeId, candidate: Candidate, leader: NodeId, out: &mut Effects<Self>) {
+    fn on_vote(
+        &mut self,
+        from: NodeId,
+        candidate: Candidate,
+        leader: NodeId,
+        out: &mut Effects<Self>,
+    ) {
         if self.leadership.is_some() {
             out.push(Effect::Send { to: from, message: Message::Leads });
         }
@@ -226,8 +250,8 @@ impl Zab {
         }
     }
 
-    /// Votes for the member with the newest history among those that respond. Once in a heartbeat, so that there is
-    /// time to hear of better candidates.
+    /// Votes for the member with the newest history among those that respond. Once in a heartbeat,
+    /// so that there is time to hear of better candidates.
     fn count_votes(&mut self, out: &mut Effects<Self>) {
         let now = self.now;
         let timeout = self.config.timeout_min;
@@ -270,7 +294,9 @@ impl Zab {
             Message::Propose { zxid, command } if zxid > self.last() => {
                 self.store(from, (zxid, command), out);
             }
-            Message::UpToDate { committed: zxid } | Message::Commit { zxid } => self.commit_up_to(zxid, out),
+            Message::UpToDate { committed: zxid } | Message::Commit { zxid } => {
+                self.commit_up_to(zxid, out)
+            }
             _ => {}
         }
     }
@@ -285,10 +311,14 @@ impl Zab {
         let current_epoch = self.current_epoch;
         let history = self.history.clone();
         let message = Message::AcceptEpoch { epoch, promised, current_epoch, history };
-        out.push(Effect::Write { records: vec![Record::AcceptedEpoch(epoch)], then: vec![(from, message)] });
+        out.push(Effect::Write {
+            records: vec![Record::AcceptedEpoch(epoch)],
+            then: vec![(from, message)],
+        });
     }
 
-    /// Replaces the history: first the history on disk, then the epoch that names it, then the response.
+    /// Replaces the history: first the history on disk, then the epoch that names it, then the
+    /// response.
     fn adopt(&mut self, epoch: u64, history: Vec<Proposal>, out: &mut Effects<Self>) {
         let Some(leader) = self.leader else { return };
         self.current_epoch = epoch;

@@ -1,7 +1,7 @@
 use super::{BadScenario, Scenario};
 use crate::scenario::{
-    ApiCall, ClockSettings, Direction, FORMAT, Fault, FaultKind, Mistake, Operation, RedisSettings, Settings,
-    Shape, Target, Wiped,
+    ApiCall, ClockSettings, Direction, FORMAT, Fault, FaultKind, Mistake, Operation, RedisSettings,
+    Settings, Shape, Target, Wiped,
 };
 use quorate_node::declaration::{Durability, Level};
 
@@ -55,7 +55,8 @@ fn full() -> Scenario {
     settings.bounds.log_tail_entries = 0;
     settings.first_index = 990;
     let fault = |(at, kind)| Fault { at_us: at as u64, for_us: at as u64 % 2, kind };
-    let operation = |(at, call)| Operation { at_us: at as u64 / 2, client: 1, node: 1 + at as u64 % 3, call };
+    let operation =
+        |(at, call)| Operation { at_us: at as u64 / 2, client: 1, node: 1 + at as u64 % 3, call };
     Scenario {
         format: FORMAT,
         note: "a \"note\"\nof two lines".to_owned(),
@@ -83,7 +84,8 @@ fn full() -> Scenario {
 /// A minimal scenario.
 fn small() -> Scenario {
     let put = ApiCall::Put { key: 1, value: 1 };
-    let mut scenario = Scenario { note: String::new(), reaches: None, bug: None, noise: 0, ..full() };
+    let mut scenario =
+        Scenario { note: String::new(), reaches: None, bug: None, noise: 0, ..full() };
     scenario.settings = Settings::plain(3);
     scenario.faults.truncate(2);
     scenario.operations = vec![Operation { at_us: 10, client: 1, node: 2, call: put }];
@@ -241,7 +243,11 @@ fn errors_name_the_line_and_the_mistake() {
     check("\"leader\"", "\"boss\"", &["boss"]);
     check("after_effects = 4", "after_effect = 4", &["line 17", "fault 4", "`after_effect`"]);
     check("fault = \"pause\"", "fault = \"hang\"", &["hang"]);
-    check("target = { node = 2 }, place = 0", "target = { node = 3 }, place = 0", &["fault 11", "core"]);
+    check(
+        "target = { node = 2 }, place = 0",
+        "target = { node = 3 }, place = 0",
+        &["fault 11", "core"],
+    );
     check(
         "target = { node = 2 }, place = 0",
         "target = \"leader\", place = 0",
@@ -253,7 +259,11 @@ fn errors_name_the_line_and_the_mistake() {
     check("at_us = 2,", "at_us = 200000,", &["fault 2", "100 ms"]);
     check("at_us = 2,", "at_us = 50,", &["fault 3", "sort them by time"]);
     check("place = 1", "place = 18446744073709551615", &["18446744073709551615"]);
-    check("call = \"watch-progress\"", "call = \"watch-progress\", back = 1", &["operation 13", "`back`"]);
+    check(
+        "call = \"watch-progress\"",
+        "call = \"watch-progress\", back = 1",
+        &["operation 13", "`back`"],
+    );
     check("client = 1", "client = 0", &["operation 0", "0 is not"]);
     check("to = 2", "to = 1", &["operation 3", "value 1 is used twice"]);
     check("lease = 6", "lease = 5", &["operation 10", "lease 5 is used twice"]);
@@ -267,7 +277,8 @@ fn errors_name_the_line_and_the_mistake() {
 
 #[test]
 fn settings_are_optional() {
-    let text = "format = 1\nnodes = 5\nnoise = 0\nfaulty_ms = 1\nhealing_ms = 1\ncore = [1, 2, 3]\n";
+    let text =
+        "format = 1\nnodes = 5\nnoise = 0\nfaulty_ms = 1\nhealing_ms = 1\ncore = [1, 2, 3]\n";
     let scenario = Scenario::from_toml(text).unwrap();
     assert_eq!(scenario.settings, Settings::plain(5));
     let bad = Scenario::from_toml(&text.replace("[1, 2, 3]", "[1, 2]")).unwrap_err();

@@ -1,4 +1,5 @@
-//! Tables of permission checks. The cases with the number of an advisory are former vulnerabilities of etcd.
+//! Tables of permission checks. The cases with the number of an advisory are former vulnerabilities
+//! of etcd.
 
 use super::super::need::{Need, needs};
 use crate::auth::{Access, Auth, By, Permission, ROOT, Role, User};
@@ -21,7 +22,8 @@ fn auth(granted: &[(Access, &str, &str)]) -> Auth {
     let mut auth = Auth { enabled: true, revision: 9, ..Auth::default() };
     let mut roles = [Role::default(), Role::default()];
     for (at, (access, key, end)) in granted.iter().enumerate() {
-        let permission = Permission { keyspace: String::new(), access: *access, range: range(key, end) };
+        let permission =
+            Permission { keyspace: String::new(), access: *access, range: range(key, end) };
         roles[at % 2].permissions.push(permission);
     }
     let [even, odd] = roles;
@@ -100,13 +102,17 @@ fn a_range_needs_permissions_without_a_gap() {
 #[test]
 fn the_permission_for_one_key_allows_no_range() {
     let auth = auth(&[(Access::Read, "k", "")]);
-    for (end, expect) in [("", true), ("\0", false), ("k\0", true), ("l", false), ("k\0\0", false)] {
+    for (end, expect) in [("", true), ("\0", false), ("k\0", true), ("l", false), ("k\0\0", false)]
+    {
         let watched = range("k", end);
         let found = decide(&auth, Some(&by("u", 9)), &[Need::Read(&watched)]);
         assert_eq!(found.is_ok(), expect, "{watched:?}");
     }
     let all = range("\0", "\0");
-    assert_eq!(decide(&auth, Some(&by("u", 9)), &[Need::Read(&all)]), Err(Refusal::PermissionDenied));
+    assert_eq!(
+        decide(&auth, Some(&by("u", 9)), &[Need::Read(&all)]),
+        Err(Refusal::PermissionDenied)
+    );
 }
 
 #[test]
@@ -117,9 +123,15 @@ fn puts_and_deletes_need_permissions_for_all_affected_keys() {
     let both_a_to_c = auth(&[(ReadWrite, "a", "c")]);
     let read_a = auth(&[(Read, "a", "b")]);
     let put = |prev_kv, lease: Option<i64>| {
-        Command::Put(PutRequest { key: bytes("a"), prev_kv, lease: lease.map(LeaseId), ..Default::default() })
+        Command::Put(PutRequest {
+            key: bytes("a"),
+            prev_kv,
+            lease: lease.map(LeaseId),
+            ..Default::default()
+        })
     };
-    let delete = |end: &str, prev_kv| Command::Delete(DeleteRequest { range: range("a", end), prev_kv });
+    let delete =
+        |end: &str, prev_kv| Command::Delete(DeleteRequest { range: range("a", end), prev_kv });
     let cases = [
         (put(false, None), [true, true, true, false]),
         (put(true, None), [false, true, true, false]),
@@ -143,9 +155,11 @@ fn puts_and_deletes_need_permissions_for_all_affected_keys() {
 #[test]
 fn a_transaction_needs_permissions_for_all_nested_branches() {
     let auth = auth(&[(Access::ReadWrite, "a", "b")]);
-    let read = |key: &str| Operation::Range(RangeRequest { range: range(key, ""), ..Default::default() });
+    let read =
+        |key: &str| Operation::Range(RangeRequest { range: range(key, ""), ..Default::default() });
     let put = |key: &str| Operation::Put(PutRequest { key: bytes(key), ..Default::default() });
-    let delete = |key: &str| Operation::Delete(DeleteRequest { range: range(key, ""), prev_kv: false });
+    let delete =
+        |key: &str| Operation::Delete(DeleteRequest { range: range(key, ""), prev_kv: false });
     let compare = |key: &str| Compare {
         range: range(key, ""),
         result: CompareResult::Equal,
@@ -163,7 +177,10 @@ fn a_transaction_needs_permissions_for_all_nested_branches() {
                 check(outer(operation(key)), expect);
                 for inner in [success, failure] {
                     check(outer(Operation::Txn(inner(operation(key)))), expect);
-                    check(outer(Operation::Txn(outer(Operation::Txn(inner(operation(key)))))), expect);
+                    check(
+                        outer(Operation::Txn(outer(Operation::Txn(inner(operation(key)))))),
+                        expect,
+                    );
                 }
             }
         }
@@ -200,7 +217,11 @@ fn the_user_is_checked_first() {
         (Need::Role("even"), true),
         (Need::Role("root"), false),
     ] {
-        assert_eq!(decide(&auth, Some(&by("u", 9)), std::slice::from_ref(&need)).is_ok(), expect, "{need:?}");
+        assert_eq!(
+            decide(&auth, Some(&by("u", 9)), std::slice::from_ref(&need)).is_ok(),
+            expect,
+            "{need:?}"
+        );
         check(Some(by("root", 9)), &[need], Ok(()));
     }
     let off = Auth { enabled: false, ..auth.clone() };

@@ -1,8 +1,8 @@
 //! Delivers new events to synced watchers. This is the hot path.
 //!
-//! For each event, the matcher finds the groups of watchers for its key. The events of a group are selected once for
-//! each kind of filter, and its members get references. An event for m watchers costs O(log groups + m), and is copied
-//! only once, however many watchers get it.
+//! For each event, the matcher finds the groups of watchers for its key. The events of a group are
+//! selected once for each kind of filter, and its members get references. An event for m watchers
+//! costs O(log groups + m), and is copied only once, however many watchers get it.
 
 use super::WatchHub;
 use crate::coverage_points;
@@ -19,12 +19,13 @@ pub(super) const MESSAGE_REVISIONS_MAX: usize = 1000;
 /// No further revision is added to a message when its events have this size.
 pub(super) const MESSAGE_EVENTS_LEN_BYTES: usize = 1 << 20;
 
-/// Maximum number of pairs of a group and an event in a run. With more, watchers read the run from the history, a
-/// limited number of them at a time.
+/// Maximum number of pairs of a group and an event in a run. With more, watchers read the run from
+/// the history, a limited number of them at a time.
 const MATCHES_MAX: usize = 1 << 21;
 
 impl WatchHub {
-    /// Delivers the revisions that directly follow the hub's revision. Watchers read the others from the history.
+    /// Delivers the revisions that directly follow the hub's revision. Watchers read the others
+    /// from the history.
     pub(super) fn on_applied(&mut self, events: &[Event], out: &mut Vec<(StreamId, WatchMessage)>) {
         assert!(events.is_sorted_by_key(Event::revision), "events are sorted by revision");
         let seen = events.partition_point(|event| event.revision() <= self.revision);
@@ -38,8 +39,8 @@ impl WatchHub {
         }
     }
 
-    /// Delivers complete revisions that directly follow the hub's revision. Returns false if they have too many
-    /// matches; then nothing was delivered.
+    /// Delivers complete revisions that directly follow the hub's revision. Returns false if they
+    /// have too many matches; then nothing was delivered.
     fn deliver_run(&mut self, run: &[Event], out: &mut Vec<(StreamId, WatchMessage)>) -> bool {
         let covered = run.last().map(Event::revision).expect("a run has an event");
         self.unpark(covered);
@@ -67,7 +68,8 @@ impl WatchHub {
         true
     }
 
-    /// Delivers the events at `hits` to one group. Adds members whose streams have no capacity to `stalled`.
+    /// Delivers the events at `hits` to one group. Adds members whose streams have no capacity to
+    /// `stalled`.
     fn deliver_to_group(
         &mut self,
         hits: &[(GroupSlot, u32)],
@@ -88,21 +90,23 @@ impl WatchHub {
                 continue;
             }
             let filter = watcher.filter;
-            let batch = batches[filter.variant()]
-                .get_or_insert_with(|| selector.select(hits.iter().map(|(_, position)| *position), filter));
+            let batch = batches[filter.variant()].get_or_insert_with(|| {
+                selector.select(hits.iter().map(|(_, position)| *position), filter)
+            });
             self.unread.add_copies(shared, selector.take_copies());
             self.deliver(slot, batch, shared, self.revision, out);
         }
     }
 }
 
-/// The number of `events` in the next run. A run has at least one complete revision, starts at `next`, has no gaps, and
-/// fits into a message. `None` if the first revision is not `next`.
+/// The number of `events` in the next run. A run has at least one complete revision, starts at
+/// `next`, has no gaps, and fits into a message. `None` if the first revision is not `next`.
 fn run_len(events: &[Event], next: Revision) -> Option<usize> {
     let mut len = 0;
     let mut len_bytes = 0;
     let mut expected = next;
-    for revision in events.chunk_by(|a, b| a.revision() == b.revision()).take(MESSAGE_REVISIONS_MAX) {
+    for revision in events.chunk_by(|a, b| a.revision() == b.revision()).take(MESSAGE_REVISIONS_MAX)
+    {
         if revision[0].revision() != expected || len_bytes >= MESSAGE_EVENTS_LEN_BYTES {
             break;
         }

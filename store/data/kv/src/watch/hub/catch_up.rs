@@ -1,13 +1,14 @@
 //! Delivers old events to lagging watchers, a limited amount with each tick.
 //!
-//! The ready streams take turns, and within a stream its lagging watchers. Each turn is one pass: it reads the history
-//! from the position of the watcher on. It also serves lagging watchers of all streams whose positions are in that
-//! part, because thousands of watchers can have the same position after a reconnect. The events of a pass are sorted by
-//! key once, so another watcher only costs a binary search and its events.
+//! The ready streams take turns, and within a stream its lagging watchers. Each turn is one pass:
+//! it reads the history from the position of the watcher on. It also serves lagging watchers of all
+//! streams whose positions are in that part, because thousands of watchers can have the same
+//! position after a reconnect. The events of a pass are sorted by key once, so another watcher only
+//! costs a binary search and its events.
 //!
-//! **Invariant:** a tick reads at most [`TICK_LEN_BYTES`] plus one revision, and serves at most [`TICK_PASSES`] times
-//! [`PASS_WATCHERS`] watchers. Each pass moves its watcher forward. So every ready watcher is synced after some ticks,
-//! if it reads faster than the machine writes.
+//! **Invariant:** a tick reads at most [`TICK_LEN_BYTES`] plus one revision, and serves at most
+//! [`TICK_PASSES`] times [`PASS_WATCHERS`] watchers. Each pass moves its watcher forward. So every
+//! ready watcher is synced after some ticks, if it reads faster than the machine writes.
 
 use super::WatchHub;
 use super::applied::{MESSAGE_EVENTS_LEN_BYTES, MESSAGE_REVISIONS_MAX};
@@ -91,12 +92,13 @@ impl WatchHub {
         self.served = *after.or(streams.first())?;
         let stream = &mut self.streams[self.served];
         let after = stream.lagging.range(stream.served.successor()..).next();
-        stream.served = *after.or(stream.lagging.first()).expect("a ready stream has a lagging watcher");
+        stream.served =
+            *after.or(stream.lagging.first()).expect("a ready stream has a lagging watcher");
         Some(stream.served)
     }
 
-    /// Delivers the events from the position of `target` up to `next`: to `target`, and then to other watchers with a
-    /// position in between.
+    /// Delivers the events from the position of `target` up to `next`: to `target`, and then to
+    /// other watchers with a position in between.
     fn serve(
         &mut self,
         target: WatcherSlot,
@@ -106,9 +108,12 @@ impl WatchHub {
     ) {
         let from = self.watchers[target].next;
         assert!(next > from, "the history returns at least one revision");
-        let near =
-            self.lagging.range((from, WatcherSlot::MIN)..(next, WatcherSlot::MIN)).map(|(_, slot)| *slot);
-        let riders: Vec<WatcherSlot> = near.take(PASS_WATCHERS).filter(|slot| *slot != target).collect();
+        let near = self
+            .lagging
+            .range((from, WatcherSlot::MIN)..(next, WatcherSlot::MIN))
+            .map(|(_, slot)| *slot);
+        let riders: Vec<WatcherSlot> =
+            near.take(PASS_WATCHERS).filter(|slot| *slot != target).collect();
         let covered = Revision(next.0 - 1).min(self.revision);
         let mut pass = Pass::new(events);
         let run = self.unread.begin(events);

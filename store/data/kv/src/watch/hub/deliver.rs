@@ -13,8 +13,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl WatchHub {
-    /// Sends the events in `batch` to a watcher, if there are any. The batch contains all its events from the first
-    /// unsent one up to `covered`. This can fill the window of the stream.
+    /// Sends the events in `batch` to a watcher, if there are any. The batch contains all its
+    /// events from the first unsent one up to `covered`. This can fill the window of the stream.
     pub(super) fn deliver(
         &mut self,
         slot: WatcherSlot,
@@ -26,7 +26,8 @@ impl WatchHub {
         let watcher = &mut self.watchers[slot];
         let mut from = watcher.next;
         bug!(WATCH_SKIPS_AT_CATCH_UP, {
-            // After a watcher has caught up, `next` still contains the position that it has reached.
+            // After a watcher has caught up, `next` still contains the position that it has
+            // reached.
             if matches!(watcher.phase, Phase::Synced(_)) {
                 from = from.next();
             }
@@ -41,7 +42,10 @@ impl WatchHub {
         let limit = if watcher.fragment { self.options.fragment_len_bytes } else { usize::MAX };
         let stream_slot = watcher.stream;
         let id = watcher.id;
-        assert!(self.streams[stream_slot].window.is_open(), "events are sent only if the window is open");
+        assert!(
+            self.streams[stream_slot].window.is_open(),
+            "events are sent only if the window is open"
+        );
         while events.len_bytes() > limit && events.len() > 1 {
             coverage_points::WATCH_FRAGMENT.reach();
             let events = events.split_front(limit);
@@ -56,7 +60,8 @@ impl WatchHub {
         self.send(stream_slot, last, Some(run), out);
     }
 
-    /// Sends a message after the caller has checked the capacity. `run` contains its events, if it has any.
+    /// Sends a message after the caller has checked the capacity. `run` contains its events, if it
+    /// has any.
     pub(super) fn send(
         &mut self,
         slot: StreamSlot,
@@ -71,7 +76,8 @@ impl WatchHub {
         self.requeue(slot);
     }
 
-    /// Sends a message that does not wait for capacity: a response to a request, or the last message to a watcher.
+    /// Sends a message that does not wait for capacity: a response to a request, or the last
+    /// message to a watcher.
     pub(super) fn respond(
         &mut self,
         slot: StreamSlot,

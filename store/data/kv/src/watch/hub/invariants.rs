@@ -12,7 +12,10 @@ impl WatchHub {
     /// If an invariant does not hold.
     pub fn check_invariants(&self) {
         self.matcher.check_invariants();
-        assert!(self.settled.is_empty(), "progress requests are answered in the same step if possible");
+        assert!(
+            self.settled.is_empty(),
+            "progress requests are answered in the same step if possible"
+        );
         for (slot, watcher) in self.watchers.iter() {
             self.check_watcher(slot, watcher);
         }
@@ -23,17 +26,25 @@ impl WatchHub {
         assert_eq!(phases, self.watchers.len(), "each watcher is in the containers of one phase");
         let owned: usize = self.streams.iter().map(|(_, stream)| stream.watchers.len()).sum();
         assert_eq!(owned, self.watchers.len(), "each watcher has a stream");
-        assert_eq!(self.stream_slots.len(), self.streams.len(), "each stream has an entry for its id");
+        assert_eq!(
+            self.stream_slots.len(),
+            self.streams.len(),
+            "each stream has an entry for its id"
+        );
         let timed = self.watchers.iter().filter(|(_, watcher)| watcher.progress.is_some()).count();
         assert_eq!(timed, self.timers.len(), "a watcher that wants progress has one timer");
         assert!(self.matcher.iter().all(|(slot, position, range)| {
             let watcher = &self.watchers[slot];
             watcher.phase == Phase::Synced(position) && watcher.range == *range
         }));
-        let ready = self.streams.iter().filter(|(_, stream)| stream.is_ready()).map(|(slot, _)| slot);
+        let ready =
+            self.streams.iter().filter(|(_, stream)| stream.is_ready()).map(|(slot, _)| slot);
         assert!(ready.eq(self.ready.iter().copied()), "exactly the ready streams take turns");
         let hungry = self.ready.iter().filter(|slot| self.streams[**slot].held.is_empty());
-        assert!(hungry.eq(self.hungry.iter()), "exactly the ready streams without unread events are hungry");
+        assert!(
+            hungry.eq(self.hungry.iter()),
+            "exactly the ready streams without unread events are hungry"
+        );
         self.unread.check_invariants(self.streams.iter().map(|(_, stream)| &stream.held));
     }
 
@@ -43,11 +54,15 @@ impl WatchHub {
         assert_eq!(stream.lagging.contains(&slot), watcher.phase == Phase::Lagging);
         match watcher.phase {
             Phase::Parked => {
-                assert!(watcher.next > self.revision && self.parked.contains(&(watcher.next, slot)));
+                assert!(
+                    watcher.next > self.revision && self.parked.contains(&(watcher.next, slot))
+                );
             }
             Phase::Synced(_) => assert!(watcher.next <= self.revision.next()),
             Phase::Lagging => {
-                assert!(watcher.next <= self.revision && self.lagging.contains(&(watcher.next, slot)));
+                assert!(
+                    watcher.next <= self.revision && self.lagging.contains(&(watcher.next, slot))
+                );
             }
         }
         if let Some(timer) = watcher.progress {
@@ -62,6 +77,9 @@ impl WatchHub {
         assert_eq!(phases().filter(|phase| *phase == Phase::Parked).count(), stream.parked);
         assert_eq!(phases().filter(|phase| *phase == Phase::Lagging).count(), stream.lagging.len());
         let answerable = stream.is_synced() && stream.window.is_open();
-        assert!(!(stream.progress_wanted && answerable), "progress is reported as soon as possible");
+        assert!(
+            !(stream.progress_wanted && answerable),
+            "progress is reported as soon as possible"
+        );
     }
 }

@@ -1,8 +1,8 @@
 //! The transitions of a watcher between parked, synced and lagging.
 //!
-//! **Invariant:** each watcher is in exactly the containers of its phase. Parked watchers are in the hub's queue of
-//! starts. Synced ones are in the matcher. Lagging ones are in the hub's index of positions and in a set of their
-//! stream.
+//! **Invariant:** each watcher is in exactly the containers of its phase. Parked watchers are in
+//! the hub's queue of starts. Synced ones are in the matcher. Lagging ones are in the hub's index
+//! of positions and in a set of their stream.
 
 use super::WatchHub;
 use crate::coverage_points;
@@ -47,7 +47,10 @@ impl WatchHub {
         let stream = &mut self.streams[stream_slot];
         match watcher.phase {
             Phase::Parked => {
-                assert!(self.parked.remove(&(watcher.next, slot)), "a parked watcher is in the queue");
+                assert!(
+                    self.parked.remove(&(watcher.next, slot)),
+                    "a parked watcher is in the queue"
+                );
                 stream.parked -= 1;
             }
             Phase::Synced(position) => {
@@ -56,7 +59,10 @@ impl WatchHub {
                 }
             }
             Phase::Lagging => {
-                assert!(self.lagging.remove(&(watcher.next, slot)), "a lagging watcher is in the index");
+                assert!(
+                    self.lagging.remove(&(watcher.next, slot)),
+                    "a lagging watcher is in the index"
+                );
                 stream.lagging.remove(&slot);
                 self.requeue(stream_slot);
             }
@@ -99,7 +105,8 @@ impl WatchHub {
 
     /// Starts the parked watchers with a start up to `upto`, whose events will be delivered next.
     pub(super) fn unpark(&mut self, upto: Revision) {
-        while let Some((_, slot)) = self.parked.first().copied().filter(|(start, _)| *start <= upto) {
+        while let Some((_, slot)) = self.parked.first().copied().filter(|(start, _)| *start <= upto)
+        {
             self.leave(slot);
             self.sync(slot);
         }

@@ -1,7 +1,8 @@
 //! Progress reports for watchers without events.
 //!
-//! A client resumes after the last revision that it knows. Without progress reports, that revision of a quiet watcher
-//! would soon be compacted. A report is sent in the stream itself, after all events up to its revision.
+//! A client resumes after the last revision that it knows. Without progress reports, that revision
+//! of a quiet watcher would soon be compacted. A report is sent in the stream itself, after all
+//! events up to its revision.
 
 use super::WatchHub;
 use crate::coverage_points;
@@ -24,10 +25,12 @@ impl WatchHub {
         self.timers.insert((deadline, slot));
     }
 
-    /// Sends progress to the watchers that requested it, are synced and got no message for an interval.
+    /// Sends progress to the watchers that requested it, are synced and got no message for an
+    /// interval.
     pub(super) fn notify_progress(&mut self, out: &mut Vec<(StreamId, WatchMessage)>) {
         for _ in 0..TICK_TIMERS {
-            let Some((deadline, slot)) = self.timers.first().copied().filter(|(at, _)| *at <= self.now)
+            let Some((deadline, slot)) =
+                self.timers.first().copied().filter(|(at, _)| *at <= self.now)
             else {
                 break;
             };
@@ -38,8 +41,11 @@ impl WatchHub {
                 self.set_timer(slot, timer.quiet_since);
                 continue;
             }
-            if matches!(watcher.phase, Phase::Synced(_)) && self.streams[watcher.stream].window.is_open() {
-                let message = WatchMessage::Progress { id: Some(watcher.id), revision: self.revision };
+            if matches!(watcher.phase, Phase::Synced(_))
+                && self.streams[watcher.stream].window.is_open()
+            {
+                let message =
+                    WatchMessage::Progress { id: Some(watcher.id), revision: self.revision };
                 self.send(watcher.stream, message, None, out);
             }
             self.set_timer(slot, self.now);
@@ -57,7 +63,12 @@ impl WatchHub {
             bug!(WATCH_PROGRESS_EARLY, has_all_events = true);
             if has_all_events {
                 stream.progress_wanted = false;
-                self.send(slot, WatchMessage::Progress { id: None, revision: self.revision }, None, out);
+                self.send(
+                    slot,
+                    WatchMessage::Progress { id: None, revision: self.revision },
+                    None,
+                    out,
+                );
             } else {
                 coverage_points::WATCH_PROGRESS_WAITS.reach();
             }

@@ -5,14 +5,17 @@ use crate::coverage_points;
 use crate::event::History;
 use crate::request::KeyRange;
 use crate::watch::batch::Filter;
-use crate::watch::message::{StreamEnd, StreamId, WatchMessage, WatchRefusal, WatchRequest, WatchSpec};
+use crate::watch::message::{
+    StreamEnd, StreamId, WatchMessage, WatchRefusal, WatchRequest, WatchSpec,
+};
 use crate::watch::slab::{StreamSlot, WatcherSlot};
 use crate::watch::watcher::{Phase, Watcher};
 use quorate_types::{Bytes, Revision};
 
 pub const STREAMS_MAX: usize = 1 << 17;
 pub const STREAM_WATCHERS_MAX: usize = 1 << 16;
-/// Maximum size of the ranges of all watchers. A compressed request can be far shorter than its range.
+/// Maximum size of the ranges of all watchers. A compressed request can be far shorter than its
+/// range.
 const RANGES_LEN_MAX_BYTES: usize = 128 << 20;
 
 impl WatchHub {
@@ -56,7 +59,9 @@ impl WatchHub {
         let revision = self.revision;
         let id = match self.admit(stream, &spec) {
             Ok(id) => id,
-            Err(reason) => return self.respond(stream, WatchMessage::Refused { reason, revision }, out),
+            Err(reason) => {
+                return self.respond(stream, WatchMessage::Refused { reason, revision }, out);
+            }
         };
         self.respond(stream, WatchMessage::Created { id, revision }, out);
         let start = Revision(spec.start_revision);
@@ -98,8 +103,11 @@ impl WatchHub {
 
     /// Adds a watcher that has no phase yet.
     fn insert(&mut self, stream: StreamSlot, id: i64, spec: WatchSpec) -> WatcherSlot {
-        let next =
-            if spec.start_revision == 0 { self.revision.next() } else { Revision(spec.start_revision) };
+        let next = if spec.start_revision == 0 {
+            self.revision.next()
+        } else {
+            Revision(spec.start_revision)
+        };
         self.ranges_len_bytes += spec.range.len_bytes();
         // Copies, because the keys share the memory of the whole request.
         let [key, end] = [spec.range.key, spec.range.end].map(|key| Bytes::copy_from_slice(&key));

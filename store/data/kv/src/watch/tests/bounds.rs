@@ -6,7 +6,8 @@ use crate::event::{Event, History};
 use crate::request::KeyRange;
 use crate::watch::{
     HubInput, HubOptions, STREAM_RESPONSES_LEN_BYTES, STREAM_WATCHERS_MAX, STREAM_WINDOW_LEN_BYTES,
-    STREAMS_MAX, StreamEnd, StreamId, WatchHub, WatchMessage, WatchRefusal, WatchRequest, WatchSpec,
+    STREAMS_MAX, StreamEnd, StreamId, WatchHub, WatchMessage, WatchRefusal, WatchRequest,
+    WatchSpec,
 };
 use quorate_types::{Bytes, Revision, Rng, Time};
 use std::time::Duration;
@@ -44,7 +45,8 @@ impl Bench {
 
     fn create(&mut self, stream: u64, start_revision: i64) -> WatchMessage {
         let range = KeyRange { key: Bytes::from_static(b"a"), end: Bytes::new() };
-        let spec = WatchSpec { range, start_revision, progress_notify: true, ..WatchSpec::default() };
+        let spec =
+            WatchSpec { range, start_revision, progress_notify: true, ..WatchSpec::default() };
         let request = WatchRequest::Create(spec);
         let mut out = self.step(HubInput::Request { stream: StreamId(stream), request });
         assert_eq!(out.len(), 1, "a request gets one response");
@@ -187,7 +189,8 @@ fn the_numbers_of_watchers_and_streams_are_limited() {
     assert_eq!(bench.open(STREAMS_MAX as u64), Some(refused));
 }
 
-/// Ticks until nothing is due. Returns the size of the messages, which the client consumes only if `is_reading`.
+/// Ticks until nothing is due. Returns the size of the messages, which the client consumes only if
+/// `is_reading`.
 fn served(bench: &mut Bench, stream: u64, is_reading: bool) -> usize {
     let mut len_bytes = 0;
     while bench.hub.next_deadline() == Some(bench.now) {
@@ -218,7 +221,10 @@ fn clients_that_do_not_read_do_not_block_others() {
     };
     let mut unread = open(&mut bench, 0, false);
     assert!(unread >= LIMIT_LEN_BYTES, "a single stream can fill its window");
-    assert!(open(&mut bench, READER, true) > 80 * (100 << 10), "a client that reads gets everything");
+    assert!(
+        open(&mut bench, READER, true) > 80 * (100 << 10),
+        "a client that reads gets everything"
+    );
     for stream in 1..100 {
         unread += open(&mut bench, stream, false);
     }

@@ -82,7 +82,8 @@ impl History for Log {
             if len_bytes > max_len_bytes {
                 break;
             }
-            len_bytes += events.iter().map(|event| event.kv.key.len() + event.kv.value.len()).sum::<usize>();
+            len_bytes +=
+                events.iter().map(|event| event.kv.key.len() + event.kv.value.len()).sum::<usize>();
             out.extend(events.iter().cloned());
             next = next.next();
         }

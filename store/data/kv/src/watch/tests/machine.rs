@@ -2,7 +2,9 @@
 
 use crate::kv::Kv;
 use crate::request::{Command, DeleteRequest, KeyRange, Operation, PutRequest, TxnRequest};
-use crate::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec};
+use crate::watch::{
+    HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec,
+};
 use quorate_table::MemoryTables;
 use quorate_testkit::seeds;
 use quorate_types::{Bytes, Revision, Rng, Time};
@@ -66,11 +68,14 @@ fn watch(hub: &mut WatchHub, kv: &Kv, start_revision: i64, received: &mut Receiv
 fn run(seed: u64) {
     let mut rng = Rng::new(seed);
     let mut kv = Kv::open(Box::new(MemoryTables::new())).unwrap();
-    let mut hub =
-        WatchHub::new(HubOptions { window_len_bytes: usize::MAX / 4, ..HubOptions::default() }, rng.fork());
+    let mut hub = WatchHub::new(
+        HubOptions { window_len_bytes: usize::MAX / 4, ..HubOptions::default() },
+        rng.fork(),
+    );
     let mut received = Received::default();
     step(&mut hub, &kv, HubInput::Open { stream: StreamId(1) }, &mut received);
-    // The first watcher is parked until after the compacted revision. From then on, it gets new events directly.
+    // The first watcher is parked until after the compacted revision. From then on, it gets new
+    // events directly.
     watch(&mut hub, &kv, COMPACTED.next().0, &mut received);
     for _ in 0..COMMANDS {
         let (index, term) = kv.applied();

@@ -52,7 +52,11 @@ impl Client {
 
     fn on_event(&mut self, log: &Log, got: EventRef<'_>) {
         let (revision, position, expected) = self.missing(log).expect("the event is in the log");
-        assert_eq!((got.kind, got.kv), (expected.kind, &expected.kv), "the next event of the watcher");
+        assert_eq!(
+            (got.kind, got.kv),
+            (expected.kind, &expected.kv),
+            "the next event of the watcher"
+        );
         assert_eq!(got.prev_kv, expected.prev_kv.as_ref().filter(|_| self.spec.prev_kv));
         self.next = (revision, position + 1);
     }
@@ -61,7 +65,10 @@ impl Client {
     fn check_sent_upto(&mut self, log: &Log, revision: Revision) {
         assert!(revision <= log.revision(), "the revision exists");
         if let Some((missing, ..)) = self.missing(log) {
-            assert!(missing > revision, "revision {missing} was not sent before progress {revision}");
+            assert!(
+                missing > revision,
+                "revision {missing} was not sent before progress {revision}"
+            );
         }
         self.next = self.next.max((revision.next(), 0));
     }
@@ -122,7 +129,8 @@ impl Model {
         let stream = self.stream(to);
         let has_capacity = stream.unread.iter().sum::<usize>() < window_len_bytes;
         stream.unread.push_back(message.len_bytes());
-        let mid_fragment = stream.clients.iter().find(|(_, client)| client.in_fragment).map(|(id, _)| *id);
+        let mid_fragment =
+            stream.clients.iter().find(|(_, client)| client.in_fragment).map(|(id, _)| *id);
         match message {
             WatchMessage::Created { id, revision } => stream.on_created(*id, *revision),
             WatchMessage::Refused { .. } => {
@@ -130,7 +138,10 @@ impl Model {
                 seen.refused += 1;
             }
             WatchMessage::Events { id, revision, events, fragment } => {
-                assert!(mid_fragment.is_some() || has_capacity, "events are sent only within the window");
+                assert!(
+                    mid_fragment.is_some() || has_capacity,
+                    "events are sent only within the window"
+                );
                 assert!(
                     mid_fragment.is_none_or(|other| other == *id),
                     "fragments of two watchers are never mixed"
@@ -182,7 +193,11 @@ impl Model {
             assert!(stream.requested.is_empty(), "all requests got a response");
             for (watcher, client) in &stream.clients {
                 let missing = client.missing(log).map(|(revision, ..)| revision);
-                assert_eq!(missing, None, "stream {}, watcher {watcher} never gets its events", id.0);
+                assert_eq!(
+                    missing, None,
+                    "stream {}, watcher {watcher} never gets its events",
+                    id.0
+                );
                 assert!(!client.in_fragment);
             }
         }
@@ -192,7 +207,8 @@ impl Model {
 impl Stream {
     fn on_created(&mut self, id: i64, revision: Revision) {
         let spec = self.requested.pop_front().expect("a new watcher belongs to a request");
-        let start = if spec.start_revision == 0 { revision.next() } else { Revision(spec.start_revision) };
+        let start =
+            if spec.start_revision == 0 { revision.next() } else { Revision(spec.start_revision) };
         let client = Client { spec, start, next: (start, 0), in_fragment: false };
         assert!(self.clients.insert(id, client).is_none(), "ids are unique");
     }

@@ -84,7 +84,8 @@ impl Run {
     }
 
     fn change(&mut self) -> Change {
-        let value = self.rng.chance(2, 3).then(|| Bytes::from(vec![b'v'; self.rng.below(60) as usize]));
+        let value =
+            self.rng.chance(2, 3).then(|| Bytes::from(vec![b'v'; self.rng.below(60) as usize]));
         (key(&mut self.rng), value)
     }
 
@@ -119,7 +120,8 @@ impl Run {
 
     fn client(&mut self) {
         let streams = self.model.open_streams();
-        let opens = streams.is_empty() || (streams.len() < STREAMS_OPEN_MAX && self.rng.chance(1, 10));
+        let opens =
+            streams.is_empty() || (streams.len() < STREAMS_OPEN_MAX && self.rng.chance(1, 10));
         if opens {
             self.streams_opened += 1;
             let stream = StreamId(self.streams_opened);
@@ -174,7 +176,9 @@ impl Run {
                 let len_bytes = self.model.read(stream, usize::MAX);
                 self.step(HubInput::Consumed { stream, len_bytes });
             }
-            if self.hub.next_deadline().is_none_or(|at| at > self.now) && self.hub.slow_watchers() == 0 {
+            if self.hub.next_deadline().is_none_or(|at| at > self.now)
+                && self.hub.slow_watchers() == 0
+            {
                 break;
             }
             self.step(HubInput::Tick);
@@ -223,5 +227,8 @@ fn clients_see_what_the_model_allows() {
     }
     let Seen { events, fragments, compacted, progress, stream_progress, refused, lagged } = total;
     let reached = [events, fragments, compacted, progress, stream_progress, refused, lagged];
-    assert_coverage!(reached.iter().all(|times| *times > 100), "some situations are too rare: {total:?}");
+    assert_coverage!(
+        reached.iter().all(|times| *times > 100),
+        "some situations are too rare: {total:?}"
+    );
 }

@@ -4,7 +4,8 @@ use super::script::check;
 use crate::watch::HubOptions;
 use std::time::Duration;
 
-/// A window for `messages` small messages, each with one event that has a key and a value of one byte.
+/// A window for `messages` small messages, each with one event that has a key and a value of one
+/// byte.
 fn narrow(messages: usize) -> HubOptions {
     HubOptions { window_len_bytes: messages * (128 + 72 + 2), ..HubOptions::default() }
 }
@@ -317,7 +318,8 @@ fn progress_for_a_stream_waits_for_all_of_its_watchers() {
 
 #[test]
 fn watchers_without_events_get_progress() {
-    let options = HubOptions { progress_interval: Duration::from_millis(100), ..HubOptions::default() };
+    let options =
+        HubOptions { progress_interval: Duration::from_millis(100), ..HubOptions::default() };
     check(
         options,
         "

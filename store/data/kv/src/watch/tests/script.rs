@@ -170,7 +170,9 @@ fn rendered(message: &WatchMessage) -> String {
             let events: Vec<String> = events.iter().map(rendered_event).collect();
             format!("{id} @{revision}: {}{}", events.join(" "), if *fragment { " …" } else { "" })
         }
-        WatchMessage::Compacted { id, compact_revision } => format!("compacted {id} at {compact_revision}"),
+        WatchMessage::Compacted { id, compact_revision } => {
+            format!("compacted {id} at {compact_revision}")
+        }
         WatchMessage::Canceled { id, revision } => format!("canceled {id} @{revision}"),
         WatchMessage::Progress { id: Some(id), revision } => format!("progress {id} @{revision}"),
         WatchMessage::Progress { id: None, revision } => format!("progress * @{revision}"),
@@ -178,7 +180,8 @@ fn rendered(message: &WatchMessage) -> String {
     }
 }
 
-/// `2a=1` is a put at revision 2, and `3-a` is a deletion at 3. The previous value follows in brackets.
+/// `2a=1` is a put at revision 2, and `3-a` is a deletion at 3. The previous value follows in
+/// brackets.
 fn rendered_event(event: EventRef<'_>) -> String {
     let text = |bytes: &[u8]| match bytes.len() {
         0..10 => String::from_utf8_lossy(bytes).into_owned(),

@@ -1,8 +1,8 @@
 //! Positions on the earth as sorted set scores, and the cells that a search has to look at.
 //!
-//! A position is halved 26 times in both directions, and the 52 resulting bits are the score. So all positions in a
-//! cell have scores between two bounds. A search selects cells that are a little larger than its area, and scans the
-//! one in its center and up to eight around it.
+//! A position is halved 26 times in both directions, and the 52 resulting bits are the score. So
+//! all positions in a cell have scores between two bounds. A search selects cells that are a little
+//! larger than its area, and scans the one in its center and up to eight around it.
 //!
 //! **Source.** The layout of Redis, so that scores and the order of results are the same.
 
@@ -27,15 +27,17 @@ pub(super) struct Position {
 
 /// Interleaves the bits of both numbers, with those of `even` at the even positions.
 fn interleave(even: u64, odd: u64) -> u64 {
-    (0..STEPS_MAX)
-        .fold(0, |all, bit| all | (even >> bit & 1) << (2 * bit) | (odd >> bit & 1) << (2 * bit + 1))
+    (0..STEPS_MAX).fold(0, |all, bit| {
+        all | (even >> bit & 1) << (2 * bit) | (odd >> bit & 1) << (2 * bit + 1)
+    })
 }
 
 fn every_other(bits: u64) -> u64 {
     (0..STEPS_MAX).fold(0, |all, bit| all | (bits >> (2 * bit) & 1) << bit)
 }
 
-/// The number of the part that contains `value` if the range from `-max` to `max` has `2^steps` parts.
+/// The number of the part that contains `value` if the range from `-max` to `max` has `2^steps`
+/// parts.
 fn part(value: Number, max: Number, steps: u32) -> u64 {
     ((value + max) / (max + max) * (1u64 << steps) as Number) as u32 as u64
 }
@@ -61,8 +63,11 @@ impl Position {
     }
 
     pub(super) fn of_score(score: u64) -> Position {
-        let cell =
-            Cell { latitude: every_other(score), longitude: every_other(score >> 1), steps: STEPS_MAX };
+        let cell = Cell {
+            latitude: every_other(score),
+            longitude: every_other(score >> 1),
+            steps: STEPS_MAX,
+        };
         Position {
             longitude: middle(&cell.longitudes(), LONGITUDE_MAX),
             latitude: middle(&cell.latitudes(), LATITUDE_MAX),
@@ -109,11 +114,13 @@ impl Shape {
     /// The distance from the center, if `other` is inside.
     pub(super) fn distance(self, center: Position, other: Position) -> Option<Number> {
         match self {
-            Shape::Circle { radius } => Some(center.distance(other)).filter(|distance| *distance <= radius),
+            Shape::Circle { radius } => {
+                Some(center.distance(other)).filter(|distance| *distance <= radius)
+            }
             Shape::Box { width, height } => {
                 let level = Position { longitude: center.longitude, ..other };
-                let is_inside =
-                    center.north_distance(other) <= height / 2.0 && other.distance(level) <= width / 2.0;
+                let is_inside = center.north_distance(other) <= height / 2.0
+                    && other.distance(level) <= width / 2.0;
                 is_inside.then(|| center.distance(other))
             }
         }
@@ -136,7 +143,8 @@ impl Shape {
         let (east, north, radius) = self.reach();
         let north = (north / EARTH_RADIUS).to_degrees();
         // The wider one of the two edges.
-        let edge = if center.latitude < 0.0 { center.latitude - north } else { center.latitude + north };
+        let edge =
+            if center.latitude < 0.0 { center.latitude - north } else { center.latitude + north };
         let east = (east / EARTH_RADIUS / edge.to_radians().cos()).to_degrees();
         let longitudes = center.longitude - east..center.longitude + east;
         let latitudes = center.latitude - north..center.latitude + north;
@@ -157,8 +165,10 @@ impl Shape {
                     || (*east < 0 && cell.longitudes().start < longitudes.start)
                     || (*east > 0 && cell.longitudes().end > longitudes.end))
         };
-        let positions = [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
-        let cells = positions.into_iter().filter(is_needed).map(|(east, north)| cell.moved(east, north));
+        let positions =
+            [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
+        let cells =
+            positions.into_iter().filter(is_needed).map(|(east, north)| cell.moved(east, north));
         let mut ranges: Vec<_> = cells.map(Cell::scores).collect();
         // Around large areas, several neighbors are the same.
         ranges.dedup();

@@ -16,7 +16,8 @@ use bytes::Bytes;
 use cell::Position;
 use quorate_resp::Reply;
 
-/// Coordinates and distances. Only replies, and effects that the leader has computed, depend on them.
+/// Coordinates and distances. Only replies, and effects that the leader has computed, depend on
+/// them.
 type Number = quorate_resp::Double;
 
 fn number(text: &[u8], failure: Failure) -> Result<Number, Failure> {
@@ -30,7 +31,9 @@ fn position(longitude: &[u8], latitude: &[u8]) -> Result<Position, Failure> {
     if position.is_valid() {
         Ok(position)
     } else {
-        Err(Failure::made(format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}")))
+        Err(Failure::made(format!(
+            "ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"
+        )))
     }
 }
 
@@ -89,7 +92,11 @@ pub(crate) fn geodist(view: &View<'_>) -> CommandResult {
 }
 
 /// Converts each member's position with `reply`.
-fn for_each_member(view: &View<'_>, missing: &Reply, reply: fn(Position) -> Reply) -> CommandResult {
+fn for_each_member(
+    view: &View<'_>,
+    missing: &Reply,
+    reply: fn(Position) -> Reply,
+) -> CommandResult {
     let set = view.sorted_set(view.argument(1))?;
     view.budget().allocate_elements(2 * view.count())?;
     view.budget().spend(view.count() * PRINT_STEPS)?;

@@ -1,7 +1,9 @@
 //! Members within a distance: `GEOSEARCH`, and `GEORADIUS` with its variants.
 
 use super::cell::{Position, Shape};
-use super::{Number, PRINT_STEPS, distance_reply, member_position, number, position, position_reply, unit};
+use super::{
+    Number, PRINT_STEPS, distance_reply, member_position, number, position, position_reply, unit,
+};
 use crate::argument::{integer, is};
 use crate::commands::sorted_set;
 use crate::context::{Edit, View};
@@ -110,7 +112,9 @@ impl<'a> Query<'a> {
                     self.stores_distance = is(name, "storedist");
                     rest
                 }
-                [_, member, rest @ ..] if is_search && !is_at_position && is(name, "frommember") => {
+                [_, member, rest @ ..]
+                    if is_search && !is_at_position && is(name, "frommember") =>
+                {
                     self.around_member(member)?;
                     is_at_member = true;
                     rest
@@ -126,7 +130,9 @@ impl<'a> Query<'a> {
                     self.circle(radius, arg)?;
                     rest
                 }
-                [_, width, height, arg, rest @ ..] if is_search && !is_circle && is(name, "bybox") => {
+                [_, width, height, arg, rest @ ..]
+                    if is_search && !is_circle && is(name, "bybox") =>
+                {
                     self.rectangle(width, height, arg)?;
                     rest
                 }
@@ -169,7 +175,8 @@ impl<'a> Query<'a> {
         }
         let missing = |what: &str| {
             Failure::made(
-                [format!("ERR exactly one of {what} can be specified for ").as_bytes(), name].concat(),
+                [format!("ERR exactly one of {what} can be specified for ").as_bytes(), name]
+                    .concat(),
             )
         };
         if self.center.is_none() {
@@ -205,7 +212,8 @@ impl<'a> Query<'a> {
         let mut found = budget.collect(inside.take(enough))?;
         budget.sort(found.len(), 0)?;
         // `COUNT` without an order selects the nearest members.
-        let is_descending = self.is_descending.or((self.count.is_some() && !self.takes_any).then_some(false));
+        let is_descending =
+            self.is_descending.or((self.count.is_some() && !self.takes_any).then_some(false));
         if let Some(is_descending) = is_descending {
             found.sort_by(|left, right| {
                 let order = left.distance.total_cmp(&right.distance);
@@ -240,7 +248,8 @@ impl<'a> Query<'a> {
     /// The members with the scores that are stored.
     fn scores(&self, budget: &RequestBudget) -> Result<Vec<(Bytes, Score)>, Failure> {
         let score = |found: Found| {
-            let distance = Score::new(found.distance / self.meters).filter(|_| self.stores_distance);
+            let distance =
+                Score::new(found.distance / self.meters).filter(|_| self.stores_distance);
             (found.member, distance.unwrap_or(found.score))
         };
         let mut scores: Vec<_> = self.found(budget)?.into_iter().map(score).collect();

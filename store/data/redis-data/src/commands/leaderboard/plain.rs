@@ -13,7 +13,11 @@ use std::collections::BTreeMap;
 use std::ptr;
 
 /// Executes a read that found another type than a sorted set.
-pub(crate) fn read(view: &View<'_>, spec: &Spec, read: fn(&View<'_>) -> CommandResult) -> CommandResult {
+pub(crate) fn read(
+    view: &View<'_>,
+    spec: &Spec,
+    read: fn(&View<'_>) -> CommandResult,
+) -> CommandResult {
     let arguments = on_season(view, spec)?;
     read(&View { arguments: &arguments, ..*view })
 }
@@ -70,7 +74,10 @@ fn on_season(view: &View<'_>, spec: &Spec) -> Result<Vec<Bytes>, Failure> {
                 "ERR this leaderboard breaks ties by time, which sorted sets do not support: use LB commands",
             ));
         }
-        seasons.insert(ptr::from_ref(name), scores_key(name, rules.period.season(view.calendar(), 0)?)?);
+        seasons.insert(
+            ptr::from_ref(name),
+            scores_key(name, rules.period.season(view.calendar(), 0)?)?,
+        );
     }
     if seasons.is_empty() {
         return Err(Failure::WRONG_TYPE);

@@ -47,7 +47,8 @@ impl Options {
     }
 }
 
-/// Opens the leaderboard in the first argument, and parses the options after the first `fixed` arguments.
+/// Opens the leaderboard in the first argument, and parses the options after the first `fixed`
+/// arguments.
 fn open<'a>(view: &View<'a>, fixed: usize) -> Result<Standing<'a>, Failure> {
     let options = Options::parse(&view.arguments[fixed..], false)?;
     Standing::open(view, view.argument(1), options.back)
@@ -96,7 +97,8 @@ pub(crate) fn around(view: &View<'_>) -> CommandResult {
     standing.rows(first, ahead - first + 1 + count).map(Reply::Array)
 }
 
-/// `LB.AHEAD`: how many players would be ahead of a new player with this score, and the number of players.
+/// `LB.AHEAD`: how many players would be ahead of a new player with this score, and the number of
+/// players.
 pub(crate) fn ahead(view: &View<'_>) -> CommandResult {
     let score = score(view.argument(2))?;
     let standing = open(view, 4)?;
@@ -104,8 +106,8 @@ pub(crate) fn ahead(view: &View<'_>) -> CommandResult {
     Ok(Reply::Array(vec![Reply::count(ahead), Reply::count(standing.players())]))
 }
 
-/// `LB.ESTIMATE`: the rank of a score, its maximum error, the number of players, and the age of this information in
-/// milliseconds. It is exact for a leaderboard in a single database.
+/// `LB.ESTIMATE`: the rank of a score, its maximum error, the number of players, and the age of
+/// this information in milliseconds. It is exact for a leaderboard in a single database.
 pub(crate) fn estimate(view: &View<'_>) -> CommandResult {
     let score = score(view.argument(2))?;
     let standing = open(view, 3)?;
@@ -144,7 +146,10 @@ pub(crate) fn info(view: &View<'_>) -> CommandResult {
         (Reply::text("keep"), Reply::Integer(rules.keep.into())),
         (Reply::text("players"), Reply::count(standing.players())),
         (Reply::text("key"), Reply::Bulk(standing.key.clone())),
-        (Reply::text("starts_at"), season.ends_s.map_or(Reply::Null, |_| Reply::Integer(season.starts_s))),
+        (
+            Reply::text("starts_at"),
+            season.ends_s.map_or(Reply::Null, |_| Reply::Integer(season.starts_s)),
+        ),
         (Reply::text("ends_at"), season.ends_s.map_or(Reply::Null, Reply::Integer)),
     ]))
 }

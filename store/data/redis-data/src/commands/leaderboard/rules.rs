@@ -11,8 +11,8 @@ use std::fmt::{self, Display, Formatter};
 /// The maximum number of past seasons.
 const KEEP_MAX: u16 = 1000;
 const KEEP_DEFAULT: u16 = 4;
-/// The number of shards of a leaderboard, unless `SHARDS` says otherwise. Each rank query needs a response from all of
-/// them.
+/// The number of shards of a leaderboard, unless `SHARDS` says otherwise. Each rank query needs a
+/// response from all of them.
 const SHARDS_DEFAULT: u16 = 16;
 
 const NOT_A_NUMBER: Failure = Failure::fixed("ERR resulting score is not a number (NaN)");
@@ -44,7 +44,8 @@ pub(super) enum Ties {
 
 const MERGES: [(&str, Merge); 4] =
     [("max", Merge::Max), ("min", Merge::Min), ("sum", Merge::Sum), ("last", Merge::Last)];
-const BESTS: [(&str, ScoreOrder); 2] = [("highest", ScoreOrder::Highest), ("lowest", ScoreOrder::Lowest)];
+const BESTS: [(&str, ScoreOrder); 2] =
+    [("highest", ScoreOrder::Highest), ("lowest", ScoreOrder::Lowest)];
 const TIES: [(&str, Ties); 2] = [("member", Ties::Member), ("time", Ties::Time)];
 
 /// A leaderboard's rules.
@@ -56,7 +57,8 @@ pub(super) struct Rules {
     pub(super) period: Period,
     /// The number of past seasons that are kept.
     pub(super) keep: u16,
-    /// The number of shards that hold the players. `None`: all are under the name of the leaderboard.
+    /// The number of shards that hold the players. `None`: all are under the name of the
+    /// leaderboard.
     pub(super) shards: Option<u16>,
 }
 
@@ -105,8 +107,14 @@ impl Rules {
         let merge = Merge::Last;
         let ties = Ties::Member;
         let period = Period::Ever;
-        let mut rules =
-            Rules { merge, best: ScoreOrder::Highest, ties, period, keep: KEEP_DEFAULT, shards: None };
+        let mut rules = Rules {
+            merge,
+            best: ScoreOrder::Highest,
+            ties,
+            period,
+            keep: KEEP_DEFAULT,
+            shards: None,
+        };
         let mut best = None;
         while let Some(option) = args.next() {
             let value = args.next().ok_or(Failure::SYNTAX)?;
@@ -115,12 +123,17 @@ impl Rules {
                 () if is("merge") => {
                     rules.merge = named(&MERGES, value, "ERR MERGE must be max, min, sum or last")?;
                 }
-                () if is("best") => best = Some(named(&BESTS, value, "ERR BEST must be highest or lowest")?),
-                () if is("ties") => rules.ties = named(&TIES, value, "ERR TIES must be member or time")?,
+                () if is("best") => {
+                    best = Some(named(&BESTS, value, "ERR BEST must be highest or lowest")?)
+                }
+                () if is("ties") => {
+                    rules.ties = named(&TIES, value, "ERR TIES must be member or time")?
+                }
                 () if is("season") => rules.period = Period::parse(value)?,
                 () if is("keep") => {
                     let keep = parse_integer(value).and_then(|keep| u16::try_from(keep).ok());
-                    let refusal = Failure::fixed("ERR KEEP must be a number of seasons from 0 to 1000");
+                    let refusal =
+                        Failure::fixed("ERR KEEP must be a number of seasons from 0 to 1000");
                     rules.keep = keep.filter(|keep| *keep <= KEEP_MAX).ok_or(refusal)?;
                 }
                 () if is("shards") => {
@@ -140,14 +153,21 @@ impl Rules {
         if rules.period == Period::Ever {
             rules.keep = 0;
         }
-        rules.best =
-            best.unwrap_or(if rules.merge == Merge::Min { ScoreOrder::Lowest } else { ScoreOrder::Highest });
+        rules.best = best.unwrap_or(if rules.merge == Merge::Min {
+            ScoreOrder::Lowest
+        } else {
+            ScoreOrder::Highest
+        });
         Ok(rules)
     }
 
-    /// The rules in `LB.CREATE name`. `may_scatter`: the keyspace has shards, and keys that begin with this name can be
-    /// in any of them.
-    pub(super) fn declared(name: &[u8], options: &[Bytes], may_scatter: bool) -> Result<Rules, Failure> {
+    /// The rules in `LB.CREATE name`. `may_scatter`: the keyspace has shards, and keys that begin
+    /// with this name can be in any of them.
+    pub(super) fn declared(
+        name: &[u8],
+        options: &[Bytes],
+        may_scatter: bool,
+    ) -> Result<Rules, Failure> {
         let rules = Rules::parse(options.iter().map(|arg| &arg[..]))?;
         match (rules.shards, may_scatter) {
             (None, true) if rules.ties == Ties::Member && !name.contains(&b'{') => {
@@ -198,7 +218,10 @@ mod tests {
         check("", "MERGE last BEST highest TIES member");
         check("merge min", "MERGE min BEST lowest TIES member");
         check("BEST highest MERGE min", "MERGE min BEST highest TIES member");
-        check("SEASON week TIES time MERGE max", "MERGE max BEST highest TIES time SEASON week KEEP 4");
+        check(
+            "SEASON week TIES time MERGE max",
+            "MERGE max BEST highest TIES time SEASON week KEEP 4",
+        );
         check("KEEP 3", "MERGE last BEST highest TIES member");
         check("SHARDS 128", "MERGE last BEST highest TIES member SHARDS 128");
     }

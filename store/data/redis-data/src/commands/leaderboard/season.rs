@@ -49,9 +49,13 @@ pub(super) struct Season {
 impl Period {
     pub(super) fn parse(text: &[u8]) -> Result<Period, Failure> {
         let named = NAMED.into_iter().find(|(name, _)| text.eq_ignore_ascii_case(name.as_bytes()));
-        let length =
-            || quorate_resp::parse_integer(text).filter(|s| (LENGTH_MIN_S..=LENGTH_MAX_S).contains(s));
-        named.map(|(_, period)| period).or_else(|| length().map(Period::Seconds)).ok_or(WRONG_PERIOD)
+        let length = || {
+            quorate_resp::parse_integer(text).filter(|s| (LENGTH_MIN_S..=LENGTH_MAX_S).contains(s))
+        };
+        named
+            .map(|(_, period)| period)
+            .or_else(|| length().map(Period::Seconds))
+            .ok_or(WRONG_PERIOD)
     }
 
     /// The format that [`Period::parse`] reads.
@@ -86,9 +90,11 @@ impl Period {
             }
             Period::Month => {
                 let today = OffsetDateTime::from_unix_timestamp(now_s).ok()?.date();
-                let months = i64::from(today.year()) * 12 + i64::from(u8::from(today.month())) - 1 - back;
+                let months =
+                    i64::from(today.year()) * 12 + i64::from(u8::from(today.month())) - 1 - back;
                 let month = Month::try_from(u8::try_from(months.rem_euclid(12)).ok()? + 1).ok()?;
-                let first = Date::from_calendar_date(i32::try_from(months.div_euclid(12)).ok()?, month, 1);
+                let first =
+                    Date::from_calendar_date(i32::try_from(months.div_euclid(12)).ok()?, month, 1);
                 Some(first.ok()?.midnight().assume_utc().unix_timestamp())
             }
         }
@@ -96,7 +102,8 @@ impl Period {
 }
 
 impl Season {
-    /// The suffix of the season's key: the day when it begins, with the time unless that is midnight.
+    /// The suffix of the season's key: the day when it begins, with the time unless that is
+    /// midnight.
     pub(super) fn label(self) -> Result<String, Failure> {
         if self.ends_s.is_none() {
             return Ok("all".to_owned());
@@ -120,7 +127,10 @@ mod tests {
     const NOW: UnixMs = UnixMs(1_797_686_055_000);
 
     fn check(period: &str, back: i64, expect: &str) {
-        let season = Period::parse(period.as_bytes()).expect("a period").season(NOW, back).expect("a season");
+        let season = Period::parse(period.as_bytes())
+            .expect("a period")
+            .season(NOW, back)
+            .expect("a season");
         assert_eq!(season.label().expect("a date"), expect, "{period} {back}");
     }
 
@@ -147,7 +157,10 @@ mod tests {
                 (-20..20).all(|back| season(back).ends_s == Some(season(back - 1).starts_s)),
                 "{period:?}"
             );
-            assert!(season(0).starts_s * 1000 <= NOW.0 && season(-1).starts_s * 1000 > NOW.0, "{period:?}");
+            assert!(
+                season(0).starts_s * 1000 <= NOW.0 && season(-1).starts_s * 1000 > NOW.0,
+                "{period:?}"
+            );
             assert_eq!(Period::parse(period.text().as_bytes()), Ok(period));
         }
     }

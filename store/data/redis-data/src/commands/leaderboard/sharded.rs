@@ -1,7 +1,7 @@
 //! Leaderboards whose players are in several shards of a keyspace.
 //!
-//! The key of such a leaderboard has only its rules. The players are in other leaderboards, one in each shard. They
-//! have the names `weekly@{7}`, `weekly@{12}` and so on.
+//! The key of such a leaderboard has only its rules. The players are in other leaderboards, one in
+//! each shard. They have the names `weekly@{7}`, `weekly@{12}` and so on.
 
 use super::rules::{Rules, ScoreOrder};
 use crate::failure::Failure;
@@ -28,8 +28,8 @@ impl Spread {
         Some(Spread::new(name, count.try_into().ok()?, is_lowest_best))
     }
 
-    /// The shards that `LB.CREATE name` creates with these options, if they are valid. `has_shards`: the keyspace has
-    /// shards, each with a leader.
+    /// The shards that `LB.CREATE name` creates with these options, if they are valid.
+    /// `has_shards`: the keyspace has shards, each with a leader.
     #[must_use]
     pub fn declared(name: &Bytes, options: &[Bytes], has_shards: bool) -> Option<Spread> {
         let rules = Rules::declared(name, options, has_shards && !has_tag(name)).ok()?;
@@ -37,13 +37,19 @@ impl Spread {
     }
 
     pub(super) fn new(name: &Bytes, count: u16, is_lowest_best: bool) -> Spread {
-        Spread { shards: spread_names(&[name, &b"@"[..]].concat(), count).collect(), is_lowest_best }
+        Spread {
+            shards: spread_names(&[name, &b"@"[..]].concat(), count).collect(),
+            is_lowest_best,
+        }
     }
 }
 
 /// The reply for the key that has only the rules.
 pub(super) fn refusal(rules: &Rules) -> Failure {
-    Failure::Spread { shards: rules.shards.unwrap_or(1), is_lowest_best: rules.best == ScoreOrder::Lowest }
+    Failure::Spread {
+        shards: rules.shards.unwrap_or(1),
+        is_lowest_best: rules.best == ScoreOrder::Lowest,
+    }
 }
 
 #[cfg(test)]
@@ -59,7 +65,8 @@ mod tests {
     fn a_reply_names_the_shards() {
         let spread = |options: &str| {
             let rules = Rules::parse(options.split(' ').map(str::as_bytes)).expect("rules");
-            let mut command = crate::Command::parse(vec!["lb.info".into(), NAME], 0).expect("a command");
+            let mut command =
+                crate::Command::parse(vec!["lb.info".into(), NAME], 0).expect("a command");
             assert!(command.reply_to(refusal(&rules)).is_error());
             command.accept_redirect();
             Spread::of(&command.reply_to(refusal(&rules)), &NAME)
@@ -75,7 +82,8 @@ mod tests {
         }
     }
 
-    /// For any number of shards and of nodes that lead them round-robin, none gets many more keys than the others.
+    /// For any number of shards and of nodes that lead them round-robin, none gets many more keys
+    /// than the others.
     #[test]
     fn the_keys_of_a_leaderboard_are_distributed_evenly() {
         let spread = Spread::declared(&NAME, &[], true).expect("it has shards");

@@ -1,7 +1,8 @@
 //! The scores of a season, in the order of the rules.
 //!
-//! The best player has rank 1. If ties are broken by time, the members of the sorted set have the time as prefix, so
-//! that they are sorted correctly. A separate hash contains the time for each player.
+//! The best player has rank 1. If ties are broken by time, the members of the sorted set have the
+//! time as prefix, so that they are sorted correctly. A separate hash contains the time for each
+//! player.
 
 use super::rules::{Rules, ScoreOrder, Ties};
 use super::season::Season;
@@ -67,15 +68,18 @@ pub fn rules_merge(rules: &[u8]) -> bool {
         .is_ok_and(|rules| rules.shards.is_none() && rules.ties == Ties::Member)
 }
 
-/// Whether the command writes the rules of a leaderboard: `LB.CREATE`, or a write to the hash that contains them, as
-/// when a backup is loaded. This gives access to the keys of its scores.
+/// Whether the command writes the rules of a leaderboard: `LB.CREATE`, or a write to the hash that
+/// contains them, as when a backup is loaded. This gives access to the keys of its scores.
 #[must_use]
 pub fn declares_leaderboard(command: &str, arguments: &[Bytes]) -> bool {
     match command {
         "lb.create" => true,
-        "hset" | "hmset" | "hsetnx" => arguments.iter().skip(2).step_by(2).any(|field| field == RULES_FIELD),
+        "hset" | "hmset" | "hsetnx" => {
+            arguments.iter().skip(2).step_by(2).any(|field| field == RULES_FIELD)
+        }
         "hsetex" => {
-            let counted = arguments.iter().skip(2).skip_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
+            let counted =
+                arguments.iter().skip(2).skip_while(|arg| !arg.eq_ignore_ascii_case(b"fields"));
             counted.skip(2).step_by(2).any(|field| field == RULES_FIELD)
         }
         _ => false,
@@ -109,10 +113,15 @@ pub(super) fn scores_key(name: &[u8], season: Season) -> Result<Bytes, Failure> 
     Ok(own_key(name, season.label()?.as_bytes()))
 }
 
-/// A key that belongs to a leaderboard. It has the slot of the name, so that no split separates them.
+/// A key that belongs to a leaderboard. It has the slot of the name, so that no split separates
+/// them.
 pub(super) fn own_key(name: &[u8], suffix: &[u8]) -> Bytes {
-    if can_be_tag(name) { [name, b"@{", name, b"}:", suffix].concat() } else { [name, b"@", suffix].concat() }
-        .into()
+    if can_be_tag(name) {
+        [name, b"@{", name, b"}:", suffix].concat()
+    } else {
+        [name, b"@", suffix].concat()
+    }
+    .into()
 }
 
 /// The key of the hash with the times.
@@ -135,12 +144,21 @@ impl<'a> Standing<'a> {
     pub(super) fn open(view: &View<'a>, name: &[u8], back: i64) -> Result<Standing<'a>, Failure> {
         let rules = declared(view, name)?;
         if back > i64::from(rules.keep) {
-            return Err(Failure::fixed("ERR that season is no longer stored; KEEP sets how many are"));
+            return Err(Failure::fixed(
+                "ERR that season is no longer stored; KEEP sets how many are",
+            ));
         }
         let season = rules.period.season(view.calendar(), back)?;
         let key = scores_key(name, season)?;
         let times = if rules.ties == Ties::Time { view.hash(&times_key(&key))? } else { None };
-        Ok(Standing { scores: view.sorted_set(&key)?, rules, season, key, times, budget: view.budget() })
+        Ok(Standing {
+            scores: view.sorted_set(&key)?,
+            rules,
+            season,
+            key,
+            times,
+            budget: view.budget(),
+        })
     }
 
     /// How many players have a score.
@@ -152,7 +170,9 @@ impl<'a> Standing<'a> {
     pub(super) fn stored<'b>(&self, player: &'b [u8]) -> Option<Cow<'b, [u8]>> {
         match self.rules.ties {
             Ties::Member => Some(Cow::Borrowed(player)),
-            Ties::Time => self.times?.get(player).map(|moment| Cow::Owned([&moment[..], player].concat())),
+            Ties::Time => {
+                self.times?.get(player).map(|moment| Cow::Owned([&moment[..], player].concat()))
+            }
         }
     }
 
@@ -173,7 +193,9 @@ impl<'a> Standing<'a> {
     pub(super) fn ahead_of_new(&self, score: Score, player: &[u8]) -> usize {
         let Some(scores) = self.scores else { return 0 };
         match (self.rules.ties, self.rules.best) {
-            (Ties::Member, ScoreOrder::Highest) => scores.len() - scores.count_before(score, player, true),
+            (Ties::Member, ScoreOrder::Highest) => {
+                scores.len() - scores.count_before(score, player, true)
+            }
             (Ties::Member, ScoreOrder::Lowest) => scores.count_before(score, player, false),
             (Ties::Time, ScoreOrder::Highest) => scores.len() - scores.count_below(score, false),
             (Ties::Time, ScoreOrder::Lowest) => scores.count_below(score, true),
@@ -226,7 +248,9 @@ impl<'a> Standing<'a> {
                 let ranked = scores.range(len - skipped - count..len - skipped).rev();
                 ranks.zip(ranked).map(row).collect()
             }
-            ScoreOrder::Lowest => ranks.zip(scores.range(skipped..skipped + count)).map(row).collect(),
+            ScoreOrder::Lowest => {
+                ranks.zip(scores.range(skipped..skipped + count)).map(row).collect()
+            }
         }
     }
 }

@@ -4,8 +4,8 @@ use super::rules::{Rules, Ties};
 use super::season::Period;
 use super::sharded;
 use super::standing::{
-    RULES_FIELD, Standing, check_name, declared, is_leaderboard, moment, own_key, rules, scores_key,
-    times_key,
+    RULES_FIELD, Standing, check_name, declared, is_leaderboard, moment, own_key, rules,
+    scores_key, times_key,
 };
 use crate::argument::is;
 use crate::commands::sorted_set::{FULL, has_capacity};
@@ -52,12 +52,14 @@ type ScoreChanges<'a> = IndexMap<&'a Bytes, ScoreChange, HashSeed>;
 pub(crate) fn create(edit: &mut Edit<'_>) -> CommandResult {
     let name = edit.argument(1).clone();
     check_name(&name)?;
-    let mut wanted = Rules::declared(&name, &edit.arguments[2..], edit.dataset.scope().may_scatter(&name))?;
+    let mut wanted =
+        Rules::declared(&name, &edit.arguments[2..], edit.dataset.scope().may_scatter(&name))?;
     let found = rules(&edit.view(), &name)?;
     if let Some(found) = &found {
         let options = edit.arguments[2..].iter().step_by(2);
         if !options.clone().any(|option| is(option, "shards")) {
-            // A leaderboard from a backup can have been created in a keyspace with shards, or without.
+            // A leaderboard from a backup can have been created in a keyspace with shards, or
+            // without.
             wanted.shards = found.shards;
         }
         if (Rules { keep: wanted.keep, ..found.clone() }) != wanted {
@@ -115,11 +117,14 @@ pub(crate) fn scores_of(view: &View<'_>, name: &[u8]) -> Vec<Bytes> {
 fn all_keys(view: &View<'_>, name: &Bytes, rules: &Rules) -> Vec<Bytes> {
     let Some(count) = rules.shards else { return season_keys(view, name, rules) };
     let shards = sharded::Spread::new(name, count, false).shards;
-    shards.into_iter().flat_map(|shard| season_keys(view, &shard, rules).into_iter().chain([shard])).collect()
+    shards
+        .into_iter()
+        .flat_map(|shard| season_keys(view, &shard, rules).into_iter().chain([shard]))
+        .collect()
 }
 
-/// Prepares the renaming of a key: deletes the scores of a leaderboard `to`, and renames those of a leaderboard `name`.
-/// After an error, nothing has changed.
+/// Prepares the renaming of a key: deletes the scores of a leaderboard `to`, and renames those of a
+/// leaderboard `name`. After an error, nothing has changed.
 pub(crate) fn rename_scores(edit: &mut Edit<'_>, name: &Bytes, to: &Bytes) -> Result<(), Failure> {
     let view = edit.view();
     let mut replaced = BTreeSet::new();
@@ -145,7 +150,8 @@ pub(crate) fn rename_scores(edit: &mut Edit<'_>, name: &Bytes, to: &Bytes) -> Re
     Ok(())
 }
 
-/// Runs the command of a user who has no rights for the scores that `target` would have as a leaderboard.
+/// Runs the command of a user who has no rights for the scores that `target` would have as a
+/// leaderboard.
 pub(crate) fn without_declaring(
     edit: &mut Edit<'_>,
     target: Option<&Bytes>,
@@ -210,8 +216,9 @@ pub(crate) fn add(edit: &mut Edit<'_>) -> CommandResult {
     Ok(Reply::Array(given.scores.into_iter().map(|score| Reply::Double(score.get())).collect()))
 }
 
-/// `LB.ADD name ONCE id …`: a repetition changes nothing, and gets the first reply. The same log entry contains the
-/// scores and the record of them, which has a digest of the arguments and the resulting scores.
+/// `LB.ADD name ONCE id …`: a repetition changes nothing, and gets the first reply. The same log
+/// entry contains the scores and the record of them, which has a digest of the arguments and the
+/// resulting scores.
 fn add_once(edit: &mut Edit<'_>) -> CommandResult {
     if edit.count() < 6 || edit.count() % 2 == 1 {
         return Err(Failure::wrong_count("lb.add"));
@@ -245,7 +252,8 @@ pub(super) fn give(edit: &mut Edit<'_>, first: usize) -> Result<AddResult, Failu
     for (player, given) in pairs {
         let turn = turns.get(player);
         let before = turn.map_or_else(|| standing.score(player), |turn| turn.before);
-        let after = standing.rules.merge.next(turn.map_or(before, |turn| Some(turn.after)), given)?;
+        let after =
+            standing.rules.merge.next(turn.map_or(before, |turn| Some(turn.after)), given)?;
         turns.insert(player, ScoreChange { before, after });
         scores.push(after);
     }
@@ -278,7 +286,8 @@ fn changes(
         Ties::Member => player.clone(),
         Ties::Time => [&moment[..], player].concat().into(),
     };
-    let mut scores: Vec<_> = turns.iter().map(|(player, turn)| (name(player), turn.after)).collect();
+    let mut scores: Vec<_> =
+        turns.iter().map(|(player, turn)| (name(player), turn.after)).collect();
     changes.push(match &mut scores[..] {
         [(member, score)] => {
             Change::PutScore { key: key.clone(), member: std::mem::take(member), score: *score }

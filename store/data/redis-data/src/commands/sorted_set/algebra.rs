@@ -1,5 +1,5 @@
-//! Intersection, union and difference of sorted sets and sets. Members of sets have the score 1, and missing keys are
-//! empty.
+//! Intersection, union and difference of sorted sets and sets. Members of sets have the score 1,
+//! and missing keys are empty.
 
 use super::{copied, listed, store};
 use crate::argument::{at_least, integer, is};
@@ -77,7 +77,8 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    /// `other` is `None` if it is not a number. Then a sum is zero, and minimum and maximum keep the current score.
+    /// `other` is `None` if it is not a number. Then a sum is zero, and minimum and maximum keep
+    /// the current score.
     fn combine(self, score: Score, other: Option<Score>) -> Score {
         match self {
             Aggregate::Sum => other.and_then(|other| score.plus(other)).unwrap_or(whole(0)),
@@ -180,22 +181,26 @@ impl<'a> Combination<'a> {
     /// Members that are in all inputs. Stops early if the request runs out of steps.
     fn common(&self) -> Members<'_> {
         let ((smallest, weight), others) = self.sources.split_first().expect("there is a key");
-        Box::new(self.budget.metered(smallest.members(), |_| 2).filter_map(move |(member, score)| {
-            let first = score.times(*weight).unwrap_or(whole(0));
-            let add = |sum, (source, weight): &(Source<'_>, Score)| {
-                let score = self.budget.may_look_up(&member).then(|| source.score(&member))??;
-                Some(self.aggregate.combine(sum, score.times(*weight)))
-            };
-            let score = others.iter().try_fold(first, add)?;
-            Some((member, score))
-        }))
+        Box::new(self.budget.metered(smallest.members(), |_| 2).filter_map(
+            move |(member, score)| {
+                let first = score.times(*weight).unwrap_or(whole(0));
+                let add = |sum, (source, weight): &(Source<'_>, Score)| {
+                    let score =
+                        self.budget.may_look_up(&member).then(|| source.score(&member))??;
+                    Some(self.aggregate.combine(sum, score.times(*weight)))
+                };
+                let score = others.iter().try_fold(first, add)?;
+                Some((member, score))
+            },
+        ))
     }
 
     /// Members that are in any input.
     fn any(&self) -> Result<Members<'_>, Failure> {
         let mut all: IndexMap<_, Score, _> = IndexMap::with_hasher(self.hash_seed);
         for (source, weight) in &self.sources {
-            for (member, score) in source.members().take_while(|(member, _)| self.budget.may_look_up(member))
+            for (member, score) in
+                source.members().take_while(|(member, _)| self.budget.may_look_up(member))
             {
                 let score = score.times(*weight).unwrap_or(whole(0));
                 let combine = |sum: &mut Score| *sum = self.aggregate.combine(*sum, Some(score));
@@ -211,7 +216,9 @@ impl<'a> Combination<'a> {
     fn rest(&self) -> Members<'_> {
         let ((first, _), others) = self.sources.split_first().expect("there is a key");
         let is_in_none = move |(member, _): &(Cow<'_, [u8]>, _)| {
-            others.iter().all(|(other, _)| self.budget.may_look_up(member) && other.score(member).is_none())
+            others
+                .iter()
+                .all(|(other, _)| self.budget.may_look_up(member) && other.score(member).is_none())
         };
         Box::new(self.budget.metered(first.members(), |_| 2).filter(is_in_none))
     }

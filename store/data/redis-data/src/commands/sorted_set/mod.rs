@@ -45,42 +45,58 @@ fn copied<M: Deref<Target = [u8]>, I: Iterator<Item = (M, Score)>>(
     let mut ends = Vec::with_capacity(least);
     for (member, score) in members {
         if member.len() > LIKELY_LEN_BYTES || ends.len() >= least {
-            budget.allocate(member.len() + if ends.len() < least { 0 } else { MEMBER_LEN_BYTES })?;
+            budget
+                .allocate(member.len() + if ends.len() < least { 0 } else { MEMBER_LEN_BYTES })?;
         }
         all.extend_from_slice(&member);
         ends.push((all.len(), score));
     }
     let all = Bytes::from(all);
     let mut start = 0;
-    Ok(ends.into_iter().map(move |(end, score)| (all.slice(std::mem::replace(&mut start, end)..end), score)))
+    Ok(ends
+        .into_iter()
+        .map(move |(end, score)| (all.slice(std::mem::replace(&mut start, end)..end), score)))
 }
 
 /// Converts members to a reply, optionally with their scores.
 fn listed(members: impl Iterator<Item = (Bytes, Score)>, with_scores: bool) -> Reply {
     if with_scores {
-        Reply::Pairs(members.map(|(member, score)| (Reply::Bulk(member), score_reply(score))).collect())
+        Reply::Pairs(
+            members.map(|(member, score)| (Reply::Bulk(member), score_reply(score))).collect(),
+        )
     } else {
         Reply::Array(members.map(|(member, _)| Reply::Bulk(member)).collect())
     }
 }
 
 /// Replaces the value of `key` with a sorted set. Returns the number of members.
-pub(crate) fn store(edit: &mut Edit<'_>, key: &Bytes, scores: Vec<(Bytes, Score)>) -> Result<usize, Failure> {
+pub(crate) fn store(
+    edit: &mut Edit<'_>,
+    key: &Bytes,
+    scores: Vec<(Bytes, Score)>,
+) -> Result<usize, Failure> {
     if !SortedSet::EMPTY.has_capacity_for(scores.iter().map(|(member, _)| member.len())) {
         return Err(FULL);
     }
     edit.reserve_elements(scores.iter().map(|(member, _)| member))?;
     let key = key.clone();
     let count = scores.len();
-    edit.make(if count == 0 { Change::Delete { key } } else { Change::PutSortedSet { key, scores } });
+    edit.make(if count == 0 {
+        Change::Delete { key }
+    } else {
+        Change::PutSortedSet { key, scores }
+    });
     Ok(count)
 }
 
 /// Removes the members with these ranks.
 fn remove(edit: &mut Edit<'_>, key: &Bytes, ranks: Range<usize>) -> Result<(), Failure> {
-    let Some(set) = edit.view().sorted_set(key)?.filter(|_| !ranks.is_empty()) else { return Ok(()) };
+    let Some(set) = edit.view().sorted_set(key)?.filter(|_| !ranks.is_empty()) else {
+        return Ok(());
+    };
     let member = |rank| {
-        let (member, score) = set.range(rank..rank + 1).next().expect("ranks that are there have members");
+        let (member, score) =
+            set.range(rank..rank + 1).next().expect("ranks that are there have members");
         (Bytes::copy_from_slice(member), score)
     };
     edit.budget().remove(ranks.len())?;

@@ -15,7 +15,12 @@ use quorate_resp::Reply;
 const ENDS: [&str; 2] = ["min", "max"];
 
 /// Removes up to `count` members, starting at the end.
-fn take(edit: &mut Edit<'_>, key: &Bytes, end: End, count: usize) -> Result<Vec<(Bytes, Score)>, Failure> {
+fn take(
+    edit: &mut Edit<'_>,
+    key: &Bytes,
+    end: End,
+    count: usize,
+) -> Result<Vec<(Bytes, Score)>, Failure> {
     let Some(set) = edit.view().sorted_set(key)? else { return Ok(Vec::new()) };
     let count = count.min(set.len());
     let ranks = match end {
@@ -43,7 +48,10 @@ pub(crate) fn pop(edit: &mut Edit<'_>, end: End) -> CommandResult {
 }
 
 fn flat(members: Vec<(Bytes, Score)>) -> Vec<Reply> {
-    members.into_iter().flat_map(|(member, score)| [Reply::Bulk(member), score_reply(score)]).collect()
+    members
+        .into_iter()
+        .flat_map(|(member, score)| [Reply::Bulk(member), score_reply(score)])
+        .collect()
 }
 
 /// The first of `keys` that contains a sorted set.
@@ -83,5 +91,7 @@ pub(crate) fn blocking_pop(edit: &mut Edit<'_>, end: End) -> Result<BlockingResu
         return Ok(tried(None, timeout_ms, Reply::NullArray));
     };
     let taken = flat(take(edit, key, end, 1)?);
-    Ok(BlockingResult::Done(Reply::Array(std::iter::once(Reply::Bulk(key.clone())).chain(taken).collect())))
+    Ok(BlockingResult::Done(Reply::Array(
+        std::iter::once(Reply::Bulk(key.clone())).chain(taken).collect(),
+    )))
 }

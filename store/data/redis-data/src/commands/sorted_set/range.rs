@@ -62,9 +62,15 @@ impl<'a> Ends<'a> {
         })
     }
 
-    /// The ranks in this range, without the first `skipped` ones and at most `limit`. With `from_end`, both count from
-    /// the last member, as do ranks in the arguments.
-    fn ranks(&self, set: SortedSet<'_>, from_end: bool, skipped: usize, limit: usize) -> Range<usize> {
+    /// The ranks in this range, without the first `skipped` ones and at most `limit`. With
+    /// `from_end`, both count from the last member, as do ranks in the arguments.
+    fn ranks(
+        &self,
+        set: SortedSet<'_>,
+        from_end: bool,
+        skipped: usize,
+        limit: usize,
+    ) -> Range<usize> {
         let (steps, count) = match *self {
             Ends::Ranks(start, end) => resolve_range(start, end, set.len()),
             Ends::Scores(low, high) => {
@@ -154,7 +160,8 @@ impl<'a> RangeArgs<'a> {
         })
     }
 
-    /// The same as ranks from the end that is read first; `None` if they depend on the other end or on scores.
+    /// The same as ranks from the end that is read first; `None` if they depend on the other end or
+    /// on scores.
     fn query(&self) -> Option<RankQuery> {
         let Ends::Ranks(start, end) = self.ends else { return None };
         let skipped = usize::try_from(start).ok()?;
@@ -169,8 +176,13 @@ impl<'a> RangeArgs<'a> {
     }
 }
 
-pub(crate) fn read(view: &View<'_>, by: Option<RangeKind>, from_end: Option<bool>) -> CommandResult {
-    let wanted = RangeArgs::parse(&view.arguments[2..], ImpliedOptions { by, from_end, stores: false })?;
+pub(crate) fn read(
+    view: &View<'_>,
+    by: Option<RangeKind>,
+    from_end: Option<bool>,
+) -> CommandResult {
+    let wanted =
+        RangeArgs::parse(&view.arguments[2..], ImpliedOptions { by, from_end, stores: false })?;
     let set = view.sorted_set(view.argument(1))?;
     let Some(set) = set else { return Ok(Reply::Array(Vec::new())) };
     let build = |ranks| {
@@ -189,10 +201,13 @@ pub(crate) fn read(view: &View<'_>, by: Option<RangeKind>, from_end: Option<bool
 }
 
 pub(crate) fn zrangestore(edit: &mut Edit<'_>) -> CommandResult {
-    let wanted =
-        RangeArgs::parse(&edit.arguments[3..], ImpliedOptions { by: None, from_end: None, stores: true })?;
+    let wanted = RangeArgs::parse(
+        &edit.arguments[3..],
+        ImpliedOptions { by: None, from_end: None, stores: true },
+    )?;
     let set = edit.view().sorted_set(edit.argument(2))?;
-    let members = set.map(|set| copied(edit.budget(), set.range(wanted.ranks(set))).map(Vec::from_iter));
+    let members =
+        set.map(|set| copied(edit.budget(), set.range(wanted.ranks(set))).map(Vec::from_iter));
     let members = members.transpose()?.unwrap_or_default();
     store(edit, edit.argument(1), members).map(Reply::count)
 }

@@ -22,7 +22,9 @@ pub(crate) fn zmscore(view: &View<'_>) -> CommandResult {
     let members: Vec<&[u8]> = view.arguments[2..].iter().map(|member| &member[..]).collect();
     let set = view.sorted_set(view.argument(1))?;
     let scores = set.map_or(vec![None; members.len()], |set| set.scores(&members));
-    Ok(Reply::Array(scores.into_iter().map(|score| score.map_or(Reply::Null, score_reply)).collect()))
+    Ok(Reply::Array(
+        scores.into_iter().map(|score| score.map_or(Reply::Null, score_reply)).collect(),
+    ))
 }
 
 /// `ZRANK`, or `ZREVRANK`.
@@ -64,6 +66,7 @@ pub(crate) fn zrandmember(view: &View<'_>) -> CommandResult {
     }
     let Some(set) = view.sorted_set(key)? else { return Ok(Reply::Array(Vec::new())) };
     let positions = random_positions(view, wanted, set.len())?;
-    let member = |rank| set.range(rank..rank + 1).next().expect("ranks that are there have members");
+    let member =
+        |rank| set.range(rank..rank + 1).next().expect("ranks that are there have members");
     Ok(listed(copied(view.budget(), positions.into_iter().map(member))?, with_scores))
 }

@@ -54,10 +54,16 @@ impl Options {
     /// Rejects invalid combinations of options.
     fn check(self, members: usize) -> Result<(), Failure> {
         if self.if_absent && self.if_present {
-            return Err(Failure::fixed("ERR XX and NX options at the same time are not compatible"));
+            return Err(Failure::fixed(
+                "ERR XX and NX options at the same time are not compatible",
+            ));
         }
-        if [self.if_absent, self.if_greater, self.if_less].iter().filter(|is_set| **is_set).count() > 1 {
-            return Err(Failure::fixed("ERR GT, LT, and/or NX options at the same time are not compatible"));
+        if [self.if_absent, self.if_greater, self.if_less].iter().filter(|is_set| **is_set).count()
+            > 1
+        {
+            return Err(Failure::fixed(
+                "ERR GT, LT, and/or NX options at the same time are not compatible",
+            ));
         }
         if self.increments && members > 1 {
             return Err(Failure::fixed("ERR INCR option supports a single increment-element pair"));
@@ -86,7 +92,9 @@ fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) 
     let Some(score) = options.next(current, given)? else {
         return Ok(if options.increments { Reply::Null } else { Reply::Integer(0) });
     };
-    if !has_capacity(set, std::iter::once(member)) && set.and_then(|set| set.score(member)).is_none() {
+    if !has_capacity(set, std::iter::once(member))
+        && set.and_then(|set| set.score(member)).is_none()
+    {
         return Err(FULL);
     }
     let applied = edit.make(Change::PutScore { key: key.clone(), member: member.clone(), score });
@@ -98,7 +106,10 @@ fn put_one(edit: &mut Edit<'_>, options: Options, given: Score, member: &Bytes) 
 }
 
 /// Whether these members fit into a sorted set, or into a new one.
-pub(crate) fn has_capacity<'a>(set: Option<SortedSet<'_>>, members: impl Iterator<Item = &'a Bytes>) -> bool {
+pub(crate) fn has_capacity<'a>(
+    set: Option<SortedSet<'_>>,
+    members: impl Iterator<Item = &'a Bytes>,
+) -> bool {
     let lens = members.map(Bytes::len);
     match set {
         Some(set) => set.has_capacity_for(lens),
@@ -106,7 +117,8 @@ pub(crate) fn has_capacity<'a>(set: Option<SortedSet<'_>>, members: impl Iterato
     }
 }
 
-/// Sets the scores of several members. If a member occurs twice, its second score is combined with the first.
+/// Sets the scores of several members. If a member occurs twice, its second score is combined with
+/// the first.
 fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)]) -> CommandResult {
     let key = edit.argument(1);
     let set = edit.view().sorted_set(key)?;
@@ -121,7 +133,8 @@ fn put_several(edit: &mut Edit<'_>, options: Options, given: &[(&Bytes, Score)])
     let mut updated = 0;
     for ((member, given), before) in given.iter().zip(before) {
         let current = latest.get(member).copied().or(before);
-        let Some(next) = options.next(current, *given)?.filter(|next| Some(*next) != current) else {
+        let Some(next) = options.next(current, *given)?.filter(|next| Some(*next) != current)
+        else {
             continue;
         };
         latest.insert(member, next);

@@ -17,8 +17,9 @@ use xxhash_rust::xxh3::xxh3_128;
 const TRIMMED_AT_ONCE: u64 = 10_000;
 /// The maximum length of the names of producers and their messages.
 const IDMP_LEN_MAX_BYTES: usize = 256;
-const TWO_LIMITS: Failure =
-    Failure::fixed("ERR syntax error, MAXLEN and MINID options at the same time are not compatible");
+const TWO_LIMITS: Failure = Failure::fixed(
+    "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+);
 
 /// The options of `XADD` and `XTRIM`.
 #[derive(Default)]
@@ -111,7 +112,9 @@ impl<'a> Options<'a> {
             let text = match name.map(Bytes::len) {
                 Some(0) => format!("ERR syntax error, {option} requires a non-empty {what} ID"),
                 Some(len) if len > IDMP_LEN_MAX_BYTES => {
-                    format!("ERR the {what} ID of {option} can have up to {IDMP_LEN_MAX_BYTES} bytes")
+                    format!(
+                        "ERR the {what} ID of {option} can have up to {IDMP_LEN_MAX_BYTES} bytes"
+                    )
                 }
                 _ => continue,
             };
@@ -126,9 +129,9 @@ impl<'a> Options<'a> {
                 Some(1..) => Err(Failure::fixed(
                     "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
                 )),
-                _ if !adds => {
-                    Err(Failure::fixed("ERR syntax error, XTRIM must be called with a trimming strategy"))
-                }
+                _ if !adds => Err(Failure::fixed(
+                    "ERR syntax error, XTRIM must be called with a trimming strategy",
+                )),
                 Some(_) => Err(NO_LIMIT),
                 None => Ok(()),
             };
@@ -150,7 +153,9 @@ fn next_id(last: StreamId, id: NewId, now_ms: u64) -> Option<StreamId> {
     match id {
         NewId::Auto if now_ms > last.ms => Some(StreamId { ms: now_ms, number: 0 }),
         NewId::Auto => last.next(),
-        NewId::At(ms) if ms == last.ms => last.number.checked_add(1).map(|number| StreamId { ms, number }),
+        NewId::At(ms) if ms == last.ms => {
+            last.number.checked_add(1).map(|number| StreamId { ms, number })
+        }
         NewId::At(ms) => Some(StreamId { ms, number: 0 }).filter(|id| *id > last),
         NewId::Given(id) => Some(id).filter(|id| *id > last),
     }
@@ -176,7 +181,8 @@ pub(crate) fn remember(
     Ok(StreamChange::Remember { producer: producer.clone(), receipt })
 }
 
-/// `XIDMPRECORD key producer message id`: the stream remembers a message, from the time in the id of its entry on.
+/// `XIDMPRECORD key producer message id`: the stream remembers a message, from the time in the id
+/// of its entry on.
 pub(crate) fn xidmprecord(edit: &mut Edit<'_>) -> CommandResult {
     let [key, producer, message] = [1, 2, 3].map(|at| edit.argument(at).clone());
     let id = id(edit.argument(4), 0)?;
@@ -233,7 +239,8 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
         let change = StreamChange::Add { id, pairs: pairs.to_vec() };
         edit.make(Change::Stream { key: key.clone(), change });
         if let Some((producer, message)) = message {
-            let change = StreamChange::Remember { producer, receipt: Receipt { message, id, at_ms } };
+            let change =
+                StreamChange::Remember { producer, receipt: Receipt { message, id, at_ms } };
             edit.make(Change::Stream { key: key.clone(), change });
         }
         options.trim.map(|trim| delete::trim(edit, &key, &trim, references)).transpose()?;
@@ -245,7 +252,12 @@ pub(crate) fn xadd(edit: &mut Edit<'_>) -> CommandResult {
 pub(crate) fn xtrim(edit: &mut Edit<'_>) -> CommandResult {
     let options = Options::parse(edit.arguments, false)?;
     let trim = options.trim.ok_or(Failure::SYNTAX)?;
-    Ok(Reply::count(delete::trim(edit, edit.argument(1), &trim, options.references.unwrap_or_default())?))
+    Ok(Reply::count(delete::trim(
+        edit,
+        edit.argument(1),
+        &trim,
+        options.references.unwrap_or_default(),
+    )?))
 }
 
 pub(crate) fn xdel(edit: &mut Edit<'_>) -> CommandResult {

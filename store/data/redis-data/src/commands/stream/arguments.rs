@@ -5,7 +5,8 @@ use crate::failure::Failure;
 use crate::value::StreamId;
 use bytes::Bytes;
 
-const INVALID: Failure = Failure::fixed("ERR Invalid stream ID specified as stream command argument");
+const INVALID: Failure =
+    Failure::fixed("ERR Invalid stream ID specified as stream command argument");
 /// The longest text of an id.
 const LEN_MAX_BYTES: usize = 127;
 
@@ -75,9 +76,9 @@ pub(super) fn start(text: &[u8]) -> Result<StreamId, Failure> {
 /// The last id of a range, which `(` excludes.
 pub(super) fn end(text: &[u8]) -> Result<StreamId, Failure> {
     match text {
-        [b'(', text @ ..] if !text.is_empty() => {
-            id(text, u64::MAX)?.previous().ok_or(Failure::fixed("ERR invalid end ID for the interval"))
-        }
+        [b'(', text @ ..] if !text.is_empty() => id(text, u64::MAX)?
+            .previous()
+            .ok_or(Failure::fixed("ERR invalid end ID for the interval")),
         text => any_id(text, u64::MAX),
     }
 }

@@ -8,7 +8,9 @@ use crate::context::Edit;
 use crate::failure::Failure;
 use crate::request_budget::RequestBudget;
 use crate::spec::CommandResult;
-use crate::value::{GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId, counted_on};
+use crate::value::{
+    GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId, counted_on,
+};
 use bytes::Bytes;
 use quorate_resp::{Reply, parse_integer};
 
@@ -35,10 +37,18 @@ struct Claims<'a> {
 
 impl<'a> Claims<'a> {
     fn new(budget: &'a RequestBudget, stream: &'a Stream, only_ids: bool) -> Claims<'a> {
-        Claims { budget, stream, only_ids, entries: Vec::new(), gone: Vec::new(), replies: Vec::new() }
+        Claims {
+            budget,
+            stream,
+            only_ids,
+            entries: Vec::new(),
+            gone: Vec::new(),
+            replies: Vec::new(),
+        }
     }
 
-    /// Claims an entry. `deliveries` is how often it was delivered before, or is to count as delivered.
+    /// Claims an entry. `deliveries` is how often it was delivered before, or is to count as
+    /// delivered.
     fn claim(&mut self, id: StreamId, delivered_ms: i64, deliveries: u64) -> Result<(), Failure> {
         self.replies.push(match self.stream.get(id).filter(|_| !self.only_ids) {
             Some(entry) => shown(self.budget, entry)?,
@@ -54,7 +64,8 @@ impl<'a> Claims<'a> {
     }
 }
 
-/// Makes the changes after `position`, which differs from that of the group if the client has set it.
+/// Makes the changes after `position`, which differs from that of the group if the client has set
+/// it.
 fn apply(
     edit: &mut Edit<'_>,
     position: Option<GroupPosition>,
@@ -105,7 +116,8 @@ impl Options {
             only_ids: false,
         };
         let number = |text: &Bytes, option: &str| {
-            let invalid = || Failure::made(format!("ERR Invalid {option} option argument for XCLAIM"));
+            let invalid =
+                || Failure::made(format!("ERR Invalid {option} option argument for XCLAIM"));
             parse_integer(text).ok_or_else(invalid)
         };
         let mut at = 0;
@@ -156,9 +168,11 @@ fn idle_ms(text: &Bytes, command: &str) -> Result<i64, Failure> {
 pub(crate) fn xclaim(edit: &mut Edit<'_>) -> CommandResult {
     let (stream, group) = found(edit)?;
     let least_ms = idle_ms(edit.argument(4), "XCLAIM")?;
-    let ids: Vec<StreamId> = edit.arguments[5..].iter().map_while(|text| id(text, 0).ok()).collect();
+    let ids: Vec<StreamId> =
+        edit.arguments[5..].iter().map_while(|text| id(text, 0).ok()).collect();
     let now_ms = edit.now.0;
-    let options = Options::parse(&edit.arguments[5 + ids.len()..], now_ms, edit.dataset.ahead_ms())?;
+    let options =
+        Options::parse(&edit.arguments[5 + ids.len()..], now_ms, edit.dataset.ahead_ms())?;
     let old = group.position();
     let position = (options.last > old.last).then_some(GroupPosition { last: options.last, ..old });
     let mut claims = Claims::new(edit.budget(), stream, options.only_ids);

@@ -1,4 +1,5 @@
-//! Removes entries with regard to the groups that still refer to them: `XDELEX`, `XACKDEL`, and trimming.
+//! Removes entries with regard to the groups that still refer to them: `XDELEX`, `XACKDEL`, and
+//! trimming.
 
 use super::arguments::ids;
 use super::{FIND_STEPS, change_group};
@@ -34,8 +35,11 @@ pub(super) enum References {
 
 impl References {
     pub(super) fn parse(option: &Bytes) -> Option<References> {
-        let all =
-            [("keepref", References::Keep), ("delref", References::Delete), ("acked", References::Respect)];
+        let all = [
+            ("keepref", References::Keep),
+            ("delref", References::Delete),
+            ("acked", References::Respect),
+        ];
         all.into_iter().find(|(name, _)| is(option, name)).map(|(_, references)| references)
     }
 
@@ -47,10 +51,13 @@ impl References {
         id: StreamId,
         acknowledging: Option<&Bytes>,
     ) -> Result<bool, Failure> {
-        budget.spend(PENDING_STEPS * if self == References::Keep { 1 } else { 1 + stream.groups().len() })?;
+        budget.spend(
+            PENDING_STEPS * if self == References::Keep { 1 } else { 1 + stream.groups().len() },
+        )?;
         Ok(self == References::Respect
             && stream.groups().any(|(name, group)| {
-                group.position().last < id || (Some(name) != acknowledging && group.pending(id).is_some())
+                group.position().last < id
+                    || (Some(name) != acknowledging && group.pending(id).is_some())
             }))
     }
 
@@ -82,9 +89,13 @@ fn options(mut args: &[Bytes]) -> Result<(References, &[Bytes]), Failure> {
                 rest
             }
             (None, [count, rest @ ..]) if is(arg, "ids") => {
-                let count =
-                    at_least(count, 1, Failure::fixed("ERR Number of IDs must be a positive integer"))?;
-                let too_few = Failure::fixed("ERR The `numids` parameter must match the number of arguments");
+                let count = at_least(
+                    count,
+                    1,
+                    Failure::fixed("ERR Number of IDs must be a positive integer"),
+                )?;
+                let too_few =
+                    Failure::fixed("ERR The `numids` parameter must match the number of arguments");
                 let (given, rest) = rest.split_at_checked(count).ok_or(too_few)?;
                 ids = Some(given);
                 rest
@@ -109,7 +120,9 @@ fn delete(edit: &mut Edit<'_>, group: Option<&Bytes>) -> CommandResult {
     let view = edit.view();
     let stream = view.stream(key)?;
     let (references, texts) = options(&edit.arguments[2 + usize::from(group.is_some())..])?;
-    let Some(stream) = stream.filter(|stream| group.is_none_or(|name| stream.group(name).is_some())) else {
+    let Some(stream) =
+        stream.filter(|stream| group.is_none_or(|name| stream.group(name).is_some()))
+    else {
         return Ok(Reply::Array(vec![Reply::Integer(UNKNOWN); texts.len()]));
     };
     let all = ids(texts)?;
@@ -127,7 +140,11 @@ fn delete(edit: &mut Edit<'_>, group: Option<&Bytes>) -> CommandResult {
                 KEPT
             } else {
                 deleted.push(id);
-                if known.is_some() || (is_first && stream.get(id).is_some()) { DELETED } else { UNKNOWN }
+                if known.is_some() || (is_first && stream.get(id).is_some()) {
+                    DELETED
+                } else {
+                    UNKNOWN
+                }
             },
         ));
     }
@@ -139,7 +156,8 @@ fn delete(edit: &mut Edit<'_>, group: Option<&Bytes>) -> CommandResult {
     Ok(Reply::Array(replies))
 }
 
-/// Trims a stream. Returns how many entries were removed. Only with [`References::Keep`] it cannot exceed the budget.
+/// Trims a stream. Returns how many entries were removed. Only with [`References::Keep`] it cannot
+/// exceed the budget.
 pub(super) fn trim(
     edit: &mut Edit<'_>,
     key: &Bytes,
@@ -164,7 +182,8 @@ pub(super) fn trim(
     let Some(&upto) = ids.last() else { return Ok(0) };
     let count = ids.len();
     let counters = stream.counters();
-    let are_first = stream.iter_from(StreamId::MIN).nth(count - 1).is_some_and(|entry| entry.id == upto);
+    let are_first =
+        stream.iter_from(StreamId::MIN).nth(count - 1).is_some_and(|entry| entry.id == upto);
     if are_first {
         references.release(edit, key, &ids)?;
         edit.make(of_stream(StreamChange::Trim { upto }));

@@ -9,7 +9,9 @@ use crate::effect::Change;
 use crate::failure::Failure;
 use crate::request_budget::STEP_LEN_BYTES;
 use crate::spec::CommandResult;
-use crate::value::{GroupChange, GroupPosition, Stream, StreamChange, StreamCounters, StreamGroup, StreamId};
+use crate::value::{
+    GroupChange, GroupPosition, Stream, StreamChange, StreamCounters, StreamGroup, StreamId,
+};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -73,13 +75,12 @@ impl Options {
             if creates && is(arg, "mkstream") {
                 options.creates_stream = true;
             } else if let Some(value) = args.next().filter(|_| is(arg, "entriesread")) {
-                options.read =
-                    match integer(value)? {
-                        -1 => None,
-                        read => Some(u64::try_from(read).map_err(|_| {
-                            Failure::fixed("ERR value for ENTRIESREAD must be positive or -1")
-                        })?),
-                    };
+                options.read = match integer(value)? {
+                    -1 => None,
+                    read => Some(u64::try_from(read).map_err(|_| {
+                        Failure::fixed("ERR value for ENTRIESREAD must be positive or -1")
+                    })?),
+                };
             } else {
                 return Err(unknown_options(arguments));
             }
@@ -106,16 +107,22 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
     if stream.is_none() && !options.creates_stream {
         return Err(NO_STREAM);
     }
-    options.read = options.read.map(|read| read.min(stream.map_or(0, |stream| stream.counters().added)));
+    options.read =
+        options.read.map(|read| read.min(stream.map_or(0, |stream| stream.counters().added)));
     let known = stream.and_then(|stream| stream.group(&group));
     if known.is_none() && !["create", "destroy"].contains(&name) {
-        return Err(naming(["NOGROUP No such consumer group '", "' for key name '", "'"], [&group, &key]));
+        return Err(naming(
+            ["NOGROUP No such consumer group '", "' for key name '", "'"],
+            [&group, &key],
+        ));
     }
     match name {
         "create" => create(edit, &key, &group, &options),
         "setid" => {
             let last = match edit.argument(4) {
-                text if text == LAST => stream.map_or(StreamId::MIN, |stream| stream.counters().last),
+                text if text == LAST => {
+                    stream.map_or(StreamId::MIN, |stream| stream.counters().last)
+                }
                 text => any_id(text, 0)?,
             };
             let position = GroupPosition { last, read: options.read };
@@ -142,16 +149,31 @@ pub(crate) fn xgroup(edit: &mut Edit<'_>) -> CommandResult {
             // Its entries are among those of all consumers.
             let pending = known.map_or(0, StreamGroup::pending_len);
             edit.budget().read(pending.saturating_mul(STEP_LEN_BYTES + consumer.len()))?;
-            Ok(Reply::count(change_group(edit, &key, &group, GroupChange::RemoveConsumer { consumer })))
+            Ok(Reply::count(change_group(
+                edit,
+                &key,
+                &group,
+                GroupChange::RemoveConsumer { consumer },
+            )))
         }
     }
 }
 
 /// Creates a consumer of an existing group, or notes that it has asked for entries and got none.
-pub(super) fn see(edit: &mut Edit<'_>, key: &Bytes, name: &Bytes, consumer: &Bytes) -> Result<(), Failure> {
+pub(super) fn see(
+    edit: &mut Edit<'_>,
+    key: &Bytes,
+    name: &Bytes,
+    consumer: &Bytes,
+) -> Result<(), Failure> {
     let now_ms = edit.now.0;
-    let Some(group) = edit.view().stream(key)?.and_then(|stream| stream.group(name)) else { return Ok(()) };
-    if group.consumer(consumer).is_none_or(|known| now_ms.saturating_sub(known.seen_ms) >= SEEN_INTERVAL_MS) {
+    let Some(group) = edit.view().stream(key)?.and_then(|stream| stream.group(name)) else {
+        return Ok(());
+    };
+    if group
+        .consumer(consumer)
+        .is_none_or(|known| now_ms.saturating_sub(known.seen_ms) >= SEEN_INTERVAL_MS)
+    {
         let consumer = consumer.clone();
         let position = group.position();
         let entries = Vec::new();

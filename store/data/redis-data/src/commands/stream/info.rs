@@ -38,7 +38,9 @@ pub(crate) fn xinfo(view: &View<'_>) -> CommandResult {
         "consumers" => consumers(view, key, stream),
         "groups" => {
             view.budget().allocate_elements(GROUP_ELEMENTS * stream.groups().len())?;
-            Ok(Reply::Array(stream.groups().map(|(name, group)| about_group(stream, name, group)).collect()))
+            Ok(Reply::Array(
+                stream.groups().map(|(name, group)| about_group(stream, name, group)).collect(),
+            ))
         }
         _ => match &view.arguments[3..] {
             [] => about(view, stream),
@@ -56,8 +58,9 @@ pub(crate) fn xinfo(view: &View<'_>) -> CommandResult {
 fn consumers(view: &View<'_>, key: &Bytes, stream: &Stream) -> CommandResult {
     let name = view.argument(3);
     let group = stream.group(name);
-    let group = group
-        .ok_or_else(|| naming(["NOGROUP No such consumer group '", "' for key name '", "'"], [name, key]))?;
+    let group = group.ok_or_else(|| {
+        naming(["NOGROUP No such consumer group '", "' for key name '", "'"], [name, key])
+    })?;
     view.budget().allocate_elements(CONSUMER_ELEMENTS * group.consumers().len())?;
     let since = |at_ms: i64| view.now.0.saturating_sub(at_ms).max(0);
     let shown = group.consumers().map(|(name, consumer)| {
@@ -95,7 +98,10 @@ fn head(stream: &Stream) -> Vec<(Reply, Reply)> {
         ("last-generated-id", shown_id(counters.last)),
         ("max-deleted-entry-id", shown_id(counters.last_deleted)),
         ("entries-added", Reply::Integer(counters.added as i64)),
-        ("recorded-first-entry-id", shown_id(stream.first().map_or(StreamId::MIN, |entry| entry.id))),
+        (
+            "recorded-first-entry-id",
+            shown_id(stream.first().map_or(StreamId::MIN, |entry| entry.id)),
+        ),
     ]) else {
         unreachable!("it is a map")
     };
@@ -106,7 +112,10 @@ fn about(view: &View<'_>, stream: &Stream) -> CommandResult {
     let mut fields = head(stream);
     fields.push((Reply::text("groups"), Reply::count(stream.groups().len())));
     for (name, entry) in [("first-entry", stream.first()), ("last-entry", stream.last())] {
-        fields.push((Reply::text(name), entry.map_or(Ok(Reply::Null), |entry| shown(view.budget(), entry))?));
+        fields.push((
+            Reply::text(name),
+            entry.map_or(Ok(Reply::Null), |entry| shown(view.budget(), entry))?,
+        ));
     }
     Ok(Reply::Map(fields))
 }
@@ -115,7 +124,8 @@ fn about(view: &View<'_>, stream: &Stream) -> CommandResult {
 fn everything(view: &View<'_>, stream: &Stream, count: usize) -> CommandResult {
     let mut fields = head(stream);
     let entries = all_shown(view.budget(), stream.iter_from(StreamId::MIN).take(count))?;
-    let groups = stream.groups().map(|(name, group)| all_of_group(view, stream, name, group, count));
+    let groups =
+        stream.groups().map(|(name, group)| all_of_group(view, stream, name, group, count));
     let groups = groups.collect::<Result<_, _>>()?;
     fields.push((Reply::text("entries"), Reply::Array(entries)));
     fields.push((Reply::text("groups"), Reply::Array(groups)));
@@ -132,22 +142,26 @@ fn all_of_group(
     let pending = group.pending_len();
     let consumers = group.consumers().len();
     let shown = pending.min(count.saturating_mul(1 + consumers));
-    view.budget()
-        .allocate_elements(GROUP_ELEMENTS + CONSUMER_ELEMENTS * (consumers + shown) + pending / 4)?;
-    let names = pending_from(view.budget(), group, StreamId::MIN).map(|entry| entry.consumer.len()).sum();
+    view.budget().allocate_elements(
+        GROUP_ELEMENTS + CONSUMER_ELEMENTS * (consumers + shown) + pending / 4,
+    )?;
+    let names =
+        pending_from(view.budget(), group, StreamId::MIN).map(|entry| entry.consumer.len()).sum();
     view.budget().sort(pending, names)?;
     let mut by_consumer = group.pending_by_consumer();
     let unix_ms = |at_ms: i64| Reply::Integer(at_ms.saturating_add(view.dataset.ahead_ms()));
-    let delivery =
-        |entry: &PendingEntry| [unix_ms(entry.delivered_ms), Reply::Integer(entry.deliveries as i64)];
+    let delivery = |entry: &PendingEntry| {
+        [unix_ms(entry.delivered_ms), Reply::Integer(entry.deliveries as i64)]
+    };
     let pending = group.pending_from(StreamId::MIN).take(count).map(|entry| {
         let who = [shown_id(entry.id), Reply::Bulk(entry.consumer.clone())];
         Reply::Array(who.into_iter().chain(delivery(entry)).collect())
     });
     let consumers = group.consumers().map(|(name, consumer)| {
         let theirs = by_consumer.remove(name).unwrap_or_default().into_iter().take(count);
-        let pending = theirs
-            .map(|entry| Reply::Array([shown_id(entry.id)].into_iter().chain(delivery(entry)).collect()));
+        let pending = theirs.map(|entry| {
+            Reply::Array([shown_id(entry.id)].into_iter().chain(delivery(entry)).collect())
+        });
         map([
             ("name", Reply::Bulk(name.clone())),
             ("seen-time", unix_ms(consumer.seen_ms)),

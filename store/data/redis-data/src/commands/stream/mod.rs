@@ -40,7 +40,8 @@ fn shown_id(id: StreamId) -> Reply {
 
 /// An entry's id and its fields.
 fn shown(budget: &RequestBudget, entry: StreamEntry<'_>) -> CommandResult {
-    let len_bytes = entry.pairs().map(|(name, value)| 2 * ELEMENT_LEN_BYTES + name.len() + value.len());
+    let len_bytes =
+        entry.pairs().map(|(name, value)| 2 * ELEMENT_LEN_BYTES + name.len() + value.len());
     budget.allocate(4 * ELEMENT_LEN_BYTES + len_bytes.sum::<usize>())?;
     budget.spend(ENTRY_STEPS)?;
     let text = |text| Reply::Bulk(Bytes::copy_from_slice(text));
@@ -62,7 +63,8 @@ fn charge_delivery(budget: &RequestBudget, consumer: &[u8]) -> Result<(), Failur
     budget.spend(FIND_STEPS)
 }
 
-/// The pending entries from `first` on. Stops early if the request runs out of steps to compare their consumers.
+/// The pending entries from `first` on. Stops early if the request runs out of steps to compare
+/// their consumers.
 fn pending_from<'a>(
     budget: &'a RequestBudget,
     group: &'a StreamGroup,
@@ -80,7 +82,9 @@ fn change_group(edit: &mut Edit<'_>, key: &Bytes, group: &Bytes, change: GroupCh
 /// An error that repeats names from the client as C prints them.
 fn naming(parts: [&str; 3], names: [&[u8]; 2]) -> Failure {
     let [one, other] = names.map(|name| printed(name, usize::MAX));
-    Failure::made([parts[0].as_bytes(), one, parts[1].as_bytes(), other, parts[2].as_bytes()].concat())
+    Failure::made(
+        [parts[0].as_bytes(), one, parts[1].as_bytes(), other, parts[2].as_bytes()].concat(),
+    )
 }
 
 fn no_group(key: &[u8], group: &[u8]) -> Failure {

@@ -27,10 +27,18 @@ fn summary(group: &StreamGroup) -> Reply {
     };
     let with_pending = group.consumers().filter(|(_, consumer)| consumer.pending > 0);
     let consumers = with_pending.map(|(name, consumer)| {
-        Reply::Array(vec![Reply::Bulk(name.clone()), Reply::Bulk(consumer.pending.to_string().into())])
+        Reply::Array(vec![
+            Reply::Bulk(name.clone()),
+            Reply::Bulk(consumer.pending.to_string().into()),
+        ])
     });
     let consumers = Reply::Array(consumers.collect());
-    Reply::Array(vec![Reply::count(group.pending_len()), shown_id(first.id), shown_id(last.id), consumers])
+    Reply::Array(vec![
+        Reply::count(group.pending_len()),
+        shown_id(first.id),
+        shown_id(last.id),
+        consumers,
+    ])
 }
 
 pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
@@ -65,13 +73,15 @@ pub(crate) fn xpending(view: &View<'_>) -> CommandResult {
     let entries = pending_from(view.budget(), group, first).take_while(|entry| entry.id <= last);
     let entries = entries.filter(|entry| consumer.is_none_or(|name| *name == entry.consumer));
     let entries = entries.filter(|entry| idle_ms == 0 || idle(entry) >= idle_ms);
-    let shown = entries.take(count).take_while(|_| view.budget().allocate_elements(5).is_ok()).map(|entry| {
-        Reply::Array(vec![
-            shown_id(entry.id),
-            Reply::Bulk(entry.consumer.clone()),
-            Reply::Integer(idle(entry).max(0)),
-            Reply::Integer(entry.deliveries as i64),
-        ])
-    });
+    let shown = entries.take(count).take_while(|_| view.budget().allocate_elements(5).is_ok()).map(
+        |entry| {
+            Reply::Array(vec![
+                shown_id(entry.id),
+                Reply::Bulk(entry.consumer.clone()),
+                Reply::Integer(idle(entry).max(0)),
+                Reply::Integer(entry.deliveries as i64),
+            ])
+        },
+    );
     view.budget().collect(shown).map(Reply::Array)
 }

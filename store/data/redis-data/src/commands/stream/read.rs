@@ -3,7 +3,9 @@
 use super::arguments::{end, id, start};
 use super::group::see;
 use super::read_arguments::{LAST, ReadArguments};
-use super::{FIND_STEPS, all_shown, change_group, charge_delivery, naming, pending_from, shown, shown_id};
+use super::{
+    FIND_STEPS, all_shown, change_group, charge_delivery, naming, pending_from, shown, shown_id,
+};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
 use crate::failure::Failure;
@@ -12,7 +14,11 @@ use crate::value::{GroupChange, Stream, StreamGroup, StreamId, counted_on};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
-fn range(view: &View<'_>, from: usize, to: usize) -> Result<Option<(StreamId, StreamId, usize)>, Failure> {
+fn range(
+    view: &View<'_>,
+    from: usize,
+    to: usize,
+) -> Result<Option<(StreamId, StreamId, usize)>, Failure> {
     let first = start(view.argument(from))?;
     let last = end(view.argument(to))?;
     let mut count = None;
@@ -43,11 +49,14 @@ pub(crate) fn xrevrange(view: &View<'_>) -> CommandResult {
 pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let wanted = ReadArguments::parse(edit.arguments)?;
     let view = edit.view();
-    let mut streams: Vec<(&Bytes, Option<&Stream>, StreamId)> = Vec::with_capacity(wanted.keys.len());
+    let mut streams: Vec<(&Bytes, Option<&Stream>, StreamId)> =
+        Vec::with_capacity(wanted.keys.len());
     for (key, text) in wanted.keys.iter().zip(wanted.ids) {
         let stream = view.stream(key)?;
         let after = match &text[..] {
-            text if text == LAST.as_bytes() => stream.map_or(StreamId::MIN, |stream| stream.counters().last),
+            text if text == LAST.as_bytes() => {
+                stream.map_or(StreamId::MIN, |stream| stream.counters().last)
+            }
             b"+" => {
                 view.budget().spend(FIND_STEPS)?;
                 stream.and_then(|stream| stream.last()?.id.previous()).unwrap_or(StreamId::MIN)
@@ -65,9 +74,13 @@ pub(crate) fn xread(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure> {
     let mut found = Vec::new();
     for (key, stream, after) in streams {
         let Some((stream, first)) = stream.zip(after.next()) else { continue };
-        let entries =
-            all_shown(view.budget(), stream.iter_from(first).take(wanted.count.unwrap_or(usize::MAX)))?;
-        found.extend((!entries.is_empty()).then(|| (Reply::Bulk(key.clone()), Reply::Array(entries))));
+        let entries = all_shown(
+            view.budget(),
+            stream.iter_from(first).take(wanted.count.unwrap_or(usize::MAX)),
+        )?;
+        found.extend(
+            (!entries.is_empty()).then(|| (Reply::Bulk(key.clone()), Reply::Array(entries))),
+        );
     }
     Ok(tried(found, &wanted))
 }
@@ -112,8 +125,11 @@ pub(crate) fn xreadgroup(edit: &mut Edit<'_>) -> Result<BlockingResult, Failure>
     for (key, text) in arguments.keys.iter().zip(arguments.ids) {
         edit.budget().allocate(group.len() + consumer.len())?;
         if edit.view().stream(key)?.and_then(|stream| stream.group(group)).is_none() {
-            let parts =
-                ["NOGROUP No such key '", "' or consumer group '", "' in XREADGROUP with GROUP option"];
+            let parts = [
+                "NOGROUP No such key '",
+                "' or consumer group '",
+                "' in XREADGROUP with GROUP option",
+            ];
             return Err(naming(parts, [key, group]));
         }
         wanted.push((key, wanted_id(text)?));
@@ -190,10 +206,13 @@ fn read_pending(
     let now_ms = edit.now.0;
     let stream = view.stream(key)?.ok_or(Failure::NO_SUCH_KEY)?;
     let known = stream.group(group).ok_or(Failure::NO_SUCH_KEY)?;
-    let pending = after.next().into_iter().flat_map(|first| pending_from(view.budget(), known, first));
+    let pending =
+        after.next().into_iter().flat_map(|first| pending_from(view.budget(), known, first));
     let mut entries = Vec::new();
     let mut replies = Vec::new();
-    for entry in pending.filter(|entry| entry.consumer == *consumer).take(count.unwrap_or(usize::MAX)) {
+    for entry in
+        pending.filter(|entry| entry.consumer == *consumer).take(count.unwrap_or(usize::MAX))
+    {
         charge_delivery(view.budget(), consumer)?;
         if let Some(there) = stream.get(entry.id) {
             entries.push((entry.id, now_ms, counted_on(entry.deliveries, 1)));
@@ -214,14 +233,16 @@ fn read_pending(
     Ok(Reply::Array(replies))
 }
 
-/// Returns new entries that a consumer did not get to their group. If the group has read on since then, they stay
-/// pending, but so that any consumer can claim them immediately.
+/// Returns new entries that a consumer did not get to their group. If the group has read on since
+/// then, they stay pending, but so that any consumer can claim them immediately.
 pub(crate) fn return_new(edit: &mut Edit<'_>, key: &Bytes, ids: &[Bytes]) -> Result<bool, Failure> {
     let arguments = ReadArguments::parse(edit.arguments)?;
     let ids = super::arguments::ids(ids)?;
-    let is_new = arguments.keys.iter().zip(arguments.ids).any(|(other, id)| other == key && id == ">");
+    let is_new =
+        arguments.keys.iter().zip(arguments.ids).any(|(other, id)| other == key && id == ">");
     let view = edit.view();
-    let (Some(stream), Some([name, consumer]), [first, ..]) = (view.stream(key)?, arguments.group, &ids[..])
+    let (Some(stream), Some([name, consumer]), [first, ..]) =
+        (view.stream(key)?, arguments.group, &ids[..])
     else {
         return Ok(false);
     };

@@ -26,7 +26,8 @@ pub(crate) struct ReadArguments<'a> {
 }
 
 fn timeout(text: &Bytes) -> Result<Option<u64>, Failure> {
-    let ms = parse_integer(text).ok_or(Failure::fixed("ERR timeout is not an integer or out of range"))?;
+    let ms = parse_integer(text)
+        .ok_or(Failure::fixed("ERR timeout is not an integer or out of range"))?;
     let ms = u64::try_from(ms).map_err(|_| Failure::fixed("ERR timeout is negative"))?;
     Ok((ms > 0).then_some(ms))
 }
@@ -54,8 +55,11 @@ impl<'a> ReadArguments<'a> {
                 }
                 rest @ [_, ..] if is(arg, "streams") => {
                     if rest.len() % 2 == 1 {
-                        let (name, ids) =
-                            if is_group { ("xreadgroup", "ID or '>'") } else { ("xread", "ID, '+', or '$'") };
+                        let (name, ids) = if is_group {
+                            ("xreadgroup", "ID or '>'")
+                        } else {
+                            ("xread", "ID, '+', or '$'")
+                        };
                         return Err(Failure::made(format!(
                             "ERR Unbalanced '{name}' list of streams: for each stream key an {ids} must be specified."
                         )));
@@ -66,8 +70,12 @@ impl<'a> ReadArguments<'a> {
                     let (keys, ids) = rest.split_at(rest.len() / 2);
                     return Ok(ReadArguments { block, count, group, acknowledges, keys, ids });
                 }
-                [_, _, ..] if is(arg, "group") && !is_group => return Err(only_for_groups("GROUP")),
-                [name, consumer, ..] if is(arg, "group") => (group, at) = (Some([name, consumer]), at + 2),
+                [_, _, ..] if is(arg, "group") && !is_group => {
+                    return Err(only_for_groups("GROUP"));
+                }
+                [name, consumer, ..] if is(arg, "group") => {
+                    (group, at) = (Some([name, consumer]), at + 2)
+                }
                 _ if is(arg, "noack") && !is_group => return Err(only_for_groups("NOACK")),
                 _ if is(arg, "noack") => acknowledges = true,
                 _ => return Err(Failure::SYNTAX),

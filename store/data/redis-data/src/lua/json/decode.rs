@@ -54,7 +54,12 @@ pub(super) struct Parser<'a> {
 }
 
 impl<'a> Parser<'a> {
-    pub(super) fn new(lua: &'a Lua, text: &'a [u8], settings: Settings, budget: &'a Budget) -> Parser<'a> {
+    pub(super) fn new(
+        lua: &'a Lua,
+        text: &'a [u8],
+        settings: Settings,
+        budget: &'a Budget,
+    ) -> Parser<'a> {
         Parser { lua, text, settings, budget, at: 0, begin: 0 }
     }
 
@@ -95,7 +100,8 @@ impl<'a> Parser<'a> {
         if self.settings.can_decode(depth) {
             return Ok(());
         }
-        let text = format!("Found too many nested data structures ({depth}) at character {}", self.at);
+        let text =
+            format!("Found too many nested data structures ({depth}) at character {}", self.at);
         Err(Raised::Here(text))
     }
 
@@ -107,7 +113,9 @@ impl<'a> Parser<'a> {
             return Ok(table);
         }
         loop {
-            let Token::Text(key) = token else { return Err(self.unexpected("object key string", &token)) };
+            let Token::Text(key) = token else {
+                return Err(self.unexpected("object key string", &token));
+            };
             match self.next() {
                 Token::Colon => {}
                 other => return Err(self.unexpected("colon", &other)),
@@ -194,7 +202,9 @@ impl<'a> Parser<'a> {
         let (len, value) = if has_prefix(b"0x") {
             let (len, value) = hexadecimal(&digits[2..]);
             (len + 2, Some(value).filter(|_| len > 0))
-        } else if let Some(arg) = [&b"infinity"[..], b"inf", b"nan"].into_iter().find(|arg| has_prefix(arg)) {
+        } else if let Some(arg) =
+            [&b"infinity"[..], b"inf", b"nan"].into_iter().find(|arg| has_prefix(arg))
+        {
             (arg.len(), parse_double(arg))
         } else {
             let len = decimal_len(digits);
@@ -257,7 +267,8 @@ impl<'a> Parser<'a> {
         const LEN: usize = 6;
         let unit = |at: usize| -> Option<u32> {
             let text = self.text.get(at..at + LEN)?.strip_prefix(b"\\u")?;
-            text.iter().try_fold(0, |value, digit| Some(value << 4 | char::from(*digit).to_digit(16)?))
+            text.iter()
+                .try_fold(0, |value, digit| Some(value << 4 | char::from(*digit).to_digit(16)?))
         };
         let first = unit(self.at)?;
         if (0xd800..0xdc00).contains(&first) {

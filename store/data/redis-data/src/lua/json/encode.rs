@@ -39,7 +39,10 @@ impl Writer<'_> {
             Argument::Other(Value::Number(number)) => self.put_number(*number)?,
             Argument::Other(Value::Table(table)) => self.put_table(table, depth + 1)?,
             Argument::Other(other) => {
-                return Err(failed(format!("Cannot serialise {}: type not supported", kind(other))));
+                return Err(failed(format!(
+                    "Cannot serialise {}: type not supported",
+                    kind(other)
+                )));
             }
         }
         Ok(())
@@ -101,7 +104,8 @@ impl Writer<'_> {
             quorate_resp::put_integer(&mut self.out, whole);
             return Ok(());
         }
-        let text: LuaString = self.print.call((format!("%.{}g", self.settings.precision), number))?;
+        let text: LuaString =
+            self.print.call((format!("%.{}g", self.settings.precision), number))?;
         self.out.extend_from_slice(&text.as_bytes());
         Ok(())
     }
@@ -139,7 +143,9 @@ impl Writer<'_> {
                     self.out.push(b'"');
                 }
                 Argument::Other(_) => {
-                    return Err(failed("Cannot serialise table: table key must be a number or string"));
+                    return Err(failed(
+                        "Cannot serialise table: table key must be a number or string",
+                    ));
                 }
             }
             self.out.push(b':');

@@ -12,7 +12,8 @@ use mlua::{LightUserData, Lua, Number, Table, Value, Variadic};
 use quorate_types::Lock;
 use std::sync::{Arc, Mutex};
 
-/// How deep tables can be nested, whatever the settings are: encoding and decoding call themselves for each level.
+/// How deep tables can be nested, whatever the settings are: encoding and decoding call themselves
+/// for each level.
 const DEPTH_MAX: usize = 3000;
 
 /// The settings that a script can change. They return to the defaults before the next script.
@@ -32,7 +33,8 @@ pub(crate) struct Settings {
 struct Sparse {
     /// Whether it becomes an object; otherwise, it is an error.
     is_object: bool,
-    /// A table is sparse if its largest index exceeds `safe`, and this many times the number of elements.
+    /// A table is sparse if its largest index exceeds `safe`, and this many times the number of
+    /// elements.
     ratio: usize,
     /// A table whose largest index is at most this is never sparse.
     safe: usize,
@@ -96,7 +98,8 @@ pub(crate) fn table(lua: &Lua, shared: &Shared) -> mlua::Result<Table> {
     add(lua, &table, "encode", move |lua, arguments| {
         check_count(arguments)?;
         let settings = *settings.0.hold();
-        let mut writer = Writer { settings, print: &print, budget: arguments.budget, out: Vec::new() };
+        let mut writer =
+            Writer { settings, print: &print, budget: arguments.budget, out: Vec::new() };
         writer.put(&arguments.all[0], 0)?;
         one(Value::String(lua.create_string(writer.out)?))
     })?;

@@ -1,6 +1,7 @@
 //! Matches Lua 5.1 patterns.
 //!
-//! **Source.** The reference manual of Lua 5.1, section 5.4.1, and the error texts of its implementation.
+//! **Source.** The reference manual of Lua 5.1, section 5.4.1, and the error texts of its
+//! implementation.
 
 use crate::lua::budget::{Budget, STEP_LEN_BYTES, Spent};
 use crate::lua::native::Raised;
@@ -53,8 +54,12 @@ pub(super) struct Found {
 }
 
 impl Found {
-    /// The range of a capture, or the position that it captured. Without captures, the first is the whole match.
-    pub(super) fn capture(&self, index: usize) -> Result<Result<Range<usize>, usize>, PatternError> {
+    /// The range of a capture, or the position that it captured. Without captures, the first is the
+    /// whole match.
+    pub(super) fn capture(
+        &self,
+        index: usize,
+    ) -> Result<Result<Range<usize>, usize>, PatternError> {
         match self.captures.get(index) {
             None if index == 0 => Ok(Ok(self.start..self.end)),
             None => Err(PatternError("invalid capture index")),
@@ -119,7 +124,9 @@ impl<'a> Pattern<'a> {
     /// The end of the single character class that starts at `at`.
     fn class_end(&self, at: usize) -> Result<usize, PatternError> {
         match self.item(at) {
-            b'%' if at + 1 >= self.items.len() => Err(PatternError("malformed pattern (ends with '%')")),
+            b'%' if at + 1 >= self.items.len() => {
+                Err(PatternError("malformed pattern (ends with '%')"))
+            }
             b'%' => Ok(at + 2),
             b'[' => {
                 let mut at = at + 1 + usize::from(self.item(at + 1) == b'^');
@@ -351,8 +358,10 @@ impl Attempt<'_> {
 
     /// `%1`: the same text as a capture.
     fn repeated(&self, at: usize, digit: u8) -> Matched {
-        let capture = usize::from(digit).checked_sub(usize::from(b'1')).and_then(|at| self.captures.get(at));
-        let Some(Capture { start, end }) = capture.filter(|capture| capture.end != End::Open) else {
+        let capture =
+            usize::from(digit).checked_sub(usize::from(b'1')).and_then(|at| self.captures.get(at));
+        let Some(Capture { start, end }) = capture.filter(|capture| capture.end != End::Open)
+        else {
             return Err(PatternError("invalid capture index"));
         };
         let End::At(end) = *end else { return Ok(None) };

@@ -1,9 +1,9 @@
 //! Lua's functions for strings that can take long, above all those that search with patterns.
 //!
-//! **Problem.** Lua's own implementation calls itself for each part of a pattern, and tries all combinations. So a
-//! single call can overflow the stack or run for years, and the interpreter cannot interrupt it. **Idea.** This
-//! implementation counts its depth, and what it reads. `sandbox.lua` adds `gmatch` and `gsub`, which call functions of
-//! scripts.
+//! **Problem.** Lua's own implementation calls itself for each part of a pattern, and tries all
+//! combinations. So a single call can overflow the stack or run for years, and the interpreter
+//! cannot interrupt it. **Idea.** This implementation counts its depth, and what it reads.
+//! `sandbox.lua` adds `gmatch` and `gsub`, which call functions of scripts.
 
 mod matcher;
 
@@ -54,8 +54,8 @@ fn text_and_pattern(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     [1, 2].into_iter().map(string).collect()
 }
 
-/// A function that finds the first match from a position on. If its last argument is true, `^` anchors the pattern.
-/// It is called for each match, so it does not copy the text.
+/// A function that finds the first match from a position on. If its last argument is true, `^`
+/// anchors the pattern. It is called for each match, so it does not copy the text.
 fn searcher(lua: &Lua) -> mlua::Result<mlua::Function> {
     let budget = Budget::of(lua);
     lua.create_function(
@@ -64,8 +64,9 @@ fn searcher(lua: &Lua) -> mlua::Result<mlua::Function> {
             let pattern = pattern.as_bytes();
             budget.spend_bytes(pattern.len())?;
             let found = Pattern::new(&pattern, can_be_anchored, &budget).search(&text, start - 1);
-            let results =
-                found.map_err(Raised::from).and_then(|found| ends_and_captures(lua, &text, found, true));
+            let results = found
+                .map_err(Raised::from)
+                .and_then(|found| ends_and_captures(lua, &text, found, true));
             above(results).map_err(|raised| raised.into_error(lua))
         },
     )
@@ -115,8 +116,8 @@ fn position(text: &[u8], part: &[u8], budget: &Budget) -> Result<Option<usize>, 
     Ok(None)
 }
 
-/// The first and last position of a match if `wants_ends`, and its captures. Without captures, `match` and the
-/// iterators return the whole match.
+/// The first and last position of a match if `wants_ends`, and its captures. Without captures,
+/// `match` and the iterators return the whole match.
 fn ends_and_captures(lua: &Lua, text: &[u8], found: Option<Found>, wants_ends: bool) -> Results {
     let Some(found) = found else { return one(Value::Nil) };
     let mut values = Variadic::new();
@@ -167,7 +168,9 @@ fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> Results {
     out.extend_from_slice(&text[at..]);
     check_len(out.len())?;
     arguments.budget.spend_bytes(out.len())?;
-    Ok([Value::String(lua.create_string(out)?), Value::Number(count as Number)].into_iter().collect())
+    Ok([Value::String(lua.create_string(out)?), Value::Number(count as Number)]
+        .into_iter()
+        .collect())
 }
 
 /// Appends `by`, in which `%0` to `%9` stand for the match and its captures.

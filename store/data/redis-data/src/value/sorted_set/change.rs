@@ -35,10 +35,13 @@ impl Ranked {
         seed: HashSeed,
         items: impl Iterator<Item = (&'a [u8], Score)> + Clone,
     ) -> Ranked {
-        let digest =
-            items.clone().map(|(member, score)| element_digest(member, score)).fold(0, u64::wrapping_add);
+        let digest = items
+            .clone()
+            .map(|(member, score)| element_digest(member, score))
+            .fold(0, u64::wrapping_add);
         let ranking = Ranking::from_sorted(seed.0, items);
-        let ranking = ranking.unwrap_or_else(|error| panic!("a sorted set is stored in order: {error}"));
+        let ranking =
+            ranking.unwrap_or_else(|error| panic!("a sorted set is stored in order: {error}"));
         Ranked { incarnation, ranking, digest, top: Top::default() }
     }
 
@@ -63,7 +66,8 @@ impl Ranked {
         if old != Some(score) {
             old.into_iter().chain([score]).for_each(|score| self.top.change(score));
             let before = old.map_or(0, |old| element_digest(member, old));
-            self.digest = self.digest.wrapping_add(element_digest(member, score)).wrapping_sub(before);
+            self.digest =
+                self.digest.wrapping_add(element_digest(member, score)).wrapping_sub(before);
         }
     }
 
@@ -79,7 +83,10 @@ impl Ranked {
     pub(super) fn remove_ranks(&mut self, ranks: Range<usize>, is_wanted: bool) -> Before {
         self.top.forget();
         if ranks.len() == self.ranking.len() {
-            return Before::All(Box::new(self.ranking.take_all()), std::mem::take(&mut self.digest));
+            return Before::All(
+                Box::new(self.ranking.take_all()),
+                std::mem::take(&mut self.digest),
+            );
         }
         let mut gone = Vec::new();
         for (member, score) in self.ranking.iter(ranks.clone()) {
@@ -188,7 +195,9 @@ pub(crate) fn put_all(editor: &mut Editor<'_>, scores: &[(Bytes, Score)]) -> Vec
     let (ranked, recorder) = ranked(editor);
     let rest = &scores[old.len()..];
     let rest_old = ranked.put_all(rest);
-    rest.iter().zip(&rest_old).for_each(|((member, score), old)| note(recorder, member, *old, *score));
+    rest.iter()
+        .zip(&rest_old)
+        .for_each(|((member, score), old)| note(recorder, member, *old, *score));
     old.extend(rest_old);
     old
 }

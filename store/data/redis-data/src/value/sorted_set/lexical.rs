@@ -1,9 +1,9 @@
 //! Ranges of members by name, which are meaningful if all scores are equal.
 //!
-//! Redis searches from one end for the first member in the range, and continues while members are in the range. With
-//! different scores, this also has a result, which is always the same for small sets, so this module does the same for
-//! them. For large sets, Redis' result is not defined. Here, members with a higher score than the first one count as
-//! greater than all names.
+//! Redis searches from one end for the first member in the range, and continues while members are
+//! in the range. With different scores, this also has a result, which is always the same for small
+//! sets, so this module does the same for them. For large sets, Redis' result is not defined. Here,
+//! members with a higher score than the first one count as greater than all names.
 
 use super::{Members, SortedSet};
 use quorate_ranking::{Ranking, Score};
@@ -48,8 +48,8 @@ impl LexBound<'_> {
 }
 
 impl SortedSet<'_> {
-    /// The members between two positions, without the first `skipped`: the distance of the first one from the first
-    /// member, or from the last if `from_end`, and their number.
+    /// The members between two positions, without the first `skipped`: the distance of the first
+    /// one from the first member, or from the last if `from_end`, and their number.
     pub(crate) fn between(
         self,
         low: LexBound<'_>,
@@ -58,9 +58,12 @@ impl SortedSet<'_> {
         skipped: usize,
     ) -> (usize, usize) {
         match self.members {
-            Members::Packed(packed) if from_end => {
-                run(packed.rev(), |member| !high.precedes(member), |member| low.precedes(member), skipped)
-            }
+            Members::Packed(packed) if from_end => run(
+                packed.rev(),
+                |member| !high.precedes(member),
+                |member| low.precedes(member),
+                skipped,
+            ),
             Members::Packed(packed) => {
                 run(packed, |member| low.precedes(member), |member| !high.precedes(member), skipped)
             }
@@ -74,7 +77,8 @@ impl SortedSet<'_> {
     }
 }
 
-/// Searches `members` for the first one after the near position, and counts those before the far one.
+/// Searches `members` for the first one after the near position, and counts those before the far
+/// one.
 fn run<'a>(
     members: impl DoubleEndedIterator<Item = (&'a [u8], Score)> + Clone,
     is_behind_near: impl Fn(&[u8]) -> bool,

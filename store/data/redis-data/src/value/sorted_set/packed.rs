@@ -1,7 +1,8 @@
 //! Small sorted sets: all members in one run of bytes, sorted.
 //!
-//! Most sorted sets are small, and there are many of them. Slab, index and tree would need more memory than their
-//! content, and a linear search is fast. An entry ends with its size, so that iteration works in both directions.
+//! Most sorted sets are small, and there are many of them. Slab, index and tree would need more
+//! memory than their content, and a linear search is fast. An entry ends with its size, so that
+//! iteration works in both directions.
 //!
 //! ```text
 //! entry   length u8 | member | score | size of the entry u8
@@ -43,11 +44,14 @@ impl<'a> Iterator for Packed<'a> {
         let (len, mut rest) = self.0.split_first()?;
         let member = rest.split_off(..usize::from(*len))?;
         let score = match Varint::take(&mut rest)? {
-            number if number % 2 == 0 => ((number >> 2) as i64 ^ -((number >> 1 & 1) as i64)) as Double,
+            number if number % 2 == 0 => {
+                ((number >> 2) as i64 ^ -((number >> 1 & 1) as i64)) as Double
+            }
             _ => Double::from_le_bytes(rest.split_off(..size_of::<Double>())?.try_into().ok()?),
         };
         let (size, rest) = rest.split_first()?;
-        let score = Score::new(score).filter(|_| usize::from(*size) == self.0.len() - rest.len())?;
+        let score =
+            Score::new(score).filter(|_| usize::from(*size) == self.0.len() - rest.len())?;
         self.0 = rest;
         Some((member, score))
     }
@@ -85,8 +89,12 @@ impl<'a> Packed<'a> {
         Packed(&self.0[self.offsets(ranks)])
     }
 
-    /// The bytes and the score of the first entry for which `is_it` holds, or else the number of entries.
-    fn locate(mut self, is_it: impl Fn(&[u8], Score) -> bool) -> Result<(Range<usize>, Score), usize> {
+    /// The bytes and the score of the first entry for which `is_it` holds, or else the number of
+    /// entries.
+    fn locate(
+        mut self,
+        is_it: impl Fn(&[u8], Score) -> bool,
+    ) -> Result<(Range<usize>, Score), usize> {
         let len_bytes = self.0.len();
         let mut count = 0usize;
         loop {
@@ -108,14 +116,20 @@ impl<'a> Packed<'a> {
 /// Inserts a member that the set does not have.
 pub(super) fn insert(editor: &mut Editor<'_>, member: &[u8], score: Score) {
     let content = editor.packed().expect("the set is packed").1;
-    let next = Packed(content).locate(|stored, stored_score| (stored_score, stored) > (score, member));
+    let next =
+        Packed(content).locate(|stored, stored_score| (stored_score, stored) > (score, member));
     let at = next.map_or(content.len(), |(range, _)| range.start);
     // Redis stores whole numbers as integers, too. So a zero has no sign.
     let whole = score.get() as i64;
     let bits = score.get().to_le_bytes();
     let is_whole = whole as Double == score.get() && whole.unsigned_abs() <= WHOLE_MAX;
-    let head = Varint::of(if is_whole { ((whole << 1 ^ whole >> 63) as u64) << 1 } else { BITS.into() });
+    let head =
+        Varint::of(if is_whole { ((whole << 1 ^ whole >> 63) as u64) << 1 } else { BITS.into() });
     let bits = if is_whole { &[][..] } else { &bits };
     let size = 2 + member.len() + head.len() + bits.len();
-    editor.splice(Form::SortedSet, at..at, &[&[member.len() as u8], member, &head, bits, &[size as u8]]);
+    editor.splice(
+        Form::SortedSet,
+        at..at,
+        &[&[member.len() as u8], member, &head, bits, &[size as u8]],
+    );
 }

@@ -38,11 +38,14 @@ impl Parts for Ranked {
     }
 
     fn load(&mut self, rows: &[(&Bytes, &Bytes)]) -> Result<(), DecodeError> {
-        let scored = rows.iter().map(|(member, row)| Ok((&member[..], decode_whole(Bytes::clone(row))?)));
+        let scored =
+            rows.iter().map(|(member, row)| Ok((&member[..], decode_whole(Bytes::clone(row))?)));
         let scored = scored.collect::<Result<Vec<_>, DecodeError>>()?;
         let mut digest = self.digest;
         let ranking = &mut self.ranking;
-        ranking.gather(&scored, |member, score| digest = digest.wrapping_add(element_digest(member, score)));
+        ranking.gather(&scored, |member, score| {
+            digest = digest.wrapping_add(element_digest(member, score))
+        });
         self.digest = digest;
         Ok(())
     }

@@ -1,7 +1,8 @@
 //! Caches the last reply with the best or the worst members.
 //!
-//! **Problem:** many clients request the top hundred, and each reply reads a hundred members from all over the memory,
-//! although they rarely change. **Idea:** cache the reply together with the range of scores that can change it.
+//! **Problem:** many clients request the top hundred, and each reply reads a hundred members from
+//! all over the memory, although they rarely change. **Idea:** cache the reply together with the
+//! range of scores that can change it.
 //! **Invariant:** a cached reply is equal to a new one.
 
 use quorate_ranking::Score;
@@ -24,7 +25,8 @@ pub(crate) struct RankQuery {
 
 struct CachedReply {
     query: RankQuery,
-    /// The score of the last member; `None` if there were fewer than requested, so that any change may add one.
+    /// The score of the last member; `None` if there were fewer than requested, so that any change
+    /// may add one.
     last: Option<Score>,
     reply: Reply,
 }

@@ -1,6 +1,7 @@
 //! Sorted blocks, each with its own row.
 //!
-//! A block is named by an id that is not higher than any in it, and higher than all in the block before it.
+//! A block is named by an id that is not higher than any in it, and higher than all in the block
+//! before it.
 
 use super::StreamId;
 use crate::value::PutRow;

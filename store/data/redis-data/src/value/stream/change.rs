@@ -62,7 +62,11 @@ mod pairs {
 
     pub fn decode(input: &mut Reader) -> Result<Vec<Bytes>, DecodeError> {
         let pairs = input.list(|input| Ok([input.bytes()?, input.bytes()?]))?;
-        if pairs.is_empty() { Err(DecodeError::Invalid { field: "fields" }) } else { Ok(pairs.concat()) }
+        if pairs.is_empty() {
+            Err(DecodeError::Invalid { field: "fields" })
+        } else {
+            Ok(pairs.concat())
+        }
     }
 }
 

@@ -6,8 +6,8 @@
 //! entry   length of the rest | ms above the first id | number | count of pairs, or 0 | (name | value)* or value*
 //! ```
 //!
-//! The number is that above the first id's if the time is the same. A count of 0 means that the entry has the fields of
-//! the first one. **Invariant:** there is at least one entry.
+//! The number is that above the first id's if the time is the same. A count of 0 means that the
+//! entry has the fields of the first one. **Invariant:** there is at least one entry.
 
 use super::StreamId;
 use super::blocks::Block;
@@ -130,10 +130,18 @@ impl Drained {
 impl Entries {
     /// A block with one entry. `pairs` are names and values in turn.
     pub fn new(id: StreamId, pairs: &[Bytes]) -> Entries {
-        let names: Vec<Bytes> = pairs.iter().step_by(2).map(|name| Bytes::copy_from_slice(name)).collect();
+        let names: Vec<Bytes> =
+            pairs.iter().step_by(2).map(|name| Bytes::copy_from_slice(name)).collect();
         let packed_len_bytes = packed_len::of_shared(names.iter().map(|name| &name[..]));
-        let mut entries =
-            Entries { first: id, last: id, names, bytes: Vec::new(), len: 0, removed: 0, packed_len_bytes };
+        let mut entries = Entries {
+            first: id,
+            last: id,
+            names,
+            bytes: Vec::new(),
+            len: 0,
+            removed: 0,
+            packed_len_bytes,
+        };
         entries.add(id, pairs);
         entries
     }
@@ -141,11 +149,16 @@ impl Entries {
     /// Whether another entry belongs here. Redis would decide the same.
     pub fn has_capacity(&self, pairs: &[Bytes]) -> bool {
         let len_bytes: usize = pairs.iter().map(Bytes::len).sum();
-        self.len + self.removed < ENTRIES_MAX && self.packed_len_bytes + len_bytes < TOGETHER_MAX_BYTES
+        self.len + self.removed < ENTRIES_MAX
+            && self.packed_len_bytes + len_bytes < TOGETHER_MAX_BYTES
     }
 
     pub fn size(&self) -> Size {
-        Size { last: self.last, len_bytes: self.bytes.len(), packed_len_bytes: self.packed_len_bytes }
+        Size {
+            last: self.last,
+            len_bytes: self.bytes.len(),
+            packed_len_bytes: self.packed_len_bytes,
+        }
     }
 
     /// Adds an entry at the end.
@@ -153,7 +166,8 @@ impl Entries {
         let ms = id.ms - self.first.ms;
         let number = if ms == 0 { id.number - self.first.number } else { id.number };
         let shares = pairs.len() == 2 * self.names.len() && pairs.iter().step_by(2).eq(&self.names);
-        let mut entry = Vec::with_capacity(16 + pairs.iter().map(|text| text.len() + 2).sum::<usize>());
+        let mut entry =
+            Vec::with_capacity(16 + pairs.iter().map(|text| text.len() + 2).sum::<usize>());
         entry.put_varint(ms);
         entry.put_varint(number);
         entry.put_varint(if shares { 0 } else { pairs.len() as u64 / 2 });
@@ -179,7 +193,9 @@ impl Entries {
         let mut rest = &self.bytes[..];
         std::iter::from_fn(move || {
             let start = self.bytes.len() - rest.len();
-            let entry = self.parse(take_bytes(&mut rest)?).expect("entries were checked when they were read");
+            let entry = self
+                .parse(take_bytes(&mut rest)?)
+                .expect("entries were checked when they were read");
             Some((start..self.bytes.len() - rest.len(), entry))
         })
     }
@@ -261,7 +277,11 @@ impl Block for Entries {
             len += 1;
         }
         entries.len = len;
-        if len == 0 || len > ENTRIES_MAX || removed > ENTRIES_MAX || packed_len_bytes > PACKED_LEN_MAX_BYTES {
+        if len == 0
+            || len > ENTRIES_MAX
+            || removed > ENTRIES_MAX
+            || packed_len_bytes > PACKED_LEN_MAX_BYTES
+        {
             Err(invalid)
         } else {
             Ok(entries)

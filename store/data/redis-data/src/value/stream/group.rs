@@ -1,5 +1,5 @@
-//! Groups of consumers, which share the entries of a stream: each entry is delivered to one of them, until that one
-//! acknowledges it or another one claims it.
+//! Groups of consumers, which share the entries of a stream: each entry is delivered to one of
+//! them, until that one acknowledges it or another one claims it.
 
 use super::StreamId;
 use super::blocks::RowState;
@@ -57,7 +57,8 @@ fn of_pending(entry: &PendingEntry) -> u64 {
     digest::link(digest::of(&entry.id.to_bytes()), digest::under(delivery, &entry.consumer))
 }
 
-/// Rows and replies repeat the name of a consumer for each of its entries. That counts for a long name.
+/// Rows and replies repeat the name of a consumer for each of its entries. That counts for a long
+/// name.
 fn repeated_bytes(entry: &PendingEntry) -> usize {
     const SHORT_BYTES: usize = 128;
     entry.consumer.len().saturating_sub(SHORT_BYTES)
@@ -69,10 +70,12 @@ pub(super) fn node_bytes<T>() -> usize {
 }
 
 impl StreamGroup {
-    /// About how much memory the group needs. Its map, and the blocks of its pending entries, are not full.
+    /// About how much memory the group needs. Its map, and the blocks of its pending entries, are
+    /// not full.
     pub(super) fn memory_bytes(&self, name: &[u8]) -> usize {
         const CONSUMER_BYTES: usize = 2 * size_of::<(Bytes, StreamConsumer)>() + 16;
-        let consumers_bytes = node_bytes::<StreamConsumer>().max(self.consumers.len() * CONSUMER_BYTES);
+        let consumers_bytes =
+            node_bytes::<StreamConsumer>().max(self.consumers.len() * CONSUMER_BYTES);
         size_of::<StreamGroup>()
             + allocated_bytes(name.len())
             + consumers_bytes
@@ -146,7 +149,8 @@ impl StreamGroup {
         self.row.touch();
         let old = self.consumers.get_mut(name).map(|consumer| {
             self.digest = self.digest.wrapping_sub(of_consumer(name, *consumer));
-            let old = std::mem::replace(consumer, StreamConsumer { seen_ms, active_ms, ..*consumer });
+            let old =
+                std::mem::replace(consumer, StreamConsumer { seen_ms, active_ms, ..*consumer });
             (old.seen_ms, old.active_ms)
         });
         if old.is_none() {
@@ -169,7 +173,8 @@ impl StreamGroup {
     }
 
     fn count(&mut self, entry: &PendingEntry, is_added: bool) {
-        let consumer = self.consumers.get_mut(&entry.consumer).expect("entries belong to consumers");
+        let consumer =
+            self.consumers.get_mut(&entry.consumer).expect("entries belong to consumers");
         let element_digest = of_pending(entry);
         if is_added {
             consumer.pending += 1;
@@ -185,7 +190,8 @@ impl StreamGroup {
     /// Adds or replaces a pending entry of an existing consumer. Returns the old one.
     pub(super) fn set_pending(&mut self, mut entry: PendingEntry) -> Option<PendingEntry> {
         // All entries of a consumer share its name.
-        let name = self.consumers.get_key_value(&entry.consumer).expect("entries belong to consumers").0;
+        let name =
+            self.consumers.get_key_value(&entry.consumer).expect("entries belong to consumers").0;
         entry.consumer = name.clone();
         self.count(&entry, true);
         let old = self.pending.set(entry);
@@ -222,7 +228,10 @@ impl StreamGroup {
             .iter()
             .fold(0, |sum, (name, consumer)| sum.wrapping_add(of_consumer(name, *consumer)));
         for entry in self.pending.iter_from(StreamId::MIN) {
-            self.consumers.get_mut(&entry.consumer).expect("entries belong to consumers").pending += 1;
+            self.consumers
+                .get_mut(&entry.consumer)
+                .expect("entries belong to consumers")
+                .pending += 1;
             self.digest = self.digest.wrapping_add(of_pending(entry));
             self.names_bytes += repeated_bytes(entry);
         }
@@ -242,7 +251,10 @@ impl StreamGroup {
     }
 
     /// Reads what [`StreamGroup::put`] wrote.
-    pub(super) fn read(number: u64, input: &mut Reader) -> Result<(Bytes, StreamGroup), DecodeError> {
+    pub(super) fn read(
+        number: u64,
+        input: &mut Reader,
+    ) -> Result<(Bytes, StreamGroup), DecodeError> {
         let name = Bytes::copy_from_slice(&input.bytes()?);
         let mut group = StreamGroup::new(number, input.read()?);
         let consumers: Vec<(Bytes, Times)> = input.read()?;

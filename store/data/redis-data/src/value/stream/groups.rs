@@ -9,7 +9,8 @@ use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader};
 use std::collections::BTreeMap;
 
-/// The names of rows: one of these letters and the number of the group; for pending entries also the block's first id.
+/// The names of rows: one of these letters and the number of the group; for pending entries also
+/// the block's first id.
 pub(super) const GROUP: u8 = b'g';
 pub(super) const PENDING: u8 = b'p';
 /// A letter and a number.
@@ -123,9 +124,12 @@ impl Groups {
             return self.remove(name).map(Before::Group);
         }
         let before = match change {
-            GroupChange::SetPosition(position) => Some(Before::Position(group.set_position(*position))),
+            GroupChange::SetPosition(position) => {
+                Some(Before::Position(group.set_position(*position)))
+            }
             GroupChange::Deliver { consumer, now_ms, is_active, position, entries } => {
-                let active_ms = is_active.then_some(*now_ms).or_else(|| group.consumer(consumer)?.active_ms);
+                let active_ms =
+                    is_active.then_some(*now_ms).or_else(|| group.consumer(consumer)?.active_ms);
                 Some(Before::Delivered {
                     consumer: consumer.clone(),
                     times: group.see(consumer, (*now_ms, active_ms)),
@@ -139,8 +143,11 @@ impl Groups {
             }
             GroupChange::RemoveConsumer { consumer } => {
                 let theirs = |entry: &&PendingEntry| entry.consumer == *consumer;
-                let ids: Vec<_> =
-                    group.pending_from(StreamId::MIN).filter(theirs).map(|entry| entry.id).collect();
+                let ids: Vec<_> = group
+                    .pending_from(StreamId::MIN)
+                    .filter(theirs)
+                    .map(|entry| entry.id)
+                    .collect();
                 let gone = ids.into_iter().filter_map(|id| group.remove_pending(id)).collect();
                 let times = group.remove_consumer(consumer);
                 times.map(|times| Before::Pending(gone, Some((consumer.clone(), times))))
@@ -249,7 +256,10 @@ impl Groups {
     }
 
     pub fn left(&self) -> usize {
-        self.all.values().map(|group| usize::from(group.row.is_left()) + group.pending.blocks.left()).sum()
+        self.all
+            .values()
+            .map(|group| usize::from(group.row.is_left()) + group.pending.blocks.left())
+            .sum()
     }
 
     pub fn carry(&mut self, capacity: &mut usize) {

@@ -1,7 +1,7 @@
 //! Streams: entries with increasing ids, and what groups of consumers have read.
 //!
-//! A stream can be long and is mostly appended to. So its entries are in [blocks](Entries) of up to a hundred, and each
-//! block has its own row. Unlike other collections, a stream can be empty.
+//! A stream can be long and is mostly appended to. So its entries are in [blocks](Entries) of up to
+//! a hundred, and each block has its own row. Unlike other collections, a stream can be empty.
 
 mod blocks;
 mod change;
@@ -207,7 +207,9 @@ impl Stream {
         let before = last.map(|last| self.entries.at(last).size());
         match last {
             Some(last) => self.entries.at_mut(last).add(id, pairs),
-            None => self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs))),
+            None => {
+                self.entries.insert(self.entries.len(), NameTable::new(id, Entries::new(id, pairs)))
+            }
         }
         let Totals { counters, len, len_bytes, digest } = &mut self.totals;
         counters.last = id;
@@ -221,9 +223,10 @@ impl Stream {
     /// Removes the entries with these ids from the block that can contain the lowest of them.
     fn remove(&mut self, at: usize, ids: &RangeInclusive<StreamId>) -> Option<Removed> {
         let inside = self.entries.at(at).iter().filter(|entry| ids.contains(&entry.id));
-        let (count, len_bytes, digest) = inside.fold((0, 0, 0u64), |(count, len_bytes, digest), entry| {
-            (count + 1, len_bytes + entry.len_bytes(), digest.wrapping_add(entry.digest()))
-        });
+        let (count, len_bytes, digest) =
+            inside.fold((0, 0, 0u64), |(count, len_bytes, digest), entry| {
+                (count + 1, len_bytes + entry.len_bytes(), digest.wrapping_add(entry.digest()))
+            });
         if count == 0 {
             return None;
         }
@@ -256,8 +259,11 @@ impl Stream {
     fn delete(&mut self, ids: &[StreamId]) -> Vec<Removed> {
         let mut all = Vec::new();
         for id in ids {
-            let removed =
-                self.entries.count_up_to(*id).checked_sub(1).and_then(|at| self.remove(at, &(*id..=*id)));
+            let removed = self
+                .entries
+                .count_up_to(*id)
+                .checked_sub(1)
+                .and_then(|at| self.remove(at, &(*id..=*id)));
             if removed.is_some() {
                 let counters = &mut self.totals.counters;
                 counters.last_deleted = counters.last_deleted.max(*id);
@@ -294,7 +300,9 @@ impl Stream {
         };
         let count = match &parts {
             BeforeParts::Longer(removed) if removed.is_empty() => return None,
-            BeforeParts::Longer(removed) => removed.iter().map(|removed| removed.drained.count()).sum(),
+            BeforeParts::Longer(removed) => {
+                removed.iter().map(|removed| removed.drained.count()).sum()
+            }
             BeforeParts::Group(_, groups::Before::Pending(gone, _)) => gone.len(),
             _ => 1,
         };
@@ -307,7 +315,9 @@ impl Stream {
         match parts {
             BeforeParts::Same => {}
             BeforeParts::Shorter(None) => drop(self.entries.remove(self.entries.len() - 1)),
-            BeforeParts::Shorter(Some(size)) => self.entries.at_mut(self.entries.len() - 1).take_back(size),
+            BeforeParts::Shorter(Some(size)) => {
+                self.entries.at_mut(self.entries.len() - 1).take_back(size)
+            }
             BeforeParts::Longer(all) => {
                 for Removed { at, drained, block } in all.into_iter().rev() {
                     block.into_iter().for_each(|block| self.entries.insert(at, block));
@@ -323,17 +333,31 @@ impl Stream {
     pub(crate) fn digest(&self) -> u64 {
         let StreamCounters { last, last_deleted, added } = self.totals.counters;
         let ids = [last, last_deleted].map(StreamId::to_bytes).concat();
-        let parts =
-            digest::link(self.totals.digest, self.groups.digest().wrapping_add(self.producers.digest()));
+        let parts = digest::link(
+            self.totals.digest,
+            self.groups.digest().wrapping_add(self.producers.digest()),
+        );
         digest::link(digest::under(added, &ids), parts)
     }
 
     /// The digest, computed from the whole content. Panics if it differs.
     pub(crate) fn count_digest(&self) -> u64 {
         assert_eq!(self.totals.digest, self.sum(), "the digest is that of the entries");
-        assert_eq!(self.totals.len_bytes, self.count_len_bytes(), "the size is that of the entries");
-        assert_eq!(self.groups.digest(), self.groups.count_digest(), "the digest is that of the groups");
-        assert_eq!(self.producers.digest(), self.producers.count_digest(), "and that of the producers");
+        assert_eq!(
+            self.totals.len_bytes,
+            self.count_len_bytes(),
+            "the size is that of the entries"
+        );
+        assert_eq!(
+            self.groups.digest(),
+            self.groups.count_digest(),
+            "the digest is that of the groups"
+        );
+        assert_eq!(
+            self.producers.digest(),
+            self.producers.count_digest(),
+            "and that of the producers"
+        );
         self.digest()
     }
 
@@ -342,12 +366,16 @@ impl Stream {
     }
 
     fn sum(&self) -> u64 {
-        self.entries.iter().flat_map(Entries::iter).map(|entry| entry.digest()).fold(0, u64::wrapping_add)
+        self.entries
+            .iter()
+            .flat_map(Entries::iter)
+            .map(|entry| entry.digest())
+            .fold(0, u64::wrapping_add)
     }
 }
 
-/// Counts on, up to the highest number that commands and replies have. So `XSETID` and `XCLAIM` can restore any
-/// counter.
+/// Counts on, up to the highest number that commands and replies have. So `XSETID` and `XCLAIM` can
+/// restore any counter.
 pub(crate) fn counted_on(count: u64, more: u64) -> u64 {
     count.saturating_add(more).min(i64::MAX.unsigned_abs())
 }

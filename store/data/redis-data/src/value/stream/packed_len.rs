@@ -1,7 +1,8 @@
 //! The size that an entry would have in Redis.
 //!
-//! Redis keeps up to 4096 bytes of entries together, and `MAXLEN ~` removes only whole groups of them. Which entries
-//! are together depends on their length in Redis' memory, so it is computed here.
+//! Redis keeps up to 4096 bytes of entries together, and `MAXLEN ~` removes only whole groups of
+//! them. Which entries are together depends on their length in Redis' memory, so it is computed
+//! here.
 
 use quorate_resp::parse_integer;
 
@@ -10,10 +11,12 @@ pub(super) const TOGETHER_MAX_BYTES: usize = 4096;
 /// The length of a list without elements.
 const EMPTY_LEN_BYTES: usize = 7;
 
-/// The length of an element including its trailing length field, which needs one more byte from each of these lengths
-/// on.
+/// The length of an element including its trailing length field, which needs one more byte from
+/// each of these lengths on.
 fn with_length(len_bytes: usize) -> usize {
-    len_bytes + 1 + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|more| len_bytes >= **more).count()
+    len_bytes
+        + 1
+        + [128, 16_383, 2_097_151, 268_435_455].iter().filter(|more| len_bytes >= **more).count()
 }
 
 fn of_integer(value: i64) -> usize {
@@ -48,15 +51,23 @@ pub(super) fn of_shared<'a>(names: impl ExactSizeIterator<Item = &'a [u8]>) -> u
     EMPTY_LEN_BYTES + numbers + names.map(of_text).sum::<usize>()
 }
 
-/// The length of an entry whose id exceeds that of the first one by these deltas. `pairs` are names and values,
-/// `shares` whether the names are not stored again.
-pub(super) fn of_entry(ms_delta: u64, number_delta: u64, pairs: &[impl AsRef<[u8]>], shares: bool) -> usize {
+/// The length of an entry whose id exceeds that of the first one by these deltas. `pairs` are names
+/// and values, `shares` whether the names are not stored again.
+pub(super) fn of_entry(
+    ms_delta: u64,
+    number_delta: u64,
+    pairs: &[impl AsRef<[u8]>],
+    shares: bool,
+) -> usize {
     let count = (pairs.len() / 2) as i64;
     let texts = |skip, step| -> usize {
         pairs.iter().skip(skip).step_by(step).map(|text| of_text(text.as_ref())).sum()
     };
-    let (content, elements) =
-        if shares { (texts(1, 2), count + 3) } else { (of_integer(count) + texts(0, 1), 2 * count + 4) };
+    let (content, elements) = if shares {
+        (texts(1, 2), count + 3)
+    } else {
+        (of_integer(count) + texts(0, 1), 2 * count + 4)
+    };
     let id = of_integer(ms_delta as i64) + of_integer(number_delta as i64);
     of_integer(0) + id + content + of_integer(elements)
 }

@@ -41,7 +41,8 @@ impl Block for PendingBlock {
         out.put_varint(consumers.len() as u64);
         consumers.iter().for_each(|name| out.put_bytes(name));
         for entry in &self.0 {
-            let number = consumers.binary_search(&&entry.consumer).expect("all consumers are listed");
+            let number =
+                consumers.binary_search(&&entry.consumer).expect("all consumers are listed");
             (entry.id, number).encode(out);
             (entry.delivered_ms, entry.deliveries).encode(out);
         }
@@ -52,7 +53,8 @@ impl Block for PendingBlock {
         let mut all: Vec<PendingEntry> = Vec::new();
         while input.remaining() > 0 {
             let id = input.read()?;
-            let consumer = usize::try_from(input.varint()?).ok().and_then(|number| consumers.get(number));
+            let consumer =
+                usize::try_from(input.varint()?).ok().and_then(|number| consumers.get(number));
             let consumer = consumer.ok_or(DecodeError::Invalid { field: "consumer" })?.clone();
             if id < first || all.last().is_some_and(|last| last.id >= id) {
                 return Err(DecodeError::Invalid { field: "pending entry" });
@@ -112,7 +114,10 @@ impl PendingEntries {
         };
         self.len += 1;
         let is_full = self.blocks.len() == 0 || self.blocks.at(at).0.len() >= BLOCK_LEN_MAX;
-        if is_full && at + 1 >= self.blocks.len() && (self.blocks.len() == 0 || position == BLOCK_LEN_MAX) {
+        if is_full
+            && at + 1 >= self.blocks.len()
+            && (self.blocks.len() == 0 || position == BLOCK_LEN_MAX)
+        {
             self.blocks.insert(self.blocks.len(), NameTable::new(id, PendingBlock(vec![entry])));
             return None;
         }

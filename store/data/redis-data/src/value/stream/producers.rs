@@ -1,7 +1,7 @@
 //! The messages that producers have added recently, so that `XADD IDMP` recognizes a repetition.
 //!
-//! Each producer has a row with its last messages. A new message removes a few producers that have been silent for
-//! longer than a message is remembered.
+//! Each producer has a row with its last messages. A new message removes a few producers that have
+//! been silent for longer than a message is remembered.
 
 use super::StreamId;
 use super::blocks::RowState;
@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The name of a row is this letter and the producer's name.
 pub(super) const PRODUCER: u8 = b'm';
-/// How long a message is remembered, and how many of each producer. These are the defaults of Redis.
+/// How long a message is remembered, and how many of each producer. These are the defaults of
+/// Redis.
 const REMEMBERED_MS: i64 = 100_000;
 const RECEIPTS_MAX: usize = 100;
 /// How many silent producers one message removes.
@@ -85,10 +86,9 @@ impl Producers {
 
     /// The digest, computed from all receipts.
     pub fn count_digest(&self) -> u64 {
-        let all = self
-            .all
-            .iter()
-            .flat_map(|(name, producer)| producer.receipts.iter().map(|receipt| receipt.digest(name)));
+        let all = self.all.iter().flat_map(|(name, producer)| {
+            producer.receipts.iter().map(|receipt| receipt.digest(name))
+        });
         all.fold(0, u64::wrapping_add)
     }
 
@@ -98,15 +98,15 @@ impl Producers {
 
     /// The entry that a message has become, if it is remembered.
     pub fn find(&self, producer: &[u8], message: &[u8], now_ms: i64) -> Option<StreamId> {
-        let receipt = self.all.get(producer)?.receipts.iter().rfind(|receipt| receipt.message == message)?;
+        let receipt =
+            self.all.get(producer)?.receipts.iter().rfind(|receipt| receipt.message == message)?;
         is_recent(receipt.at_ms, now_ms).then_some(receipt.id)
     }
 
     pub fn recent(&self, now_ms: i64) -> impl Iterator<Item = (&Bytes, &Receipt)> {
-        let all = self
-            .all
-            .iter()
-            .flat_map(|(name, producer)| producer.receipts.iter().map(move |receipt| (name, receipt)));
+        let all = self.all.iter().flat_map(|(name, producer)| {
+            producer.receipts.iter().map(move |receipt| (name, receipt))
+        });
         all.filter(move |(_, receipt)| is_recent(receipt.at_ms, now_ms))
     }
 
@@ -150,19 +150,25 @@ impl Producers {
     pub fn remember(&mut self, name: &[u8], receipt: &Receipt) -> Before {
         let mut removed = Vec::new();
         while removed.len() < REMOVED_MAX
-            && let Some((_, silent)) = self.by_time.first().filter(|(at, _)| !is_recent(*at, receipt.at_ms))
+            && let Some((_, silent)) =
+                self.by_time.first().filter(|(at, _)| !is_recent(*at, receipt.at_ms))
         {
-            let (silent, producer) = self.take(&silent.clone()).expect("each time is that of a producer");
+            let (silent, producer) =
+                self.take(&silent.clone()).expect("each time is that of a producer");
             producer.receipts.iter().for_each(|old| self.count(&silent, old, false));
             self.gone.extend(producer.row.is_stored().then(|| silent.clone()));
             removed.push((silent, producer));
         }
-        let new = || (Bytes::copy_from_slice(name), Producer { receipts: Vec::new(), row: RowState::NEW });
+        let new = || {
+            (Bytes::copy_from_slice(name), Producer { receipts: Vec::new(), row: RowState::NEW })
+        };
         let (name, mut producer) = self.take(name).unwrap_or_else(new);
         let oldest = (producer.receipts.len() >= RECEIPTS_MAX).then(|| producer.receipts.remove(0));
         oldest.iter().for_each(|oldest| self.count(&name, oldest, false));
         self.count(&name, receipt, true);
-        producer.receipts.push(Receipt { message: Bytes::copy_from_slice(&receipt.message), ..*receipt });
+        producer
+            .receipts
+            .push(Receipt { message: Bytes::copy_from_slice(&receipt.message), ..*receipt });
         self.put(name.clone(), producer);
         Before { producer: name, oldest, removed }
     }
@@ -209,7 +215,9 @@ impl Producers {
     pub fn save(&mut self, row: &mut PutRow<'_>) {
         let row_name = |name: &[u8]| [&[PRODUCER], name].concat();
         self.gone.drain(..).for_each(|name| row(&row_name(&name), None));
-        for (name, producer) in self.all.iter_mut().filter(|(_, producer)| producer.row.is_changed()) {
+        for (name, producer) in
+            self.all.iter_mut().filter(|(_, producer)| producer.row.is_changed())
+        {
             row(&row_name(name), Some(&producer.receipts.encoded()));
             producer.row.save();
         }
@@ -248,8 +256,10 @@ mod tests {
     fn old_messages_and_silent_producers_are_forgotten() {
         let mut producers = Producers::default();
         producers.remember(b"slow", &receipt(0, 0));
-        (0..=RECEIPTS_MAX as u64).for_each(|number| drop(producers.remember(b"fast", &receipt(number, 5))));
-        let found = |name: &[u8], message: &[u8], now_ms| producers.find(name, message, now_ms).is_some();
+        (0..=RECEIPTS_MAX as u64)
+            .for_each(|number| drop(producers.remember(b"fast", &receipt(number, 5))));
+        let found =
+            |name: &[u8], message: &[u8], now_ms| producers.find(name, message, now_ms).is_some();
         assert!(!found(b"fast", b"0", 5) && found(b"fast", b"1", 5));
         assert!(found(b"slow", b"0", REMEMBERED_MS - 1) && !found(b"slow", b"0", REMEMBERED_MS));
         let sums = (producers.digest(), producers.memory_bytes());

@@ -1,7 +1,8 @@
 //! How many entries a group has read, and how many are left.
 //!
-//! A stream counts all entries that were ever added, but not their positions. So the number of entries before an id is
-//! known only where none was deleted on its own. The results are the same as in Redis.
+//! A stream counts all entries that were ever added, but not their positions. So the number of
+//! entries before an id is known only where none was deleted on its own. The results are the same
+//! as in Redis.
 
 use super::{GroupPosition, Stream, StreamCounters, StreamId};
 
@@ -12,7 +13,8 @@ impl Stream {
         !self.is_empty() && deleted != StreamId::MIN && start <= deleted
     }
 
-    /// How many entries were added up to `id`, if this is known. `first` is the id of the first entry.
+    /// How many entries were added up to `id`, if this is known. `first` is the id of the first
+    /// entry.
     fn count_up_to(&self, first: StreamId, id: StreamId) -> Option<u64> {
         let counters = self.counters();
         let len = self.len() as u64;

@@ -22,11 +22,15 @@ pub(crate) struct Trim {
 impl Stream {
     /// The number of entries in the blocks that end with this id at the latest.
     pub(crate) fn len_of_blocks_upto(&self, upto: StreamId) -> usize {
-        self.entries.iter().take_while(|block| block.last <= upto).map(|block| block.len as usize).sum()
+        self.entries
+            .iter()
+            .take_while(|block| block.last <= upto)
+            .map(|block| block.len as usize)
+            .sum()
     }
 
-    /// The last entry to remove; `None` if all entries stay. The result is the same as in Redis, where entries are in
-    /// the same blocks.
+    /// The last entry to remove; `None` if all entries stay. The result is the same as in Redis,
+    /// where entries are in the same blocks.
     pub(crate) fn trim_end(&self, trim: &Trim) -> Option<StreamId> {
         let mut left = self.len() as u64;
         let mut removed = 0;
@@ -61,8 +65,9 @@ impl Stream {
         upto
     }
 
-    /// The entries up to `end` that trimming removes, if it must ask `may_remove` for each. As in Redis, `~` only
-    /// limits their number then, and trimming ends with the block in which it would end if all could be removed.
+    /// The entries up to `end` that trimming removes, if it must ask `may_remove` for each. As in
+    /// Redis, `~` only limits their number then, and trimming ends with the block in which it would
+    /// end if all could be removed.
     pub(crate) fn trimmed<E>(
         &self,
         trim: &Trim,

@@ -80,7 +80,11 @@ impl HeldLock {
         path: &Path,
     ) -> Option<Self> {
         let is_free = state.locks.insert(path.to_path_buf());
-        is_free.then(|| HeldLock { disk: Arc::clone(disk), path: path.to_path_buf(), boot: state.boot })
+        is_free.then(|| HeldLock {
+            disk: Arc::clone(disk),
+            path: path.to_path_buf(),
+            boot: state.boot,
+        })
     }
 }
 

@@ -1,11 +1,13 @@
 //! A disk in memory that fails in the ways that real disks do.
 //!
-//! Each file has the content that programs see and the durable content. A write changes the first, and remembers every
-//! version of each 512-byte sector that it changed; [`DiskFile::sync`] makes the newest versions durable. After a power
-//! failure, each unsynced sector has the durable content or any later version, and some prefix of the unsynced changes
-//! of names took effect: so writes are lost, kept, torn and reordered. The seed determines what survives.
+//! Each file has the content that programs see and the durable content. A write changes the first,
+//! and remembers every version of each 512-byte sector that it changed; [`DiskFile::sync`] makes
+//! the newest versions durable. After a power failure, each unsynced sector has the durable content
+//! or any later version, and some prefix of the unsynced changes of names took effect: so writes
+//! are lost, kept, torn and reordered. The seed determines what survives.
 //!
-//! Sectors are assumed to be atomic. Names are assumed to change in order, as on a journaling file system.
+//! Sectors are assumed to be atomic. Names are assumed to change in order, as on a journaling file
+//! system.
 
 mod handle;
 #[cfg(test)]
@@ -40,15 +42,15 @@ impl FaultyDisk {
         FaultyDisk { state: Arc::new(Mutex::new(FaultyDiskState::new(seed))) }
     }
 
-    /// The number of operations that changed the disk or tried to: create, write, sync, rename, remove, sync of a
-    /// directory. The first is number 1.
+    /// The number of operations that changed the disk or tried to: create, write, sync, rename,
+    /// remove, sync of a directory. The first is number 1.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.state().operations
     }
 
-    /// The power fails during operation number `operation`: the operation fails but may have taken effect, and
-    /// everything after it fails until [`FaultyDisk::power_cycle`].
+    /// The power fails during operation number `operation`: the operation fails but may have taken
+    /// effect, and everything after it fails until [`FaultyDisk::power_cycle`].
     pub fn crash_at(&self, operation: u64) {
         self.state().planned.crash_at = Some(operation);
     }
@@ -59,8 +61,8 @@ impl FaultyDisk {
         self.state().without_power
     }
 
-    /// The first file sync from operation number `operation` on fails. Whether the data reached the disk is unknown,
-    /// and later syncs do not try again.
+    /// The first file sync from operation number `operation` on fails. Whether the data reached the
+    /// disk is unknown, and later syncs do not try again.
     pub fn fail_sync_at(&self, operation: u64) {
         self.state().planned.fail_sync_at = Some(operation);
     }
@@ -90,14 +92,14 @@ impl FaultyDisk {
         self.state().capacity_bytes = capacity;
     }
 
-    /// Cuts the power and boots again: `survivors` determines which unsynced data survives. Open files become invalid,
-    /// locks are released, and planned faults are canceled.
+    /// Cuts the power and boots again: `survivors` determines which unsynced data survives. Open
+    /// files become invalid, locks are released, and planned faults are canceled.
     pub fn power_cycle(&self, survivors: Survivors) {
         self.state().power_cycle(survivors);
     }
 
-    /// Kills all processes without a loss of power: open files become invalid, locks are released, planned faults are
-    /// canceled, and no data is lost.
+    /// Kills all processes without a loss of power: open files become invalid, locks are released,
+    /// planned faults are canceled, and no data is lost.
     pub fn kill_processes(&self) {
         self.state().boot_again();
     }
@@ -110,8 +112,9 @@ impl FaultyDisk {
         self.with_file(path, |file| file.flip_bit(offset, bit));
     }
 
-    /// Makes the sector with this byte unreadable. Once the whole sector is written, it can be read again, unless a
-    /// power failure loses this write. Writing only a part of it would have to read it first, and fails.
+    /// Makes the sector with this byte unreadable. Once the whole sector is written, it can be read
+    /// again, unless a power failure loses this write. Writing only a part of it would have to read
+    /// it first, and fails.
     ///
     /// # Panics
     /// If there is no such file or byte.
@@ -153,7 +156,8 @@ impl FaultyDisk {
         copy
     }
 
-    /// Removes all files and directories under `dir`, durably, but not `dir` itself. Open files remain usable.
+    /// Removes all files and directories under `dir`, durably, but not `dir` itself. Open files
+    /// remain usable.
     pub fn wipe(&self, dir: &Path) {
         self.state().wipe(dir);
     }
@@ -206,7 +210,11 @@ impl Disk for FaultyDisk {
             return Err(not_found(path));
         }
         let id = state.new_file(SectorFile::default());
-        state.change_name("create", path, NameChange::Link { path: path.to_path_buf(), file: id })?;
+        state.change_name(
+            "create",
+            path,
+            NameChange::Link { path: path.to_path_buf(), file: id },
+        )?;
         Ok(Box::new(Handle::open(&self.state, &mut state, id, path)))
     }
 

@@ -1,7 +1,7 @@
 //! The names on a faulty disk, as programs see them, and the durable ones.
 //!
-//! Changes of names take effect in order, as on a journaling file system: after a power failure, a prefix of those
-//! without a sync of their directory has taken effect.
+//! Changes of names take effect in order, as on a journaling file system: after a power failure, a
+//! prefix of those without a sync of their directory has taken effect.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,9 @@
-//! One file of the faulty disk: what programs see, what is durable, and every version of a sector in between.
+//! One file of the faulty disk: what programs see, what is durable, and every version of a sector
+//! in between.
 //!
-//! A log writes little and syncs often, so syncs must be cheap: the file is stored as programs see it, together with
-//! the content that unsynced writes have replaced. A sync discards the replaced content; a power failure restores some
-//! of it.
+//! A log writes little and syncs often, so syncs must be cheap: the file is stored as programs see
+//! it, together with the content that unsynced writes have replaced. A sync discards the replaced
+//! content; a power failure restores some of it.
 
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,16 +29,16 @@ struct Unsynced {
     first_sector: usize,
     /// The sector after the last one.
     end_sector: usize,
-    /// Where the earlier content of these sectors starts in `replaced`. It ends where the file ended then, followed by
-    /// zeros.
+    /// Where the earlier content of these sectors starts in `replaced`. It ends where the file
+    /// ended then, followed by zeros.
     replaced_from: usize,
     replaced_to: usize,
 }
 
 /// A sector whose sync failed.
 struct FailedSector {
-    /// The content at its last successful sync, then after each later write up to the failed sync, except for the last
-    /// one.
+    /// The content at its last successful sync, then after each later write up to the failed sync,
+    /// except for the last one.
     versions: Vec<Sector>,
     /// The kernel considers it clean: later syncs do not write it unless it is written again.
     forgotten: bool,
@@ -51,8 +52,8 @@ pub(super) struct SectorFile {
     unsynced: Vec<Unsynced>,
     replaced: Vec<u8>,
     stuck: BTreeMap<usize, FailedSector>,
-    /// Sectors that the disk cannot read. After a write, they are read from memory, and they are repaired once the
-    /// write is durable.
+    /// Sectors that the disk cannot read. After a write, they are read from memory, and they are
+    /// repaired once the write is durable.
     broken: BTreeSet<usize>,
 }
 
@@ -68,7 +69,11 @@ fn sector_at(content: &[u8], from: usize) -> Sector {
 impl SectorFile {
     /// A durable file with this content.
     pub(super) fn installed(content: &[u8]) -> Self {
-        SectorFile { visible: content.to_vec(), durable_len: content.len(), ..SectorFile::default() }
+        SectorFile {
+            visible: content.to_vec(),
+            durable_len: content.len(),
+            ..SectorFile::default()
+        }
     }
 
     /// The content that programs see, even where the disk cannot read it.
@@ -83,15 +88,22 @@ impl SectorFile {
     /// Whether all of these bytes can be read.
     pub(super) fn is_readable(&self, from: usize, to: usize) -> bool {
         from >= to
-            || !self.broken.range(from / SECTOR_BYTES..=(to - 1) / SECTOR_BYTES).any(|s| !self.is_dirty(*s))
+            || !self
+                .broken
+                .range(from / SECTOR_BYTES..=(to - 1) / SECTOR_BYTES)
+                .any(|s| !self.is_dirty(*s))
     }
 
     fn is_dirty(&self, sector: usize) -> bool {
         self.stuck.contains_key(&sector)
-            || self.unsynced.iter().any(|write| (write.first_sector..write.end_sector).contains(&sector))
+            || self
+                .unsynced
+                .iter()
+                .any(|write| (write.first_sector..write.end_sector).contains(&sector))
     }
 
-    /// Whether a write of these bytes replaces only a part of an unreadable sector, and so would have to read it first.
+    /// Whether a write of these bytes replaces only a part of an unreadable sector, and so would
+    /// have to read it first.
     pub(super) fn must_read_broken(&self, offset: usize, end: usize) -> bool {
         !self.broken.is_empty() && offset < end && {
             let first = offset / SECTOR_BYTES;
@@ -140,15 +152,18 @@ impl SectorFile {
         self.durable_len = self.visible.len();
         if !self.broken.is_empty() {
             let broken = std::mem::take(&mut self.broken);
-            let forgotten = |sector: usize| self.stuck.get(&sector).is_some_and(|stuck| stuck.forgotten);
-            self.broken = broken.into_iter().filter(|s| !self.is_dirty(*s) || forgotten(*s)).collect();
+            let forgotten =
+                |sector: usize| self.stuck.get(&sector).is_some_and(|stuck| stuck.forgotten);
+            self.broken =
+                broken.into_iter().filter(|s| !self.is_dirty(*s) || forgotten(*s)).collect();
         }
         self.stuck.retain(|_, stuck| stuck.forgotten);
         self.unsynced.clear();
         self.replaced.clear();
     }
 
-    /// For each sector that is not durable: its content on the disk, then after each write, except for the last one.
+    /// For each sector that is not durable: its content on the disk, then after each write, except
+    /// for the last one.
     fn take_versions(&mut self) -> BTreeMap<usize, Vec<Sector>> {
         let stuck = std::mem::take(&mut self.stuck).into_iter();
         let mut versions: BTreeMap<usize, Vec<Sector>> =
@@ -156,7 +171,10 @@ impl SectorFile {
         for write in self.unsynced.drain(..) {
             let replaced = &self.replaced[write.replaced_from..write.replaced_to];
             for (position, sector) in (write.first_sector..write.end_sector).enumerate() {
-                versions.entry(sector).or_default().push(sector_at(replaced, position * SECTOR_BYTES));
+                versions
+                    .entry(sector)
+                    .or_default()
+                    .push(sector_at(replaced, position * SECTOR_BYTES));
             }
         }
         self.replaced.clear();
@@ -205,10 +223,13 @@ impl SectorFile {
         let sector = offset / SECTOR_BYTES;
         let byte = offset % SECTOR_BYTES;
         self.visible[offset] ^= 1 << bit;
-        for version in self.stuck.get_mut(&sector).into_iter().flat_map(|stuck| &mut stuck.versions) {
+        for version in self.stuck.get_mut(&sector).into_iter().flat_map(|stuck| &mut stuck.versions)
+        {
             version[byte] ^= 1 << bit;
         }
-        for write in self.unsynced.iter().filter(|w| (w.first_sector..w.end_sector).contains(&sector)) {
+        for write in
+            self.unsynced.iter().filter(|w| (w.first_sector..w.end_sector).contains(&sector))
+        {
             let at = write.replaced_from + (sector - write.first_sector) * SECTOR_BYTES + byte;
             if at < write.replaced_to {
                 self.replaced[at] ^= 1 << bit;
@@ -221,7 +242,11 @@ impl SectorFile {
     /// # Panics
     /// If there is no such byte.
     pub(super) fn break_sector(&mut self, offset: usize) {
-        assert!(offset < self.visible.len(), "byte {offset} of a file of {} bytes", self.visible.len());
+        assert!(
+            offset < self.visible.len(),
+            "byte {offset} of a file of {} bytes",
+            self.visible.len()
+        );
         self.broken.insert(offset / SECTOR_BYTES);
     }
 }

@@ -8,7 +8,8 @@ use std::path::Path;
 const DIR: &str = "/d";
 const FILE: &str = "/d/f";
 
-/// A disk with one durable file of two sectors of `a`, and its first sector overwritten with `b`, then `c`, unsynced.
+/// A disk with one durable file of two sectors of `a`, and its first sector overwritten with `b`,
+/// then `c`, unsynced.
 fn half_written(seed: u64) -> FaultyDisk {
     let disk = FaultyDisk::new(seed);
     disk.create_dir(Path::new(DIR)).expect("power is on");
@@ -34,9 +35,14 @@ fn unsynced_sectors_end_as_any_of_their_versions() {
         let disk = half_written(seed);
         disk.power_cycle(Survivors::Random);
         let survived = content(&disk);
-        assert!(survived[..SECTOR_BYTES].iter().all(|byte| *byte == survived[0]), "a sector is atomic");
+        assert!(
+            survived[..SECTOR_BYTES].iter().all(|byte| *byte == survived[0]),
+            "a sector is atomic"
+        );
         assert_eq!(survived[SECTOR_BYTES], b'a');
-        seen.iter_mut().filter(|(version, _)| *version == survived[0]).for_each(|(_, met)| *met = true);
+        seen.iter_mut()
+            .filter(|(version, _)| *version == survived[0])
+            .for_each(|(_, met)| *met = true);
     }
     assert_coverage!(seen.iter().all(|(_, met)| *met), "{seen:?}");
     let disk = half_written(1);

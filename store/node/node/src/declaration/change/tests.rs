@@ -10,8 +10,9 @@ struct Cluster(ClusterMetadata);
 
 impl Cluster {
     fn new() -> Cluster {
-        let members =
-            [1, 2].map(|id| Member::new(NodeId(id), &format!("n{id}"), &format!("h{id}:1"))).to_vec();
+        let members = [1, 2]
+            .map(|id| Member::new(NodeId(id), &format!("n{id}"), &format!("h{id}:1")))
+            .to_vec();
         let file = Declarations::default().with_redis().unwrap();
         let (keyspaces, _) = Declarations::default().seed(&file, NodeId(1));
         Cluster(
@@ -40,7 +41,11 @@ impl Cluster {
         let entries = step.plan(&self.0).unwrap();
         let id = entries[0].0;
         let keyspaces = entries.into_iter().collect();
-        let change = CatalogChange { version: self.0.catalog.version, keyspaces, ..CatalogChange::default() };
+        let change = CatalogChange {
+            version: self.0.catalog.version,
+            keyspaces,
+            ..CatalogChange::default()
+        };
         self.0 = self.0.apply(&change.into()).unwrap();
         id
     }
@@ -65,7 +70,8 @@ impl Cluster {
 }
 
 fn redis(name: &str, level: &str, more: &str) -> Keyspace {
-    toml::from_str(&format!("name = {name:?}\nlevel = {level:?}\ndata = \"redis\"\n{more}")).unwrap()
+    toml::from_str(&format!("name = {name:?}\nlevel = {level:?}\ndata = \"redis\"\n{more}"))
+        .unwrap()
 }
 
 fn create(keyspace: Keyspace) -> Change {
@@ -88,7 +94,8 @@ fn a_database_number_is_reserved_before_it_changes_hands() {
     cluster.step(&JobStep::Publish { hidden: id, keyspace: keyspace.clone() });
     assert_eq!(cluster.selected(2), Some(("carts".to_owned(), id)));
     assert_eq!(cluster.change(&carts()), Ok(id), "a request can be repeated");
-    cluster.refuses(&create(redis("carts", "eventual", "select = 2")), "exists with other settings");
+    cluster
+        .refuses(&create(redis("carts", "eventual", "select = 2")), "exists with other settings");
     cluster.refuses(&create(redis("other", "causal", "select = 2")), "same `select` number");
     cluster.refuses(&create(redis("other", "causal", "reads = 2")), "only for eventual");
     cluster.refuses(&Change::Purge { id }, "someone else");
@@ -119,7 +126,8 @@ fn only_a_stronger_guarantee_waits_for_all_members() {
     let mut check = |level, more, expect: &[&str]| {
         cluster.confirm(2);
         for _ in 0..2 {
-            let id = cluster.change(&Change::Alter { keyspace: redis("redis", level, more) }).unwrap();
+            let id =
+                cluster.change(&Change::Alter { keyspace: redis("redis", level, more) }).unwrap();
             assert_eq!(awaited_members(&cluster.0, id), expect, "{level} {more}");
         }
     };
@@ -130,8 +138,13 @@ fn only_a_stronger_guarantee_waits_for_all_members() {
     check("linearizable", "maxmemory = 5\neviction = \"allkeys-lru\"", &["n2"]);
     check("linearizable", "maxmemory = 5", &["n2"]);
     check("linearizable", "leader_region = \"eu\"", &[]);
-    for (level, more, setting) in [("causal", "", "level"), ("linearizable", "shards = 2", "shards")] {
-        cluster.refuses(&Change::Alter { keyspace: redis("redis", level, more) }, &format!("`{setting}`"));
+    for (level, more, setting) in
+        [("causal", "", "level"), ("linearizable", "shards = 2", "shards")]
+    {
+        cluster.refuses(
+            &Change::Alter { keyspace: redis("redis", level, more) },
+            &format!("`{setting}`"),
+        );
     }
 }
 

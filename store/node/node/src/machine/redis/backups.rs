@@ -1,8 +1,9 @@
-//! Keeps the rows of a shard as they were at the barrier of a backup, and sends them to the node that writes the
-//! backup.
+//! Keeps the rows of a shard as they were at the barrier of a backup, and sends them to the node
+//! that writes the backup.
 //!
-//! Kept rows take space on disk, because the tables cannot drop what has changed since. So the end of a backup is in
-//! the log, too. If its node dies before that, the rows are dropped after an hour.
+//! Kept rows take space on disk, because the tables cannot drop what has changed since. So the end
+//! of a backup is in the log, too. If its node dies before that, the rows are dropped after an
+//! hour.
 
 use crate::coverage_points;
 use crate::input::{ChunkRequest, SnapshotChunk};
@@ -60,9 +61,15 @@ impl Backups {
         self.barriers.retain(|barrier| barrier.until > now);
     }
 
-    /// The response, if the request reads at a barrier that is kept here. Otherwise, it is left to the leader.
-    pub fn read(&mut self, request: &ShardRequest) -> Option<Result<RedisResponse, RequestFailure>> {
-        let &ShardRequest::Barrier(BarrierRequest::Read { barrier: index, reader, chunk }) = request else {
+    /// The response, if the request reads at a barrier that is kept here. Otherwise, it is left to
+    /// the leader.
+    pub fn read(
+        &mut self,
+        request: &ShardRequest,
+    ) -> Option<Result<RedisResponse, RequestFailure>> {
+        let &ShardRequest::Barrier(BarrierRequest::Read { barrier: index, reader, chunk }) =
+            request
+        else {
             return None;
         };
         let barrier = self.barriers.iter_mut().find(|barrier| barrier.state.at.index == index)?;
@@ -73,7 +80,9 @@ impl Backups {
         }
         let members = barrier.state.at.configuration.clone();
         let request = ChunkRequest { to: NodeId(reader), index: None, sequence: chunk, members };
-        let Ok(Some(SnapshotChunk { data, last, .. })) = barrier.reader.read(&barrier.state, &request) else {
+        let Ok(Some(SnapshotChunk { data, last, .. })) =
+            barrier.reader.read(&barrier.state, &request)
+        else {
             return Some(Err(RequestFailure::Loading));
         };
         Some(Ok(RedisResponse::new(ShardResponse::Rows { rows: data, is_last: last }, index)))
@@ -104,7 +113,11 @@ mod tests {
         };
         for number in 1..=BARRIERS_MAX as u64 + 1 {
             let at = SnapshotMeta { index: LogIndex(10 * number), ..SnapshotMeta::default() };
-            backups.keep(Time(number), number, StoredState { at, rows: MemoryTables::new().snapshot() });
+            backups.keep(
+                Time(number),
+                number,
+                StoredState { at, rows: MemoryTables::new().snapshot() },
+            );
         }
         assert_eq!(kept(&mut backups), [20, 30, 40, 50]);
         (0..2).for_each(|_| backups.end(4));

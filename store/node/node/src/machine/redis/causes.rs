@@ -1,12 +1,15 @@
-//! Records which entries of other shards a shard's data depends on, so that a restore can stop all shards consistently.
+//! Records which entries of other shards a shard's data depends on, so that a restore can stop all
+//! shards consistently.
 //!
-//! **Problem:** a restore stops the log of each shard at a time. Clocks differ, so it could include the decision of a
-//! transaction without its prepared part.
+//! **Problem:** a restore stops the log of each shard at a time. Clocks differ, so it could include
+//! the decision of a transaction without its prepared part.
 //!
-//! **Idea:** a vector clock. The messages of two-phase commit carry the sender's log index, and the receiver writes it
-//! into its next entry (Mattern, "Virtual time and global states of distributed systems", 1989).
+//! **Idea:** a vector clock. The messages of two-phase commit carry the sender's log index, and the
+//! receiver writes it into its next entry (Mattern, "Virtual time and global states of distributed
+//! systems", 1989).
 //!
-//! **Invariant:** the entry with a step of a transaction, or an earlier entry, names the previous step as a cause.
+//! **Invariant:** the entry with a step of a transaction, or an earlier entry, names the previous
+//! step as a cause.
 
 use quorate_types::{LogIndex, layout};
 use std::collections::BTreeMap;
@@ -34,7 +37,8 @@ pub(super) struct CauseTracker {
     pub logged: Causes,
     /// Newer ones. Each entry contains them until one is applied, because entries can get lost.
     pub heard: Causes,
-    /// The index for messages to other shards: the last applied entry that survives any power failure.
+    /// The index for messages to other shards: the last applied entry that survives any power
+    /// failure.
     pub synced: LogIndex,
 }
 
@@ -52,7 +56,9 @@ impl CauseTracker {
     pub fn on_entry(&mut self, causes: &Causes) {
         if !causes.0.is_empty() {
             self.logged.merge(causes);
-            self.heard.0.retain(|shard, index| causes.0.get(shard).is_none_or(|logged| logged < index));
+            self.heard
+                .0
+                .retain(|shard, index| causes.0.get(shard).is_none_or(|logged| logged < index));
         }
     }
 }

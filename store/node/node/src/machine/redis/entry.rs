@@ -6,10 +6,11 @@
 //! └──────┴──────────────────────────────────────┴───────────────┴──────────────────────────────┴───────┴─────────┘
 //! ```
 //!
-//! Effects were computed on data that contained the effects of all earlier entries. So an entry is valid only if it
-//! follows the last valid one: it has the next number of the same epoch, or it is the first one of a later epoch. When
-//! a leader learns that one of its entries was not appended to the log, it begins a new epoch. Entries that it had
-//! proposed after the lost one may be in the log, and are void on every replica.
+//! Effects were computed on data that contained the effects of all earlier entries. So an entry is
+//! valid only if it follows the last valid one: it has the next number of the same epoch, or it is
+//! the first one of a later epoch. When a leader learns that one of its entries was not appended to
+//! the log, it begins a new epoch. Entries that it had proposed after the lost one may be in the
+//! log, and are void on every replica.
 
 use super::causes::Causes;
 use quorate_redis_data::{Effect, EncodedEffects, UnixMs, decode_effects};
@@ -23,8 +24,8 @@ const HEAD_LEN_BYTES: usize = 32;
 /// The approximate size of an effect. A wrong guess costs an allocation.
 const EFFECT_LEN_BYTES: usize = 48;
 
-/// The meaning of an entry besides its effects. All kinds except the first wait for the disks of a quorum, even with
-/// durability in memory.
+/// The meaning of an entry besides its effects. All kinds except the first wait for the disks of a
+/// quorum, even with durability in memory.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(crate) enum EntryKind {
     #[default]
@@ -101,7 +102,8 @@ pub(crate) fn encode(
     first: &EncodedEffects,
     effects: &[Effect],
 ) -> Bytes {
-    let mut out = Vec::with_capacity(HEAD_LEN_BYTES + first.len_bytes() + EFFECT_LEN_BYTES * effects.len());
+    let mut out =
+        Vec::with_capacity(HEAD_LEN_BYTES + first.len_bytes() + EFFECT_LEN_BYTES * effects.len());
     kind.encode(&mut out);
     out.put_signed(at.0);
     out.put_varint(sequence.epoch);
@@ -161,8 +163,8 @@ impl RedisEntry {
         Ok(RedisEntry { effects, ..entry })
     }
 
-    /// The first bucket of the new shard, if the entry is a split. Unless it is void, each replica then calls
-    /// [`Dataset::split_off`](quorate_redis_data::Dataset::split_off).
+    /// The first bucket of the new shard, if the entry is a split. Unless it is void, each replica
+    /// then calls [`Dataset::split_off`](quorate_redis_data::Dataset::split_off).
     #[must_use]
     pub fn split_at(command: &Bytes) -> Option<u8> {
         if let Ok((EntryKind::Split(at), _)) = peek(command) { Some(at) } else { None }
@@ -183,17 +185,33 @@ mod tests {
 
     #[test]
     fn entries_can_be_decoded() {
-        let effects = vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
+        let effects =
+            vec![Effect { database: 2, change: Change::Delete { key: Bytes::from_static(b"k") } }];
         let at = EntrySequence { epoch: 300, number: 7 };
-        let stamp = EntryStamp { ahead_ms: -3, steps: 7, causes: Causes([(2, LogIndex(900))].into()) };
+        let stamp =
+            EntryStamp { ahead_ms: -3, steps: 7, causes: Causes([(2, LogIndex(900))].into()) };
         let entry = RedisEntry { at: UnixMs(1_700_000_000_000), sequence: at, stamp, effects };
-        let kinds =
-            [EntryKind::Plain, EntryKind::Synced, EntryKind::Barrier(300), EntryKind::EndBarrier(300)];
+        let kinds = [
+            EntryKind::Plain,
+            EntryKind::Synced,
+            EntryKind::Barrier(300),
+            EntryKind::EndBarrier(300),
+        ];
         for (kind, first) in kinds.into_iter().zip(3..) {
-            let bytes = encode(kind, entry.at, at, &entry.stamp, &EncodedEffects::default(), &entry.effects);
+            let bytes = encode(
+                kind,
+                entry.at,
+                at,
+                &entry.stamp,
+                &EncodedEffects::default(),
+                &entry.effects,
+            );
             assert!(bytes[0] == first && RedisEntry::is_one(&bytes));
             assert_eq!(RedisEntry::needs_disk(&bytes), kind != EntryKind::Plain);
-            assert_eq!(peek(&bytes), Ok((kind, RedisEntry { effects: Vec::new(), ..entry.clone() })));
+            assert_eq!(
+                peek(&bytes),
+                Ok((kind, RedisEntry { effects: Vec::new(), ..entry.clone() }))
+            );
             for len in 0..bytes.len() {
                 assert!(RedisEntry::decode(bytes.slice(..len)).is_err(), "truncated at {len}");
             }

@@ -1,25 +1,27 @@
 //! Bounded staleness: whether a replica that does not lead can serve reads.
 //!
-//! **Problem:** a replica does not know how far it is behind. **Idea:** now and then, it requests a read index from the
-//! leader. Once it has applied the log up to there, it shows everything that was acknowledged before the request. From
-//! then on, its data is fresh enough until the bound of a read has passed. Without such a proof, reads wait for the
-//! next one, or go to the leader. **Invariant:** staleness counts from when the proof was requested, not from when it
-//! arrived.
+//! **Problem:** a replica does not know how far it is behind. **Idea:** now and then, it requests a
+//! read index from the leader. Once it has applied the log up to there, it shows everything that
+//! was acknowledged before the request. From then on, its data is fresh enough until the bound of a
+//! read has passed. Without such a proof, reads wait for the next one, or go to the leader.
+//! **Invariant:** staleness counts from when the proof was requested, not from when it arrived.
 //!
-//! The keyspace declares the bound, and a read can request another one. In a linearizable keyspace, this permits
-//! staleness. In a sequential one, it can only reduce it.
+//! The keyspace declares the bound, and a read can request another one. In a linearizable keyspace,
+//! this permits staleness. In a sequential one, it can only reduce it.
 
 use crate::declaration::{Keyspace, Level};
 use crate::staleness::Staleness;
 use quorate_types::Time;
 use std::time::Duration;
 
-/// How often a proof is requested if the keyspace declares no bound. Operators can then see the staleness.
+/// How often a proof is requested if the keyspace declares no bound. Operators can then see the
+/// staleness.
 const WITHOUT_BOUND: Duration = Duration::from_secs(1);
 
 pub struct LocalReads {
     level: Level,
-    /// The bound that the keyspace declares: zero in a linearizable keyspace, and `None` if there is no limit.
+    /// The bound that the keyspace declares: zero in a linearizable keyspace, and `None` if there
+    /// is no limit.
     max_staleness: Option<Duration>,
     staleness: Staleness,
     /// When a proof was requested last.
@@ -33,7 +35,11 @@ impl LocalReads {
         let is_linearizable = keyspace.level == Level::Linearizable;
         LocalReads {
             level: keyspace.level,
-            max_staleness: if is_linearizable { Some(Duration::ZERO) } else { keyspace.max_staleness() },
+            max_staleness: if is_linearizable {
+                Some(Duration::ZERO)
+            } else {
+                keyspace.max_staleness()
+            },
             staleness: Staleness::default(),
             requested: None,
         }
@@ -62,7 +68,8 @@ impl LocalReads {
         self.bound(requested).is_none_or(|max| self.staleness.is_within(now, max))
     }
 
-    /// Whether such a read should request a new proof: before the last one expires, but not too often.
+    /// Whether such a read should request a new proof: before the last one expires, but not too
+    /// often.
     #[must_use]
     pub fn need_proof(&self, now: Time, requested: Option<Duration>) -> bool {
         let bound = self.bound(requested);
@@ -128,7 +135,9 @@ mod tests {
             "operators want to know"
         );
         let linearizable = reads("level = \"linearizable\"\n");
-        assert!(!linearizable.are_allowed(Time(9), None) && !linearizable.need_proof(Time(9), None));
+        assert!(
+            !linearizable.are_allowed(Time(9), None) && !linearizable.need_proof(Time(9), None)
+        );
     }
 
     #[test]
@@ -137,7 +146,10 @@ mod tests {
         let ms = |ms| Some(Duration::from_millis(ms));
         let check = |more: &str, requested, expect_until: u64| {
             let mut reads = reads(more);
-            assert!(!reads.are_allowed(at(1), requested) && reads.need_proof(at(1), requested), "{more}");
+            assert!(
+                !reads.are_allowed(at(1), requested) && reads.need_proof(at(1), requested),
+                "{more}"
+            );
             reads.on_proved(at(1), at(0));
             assert!(reads.are_allowed(at(expect_until - 1), requested), "{more}");
             assert!(!reads.are_allowed(at(expect_until), requested), "{more}");

@@ -14,8 +14,8 @@
 //! | `causes` | records what the data depends on in other shards, for restores |
 //! | `replicated_clock` | the time that commands are executed with |
 //!
-//! In the Raft group, `group::redis` handles this machine's messages, and `group::forwarding` forwards requests to the
-//! leader.
+//! In the Raft group, `group::redis` handles this machine's messages, and `group::forwarding`
+//! forwards requests to the leader.
 
 mod backups;
 mod causes;
@@ -137,9 +137,13 @@ impl RedisMachine {
         }
     }
 
-    /// Sets the receivers of published messages, and the memory meter for large data. Without these, nothing is
-    /// published, and the memory is not limited.
-    pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+    /// Sets the receivers of published messages, and the memory meter for large data. Without
+    /// these, nothing is published, and the memory is not limited.
+    pub fn set_up(
+        &mut self,
+        interest: Arc<dyn SubscriberInterest>,
+        meter: Option<Arc<dyn MemoryMeter>>,
+    ) {
         self.replica.set_up(interest, meter);
     }
 
@@ -191,8 +195,9 @@ impl RedisMachine {
         self.replica.set_unix_time(now, unix);
     }
 
-    /// Executes a request of this node at once, within an `allowance` of steps. It may overtake all waiting inputs
-    /// except declarations and cancellations. `None`: it was not executed, so send it as [`ToMachine::Execute`].
+    /// Executes a request of this node at once, within an `allowance` of steps. It may overtake all
+    /// waiting inputs except declarations and cancellations. `None`: it was not executed, so send
+    /// it as [`ToMachine::Execute`].
     pub fn execute_inline(
         &mut self,
         now: Time,
@@ -204,8 +209,9 @@ impl RedisMachine {
         self.replica.execute_inline(now, request, out)
     }
 
-    /// Whether requests that were executed inline wait for the next step, which proposes their entry or starts their
-    /// round. A [`MachineInput::Tick`] is due then. The later it comes, the more requests share it.
+    /// Whether requests that were executed inline wait for the next step, which proposes their
+    /// entry or starts their round. A [`MachineInput::Tick`] is due then. The later it comes, the
+    /// more requests share it.
     #[must_use]
     pub fn has_open_work(&self) -> bool {
         self.replica.has_open_work()
@@ -226,7 +232,12 @@ impl RedisMachine {
         }
     }
 
-    pub(crate) fn begin_step(&mut self, now: Time, allowance: Option<u64>, out: &mut Vec<MachineEffect>) {
+    pub(crate) fn begin_step(
+        &mut self,
+        now: Time,
+        allowance: Option<u64>,
+        out: &mut Vec<MachineEffect>,
+    ) {
         self.replica.set_allowance(allowance);
         self.replica.close_open_work(now, out);
     }
@@ -298,8 +309,8 @@ impl RedisMachine {
         Ok(())
     }
 
-    /// Applies entries until rows must be written: at a barrier or a split, which it returns, after an undo of rows,
-    /// or because short entries have created long strings.
+    /// Applies entries until rows must be written: at a barrier or a split, which it returns, after
+    /// an undo of rows, or because short entries have created long strings.
     fn on_apply(
         &mut self,
         now: Time,
@@ -313,15 +324,17 @@ impl RedisMachine {
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
-                Payload::Command(command) => match self.replica.on_entry(now, index, term, command, out) {
-                    Ok(Some(EntryKind::Barrier(backup))) if self.replica.may_stage() => {
-                        stop = Some(EntryKind::Barrier(backup));
+                Payload::Command(command) => {
+                    match self.replica.on_entry(now, index, term, command, out) {
+                        Ok(Some(EntryKind::Barrier(backup))) if self.replica.may_stage() => {
+                            stop = Some(EntryKind::Barrier(backup));
+                        }
+                        Ok(split @ Some(EntryKind::Split(_))) => stop = split,
+                        Ok(Some(EntryKind::EndBarrier(backup))) => self.backups.end(backup),
+                        Ok(_) => {}
+                        Err(source) => out.push(MachineEffect::Skipped { index, source }),
                     }
-                    Ok(split @ Some(EntryKind::Split(_))) => stop = split,
-                    Ok(Some(EntryKind::EndBarrier(backup))) => self.backups.end(backup),
-                    Ok(_) => {}
-                    Err(source) => out.push(MachineEffect::Skipped { index, source }),
-                },
+                }
                 Payload::Configuration(configuration) => {
                     self.configuration = configuration;
                     self.replica.on_other(index, term, out);
@@ -342,20 +355,21 @@ impl RedisMachine {
             }
         }
         let (index, term) = last;
-        let applied = Input::Applied { group, index, term, responded: Vec::new(), clock_offset_ns: 0 };
+        let applied =
+            Input::Applied { group, index, term, responded: Vec::new(), clock_offset_ns: 0 };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
         stop
     }
 
-    /// Writes rows if it is time. Returns true if there were responses to send first. In this case, the next step
-    /// writes the rows, because no client waits for them.
+    /// Writes rows if it is time. Returns true if there were responses to send first. In this case,
+    /// the next step writes the rows, because no client waits for them.
     fn write_rows(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<bool, TableError> {
         if self.replica.applied().0 != self.stored.index || self.replica.shares_pages() {
             self.replica.wake(now);
         }
-        let is_due =
-            self.replica.must_stage(now) && (self.replica.may_stage() || self.replica.may_stage_ahead());
+        let is_due = self.replica.must_stage(now)
+            && (self.replica.may_stage() || self.replica.may_stage_ahead());
         if !is_due && !self.replica.rows().has_committed() {
             return Ok(false);
         }
@@ -391,7 +405,11 @@ impl RedisMachine {
     }
 
     /// Writes the rows that were encoded ahead, if their entries are committed.
-    fn store_committed(&mut self, now: Time, out: &mut Vec<MachineEffect>) -> Result<(), TableError> {
+    fn store_committed(
+        &mut self,
+        now: Time,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), TableError> {
         self.replica
             .rows()
             .take_committed()

@@ -1,12 +1,14 @@
 //! The outcomes of requests whose leader was lost before it responded.
 //!
-//! **Problem:** a member forwards a write, and the leader dies. The write may be in the log or not, so neither the
-//! member nor its client may repeat it. **Idea:** an entry also contains the responses to the forwarded requests that
-//! it executes. When a member applies an entry of a later term, it knows all entries of the earlier leaders. So a
-//! request either has its response there, or it was never executed and can be sent to the next leader. **Invariant:** a
-//! leader executes a forwarded request only in the term that the request names.
+//! **Problem:** a member forwards a write, and the leader dies. The write may be in the log or not,
+//! so neither the member nor its client may repeat it. **Idea:** an entry also contains the
+//! responses to the forwarded requests that it executes. When a member applies an entry of a later
+//! term, it knows all entries of the earlier leaders. So a request either has its response there,
+//! or it was never executed and can be sent to the next leader. **Invariant:** a leader executes a
+//! forwarded request only in the term that the request names.
 //!
-//! The responses are the key of an effect that changes nothing: it deletes a library of functions that cannot exist.
+//! The responses are the key of an effect that changes nothing: it deletes a library of functions
+//! that cannot exist.
 //!
 //! ```text
 //! key  =  0 | (member | number | response, empty if it is too long)*
@@ -23,8 +25,8 @@ const START: u8 = 0;
 /// The maximum size of a response in an entry, and of all of them.
 const RESPONSE_LEN_MAX_BYTES: usize = 16 << 10;
 const RESPONSES_LEN_MAX_BYTES: usize = 1 << 20;
-/// How many responses a member keeps, and their maximum size. It needs those that the leader has not sent yet, so the
-/// newest.
+/// How many responses a member keeps, and their maximum size. It needs those that the leader has
+/// not sent yet, so the newest.
 const KEPT_MAX: usize = 8_192;
 const KEPT_LEN_MAX_BYTES: usize = 4 << 20;
 
@@ -71,7 +73,8 @@ pub(super) struct KeptResponses {
     /// Responses up to these numbers were dropped.
     dropped: BTreeMap<NodeId, u64>,
     has_missed_some: bool,
-    /// Whether this node has led in this term. Then it has sent the responses itself, and did not keep them.
+    /// Whether this node has led in this term. Then it has sent the responses itself, and did not
+    /// keep them.
     has_led: bool,
 }
 
@@ -107,7 +110,8 @@ impl KeptResponses {
         self.has_led = true;
     }
 
-    /// A snapshot has replaced entries of this term. The group knows which of its own requests they may contain.
+    /// A snapshot has replaced entries of this term. The group knows which of its own requests they
+    /// may contain.
     pub fn skip_entries(&mut self) {
         self.has_whole_term = false;
     }
@@ -139,8 +143,8 @@ impl KeptResponses {
         Ok(())
     }
 
-    /// An entry of `term` is applied. Returns the outcomes if it is the first one: those of this node's requests, and
-    /// perhaps those of others.
+    /// An entry of `term` is applied. Returns the outcomes if it is the first one: those of this
+    /// node's requests, and perhaps those of others.
     pub fn enter(&mut self, term: Term) -> Option<(Outcomes, Option<OutcomesOfOthers>)> {
         if term <= self.term {
             return None;
@@ -156,7 +160,8 @@ impl KeptResponses {
             all.entry(member).or_default().unknown_upto = unknown_upto;
         }
         for (member, number, response) in before.responses {
-            // The last response to a request counts: elements that were popped for a disconnected client are put back.
+            // The last response to a request counts: elements that were popped for a disconnected
+            // client are put back.
             let response = decode_whole(response).ok();
             all.entry(member).or_default().responses.insert(number, response);
         }
@@ -186,7 +191,11 @@ mod tests {
 
     const LIBRARIES: u16 = 16;
 
-    fn responded(origin: Origin, args: &[&'static [u8]], reply: Reply) -> (RedisRequest, ShardResponse) {
+    fn responded(
+        origin: Origin,
+        args: &[&'static [u8]],
+        reply: Reply,
+    ) -> (RedisRequest, ShardResponse) {
         let args = args.iter().map(|arg| Bytes::from_static(arg)).collect();
         let body = ShardRequest::Commands(vec![Command::parse(args, 0).unwrap()]);
         (
@@ -232,8 +241,8 @@ mod tests {
         assert_eq!(kept.enter(Term(3)), Some((Outcomes::default(), None)));
     }
 
-    /// A new leader sends nodes without a copy the outcomes of their requests, but only if it has applied all entries
-    /// of the previous term.
+    /// A new leader sends nodes without a copy the outcomes of their requests, but only if it has
+    /// applied all entries of the previous term.
     #[test]
     fn a_member_that_has_applied_a_whole_term_knows_the_outcomes_of_all() {
         let me = NodeId(2);
@@ -248,7 +257,11 @@ mod tests {
             let (own, others) = kept.enter(Term(term)).unwrap();
             assert_eq!(own.unknown_upto == u64::MAX, miss);
             let others = others.unwrap();
-            assert_eq!((others.since, others.outcomes[&other].responses.len()), (Term(since), 1), "{term}");
+            assert_eq!(
+                (others.since, others.outcomes[&other].responses.len()),
+                (Term(since), 1),
+                "{term}"
+            );
         };
         check(false, 3, 3);
         // Some entries of term 3 may have been applied before the start.
@@ -267,7 +280,8 @@ mod tests {
         let unknown = Outcomes { unknown_upto: u64::MAX, ..Outcomes::default() };
         assert_eq!(kept.enter(Term(1)), Some((unknown, None)), "an entry lacks the responses");
         for number in 0..KEPT_MAX as u64 + 5 {
-            let response = responded(Origin::Member(NodeId(2), number), &[b"INCR", b"a"], Reply::OK);
+            let response =
+                responded(Origin::Member(NodeId(2), number), &[b"INCR", b"a"], Reply::OK);
             kept.take(LIBRARIES, &mut vec![effect(LIBRARIES, &[response])]);
         }
         let (outcomes, _) = kept.enter(Term(2)).unwrap();

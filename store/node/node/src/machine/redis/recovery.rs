@@ -27,18 +27,23 @@ impl RedisMachine {
         let SnapshotMeta { index, term, configuration } = order.meta();
         self.store_committed(now, out)?;
         self.replica.on_other(index, term, out);
-        let upper = order.next.filter(|next| u16::from(*next) < self.replica.range_end()).map(|next| {
-            self.replica.abort_locks_from(next);
-            // Without a voter, that shard waits for its own order. It may have missed further splits.
-            let members = Configuration::new(Vec::new(), Vec::new(), vec![order.node]);
-            (next, self.replica.split_off(now, next, members, out))
-        });
+        let upper =
+            order.next.filter(|next| u16::from(*next) < self.replica.range_end()).map(|next| {
+                self.replica.abort_locks_from(next);
+                // Without a voter, that shard waits for its own order. It may have missed further
+                // splits.
+                let members = Configuration::new(Vec::new(), Vec::new(), vec![order.node]);
+                (next, self.replica.split_off(now, next, members, out))
+            });
         let (at, mut batch) = self.replica.stage(now, configuration.clone(), 0);
         Position::undelete(&mut batch);
         if let Some((next, half)) = upper.filter(|_| order.passes_on) {
             self.engine.split(batch, next, half.shared_pages, half.rows)?;
             let group = self.group.keyspace().shard(next.into());
-            out.push(MachineEffect::ToNode(Input::FromMachine { group, message: ToGroup::Offered }));
+            out.push(MachineEffect::ToNode(Input::FromMachine {
+                group,
+                message: ToGroup::Offered,
+            }));
         } else {
             self.tables.commit(batch)?;
         }
@@ -49,7 +54,11 @@ impl RedisMachine {
         self.configuration = configuration;
         self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));
-        out.push(MachineEffect::ToNode(Input::SnapshotStored { group: self.group, index, sequence: 0 }));
+        out.push(MachineEffect::ToNode(Input::SnapshotStored {
+            group: self.group,
+            index,
+            sequence: 0,
+        }));
         Ok(())
     }
 }

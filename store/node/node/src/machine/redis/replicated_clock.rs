@@ -1,41 +1,44 @@
 //! The time at which commands are executed. It determines when keys expire.
 //!
-//! **Problem:** a lock of ten seconds must last ten seconds on any leader. But the wall clocks of nodes differ, and
-//! people change them.
+//! **Problem:** a lock of ten seconds must last ten seconds on any leader. But the wall clocks of
+//! nodes differ, and people change them.
 //!
-//! **Idea:** like leases (ADR 5), keys use a time that the log replicates. Each entry contains the time of its
-//! execution, and the leader adds the time on its monotonic clock since then. The first leader starts with its wall
-//! clock, so this time is close to every correct wall clock. If a leader's wall clock differs, it converts the absolute
-//! times that clients send (`EXPIREAT`).
+//! **Idea:** like leases (ADR 5), keys use a time that the log replicates. Each entry contains the
+//! time of its execution, and the leader adds the time on its monotonic clock since then. The first
+//! leader starts with its wall clock, so this time is close to every correct wall clock. If a
+//! leader's wall clock differs, it converts the absolute times that clients send (`EXPIREAT`).
 //!
 //! **Invariant:** this time never goes back, and is never faster than the leader's monotonic clock.
 //!
-//! While all nodes are down, no entry advances the time. So a node stores its wall clock when it stops. After a
-//! restart, it adds the time on its wall clock since then. It does so until it applies an entry of a leader that has
-//! been elected since the restart, because this leader knows the time better. If there is no such entry, it does so
-//! until it becomes the leader itself.
+//! While all nodes are down, no entry advances the time. So a node stores its wall clock when it
+//! stops. After a restart, it adds the time on its wall clock since then. It does so until it
+//! applies an entry of a leader that has been elected since the restart, because this leader knows
+//! the time better. If there is no such entry, it does so until it becomes the leader itself.
 //!
-//! A stored time holds only for one leader and one wall clock. The time of the next leader is behind by as long as the
-//! last entry took to reach it, and a snapshot has the wall clock of its sender. In both cases, a restart adds nothing.
-//! So a replica with keys that expire makes its own time durable for each leader.
+//! A stored time holds only for one leader and one wall clock. The time of the next leader is
+//! behind by as long as the last entry took to reach it, and a snapshot has the wall clock of its
+//! sender. In both cases, a restart adds nothing. So a replica with keys that expire makes its own
+//! time durable for each leader.
 
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Term, Time, bug, reach};
 use std::time::Duration;
 
 const NS_PER_MS: u64 = 1_000_000;
-/// Smaller differences of the wall clock are ignored, so that clients read back the same times that they sent.
-/// Each restart or change of the leader loses a little time. So a key can outlive an absolute time by up to this much.
+/// Smaller differences of the wall clock are ignored, so that clients read back the same times that
+/// they sent. Each restart or change of the leader loses a little time. So a key can outlive an
+/// absolute time by up to this much.
 const SAME_MS: u64 = 500;
 
-/// What the times of clients are corrected by, if the wall clock is `ahead_ms` ahead of the time of the log.
+/// What the times of clients are corrected by, if the wall clock is `ahead_ms` ahead of the time of
+/// the log.
 #[must_use]
 pub fn shown_ahead_ms(ahead_ms: i64) -> i64 {
     if ahead_ms.unsigned_abs() < SAME_MS { 0 } else { ahead_ms }
 }
 
-/// The time since a stop is not exact, because a node reads its wall clock a little before it stores it. So this is
-/// subtracted: a key may exist a little longer, but never shorter.
+/// The time since a stop is not exact, because a node reads its wall clock a little before it
+/// stores it. So this is subtracted: a key may exist a little longer, but never shorter.
 const INEXACT_MS: i64 = 100;
 
 /// The stored time.
@@ -50,7 +53,8 @@ pub struct Moment {
 }
 
 impl Moment {
-    pub const NONE: Moment = Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), node: NodeId(0) };
+    pub const NONE: Moment =
+        Moment { at: UnixMs(0), term: Term(0), unix: UnixMs(0), node: NodeId(0) };
 }
 
 #[derive(Debug)]
@@ -109,7 +113,8 @@ impl ReplicatedClock {
         let Some(unix) = self.unix(now) else { return };
         let ahead_ms = unix.0.saturating_sub(self.now(now).0);
         let distance_ms = ahead_ms.unsigned_abs();
-        // The time of a restarted replica is old until the next entry. Then it must convert like the others again.
+        // The time of a restarted replica is old until the next entry. Then it must convert like
+        // the others again.
         if ahead_ms.abs_diff(self.ahead_ms) >= SAME_MS || distance_ms < SAME_MS / 2 {
             self.ahead_ms = shown_ahead_ms(ahead_ms);
         }
@@ -141,7 +146,8 @@ impl ReplicatedClock {
             if is_other_leader && self.stopped.is_some()
         );
         bug!(TIME_OF_EARLIER_LEADER, is_other_leader = false);
-        // An entry of a leader from before the restart does not show what has passed since the stop.
+        // An entry of a leader from before the restart does not show what has passed since the
+        // stop.
         if is_other_leader || self.first_term.is_some_and(|first| term >= first) {
             self.stopped = None;
         }
@@ -149,7 +155,8 @@ impl ReplicatedClock {
         self.term = term;
     }
 
-    /// This node is the leader and has applied all earlier entries. From now on, only its monotonic clock is used.
+    /// This node is the leader and has applied all earlier entries. From now on, only its monotonic
+    /// clock is used.
     pub fn lead(&mut self, now: Time, term: Term) {
         if self.since_stop(now).is_some() {
             self.anchor = (self.now(now), Some(now));
@@ -200,7 +207,8 @@ mod tests {
     use quorate_types::{NodeId, Term, Time};
 
     const ME: NodeId = NodeId(1);
-    const STOPPED: Moment = Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), node: ME };
+    const STOPPED: Moment =
+        Moment { at: UnixMs(1_000), term: Term(1), unix: UnixMs(5_000), node: ME };
 
     fn at(ms: u64) -> Time {
         Time::from_millis(ms)
@@ -227,7 +235,8 @@ mod tests {
     fn a_replica_that_has_caught_up_converts_times_like_the_others() {
         let mut clock = ReplicatedClock::new(ME, Moment::NONE);
         // How old the last entry is when it is applied, and the difference that clients get.
-        let ages = [(499, 0), (2_000, 2_000), (1_900, 2_000), (400, 0), (500, 500), (499, 500), (129, 0)];
+        let ages =
+            [(499, 0), (2_000, 2_000), (1_900, 2_000), (400, 0), (500, 500), (499, 500), (129, 0)];
         for (age_ms, expect) in ages {
             clock.follow(at(7), UnixMs(5_000 - age_ms), Term(1));
             clock.set_wall_clock(at(7), UnixMs(5_000));
@@ -295,9 +304,10 @@ mod tests {
             clock.lead(at(7), Term(9));
             clock.now(at(7)).0
         };
-        for (bug, me, term) in
-            [(bugs::TIME_OF_EARLIER_LEADER, ME, Term(2)), (bugs::WALL_CLOCK_OF_SENDER, NodeId(2), Term(1))]
-        {
+        for (bug, me, term) in [
+            (bugs::TIME_OF_EARLIER_LEADER, ME, Term(2)),
+            (bugs::WALL_CLOCK_OF_SENDER, NodeId(2), Term(1)),
+        ] {
             assert_eq!(time(me, term), 1_200, "{bug:?}");
             assert_eq!(bug.inject_into(|| time(me, term)).unwrap(), 60_900, "{bug:?}");
         }

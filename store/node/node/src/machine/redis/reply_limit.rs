@@ -1,9 +1,10 @@
 //! Limits for the size of replies.
 //!
-//! **Problem.** A command of a few bytes can have a reply of gigabytes. And a command that takes elements from a list
-//! must not lose them because its reply is too long to forward. **Idea.** Each reply is measured before the command
-//! takes effect. If it is too long, the command is undone, and fails. After a long reply or much work, commands that
-//! may be costly are postponed: the client's node sends them again when the client has read the first reply.
+//! **Problem.** A command of a few bytes can have a reply of gigabytes. And a command that takes
+//! elements from a list must not lose them because its reply is too long to forward. **Idea.** Each
+//! reply is measured before the command takes effect. If it is too long, the command is undone, and
+//! fails. After a long reply or much work, commands that may be costly are postponed: the client's
+//! node sends them again when the client has read the first reply.
 
 use crate::redis_messages::Origin;
 use quorate_redis_data::{Command, Dataset, is_costly};
@@ -42,7 +43,8 @@ impl ReplyLimit {
 
     /// Whether `next` can be executed now.
     pub fn is_left_for(&self, next: &Command, dataset: &Dataset) -> bool {
-        !is_costly(dataset.steps() - self.steps, self.taken_len_bytes) || !next.spec().may_be_costly()
+        !is_costly(dataset.steps() - self.steps, self.taken_len_bytes)
+            || !next.spec().may_be_costly()
     }
 
     /// The maximum size of the next reply.

@@ -1,10 +1,12 @@
 //! Writes Redis data to tables.
 //!
-//! The log makes data durable. The tables only follow it, so that the log can be compacted and a restart has little to
-//! apply again. Changes are collected and written together: ten updates of one member are one row.
+//! The log makes data durable. The tables only follow it, so that the log can be compacted and a
+//! restart has little to apply again. Changes are collected and written together: ten updates of
+//! one member are one row.
 //!
-//! A busy leader always has entries in flight. So it encodes rows *ahead*, and stores them when their last entry is
-//! committed. If that entry is lost, they are stored together with the rows that undo it.
+//! A busy leader always has entries in flight. So it encodes rows *ahead*, and stores them when
+//! their last entry is committed. If that entry is lost, they are stored together with the rows
+//! that undo it.
 
 use super::causes::Causes;
 use super::entry::{EntryKind, EntrySequence};
@@ -23,7 +25,8 @@ const TABLE: TableId = TableId(27);
 const POSITION: &[u8] = b"standing";
 /// The row that says that the data was deleted, because other nodes keep the group.
 const DELETED: &[u8] = b"deleted";
-/// Rows are written after this many effects. Writing them delays everything else for a millisecond or two.
+/// Rows are written after this many effects. Writing them delays everything else for a millisecond
+/// or two.
 const EFFECTS_MAX: usize = 16_384;
 /// Rows are also written when the changed strings have this size, because their rows are copies.
 pub(super) const UNWRITTEN_LEN_BYTES: usize = 8 << 20;
@@ -111,7 +114,8 @@ impl Rows {
         spare_bytes: u64,
     ) {
         assert!(self.ahead.is_none(), "rows reach the tables in order");
-        self.ahead = Some((self.encode(now, dataset, spare_bytes), Ahead::InFlight { entry, fence }));
+        self.ahead =
+            Some((self.encode(now, dataset, spare_bytes), Ahead::InFlight { entry, fence }));
     }
 
     /// The entry that the rows wait for is committed, at this position.
@@ -153,7 +157,8 @@ impl Rows {
         self.has_undone() || self.effects >= EFFECTS_MAX || self.due_at.is_some_and(|at| at <= now)
     }
 
-    /// Everything that changed, and its position. The disk has space for a cleanup of `spare_bytes`.
+    /// Everything that changed, and its position. The disk has space for a cleanup of
+    /// `spare_bytes`.
     pub fn stage(
         &mut self,
         now: Time,
@@ -178,7 +183,8 @@ impl Rows {
 
 /// The metadata that is stored beside the data, in one row.
 pub(super) struct Position {
-    /// The last entry that the rows contain, and the members as of then. No members if no entry has ever changed them.
+    /// The last entry that the rows contain, and the members as of then. No members if no entry has
+    /// ever changed them.
     pub at: SnapshotMeta,
     /// The last valid entry with effects.
     pub last: EntrySequence,
@@ -188,7 +194,8 @@ pub(super) struct Position {
     pub splits: Vec<Split>,
     /// The highest version of the catalog that a fence has named.
     pub fence: u64,
-    /// Whether the data was deleted here, because other nodes keep the group. A snapshot of the leader brings it back.
+    /// Whether the data was deleted here, because other nodes keep the group. A snapshot of the
+    /// leader brings it back.
     pub is_deleted: bool,
 }
 
@@ -277,8 +284,8 @@ pub fn is_deleted(tables: &dyn Read) -> Result<bool, TableError> {
     Ok(Position::read(tables)?.is_deleted)
 }
 
-/// How far the wall clock of the node that wrote these rows was ahead of the time that commands were executed with.
-/// Exported expiry times need this correction.
+/// How far the wall clock of the node that wrote these rows was ahead of the time that commands
+/// were executed with. Exported expiry times need this correction.
 ///
 /// # Errors
 /// [`TableError`] if the rows cannot be read or are damaged.
@@ -303,7 +310,8 @@ pub fn splits(tables: &dyn Read) -> Result<Vec<Split>, TableError> {
     Ok(Position::read(tables)?.splits)
 }
 
-/// The changed rows of data that has no log yet, as the state after the entry with this index and term.
+/// The changed rows of data that has no log yet, as the state after the entry with this index and
+/// term.
 pub(crate) fn restored_rows(dataset: &mut Dataset, index: LogIndex, term: Term) -> Batch {
     let position = Position::initial(SnapshotMeta { index, term, ..SnapshotMeta::default() });
     Rows::default().stage(Time(0), dataset, &position, u64::MAX)

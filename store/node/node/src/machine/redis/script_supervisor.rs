@@ -1,4 +1,5 @@
-//! The interface that decides how long the scripts of a leader may run, and what other clients see meanwhile.
+//! The interface that decides how long the scripts of a leader may run, and what other clients see
+//! meanwhile.
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{ShardRequest, ShardResponse, Supervisor};
@@ -9,9 +10,10 @@ use std::time::Duration;
 
 /// Watches the scripts of a leader, and handles other requests while one of them runs for long.
 pub trait ScriptSupervisor: Supervisor {
-    /// A request with scripts begins. With `others`, it runs alone and may take as long as it needs. These are the
-    /// requests that wait for its end. The member of its client must then receive
-    /// [`ToGroup::ScriptRuns`](crate::ToGroup::ScriptRuns) at least every [`CONFIRMATION_INTERVAL`].
+    /// A request with scripts begins. With `others`, it runs alone and may take as long as it
+    /// needs. These are the requests that wait for its end. The member of its client must then
+    /// receive [`ToGroup::ScriptRuns`](crate::ToGroup::ScriptRuns) at least every
+    /// [`CONFIRMATION_INTERVAL`].
     fn begin(&self, origin: Origin, others: Option<VecDeque<RedisRequest>>);
 
     /// A request with scripts begins on a thread with other work, so it has even less time.
@@ -27,7 +29,8 @@ pub trait ScriptSupervisor: Supervisor {
     /// The request has ended.
     fn end(&self) -> EndedScript;
 
-    /// A step of a cross-shard transaction begins. It cannot be postponed, so its scripts stop after this time.
+    /// A step of a cross-shard transaction begins. It cannot be postponed, so its scripts stop
+    /// after this time.
     fn begin_step(&self, time_max: Duration);
 
     /// The step has ended. Returns whether it has used up its time.
@@ -72,7 +75,10 @@ impl WhileBusy {
                 let kills = |command: &quorate_redis_data::Command| {
                     let is_known = ["script", "function"].contains(&command.spec().name);
                     is_known
-                        && command.arguments()[1..].iter().map(|arg| arg.to_ascii_lowercase()).eq([b"kill"])
+                        && command.arguments()[1..]
+                            .iter()
+                            .map(|arg| arg.to_ascii_lowercase())
+                            .eq([b"kill"])
                 };
                 let reply = |command| if kills(command) { Reply::OK } else { busy() };
                 let response = ShardResponse::Replies(commands.iter().map(reply).collect());
@@ -103,12 +109,17 @@ mod tests {
     #[test]
     fn only_who_can_wait_or_kills_the_script_gets_no_error() {
         let check = |lines: &[&'static str], expect: &str| {
-            let args =
-                |line: &'static str| line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
-            let commands = lines.iter().map(|line| Command::parse(args(line), 0).unwrap()).collect();
+            let args = |line: &'static str| {
+                line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect()
+            };
+            let commands =
+                lines.iter().map(|line| Command::parse(args(line), 0).unwrap()).collect();
             let replies = |response| {
                 let ShardResponse::Replies(replies) = response else { panic!("{response:?}") };
-                replies.iter().map(|reply| if *reply == Reply::OK { '+' } else { '-' }).collect::<String>()
+                replies
+                    .iter()
+                    .map(|reply| if *reply == Reply::OK { '+' } else { '-' })
+                    .collect::<String>()
             };
             let result = match WhileBusy::of(&ShardRequest::Commands(commands)) {
                 WhileBusy::Wait => "waits".to_owned(),

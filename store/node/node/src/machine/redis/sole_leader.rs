@@ -1,9 +1,10 @@
 //! Whether this node leads and is the only voter.
 //!
-//! **Problem:** before a leader serves a read, it confirms that no other node leads by now. This takes two thread
-//! switches, even if there is no other node. **Idea:** while this node is the only voter, the group stores its term in
-//! a cell that the machine reads. **Invariant:** while the cell contains a term, no other node can be elected. It is
-//! cleared before any message leaves the node that could change that.
+//! **Problem:** before a leader serves a read, it confirms that no other node leads by now. This
+//! takes two thread switches, even if there is no other node. **Idea:** while this node is the only
+//! voter, the group stores its term in a cell that the machine reads. **Invariant:** while the cell
+//! contains a term, no other node can be elected. It is cleared before any message leaves the node
+//! that could change that.
 
 use quorate_types::{Term, bug};
 use std::sync::Arc;

@@ -1,9 +1,11 @@
 //! Passes half of a shard to a new one, on the same node.
 //!
-//! The parent stores both halves in one batch, as an *offer*. The machine of the child accepts it like a snapshot: it
-//! makes the tables durable before its log begins. A child that has received a snapshot gets no offer.
+//! The parent stores both halves in one batch, as an *offer*. The machine of the child accepts it
+//! like a snapshot: it makes the tables durable before its log begins. A child that has received a
+//! snapshot gets no offer.
 //!
-//! **Invariant:** the tables decide whether there is an offer. The data in memory only saves loading it.
+//! **Invariant:** the tables decide whether there is an offer. The data in memory only saves
+//! loading it.
 //!
 //! Source: ADR 0046.
 
@@ -20,7 +22,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// A split that has happened. Both halves store it, so that a restore knows which shards a moment has.
+/// A split that has happened. Both halves store it, so that a restore knows which shards a moment
+/// has.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Split {
     pub parent: usize,
@@ -52,8 +55,8 @@ impl Offers {
     }
 }
 
-/// The end of the buckets that splits have left to a replica. The machine sets it before any other thread can read the
-/// rows after a split. Copies share one cell.
+/// The end of the buckets that splits have left to a replica. The machine sets it before any other
+/// thread can read the rows after a split. Copies share one cell.
 #[derive(Clone)]
 pub struct RangeEnd(Arc<AtomicU16>);
 
@@ -91,7 +94,10 @@ impl RedisMachine {
         let mut offers = self.offers.0.hold();
         if self.engine.split(rows, at, half.shared_pages, half.rows)? {
             offers.insert(child, Offer { dataset: half.dataset, has_led: self.replica.leads() });
-            out.push(MachineEffect::ToNode(Input::FromMachine { group: child, message: ToGroup::Offered }));
+            out.push(MachineEffect::ToNode(Input::FromMachine {
+                group: child,
+                message: ToGroup::Offered,
+            }));
         }
         self.stored = stored;
         out.push(MachineEffect::Stored(self.stored()));

@@ -9,11 +9,13 @@ use std::ops::Add;
 pub struct RedisStatus {
     /// Requests that wait for their execution.
     pub queued: usize,
-    /// Responses that wait until the data in them is committed, and reads that wait until this node has caught up.
+    /// Responses that wait until the data in them is committed, and reads that wait until this node
+    /// has caught up.
     pub held: usize,
     /// Clients of blocking commands that wait for elements.
     pub waiting: usize,
-    /// Requests that wait until a cross-shard transaction unlocks their keys. They count as `queued`, too.
+    /// Requests that wait until a cross-shard transaction unlocks their keys. They count as
+    /// `queued`, too.
     pub locked_out: usize,
     /// Cross-shard transactions that this node has committed as their coordinator.
     pub transactions: u64,
@@ -33,15 +35,15 @@ pub struct RedisStatus {
     pub memory_bytes: u64,
     /// Whether its tables still have rows from before a split.
     pub shares_pages: bool,
-    /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the halves are even.
-    /// Up to a second old.
+    /// The memory limit that the keyspace needs if this shard splits. 0 without a limit, or if the
+    /// halves are even. Up to a second old.
     pub split_needs_bytes: u64,
     /// The last command on this node that a keyspace with shards would have refused.
     pub unshardable: Option<Unshardable>,
     /// Only for a single shard of a keyspace that evicts keys.
     pub cache: Option<CacheUsage>,
-    /// This node has everything that was acknowledged before this time of its own clock. Only for a replica that serves
-    /// reads itself. Updated while there are reads.
+    /// This node has everything that was acknowledged before this time of its own clock. Only for a
+    /// replica that serves reads itself. Updated while there are reads.
     pub up_to_date_at: Option<Time>,
 }
 

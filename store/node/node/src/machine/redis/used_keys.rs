@@ -2,11 +2,12 @@
 //!
 //! **Problem:** the leader evicts the least used keys, but other replicas serve most reads.
 //!
-//! **Idea:** a replica collects the names of the keys that its clients read, and sends them to the leader about once a
-//! second, as a `TOUCH` command. Each key counts once in this time, however often it was read.
+//! **Idea:** a replica collects the names of the keys that its clients read, and sends them to the
+//! leader about once a second, as a `TOUCH` command. Each key counts once in this time, however
+//! often it was read.
 //!
-//! **Invariant:** the number and size of the collected keys are limited. If a report is lost, the leader only knows
-//! older uses.
+//! **Invariant:** the number and size of the collected keys are limited. If a report is lost, the
+//! leader only knows older uses.
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Command, ShardRequest};
@@ -87,7 +88,8 @@ mod tests {
     use quorate_types::{Bytes, Time};
 
     fn get(database: u16, key: &[u8]) -> Command {
-        Command::parse(vec![Bytes::from_static(b"GET"), Bytes::copy_from_slice(key)], database).unwrap()
+        Command::parse(vec![Bytes::from_static(b"GET"), Bytes::copy_from_slice(key)], database)
+            .unwrap()
     }
 
     #[test]
@@ -102,9 +104,14 @@ mod tests {
         let due_at = used.next_deadline().expect("there are keys");
         assert_eq!(due_at, now + INTERVAL);
         let report = used.take_due(due_at).expect("it is time");
-        let reported =
-            report.commands().iter().map(|command| (command.database(), command.arguments().concat()));
-        assert_eq!(reported.collect::<Vec<_>>(), [(0, b"TOUCHa".to_vec()), (1, b"TOUCHab".to_vec())]);
+        let reported = report
+            .commands()
+            .iter()
+            .map(|command| (command.database(), command.arguments().concat()));
+        assert_eq!(
+            reported.collect::<Vec<_>>(),
+            [(0, b"TOUCHa".to_vec()), (1, b"TOUCHab".to_vec())]
+        );
         assert_eq!((used.next_deadline(), used.take_due(due_at)), (None, None));
     }
 

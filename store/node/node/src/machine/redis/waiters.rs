@@ -1,7 +1,7 @@
 //! Blocking commands that wait on this leader for elements of a list or sorted set.
 //!
-//! `quorate_redis_data::Waiting` decides which client is served first. This module keeps their requests, for when they
-//! time out, and for the next leader if this node stops leading.
+//! `quorate_redis_data::Waiting` decides which client is served first. This module keeps their
+//! requests, for when they time out, and for the next leader if this node stops leading.
 
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Dataset, Effect, Outcome, Served, ShardRequest, UnixMs, Waiting};
@@ -127,7 +127,9 @@ impl Waiters {
     /// Removes the requests that have timed out, or must be executed again.
     pub fn take_late(&mut self, now: Time) -> Vec<RedisRequest> {
         let mut late = Vec::new();
-        while let Some((_, number)) = self.by_time.first().copied().filter(|(until, _)| *until <= now) {
+        while let Some((_, number)) =
+            self.by_time.first().copied().filter(|(until, _)| *until <= now)
+        {
             self.waiting.leave(number);
             late.extend(self.take(number));
         }
@@ -151,7 +153,8 @@ impl Waiters {
             if let Outcome::WouldBlock { .. } = served.evaluated.outcome {
                 self.by_time.insert((AT_ONCE, served.client));
             } else {
-                responses.push((self.take(served.client).expect("a served client was waiting"), served));
+                responses
+                    .push((self.take(served.client).expect("a served client was waiting"), served));
             }
         }
         responses

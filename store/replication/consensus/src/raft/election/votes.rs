@@ -1,10 +1,10 @@
 //! The votes for a candidate, and whether they prove that it has every committed entry.
 //!
-//! At least one voter of a quorum has the entry, and it refuses a candidate without it. A voter that may have lost
-//! entries proves nothing, and says so in its vote. Then the candidate needs a quorum of other voters, or the votes of
-//! all: these include a voter that still has the entry. The loss does not matter to a candidate that was the leader in
-//! the term of the loss or later, and has not restarted since. It has every entry in its own log that the lost ones
-//! helped to commit.
+//! At least one voter of a quorum has the entry, and it refuses a candidate without it. A voter
+//! that may have lost entries proves nothing, and says so in its vote. Then the candidate needs a
+//! quorum of other voters, or the votes of all: these include a voter that still has the entry. The
+//! loss does not matter to a candidate that was the leader in the term of the loss or later, and
+//! has not restarted since. It has every entry in its own log that the lost ones helped to commit.
 //!
 //! **Invariant:** only votes of one term are counted together.
 
@@ -41,10 +41,13 @@ impl Votes {
     pub(super) fn suffice(&self, configuration: &Configuration) -> bool {
         // Damaged voters can have lost all copies of an entry if they are a majority.
         let is_damaged = |id: &&NodeId| self.granted.get(id) == Some(&DAMAGED);
-        let has_copy = |voters: &[NodeId]| 2 * voters.iter().filter(is_damaged).count() <= voters.len();
+        let has_copy =
+            |voters: &[NodeId]| 2 * voters.iter().filter(is_damaged).count() <= voters.len();
         let have_all_voted = configuration.all_voters().all(|id| self.granted.contains_key(&id));
         self.are_proof(configuration)
-            || have_all_voted && has_copy(configuration.voters()) && has_copy(configuration.outgoing())
+            || have_all_voted
+                && has_copy(configuration.voters())
+                && has_copy(configuration.outgoing())
     }
 
     /// Whether a quorum proves that the candidate has all committed entries.
@@ -67,7 +70,11 @@ mod tests {
         let mut all = Votes { led: Term(led), ..Votes::default() };
         votes.iter().for_each(|(id, gap_before)| all.add(NodeId(*id), Term(*gap_before)));
         let configuration = Configuration::of_voters(vec![NodeId(1), NodeId(2), NodeId(3)]);
-        assert_eq!((all.suffice(&configuration), all.are_proof(&configuration)), expect, "{led} {votes:?}");
+        assert_eq!(
+            (all.suffice(&configuration), all.are_proof(&configuration)),
+            expect,
+            "{led} {votes:?}"
+        );
     }
 
     #[test]

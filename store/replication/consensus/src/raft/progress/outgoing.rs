@@ -1,7 +1,7 @@
 //! A snapshot that the leader sends to a member, one chunk at a time.
 //!
-//! **Invariant:** a chunk is sent only after the member has requested it or received the previous one. It is kept until
-//! then, so that it can be sent again.
+//! **Invariant:** a chunk is sent only after the member has requested it or received the previous
+//! one. It is kept until then, so that it can be sent again.
 
 use crate::raft::message::SnapshotMeta;
 use quorate_types::{Bytes, LogIndex};
@@ -45,8 +45,8 @@ impl OutgoingSnapshot {
         Some((self.meta.clone()?, (self.sequence, data, last)))
     }
 
-    /// The member requests the chunk `next`. If this is new, returns the size of the last chunk. A request for the
-    /// current chunk is a duplicate. The timer handles lost chunks.
+    /// The member requests the chunk `next`. If this is new, returns the size of the last chunk. A
+    /// request for the current chunk is a duplicate. The timer handles lost chunks.
     pub(in crate::raft) fn advance(&mut self, index: LogIndex, next: u64) -> Option<usize> {
         let is_new = self.index() == Some(index) && next != self.sequence;
         let (data, _) = self.chunk.take_if(|_| is_new)?;

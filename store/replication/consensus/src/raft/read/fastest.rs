@@ -1,12 +1,15 @@
 //! Which members a round for reads asks.
 //!
-//! Problem: a read needs only a quorum, and a message to each further member costs as much as one to the first.
+//! Problem: a read needs only a quorum, and a message to each further member costs as much as one
+//! to the first.
 //!
-//! Idea: the regular heartbeats go to all members. Rounds for reads go to the quorum that has responded first.
+//! Idea: the regular heartbeats go to all members. Rounds for reads go to the quorum that has
+//! responded first.
 //!
 //! **Invariant:** this only selects receivers. The rule for confirming a round is the same.
 //!
-//! Source: Moraru et al.: "There Is More Consensus in Egalitarian Parliaments" (2013), the thrifty optimization.
+//! Source: Moraru et al.: "There Is More Consensus in Egalitarian Parliaments" (2013), the thrifty
+//! optimization.
 
 use crate::raft::configuration::Configuration;
 use quorate_types::NodeId;
@@ -43,7 +46,11 @@ impl FastestQuorum {
     }
 
     /// The members that form a quorum with the leader, if they are known.
-    pub(in crate::raft) fn get(&self, leader: NodeId, members: &Configuration) -> Option<&[NodeId]> {
+    pub(in crate::raft) fn get(
+        &self,
+        leader: NodeId,
+        members: &Configuration,
+    ) -> Option<&[NodeId]> {
         members.has_quorum(|id| id == leader || self.voters.contains(&id)).then_some(&self.voters)
     }
 }

@@ -1,9 +1,10 @@
 //! The reads of this node's clients, until they are served.
 //!
-//! Problem: on a follower, each read needs an index from the leader, and the request or the response can be lost.
+//! Problem: on a follower, each read needs an index from the leader, and the request or the
+//! response can be lost.
 //!
-//! Idea: a read is *queued*, then *sent* in a batch, then *confirmed* until its index is applied. A batch without a
-//! response is sent again with the same id.
+//! Idea: a read is *queued*, then *sent* in a batch, then *confirmed* until its index is applied. A
+//! batch without a response is sent again with the same id.
 //!
 //! **Invariant:** each read is in one of these states, and each batch is confirmed at most once.
 
@@ -48,15 +49,19 @@ impl ReadQueue {
         self.queued.extend(reads);
     }
 
-    /// Puts all queued reads into a batch, and returns the id for its request. `None` if there are no reads, or too
-    /// many unanswered batches.
+    /// Puts all queued reads into a batch, and returns the id for its request. `None` if there are
+    /// no reads, or too many unanswered batches.
     pub(super) fn send_request(&mut self, now: Time) -> Option<ReadId> {
         if self.queued.is_empty() || self.in_flight.len() >= MAX_SENT_BATCHES {
             return None;
         }
         let id = ReadId(self.next_batch);
         self.next_batch = self.next_batch.wrapping_add(1);
-        self.in_flight.push_back(Batch { id, reads: std::mem::take(&mut self.queued), sent_at: now });
+        self.in_flight.push_back(Batch {
+            id,
+            reads: std::mem::take(&mut self.queued),
+            sent_at: now,
+        });
         Some(id)
     }
 

@@ -1,19 +1,20 @@
 //! The rounds of heartbeats with which a leader confirms that it still leads.
 //!
-//! Problem: a read must not be served by a leader that was replaced, but a round of messages for each read is too
-//! expensive.
+//! Problem: a read must not be served by a leader that was replaced, but a round of messages for
+//! each read is too expensive.
 //!
 //! Idea: reads that arrive while a round is unconfirmed share the next one.
 //!
-//! **Invariant:** the round of a read begins after the read has arrived, and its index is the commit index at that
-//! time.
+//! **Invariant:** the round of a read begins after the read has arrived, and its index is the
+//! commit index at that time.
 
 use super::Waiter;
 use crate::raft::coverage_points;
 use quorate_types::{LogIndex, Time};
 use std::collections::VecDeque;
 
-/// Number of rounds whose start times are remembered, for leases. Confirming an older round renews no lease.
+/// Number of rounds whose start times are remembered, for leases. Confirming an older round renews
+/// no lease.
 const MAX_REMEMBERED_ROUNDS: usize = 256;
 
 struct Round {
@@ -60,7 +61,8 @@ impl ReadRounds {
         self.open.is_empty() && !self.held.is_empty()
     }
 
-    /// Begins a round and returns its number. The waiting reads join it, unless the commit index may be old (`None`).
+    /// Begins a round and returns its number. The waiting reads join it, unless the commit index
+    /// may be old (`None`).
     pub(in crate::raft) fn begin(&mut self, now: Time, commit: Option<LogIndex>) -> u64 {
         self.newest += 1;
         if self.began_at.len() == MAX_REMEMBERED_ROUNDS {
@@ -88,7 +90,8 @@ impl ReadRounds {
         !self.open.is_empty()
     }
 
-    /// A quorum has confirmed the rounds up to `confirmed`. Returns their reads with the index of each one.
+    /// A quorum has confirmed the rounds up to `confirmed`. Returns their reads with the index of
+    /// each one.
     pub(in crate::raft) fn confirm(&mut self, confirmed: u64) -> Vec<(Waiter, LogIndex)> {
         let done = self.open.iter().take_while(|round| round.number <= confirmed).count();
         let mut reads = Vec::new();
@@ -137,7 +140,11 @@ mod tests {
         hold(&mut rounds, 3);
         rounds.begin(Time(40), Some(LogIndex(7)));
         assert_eq!(rounds.len(), 2);
-        assert_eq!(confirm(&mut rounds, 4), [(2, 6), (3, 7)], "a later round also confirms the earlier ones");
+        assert_eq!(
+            confirm(&mut rounds, 4),
+            [(2, 6), (3, 7)],
+            "a later round also confirms the earlier ones"
+        );
     }
 
     #[test]
@@ -146,7 +153,8 @@ mod tests {
         let last = 2 * MAX_REMEMBERED_ROUNDS as u64;
         (1..=last).for_each(|round| assert_eq!(rounds.begin(Time(round), None), round));
         let oldest = last + 1 - MAX_REMEMBERED_ROUNDS as u64;
-        let expect = [(last + 1, None), (last, Some(last)), (oldest, Some(oldest)), (oldest - 1, None)];
+        let expect =
+            [(last + 1, None), (last, Some(last)), (oldest, Some(oldest)), (oldest - 1, None)];
         for (round, expect) in expect {
             assert_eq!(rounds.began_at(round), expect.map(Time), "{round}");
         }

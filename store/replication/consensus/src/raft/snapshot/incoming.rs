@@ -1,6 +1,7 @@
 //! A snapshot that this member receives, one chunk at a time.
 //!
-//! **Invariant:** each chunk is stored once, and in order. From the last chunk on, the installation cannot be aborted.
+//! **Invariant:** each chunk is stored once, and in order. From the last chunk on, the installation
+//! cannot be aborted.
 
 use crate::raft::coverage_points;
 use crate::raft::message::SnapshotMeta;
@@ -68,7 +69,13 @@ impl IncomingSnapshot {
             Some(incoming) if is_same(incoming) => incoming,
             _ if sequence == 0 => {
                 let meta = meta.clone();
-                self.0.insert(Incoming { meta, term, next: 0, is_storing: false, is_installing: false })
+                self.0.insert(Incoming {
+                    meta,
+                    term,
+                    next: 0,
+                    is_storing: false,
+                    is_installing: false,
+                })
             }
             _ => return Received::Wanted(0),
         };

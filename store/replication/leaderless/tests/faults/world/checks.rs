@@ -5,11 +5,13 @@ use super::World;
 use quorate_types::{NodeId, ReplicaId};
 
 impl World {
-    /// A replica does not serve sessions that have seen more than it has, as long as another replica of the same set
-    /// has it.
+    /// A replica does not serve sessions that have seen more than it has, as long as another
+    /// replica of the same set has it.
     fn check_sessions(&self, node: NodeId) {
         let core = &self.members[&node].core;
-        for other in self.members.values().map(|member| &member.core).filter(|other| other.has_data()) {
+        for other in
+            self.members.values().map(|member| &member.core).filter(|other| other.has_data())
+        {
             let seen = other.spreading_version();
             if other.replicas() == core.replicas() && core.covers(&seen) {
                 let lacks = |(replica, sequence): &(ReplicaId, u64)| {
@@ -39,8 +41,13 @@ impl World {
         }
         let version = member.core.version();
         let mut merged = Registers::default();
-        for (dot, (update, causes)) in self.history.iter().filter(|(dot, _)| version.contains(**dot)) {
-            assert!(version.includes(causes), "{node} has {dot} without its causes {causes}: {version}");
+        for (dot, (update, causes)) in
+            self.history.iter().filter(|(dot, _)| version.contains(**dot))
+        {
+            assert!(
+                version.includes(causes),
+                "{node} has {dot} without its causes {causes}: {version}"
+            );
             merged.apply(update);
         }
         if !self.has_reverted {

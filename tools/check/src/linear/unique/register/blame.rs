@@ -41,12 +41,17 @@ impl Register<'_> {
         let mut edges = vec![by_time(last, first)];
         edges.extend(path.windows(2).map(|pair| self.step(pair[0], pair[1])));
         let writers = self.writers(self.cluster_of(earlier), self.cluster_of(later));
-        let events: Vec<&Event> = path.iter().chain(&writers).map(|event| self.at(*event)).collect();
+        let events: Vec<&Event> =
+            path.iter().chain(&writers).map(|event| self.at(*event)).collect();
         let (anomaly, reason) = match path.len() {
-            2 if matches!(first.action, Action::Write(_) | Action::Swap { .. }) => {
-                ("read from the future", "It had read a value before the write of that value was called.")
-            }
-            _ => ("broken chain", "Compare-and-set operations force an order that contradicts real time."),
+            2 if matches!(first.action, Action::Write(_) | Action::Swap { .. }) => (
+                "read from the future",
+                "It had read a value before the write of that value was called.",
+            ),
+            _ => (
+                "broken chain",
+                "Compare-and-set operations force an order that contradicts real time.",
+            ),
         };
         violation(anomaly, events, reason, Refutation::Cycle(edges))
     }
@@ -54,12 +59,14 @@ impl Register<'_> {
     /// The path from an event to a later one of its chain, through the writes in between.
     fn path(&self, earlier: u32, later: u32) -> Vec<u32> {
         let mut path = vec![earlier];
-        path.extend(self.writers(self.cluster_of(earlier), self.cluster_of(later)).into_iter().filter(
-            |writer| {
-                let is_own = self.cluster_of(*writer) == self.cluster_of(earlier);
-                *writer != earlier && *writer != later && !is_own
-            },
-        ));
+        path.extend(
+            self.writers(self.cluster_of(earlier), self.cluster_of(later)).into_iter().filter(
+                |writer| {
+                    let is_own = self.cluster_of(*writer) == self.cluster_of(earlier);
+                    *writer != earlier && *writer != later && !is_own
+                },
+            ),
+        );
         path.push(later);
         path
     }
@@ -78,8 +85,8 @@ impl Register<'_> {
 
     /// A cycle of compare-and-sets, each of which read what the previous one wrote.
     pub(super) fn cycle(&self) -> Box<Violation> {
-        // Clusters that no chain contains are on cycles, because each cluster has at most one predecessor and one
-        // successor.
+        // Clusters that no chain contains are on cycles, because each cluster has at most one
+        // predecessor and one successor.
         let mut reached = vec![false; self.clusters.len()];
         for head in (0..self.clusters.len() as u32).filter(|number| !self.is_tail(*number)) {
             let mut number = head;
@@ -88,8 +95,10 @@ impl Register<'_> {
                 number = cluster.next;
             }
         }
-        let start =
-            reached.iter().position(|reached| !reached).expect("callers check that a cluster is on a cycle");
+        let start = reached
+            .iter()
+            .position(|reached| !reached)
+            .expect("callers check that a cluster is on a cycle");
         let mut writers = Vec::new();
         let mut number = start as u32;
         loop {
@@ -101,28 +110,39 @@ impl Register<'_> {
         }
         let after = writers.iter().cycle().skip(1);
         let edges = writers.iter().zip(after).map(|(from, to)| self.step(*from, *to)).collect();
-        let refutation = if writers.len() == 1 { Refutation::Direct } else { Refutation::Cycle(edges) };
+        let refutation =
+            if writers.len() == 1 { Refutation::Direct } else { Refutation::Cycle(edges) };
         let reason = "Each compare-and-set read what only the previous one wrote, in a cycle.";
-        violation("read from the future", writers.iter().map(|writer| self.at(*writer)), reason, refutation)
+        violation(
+            "read from the future",
+            writers.iter().map(|writer| self.at(*writer)),
+            reason,
+            refutation,
+        )
     }
 
     /// Two chains that must come before each other.
     pub(super) fn conflict(&self, a: &Chain, b: &Chain) -> Box<Violation> {
         let is_single = |chain: &Chain| self.clusters[chain.head as usize].next == NOTHING;
         if is_single(a) && is_single(b) {
-            // At least one of the two later operations is a read: no write is called before everything that contradicts
-            // it.
+            // At least one of the two later operations is a read: no write is called before
+            // everything that contradicts it.
             let is_read = matches!(self.at(self.apart(b, a).1).action, Action::Read(_));
             let (old, new) = if is_read { (a, b) } else { (b, a) };
             return self.inversion(old, new);
         }
-        let events = [a, b].into_iter().flat_map(|chain| self.between(chain)).map(|event| self.at(event));
-        // `a` has a forward zone, so its latest call is a real one. The initial chain would come first.
+        let events =
+            [a, b].into_iter().flat_map(|chain| self.between(chain)).map(|event| self.at(event));
+        // `a` has a forward zone, so its latest call is a real one. The initial chain would come
+        // first.
         let first = self.at(b.first);
         let last = self.at(a.last);
         let why = "nothing comes between the operations of a chain, and one of the other chain had been called after one of \
                    this had returned";
-        let edges = Refutation::Cycle(vec![by_time(first, last), edge(last, first, Relation::Derived, why)]);
+        let edges = Refutation::Cycle(vec![
+            by_time(first, last),
+            edge(last, first, Relation::Derived, why),
+        ]);
         let reason = "Compare-and-set operations form a chain that nothing can interrupt, but real time puts an operation with \
              another value into it.";
         violation("stale read", events, reason, edges)
@@ -130,7 +150,8 @@ impl Register<'_> {
 
     /// The operations at the ends of a chain's zone, and the writes that connect them.
     fn between(&self, chain: &Chain) -> Vec<u32> {
-        let mut ends: Vec<u32> = [chain.first, chain.last].into_iter().filter(|end| *end != NONE).collect();
+        let mut ends: Vec<u32> =
+            [chain.first, chain.last].into_iter().filter(|end| *end != NONE).collect();
         let mut number = chain.head;
         let mut open = chain.first == NONE;
         let mut left: Vec<u32> = ends.iter().map(|end| self.cluster_of(*end)).collect();
@@ -148,8 +169,8 @@ impl Register<'_> {
         ends
     }
 
-    /// An operation of the first cluster that returned before one of the second cluster was called. The writes if
-    /// possible.
+    /// An operation of the first cluster that returned before one of the second cluster was called.
+    /// The writes if possible.
     fn apart(&self, first: &Chain, second: &Chain) -> (u32, u32) {
         let [own, other] = [first, second].map(|chain| self.clusters[chain.head as usize].writer);
         let pairs = [(own, other), (own, second.last), (first.first, other)];
@@ -164,7 +185,8 @@ impl Register<'_> {
     fn inversion(&self, old: &Chain, new: &Chain) -> Box<Violation> {
         let (old_first, new_last) = self.apart(old, new);
         let (shown, reader) = self.apart(new, old);
-        let [old_writer, new_writer] = [old, new].map(|chain| self.clusters[chain.head as usize].writer);
+        let [old_writer, new_writer] =
+            [old, new].map(|chain| self.clusters[chain.head as usize].writer);
         let read = self.at(reader);
         let show = self.at(shown);
         let write = self.at(new_writer);
@@ -177,7 +199,12 @@ impl Register<'_> {
         };
         edges.push(edge(read, write, Relation::ReadWrite, why));
         if shown != new_writer {
-            edges.push(edge(write, show, Relation::WriteRead, "the other read the value that it wrote"));
+            edges.push(edge(
+                write,
+                show,
+                Relation::WriteRead,
+                "the other read the value that it wrote",
+            ));
         }
         let (anomaly, reason) = if shown == new_writer {
             (

@@ -2,28 +2,31 @@
 //!
 //! **Problem.** Each read identifies its write. In which order did the register have these values?
 //!
-//! **Idea.** A write and its reads form a *cluster*, and no other operation comes between them. A compare-and-set that
-//! replaced one value by another connects its cluster to the end of the other one. So clusters form chains. The
-//! operations of a chain have a fixed order, and whole chains follow one another. For a chain `A`, let `f(A)` be the
-//! earliest return and `s(A)` the latest call in it. `A` must come before `B` if `f(A) < s(B)`. If `f(A) < s(A)`, the
-//! register certainly had the values of `A` during the whole time in between (a forward zone). Otherwise, there is a
+//! **Idea.** A write and its reads form a *cluster*, and no other operation comes between them. A
+//! compare-and-set that replaced one value by another connects its cluster to the end of the other
+//! one. So clusters form chains. The operations of a chain have a fixed order, and whole chains
+//! follow one another. For a chain `A`, let `f(A)` be the earliest return and `s(A)` the latest
+//! call in it. `A` must come before `B` if `f(A) < s(B)`. If `f(A) < s(A)`, the register certainly
+//! had the values of `A` during the whole time in between (a forward zone). Otherwise, there is a
 //! time at which all of `A` can happen (a backward zone).
 //!
-//! **Why this is sufficient.** There is an order exactly if no chain contradicts real time on its own, and the relation
-//! between chains has no cycle. Then executing one chain after another is a valid order. Every cycle of chains contains
-//! two chains that must come before each other: if `A` is before `B` and `C` before `D`, then `A` is before `D` or `C`
-//! is before `B`, depending on which of `f(A)` and `f(C)` is smaller. So a cycle of four or more contains a shorter
-//! one, and a cycle of three without one of two would imply `f(A) < s(B) ≤ f(C) < s(A) ≤ f(B) < s(C) ≤ f(A)`. Two
-//! chains contradict each other if both have forward zones that overlap, or if one has a forward zone that contains the
-//! backward zone of the other. If the zones are sorted by their left ends, each chain must be compared only with the
-//! last forward one. Without a contradiction, this order is the proof: in each of the four cases, `f(A) < s(B)` implies
-//! that the left end of `A` comes first.
+//! **Why this is sufficient.** There is an order exactly if no chain contradicts real time on its
+//! own, and the relation between chains has no cycle. Then executing one chain after another is a
+//! valid order. Every cycle of chains contains two chains that must come before each other: if `A`
+//! is before `B` and `C` before `D`, then `A` is before `D` or `C` is before `B`, depending on
+//! which of `f(A)` and `f(C)` is smaller. So a cycle of four or more contains a shorter one, and a
+//! cycle of three without one of two would imply `f(A) < s(B) ≤ f(C) < s(A) ≤ f(B) < s(C) ≤ f(A)`.
+//! Two chains contradict each other if both have forward zones that overlap, or if one has a
+//! forward zone that contains the backward zone of the other. If the zones are sorted by their left
+//! ends, each chain must be compared only with the last forward one. Without a contradiction, this
+//! order is the proof: in each of the four cases, `f(A) < s(B)` implies that the left end of `A`
+//! comes first.
 //!
-//! The initial value is a cluster whose write returned before everything else. A write of unknown outcome that was read
-//! has happened and never returned. If it was not read, it is omitted.
+//! The initial value is a cluster whose write returned before everything else. A write of unknown
+//! outcome that was read has happened and never returned. If it was not read, it is omitted.
 //!
-//! Source: Gibbons & Korach, "Testing shared memories", SIAM J. Comput. 1997, §4 (with a known read mapping).
-//! Deviations: chains for compare-and-set, and a single pass over left ends.
+//! Source: Gibbons & Korach, "Testing shared memories", SIAM J. Comput. 1997, §4 (with a known read
+//! mapping). Deviations: chains for compare-and-set, and a single pass over left ends.
 
 mod blame;
 
@@ -89,8 +92,11 @@ struct Register<'e> {
 
 /// `None` if several writes have the same value and it was read.
 pub(super) fn decide(events: &[Event], budget: &Budget<'_>) -> Option<Decided> {
-    let mut register = Register { events, clusters: Vec::new(), read_from: vec![NONE; events.len()] };
-    let bytes = (events.len() * (size_of::<Event>() + size_of::<Cluster>() + size_of::<Chain>() + 24)) as u64;
+    let mut register =
+        Register { events, clusters: Vec::new(), read_from: vec![NONE; events.len()] };
+    let bytes = (events.len()
+        * (size_of::<Event>() + size_of::<Cluster>() + size_of::<Chain>() + 24))
+        as u64;
     let held = match budget.hold(bytes) {
         Ok(held) => held,
         Err(exhausted) => return Some(Err(exhausted)),
@@ -126,7 +132,8 @@ impl Register<'_> {
             _ => None,
         };
         let mut numbers = Numbers::of(self.events.iter().filter_map(written));
-        let cluster = |writer| Cluster { writer, first_read: NONE, last_read: NONE, reads: 0, next: NOTHING };
+        let cluster =
+            |writer| Cluster { writer, first_read: NONE, last_read: NONE, reads: 0, next: NOTHING };
         self.clusters.push(cluster(NONE));
         for (at, event) in self.events.iter().enumerate() {
             if let Some(value) = written(event) {
@@ -145,7 +152,9 @@ impl Register<'_> {
         let mut own = FIRST;
         for (at, event) in self.events.iter().enumerate() {
             own += u32::from(!matches!(event.action, Action::Read(_)));
-            let (Action::Read(value) | Action::Swap { old: value, .. }) = event.action else { continue };
+            let (Action::Read(value) | Action::Swap { old: value, .. }) = event.action else {
+                continue;
+            };
             let number = if value == INITIAL { FIRST } else { numbers.get(value) };
             if number == SEVERAL {
                 return Reading::Ambiguous;
@@ -183,8 +192,9 @@ impl Register<'_> {
         let a = self.at(a);
         let b = self.at(b);
         let writer = self.events.get(self.clusters[number as usize].writer as usize);
-        let overwrites =
-            |from, to| edge(from, to, Relation::ReadWrite, "it saw the value that the other replaced");
+        let overwrites = |from, to| {
+            edge(from, to, Relation::ReadWrite, "it saw the value that the other replaced")
+        };
         let reason = "Two compare-and-sets replaced the same value, which was written once.";
         let cycle = Refutation::Cycle(vec![overwrites(a, b), overwrites(b, a)]);
         violation("lost update", [a, b].into_iter().chain(writer), reason, cycle)
@@ -212,8 +222,8 @@ impl Register<'_> {
         Ok(Ok(self.witness(&chains)))
     }
 
-    /// Follows each chain from its head, and searches for an operation that returned before an earlier one of the chain
-    /// was called.
+    /// Follows each chain from its head, and searches for an operation that returned before an
+    /// earlier one of the chain was called.
     fn chains(&self, budget: &Budget<'_>) -> Result<Result<Vec<Chain>, Box<Violation>>, Exhausted> {
         let mut chains = Vec::with_capacity(self.clusters.len());
         let mut followed = 0;

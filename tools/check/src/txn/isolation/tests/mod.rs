@@ -33,7 +33,9 @@ fn confirm(level: Level, small: &Small, history: &History, verdict: &Verdict, se
 }
 
 fn confirm_violation(small: &Small, history: &History, violation: &Violation, seed: u64) {
-    let Refutation::Cycle(edges) = &violation.refutation else { panic!("seed {seed}: {violation:?}") };
+    let Refutation::Cycle(edges) = &violation.refutation else {
+        panic!("seed {seed}: {violation:?}")
+    };
     assert!(edges.len() > 1, "seed {seed}: {violation:?}");
     assert!(violation.ops.is_sorted(), "seed {seed}");
     for (edge, next) in edges.iter().zip(edges.iter().cycle().skip(1)) {
@@ -80,7 +82,10 @@ fn agree(seeds: std::ops::Range<u64>, recipe: impl Fn(&mut Rng) -> Recipe) {
             confirm(level, &small, &input.history, &verdict, seed);
             counts[at][usize::from(holds)] += 1;
             if holds {
-                assert!(violated.iter().all(|weaker| !level.is_at_least(*weaker)), "{level}, seed {seed}");
+                assert!(
+                    violated.iter().all(|weaker| !level.is_at_least(*weaker)),
+                    "{level}, seed {seed}"
+                );
             } else {
                 violated.push(level);
             }
@@ -99,14 +104,16 @@ fn agree(seeds: std::ops::Range<u64>, recipe: impl Fn(&mut Rng) -> Recipe) {
     }
 }
 
-/// Without real-time order, levels that involve real time are violated only if the corresponding session level is.
+/// Without real-time order, levels that involve real time are violated only if the corresponding
+/// session level is.
 fn confirm_without_time(small: &Small, violated: &[Level], seed: u64) {
     let input = small.input();
     for (level, instead) in [
         (Level::StrictSerializable, Level::StrongSessionSerializable),
         (Level::StrongSnapshotIsolation, Level::StrongSessionSnapshotIsolation),
     ] {
-        let expect = if violated.contains(&instead) { VerdictKind::Violated } else { VerdictKind::Unknown };
+        let expect =
+            if violated.contains(&instead) { VerdictKind::Violated } else { VerdictKind::Unknown };
         assert_eq!(verdict(level, &input).kind(), expect, "{level}, seed {seed}");
         assert_eq!(
             verdict(instead, &input).kind() == VerdictKind::Violated,
@@ -151,8 +158,11 @@ fn six_transactions_on_lists_agree_with_the_definitions() {
 #[test]
 fn blind_writes_agree_with_the_definitions() {
     // Few reads of few keys leave many choices to the search.
-    let blind =
-        |rng: &mut Rng| Recipe { keys: rng.between(1, 2), wild: 6, ..small_recipe(Kind::RwRegister, 6)(rng) };
+    let blind = |rng: &mut Rng| Recipe {
+        keys: rng.between(1, 2),
+        wild: 6,
+        ..small_recipe(Kind::RwRegister, 6)(rng)
+    };
     agree(20_000..20_000 + scaled(500), blind);
 }
 
@@ -213,7 +223,8 @@ fn large_histories_that_keep_a_level_are_found_to() {
     for seed in seeds(6) {
         let mut rng = Rng::new(seed);
         for kind in [Kind::ListAppend, Kind::RwRegister] {
-            let recipe = Recipe { kind, txns: 150, keys: 6, processes: 5, wild: 0, stale: 0, shuffled: 0 };
+            let recipe =
+                Recipe { kind, txns: 150, keys: 6, processes: 5, wild: 0, stale: 0, shuffled: 0 };
             let small = random(&mut rng, recipe);
             let input = small.input();
             for level in TXN_LEVELS {

@@ -5,12 +5,19 @@ use crate::history::{History, OpId, Outcome};
 use crate::level::Level;
 use crate::txn::Kind;
 
-/// Whether some commit order explains the history. Transactions with unknown outcome may be part of it or not.
+/// Whether some commit order explains the history. Transactions with unknown outcome may be part of
+/// it or not.
 pub fn holds(level: Level, small: &Small, history: &History) -> bool {
-    let of = |outcome: Outcome| (0..small.steps.len()).filter(move |at| small.steps[*at].outcome == outcome);
+    let of = |outcome: Outcome| {
+        (0..small.steps.len()).filter(move |at| small.steps[*at].outcome == outcome)
+    };
     let unknown: Vec<usize> = of(Outcome::Info).collect();
     (0..1_u32 << unknown.len()).any(|chosen| {
-        let maybe = unknown.iter().enumerate().filter(|(bit, _)| chosen & (1 << bit) != 0).map(|(_, at)| *at);
+        let maybe = unknown
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| chosen & (1 << bit) != 0)
+            .map(|(_, at)| *at);
         let mut members: Vec<usize> = of(Outcome::Ok).chain(maybe).collect();
         any_order(&mut members, 0, &mut |order| explains(level, small, history, order))
     })
@@ -30,9 +37,15 @@ fn any_order(members: &mut [usize], fixed: usize, check: &mut dyn FnMut(&[usize]
     false
 }
 
-/// Whether a commit order satisfies a level. All values that were read must have a writer in the order.
+/// Whether a commit order satisfies a level. All values that were read must have a writer in the
+/// order.
 pub fn explains(level: Level, small: &Small, history: &History, order: &[usize]) -> bool {
-    if !small.steps.iter().enumerate().all(|(at, step)| step.outcome != Outcome::Ok || order.contains(&at)) {
+    if !small
+        .steps
+        .iter()
+        .enumerate()
+        .all(|(at, step)| step.outcome != Outcome::Ok || order.contains(&at))
+    {
         return false;
     }
     use Level::{
@@ -58,8 +71,9 @@ pub fn explains(level: Level, small: &Small, history: &History, order: &[usize])
     }
 }
 
-/// Whether each transaction reads from a valid snapshot. If `serial`, it contains all earlier transactions. Otherwise,
-/// it contains a prefix with all transactions that must be visible, and no later one may write the same keys.
+/// Whether each transaction reads from a valid snapshot. If `serial`, it contains all earlier
+/// transactions. Otherwise, it contains a prefix with all transactions that must be visible, and no
+/// later one may write the same keys.
 fn in_snapshots(
     small: &Small,
     order: &[usize],
@@ -67,10 +81,13 @@ fn in_snapshots(
     must_see: &dyn Fn(usize, usize) -> bool,
 ) -> bool {
     order.iter().enumerate().all(|(index, at)| {
-        let seen_at_least =
-            (0..order.len()).rev().find(|other| must_see(order[*other], *at)).map_or(0, |last| last + 1);
+        let seen_at_least = (0..order.len())
+            .rev()
+            .find(|other| must_see(order[*other], *at))
+            .map_or(0, |last| last + 1);
         (if serial { index } else { 0 }..=index).any(|snapshot| {
-            let meanwhile = order[snapshot..index].iter().flat_map(|other| writes(&small.steps[*other].does));
+            let meanwhile =
+                order[snapshot..index].iter().flat_map(|other| writes(&small.steps[*other].does));
             let is_alone = meanwhile
                 .into_iter()
                 .all(|(key, _)| writes(&small.steps[*at].does).all(|write| write.0 != key));
@@ -90,9 +107,12 @@ fn reads_fit(small: &Small, before: &[usize], at: usize) -> bool {
             true
         }
         Do::R(key, seen) => {
-            let written =
-                before.iter().flat_map(|at| writes(&small.steps[*at].does)).chain(own.iter().copied());
-            let values: Vec<u32> = written.filter(|write| write.0 == *key).map(|write| write.1).collect();
+            let written = before
+                .iter()
+                .flat_map(|at| writes(&small.steps[*at].does))
+                .chain(own.iter().copied());
+            let values: Vec<u32> =
+                written.filter(|write| write.0 == *key).map(|write| write.1).collect();
             match small.kind {
                 Kind::ListAppend => values == *seen,
                 Kind::RwRegister => values.last() == seen.last(),
@@ -102,9 +122,15 @@ fn reads_fit(small: &Small, before: &[usize], at: usize) -> bool {
 }
 
 /// The axioms of Biswas & Enea. In addition, lists must match the commit order.
-fn by_axiom(level: Level, small: &Small, order: &[usize], so: &dyn Fn(usize, usize) -> bool) -> bool {
+fn by_axiom(
+    level: Level,
+    small: &Small,
+    order: &[usize],
+    so: &dyn Fn(usize, usize) -> bool,
+) -> bool {
     let index = |at: usize| order.iter().position(|other| *other == at);
-    let has_written = |at: usize, key: u32| writes(&small.steps[at].does).any(|write| write.0 == key);
+    let has_written =
+        |at: usize, key: u32| writes(&small.steps[at].does).any(|write| write.0 == key);
     let mut reads: Vec<(usize, u32, Option<usize>)> = Vec::new();
     for at in order.iter().copied().filter(|at| small.steps[*at].outcome == Outcome::Ok) {
         for does in &small.steps[at].does {
@@ -147,8 +173,10 @@ fn by_axiom(level: Level, small: &Small, order: &[usize], so: &dyn Fn(usize, usi
         }
     }
     let is_obeyed = reads.iter().enumerate().all(|(at, (reader, key, later))| {
-        order.iter().filter(|earlier| Some(**earlier) != *later && has_written(**earlier, *key)).all(
-            |earlier| {
+        order
+            .iter()
+            .filter(|earlier| Some(**earlier) != *later && has_written(**earlier, *key))
+            .all(|earlier| {
                 let is_seen = match level {
                     Level::ReadCommitted => {
                         reads[..at].iter().any(|read| read.0 == *reader && read.2 == Some(*earlier))
@@ -156,8 +184,7 @@ fn by_axiom(level: Level, small: &Small, order: &[usize], so: &dyn Fn(usize, usi
                     _ => causes[*earlier][*reader],
                 };
                 !is_seen || comes_before(*earlier, *later)
-            },
-        )
+            })
     });
     respects_reads && is_obeyed && (level != Level::TransactionalCausal || respects_sessions)
 }

@@ -6,7 +6,8 @@ use crate::txn::{Kind, Mop, Seen, Txn, TxnId, Txns, Versions};
 use quorate_types::Rng;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A write, or a read with its result: the list, oldest element first, or at most one value for a register.
+/// A write, or a read with its result: the list, oldest element first, or at most one value for a
+/// register.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Do {
     R(u32, Vec<u32>),
@@ -20,8 +21,8 @@ pub struct Step {
     pub does: Vec<Do>,
 }
 
-/// Transactions, and the order of their calls and returns. The first occurrence of a number in `events` is the
-/// transaction's call, the second its return.
+/// Transactions, and the order of their calls and returns. The first occurrence of a number in
+/// `events` is the transaction's call, the second its return.
 #[derive(Clone, Debug)]
 pub struct Small {
     pub kind: Kind,
@@ -48,7 +49,9 @@ impl Small {
             if called.contains(&at) {
                 let outcome = step.outcome;
                 let output = Value::Nil;
-                builder.ret(&process, Return { outcome, output, at: Stamp::Next, line, time: None }).unwrap();
+                builder
+                    .ret(&process, Return { outcome, output, at: Stamp::Next, line, time: None })
+                    .unwrap();
             } else {
                 called.push(at);
                 let call = Invoke {
@@ -72,7 +75,8 @@ impl Small {
     /// Sorts the transactions by call. The other functions expect this order.
     pub fn sorted(&self) -> Small {
         let (_, ops) = self.history();
-        let mut steps: Vec<(OpId, Step)> = ops.iter().copied().zip(self.steps.iter().cloned()).collect();
+        let mut steps: Vec<(OpId, Step)> =
+            ops.iter().copied().zip(self.steps.iter().cloned()).collect();
         steps.sort_by_key(|(op, _)| *op);
         let events = self.events.iter().map(|at| ops[*at].at()).collect();
         Small { steps: steps.into_iter().map(|(_, step)| step).collect(), events, ..*self }
@@ -81,8 +85,11 @@ impl Small {
     /// Whether another transaction read a value that this one wrote.
     pub fn is_read(&self, at: usize) -> bool {
         let written: BTreeSet<(u32, u32)> = writes(&self.steps[at].does).collect();
-        let readers =
-            self.steps.iter().enumerate().filter(|(other, step)| *other != at && step.outcome == Outcome::Ok);
+        let readers = self
+            .steps
+            .iter()
+            .enumerate()
+            .filter(|(other, step)| *other != at && step.outcome == Outcome::Ok);
         let mut does = readers.flat_map(|(_, step)| &step.does);
         does.any(|does| matches!(does, Do::R(key, seen) if seen.iter().any(|value| written.contains(&(*key, *value)))))
     }
@@ -155,7 +162,9 @@ impl Small {
         let mut of: BTreeMap<u32, Versions> = BTreeMap::new();
         let mut longest: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         let id = |at: usize| TxnId(at as u32);
-        for (reader, step) in self.steps.iter().enumerate().filter(|(_, step)| step.outcome == Outcome::Ok) {
+        for (reader, step) in
+            self.steps.iter().enumerate().filter(|(_, step)| step.outcome == Outcome::Ok)
+        {
             for does in &step.does {
                 let Do::R(key, seen) = does else { continue };
                 let versions = of.entry(*key).or_default();
@@ -168,7 +177,8 @@ impl Small {
                     versions.reads.push((id(reader), source.map(id)));
                 }
                 let overwrites = writes(&step.does).any(|write| write.0 == *key);
-                if let Some(source) = source.filter(|_| overwrites && self.kind == Kind::RwRegister) {
+                if let Some(source) = source.filter(|_| overwrites && self.kind == Kind::RwRegister)
+                {
                     versions.known.push((id(source), id(reader)));
                 }
             }
@@ -235,7 +245,8 @@ pub struct Recipe {
     pub shuffled: u64,
 }
 
-/// A random history. Transactions commit in some order and read from snapshots, except for the deviations in `recipe`.
+/// A random history. Transactions commit in some order and read from snapshots, except for the
+/// deviations in `recipe`.
 pub fn random(rng: &mut Rng, recipe: Recipe) -> Small {
     let mut small = schedule(rng, recipe);
     // Commits, in the order of returns unless shuffled.
@@ -254,7 +265,8 @@ pub fn random(rng: &mut Rng, recipe: Recipe) -> Small {
     let shapes: Vec<Vec<Do>> = small.steps.iter().map(|step| step.does.clone()).collect();
     let state = |until: usize, key: u32| -> Vec<u32> {
         let written = commits[..until].iter().flat_map(|at| writes(&shapes[*at]));
-        let values: Vec<u32> = written.filter(|write| write.0 == key).map(|write| write.1).collect();
+        let values: Vec<u32> =
+            written.filter(|write| write.0 == key).map(|write| write.1).collect();
         match recipe.kind {
             Kind::ListAppend => values,
             Kind::RwRegister => values.last().copied().into_iter().collect(),

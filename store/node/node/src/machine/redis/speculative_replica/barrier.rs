@@ -1,17 +1,18 @@
 //! Finds one moment for a backup of all shards of a keyspace.
 //!
-//! **Problem:** the shards have logs of their own. Saved one after the other, they could show a write without an
-//! earlier one, or half of a transaction.
+//! **Problem:** the shards have logs of their own. Saved one after the other, they could show a
+//! write without an earlier one, or half of a transaction.
 //!
-//! **Idea:** two rounds. First, each leader logs a *barrier* entry, and pauses. All replicas keep their rows as they
-//! are at this entry (`backups`). When all shards have done that, each leader confirms that it has logged nothing
-//! since, and resumes. So all shards had exactly these rows at the moment between the rounds (ADR 0031).
+//! **Idea:** two rounds. First, each leader logs a *barrier* entry, and pauses. All replicas keep
+//! their rows as they are at this entry (`backups`). When all shards have done that, each leader
+//! confirms that it has logged nothing since, and resumes. So all shards had exactly these rows at
+//! the moment between the rounds (ADR 0031).
 //!
-//! **Invariant:** only the confirmation decides whether a barrier counts. The pause makes it likely, and ends by
-//! itself.
+//! **Invariant:** only the confirmation decides whether a barrier counts. The pause makes it
+//! likely, and ends by itself.
 //!
-//! **Invariant:** a backup that has paused shards never waits for another backup. Else, each could hold a shard that
-//! the other needs.
+//! **Invariant:** a backup that has paused shards never waits for another backup. Else, each could
+//! hold a shard that the other needs.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
@@ -38,18 +39,25 @@ impl SpeculativeReplica {
     }
 
     /// Executes a step of a backup.
-    pub(super) fn execute_barrier(&self, request: &BarrierRequest, batch: &mut Batch) -> ShardResponse {
+    pub(super) fn execute_barrier(
+        &self,
+        request: &BarrierRequest,
+        batch: &mut Batch,
+    ) -> ShardResponse {
         batch.kind = match request {
             BarrierRequest::Begin { backup } => EntryKind::Barrier(*backup),
             BarrierRequest::End { backup } => EntryKind::EndBarrier(*backup),
-            BarrierRequest::Resume { upto } => return ShardResponse::Barrier(self.confirm_barrier(*upto)),
+            BarrierRequest::Resume { upto } => {
+                return ShardResponse::Barrier(self.confirm_barrier(*upto));
+            }
             // The machine has already searched its backups for these rows.
             BarrierRequest::Read { .. } => return ShardResponse::RowsGone,
         };
         ShardResponse::Done
     }
 
-    /// Like all responses, this one is held until it is certain that this node led when it was executed.
+    /// Like all responses, this one is held until it is certain that this node led when it was
+    /// executed.
     fn confirm_barrier(&self, upto: LogIndex) -> Option<LogIndex> {
         let mut barrier = self.barrier().filter(|barrier| *barrier <= upto);
         bug!(BACKUP_UNCONFIRMED, barrier = Some(upto));
@@ -64,8 +72,12 @@ impl SpeculativeReplica {
         bug!(BACKUP_UNCONFIRMED, return);
         if matches!(kind, EntryKind::Barrier(_)) {
             self.queue.pause_at_barrier(now + PAUSE_MAX);
-            let others: Vec<_> =
-                self.queue.iter().filter(|request| begins(request)).map(|request| request.origin).collect();
+            let others: Vec<_> = self
+                .queue
+                .iter()
+                .filter(|request| begins(request))
+                .map(|request| request.origin)
+                .collect();
             others.into_iter().for_each(|origin| self.refuse_barrier(origin, out));
             self.queue.retain(|request| !begins(request));
         }

@@ -1,7 +1,9 @@
-//! Keeps a cache within its limit, which is lower than the declared one while a replica is short of memory.
+//! Keeps a cache within its limit, which is lower than the declared one while a replica is short of
+//! memory.
 //!
-//! Only the leader evicts keys, but each replica must have memory for them. So a replica that is short of memory
-//! reports its share (see [`quorate_redis_data::CacheBudget`]), and the leader uses the lowest recent one.
+//! Only the leader evicts keys, but each replica must have memory for them. So a replica that is
+//! short of memory reports its share (see [`quorate_redis_data::CacheBudget`]), and the leader uses
+//! the lowest recent one.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
@@ -65,8 +67,11 @@ impl SpeculativeReplica {
         }
         cache.checked_at = now;
         if may_report && own < CacheShare::FULL {
-            let report =
-                RedisRequest::new(Origin::Here(NO_WAITER), ShardRequest::Shrink(own), now + IDLE_INTERVAL);
+            let report = RedisRequest::new(
+                Origin::Here(NO_WAITER),
+                ShardRequest::Shrink(own),
+                now + IDLE_INTERVAL,
+            );
             let group = self.group;
             let quorum = Quorum::default();
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
@@ -84,8 +89,9 @@ impl SpeculativeReplica {
         Some(CacheUsage { max_bytes, can_evict: self.dataset.can_evict() })
     }
 
-    /// Evicts keys if the data is too large. The requests of one entry can exceed the limit. Returns whether this
-    /// entry may execute requests: they wait until what earlier ones added is evicted.
+    /// Evicts keys if the data is too large. The requests of one entry can exceed the limit.
+    /// Returns whether this entry may execute requests: they wait until what earlier ones added is
+    /// evicted.
     pub(super) fn evict(&mut self, batch: &mut Batch) -> bool {
         let Some(cache) = &mut self.cache else { return true };
         if self.dataset.must_evict() {

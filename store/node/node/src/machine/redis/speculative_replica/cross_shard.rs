@@ -1,4 +1,5 @@
-//! Executes the steps of cross-shard transactions on the data, for the coordinator and the participant of this shard.
+//! Executes the steps of cross-shard transactions on the data, for the coordinator and the
+//! participant of this shard.
 
 use super::SpeculativeReplica;
 use super::execution::{Batch, Execution};
@@ -10,7 +11,9 @@ use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::transactions::{Action, MESSAGE_TIMEOUT};
 use crate::redis_messages::{Origin, Quorum, RedisRequest, RedisResponse};
-use quorate_redis_data::{Decision, Group, Refusal, ShardRequest, ShardResponse, Step, TransactionId, Vote};
+use quorate_redis_data::{
+    Decision, Group, Refusal, ShardRequest, ShardResponse, Step, TransactionId, Vote,
+};
 use quorate_resp::Reply;
 use quorate_types::{Bytes, RequestFailure, Term, Time, bug};
 use std::time::Duration;
@@ -20,7 +23,12 @@ const UNNUMBERED: u64 = 0;
 
 /// Asks the coordinator of a prepared transaction for its outcome.
 fn query(id: TransactionId, deadline: Time) -> Action {
-    Action::Send { shard: id.coordinator, number: UNNUMBERED, body: ShardRequest::Query { id }, deadline }
+    Action::Send {
+        shard: id.coordinator,
+        number: UNNUMBERED,
+        body: ShardRequest::Query { id },
+        deadline,
+    }
 }
 
 impl SpeculativeReplica {
@@ -35,7 +43,8 @@ impl SpeculativeReplica {
         self.dataset.prepared_keys()
     }
 
-    /// Aborts the prepared transactions that prevent a split at `at`, without a log entry. Only for a forced recovery.
+    /// Aborts the prepared transactions that prevent a split at `at`, without a log entry. Only for
+    /// a forced recovery.
     pub fn abort_locks_from(&mut self, at: u8) {
         let prepared = self.dataset.prepared_keys();
         let mut prepared: Vec<_> = prepared
@@ -49,7 +58,8 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Returns the request if it can be executed now. Otherwise it waits, or gets a vote that it cannot.
+    /// Returns the request if it can be executed now. Otherwise it waits, or gets a vote that it
+    /// cannot.
     pub(super) fn pass_locks(
         &mut self,
         request: RedisRequest,
@@ -60,7 +70,9 @@ impl SpeculativeReplica {
             return Some(request);
         }
         let own_step = self.coordinator.own_step(&request).map(|(step, _)| step);
-        let Some(keys) = self.participant.conflict(&request.body, own_step, &self.dataset, batch.at) else {
+        let Some(keys) =
+            self.participant.conflict(&request.body, own_step, &self.dataset, batch.at)
+        else {
             return Some(request);
         };
         if let ShardRequest::Prepare { waits: false, id, .. } = request.body {
@@ -109,8 +121,13 @@ impl SpeculativeReplica {
             }
             ShardRequest::Prepare { id, step, .. } => {
                 let mut reply_limit = ReplyLimit::new(request.origin, &self.dataset);
-                let replies =
-                    self.run_step(Some(*id), step, request.deadline.since(now), &mut reply_limit, batch);
+                let replies = self.run_step(
+                    Some(*id),
+                    step,
+                    request.deadline.since(now),
+                    &mut reply_limit,
+                    batch,
+                );
                 // They would see the old elements.
                 self.queue.put_first(self.waiters.take_blocked(&self.dataset, batch.at));
                 batch.kind = EntryKind::Synced;
@@ -150,14 +167,19 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn execution<'a>(&'a mut self, batch: &'a mut Batch) -> Execution<'a> {
-        Execution { dataset: &mut self.dataset, waiters: &mut self.waiters, rng: &mut self.rng, batch }
+        Execution {
+            dataset: &mut self.dataset,
+            waiters: &mut self.waiters,
+            rng: &mut self.rng,
+            batch,
+        }
     }
 
     /// Executes the commands of a step. With an id, they are only prepared.
     ///
     /// # Errors
-    /// If nothing was done. This includes libraries that still load after `time_max`: other shards may have finished
-    /// them, so even `MULTI` must not continue.
+    /// If nothing was done. This includes libraries that still load after `time_max`: other shards
+    /// may have finished them, so even `MULTI` must not continue.
     fn run_step(
         &mut self,
         prepared: Option<TransactionId>,
@@ -170,17 +192,24 @@ impl SpeculativeReplica {
         let supervisor = self.supervisor.as_ref().filter(|_| has_scripts).cloned();
         let before = Point::of(&self.dataset, batch);
         supervisor.iter().for_each(|supervisor| supervisor.begin_step(time_max));
-        let replies =
-            self.execution(batch).run_transaction(prepared, &step.watched, &step.commands, reply_limit);
+        let replies = self.execution(batch).run_transaction(
+            prepared,
+            &step.watched,
+            &step.commands,
+            reply_limit,
+        );
         if supervisor.is_some_and(|supervisor| supervisor.end_step()) {
             let served = before.undo(&mut self.dataset, batch);
             self.requeue_served(served);
-            return Err(Refusal::Error(Reply::error("ERR nothing was done: a script took too long to load")));
+            return Err(Refusal::Error(Reply::error(
+                "ERR nothing was done: a script took too long to load",
+            )));
         }
         replies
     }
 
-    /// Executes the own step of a transaction and logs the decision, if all other shards have prepared.
+    /// Executes the own step of a transaction and logs the decision, if all other shards have
+    /// prepared.
     fn decide(
         &mut self,
         now: Time,
@@ -232,7 +261,8 @@ impl SpeculativeReplica {
             Ok(ShardResponse::Decision { decision: Decision::Undecided, .. }) => {}
             Ok(ShardResponse::Decision { id, decision }) => {
                 coverage_points::PREPARE_RESOLVED.reach();
-                let body = ShardRequest::Finish { id, commits: decision == Decision::Commit, cause };
+                let body =
+                    ShardRequest::Finish { id, commits: decision == Decision::Commit, cause };
                 self.queue.push_first(RedisRequest::new(
                     Origin::Shard(self.group, UNNUMBERED),
                     body,
@@ -265,7 +295,8 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Aborts late transactions, resends decisions, and queries the outcomes of old prepared transactions.
+    /// Aborts late transactions, resends decisions, and queries the outcomes of old prepared
+    /// transactions.
     pub(super) fn check_transactions(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         let mut actions = Vec::new();
         self.coordinator.abort_late(now, &mut actions);
@@ -287,7 +318,8 @@ impl SpeculativeReplica {
                     }
                     let group = self.group.keyspace().shard(shard);
                     let range_end = self.coordinator.range_end_of(number);
-                    let request = RedisRequest::new(Origin::Shard(self.group, number), body, deadline);
+                    let request =
+                        RedisRequest::new(Origin::Shard(self.group, number), body, deadline);
                     let requests = vec![RedisRequest { range_end, ..request }];
                     out.push(MachineEffect::ToNode(Input::Redis {
                         group,
@@ -300,7 +332,9 @@ impl SpeculativeReplica {
                     let seen = self.applied().0;
                     self.respond(
                         origin,
-                        reason.map(|refusal| RedisResponse::new(ShardResponse::Refused(refusal), seen)),
+                        reason.map(|refusal| {
+                            RedisResponse::new(ShardResponse::Refused(refusal), seen)
+                        }),
                         out,
                     );
                 }

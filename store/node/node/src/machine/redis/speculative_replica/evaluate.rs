@@ -22,19 +22,20 @@ use std::time::Duration;
 pub(super) const EFFECTS_PER_ENTRY: usize = 8_192;
 /// An entry is also closed after this many bytes of requests.
 pub(super) const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
-/// After this much work for one entry, the replica first handles its other inputs: about ten milliseconds.
+/// After this much work for one entry, the replica first handles its other inputs: about ten
+/// milliseconds.
 pub(super) const STEPS_PER_TURN: u64 = 1_000_000;
 /// The work to apply an effect that no request has charged.
 const EFFECT_STEPS: u64 = 30;
 /// How many expired keys one entry removes.
 const EXPIRED_PER_ENTRY_MAX: usize = 1_000;
-/// While there are keys with a time to live, an entry is proposed at least this often, so that the next leader knows
-/// the time.
+/// While there are keys with a time to live, an entry is proposed at least this often, so that the
+/// next leader knows the time.
 const TIME_INTERVAL: Duration = Duration::from_secs(5);
 /// How often deadlines are checked.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
-/// When a blocking command times out, the leader checks a last time whether there are elements. This is how long that
-/// may take.
+/// When a blocking command times out, the leader checks a last time whether there are elements.
+/// This is how long that may take.
 const LAST_CHECK: Duration = Duration::from_secs(1);
 
 /// The deadlines of periodic work.
@@ -76,7 +77,8 @@ impl SpeculativeReplica {
             self.take_proof(now);
             self.serve_postponed_reads(now, out);
             self.try_split(now, term, out);
-            // This is decided once, so that all requests that have waited together also commit together.
+            // This is decided once, so that all requests that have waited together also commit
+            // together.
             let awaits_rows = self.awaits_rows(now);
             while !awaits_rows && self.may_evaluate(now) {
                 if self.inline.is_exhausted
@@ -113,9 +115,13 @@ impl SpeculativeReplica {
             due_at.max(self.queue.paused_until().unwrap_or_default())
         });
         // While entries are in flight, the next commit triggers this work.
-        let [expiry, rows] = [expiry, self.rows_deadline()].map(|at| at.filter(|_| self.may_stage()));
-        let waiting =
-            [self.waiters.next_deadline(), self.fresh_reads.next_deadline(), self.splitting.next_deadline()];
+        let [expiry, rows] =
+            [expiry, self.rows_deadline()].map(|at| at.filter(|_| self.may_stage()));
+        let waiting = [
+            self.waiters.next_deadline(),
+            self.fresh_reads.next_deadline(),
+            self.splitting.next_deadline(),
+        ];
         let used = self.fresh_reads.next_report().filter(|_| !self.leads());
         [expiry, rows, used, self.cache_deadline(), self.queue.paused_until(), self.timers.sweep_at]
             .into_iter()
@@ -148,7 +154,8 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn is_expiry_due(&self, now: Time) -> bool {
-        self.dataset.next_removal().is_some_and(|at| at < self.clock.now(now)) && !self.fence.is_closed()
+        self.dataset.next_removal().is_some_and(|at| at < self.clock.now(now))
+            && !self.fence.is_closed()
     }
 
     /// Executes waiting requests, and proposes one entry if they change anything.
@@ -202,7 +209,8 @@ impl SpeculativeReplica {
             && self.queue.iter().next().is_some_and(|next| self.may_try_inline(now, &next.body))
     }
 
-    /// Removes expired keys, and evicts keys. Returns whether requests may be executed in this batch.
+    /// Removes expired keys, and evicts keys. Returns whether requests may be executed in this
+    /// batch.
     pub(super) fn remove_due(&mut self, now: Time, batch: &mut Batch) -> bool {
         let first = batch.effects.len();
         batch.has_expired_keys = false;
@@ -226,8 +234,10 @@ impl SpeculativeReplica {
             .responses
             .last()
             .is_some_and(|(request, _)| matches!(request.body, ShardRequest::Transfer(_)));
-        let is_charged = batch.kind == EntryKind::Plain && !is_of_job && !self.dataset.has_large_to_forget();
-        let steps = if is_charged { steps + EFFECT_STEPS * batch.effect_count() as u64 } else { u64::MAX };
+        let is_charged =
+            batch.kind == EntryKind::Plain && !is_of_job && !self.dataset.has_large_to_forget();
+        let steps =
+            if is_charged { steps + EFFECT_STEPS * batch.effect_count() as u64 } else { u64::MAX };
         entry::EntryStamp { ahead_ms, causes: self.causes.heard.clone(), steps }
     }
 
@@ -245,15 +255,18 @@ impl SpeculativeReplica {
         }
         let at = batch.at;
         self.forget_decisions(&mut batch);
-        // Steps of transactions are marked with either durability, because another replica may already have the other
-        // one. Without effects, they need an entry only to get earlier ones from memory to disk.
-        let is_step =
-            batch.kind == EntryKind::Synced && self.durability == crate::declaration::Durability::Disk;
+        // Steps of transactions are marked with either durability, because another replica may
+        // already have the other one. Without effects, they need an entry only to get earlier ones
+        // from memory to disk.
+        let is_step = batch.kind == EntryKind::Synced
+            && self.durability == crate::declaration::Durability::Disk;
         let needs_entry = batch.kind != EntryKind::Plain && !is_step;
         let count = batch.effect_count();
         let round = if count > 0 || needs_entry || self.is_time_due(now) {
             if count > 0 {
-                batch.effects.push(outcomes::effect(self.dataset.library_database(), &batch.responses));
+                batch
+                    .effects
+                    .push(outcomes::effect(self.dataset.library_database(), &batch.responses));
             }
             let stamp = self.stamp(now, &batch, steps);
             let entry = entry::encode(
@@ -289,8 +302,8 @@ impl SpeculativeReplica {
         self.held.note_steps(steps);
     }
 
-    /// Prefetches the data that `first` and the requests behind it need, as many as belong together. Returns how many
-    /// they are.
+    /// Prefetches the data that `first` and the requests behind it need, as many as belong
+    /// together. Returns how many they are.
     fn read_ahead(&self, first: &RedisRequest) -> usize {
         let count = |request: &&RedisRequest| request.commands().len();
         let mut all = count(&first);
@@ -333,8 +346,9 @@ impl SpeculativeReplica {
         out.push(self.to_group(ToGroup::Propose { entry, number, term }));
     }
 
-    /// The effects of a batch are too large for one entry. Undoes them, and gives each request an entry of its own. A
-    /// request that is too large by itself is rejected. Blocking commands that the batch served wait again.
+    /// The effects of a batch are too large for one entry. Undoes them, and gives each request an
+    /// entry of its own. A request that is too large by itself is rejected. Blocking commands that
+    /// the batch served wait again.
     fn divide(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
         coverage_points::ENTRY_TOO_LONG.reach();
         self.dataset.retract(batch.before);
@@ -345,7 +359,8 @@ impl SpeculativeReplica {
             // The responses to the blocking commands that it served are before its own.
             && let Some((request, response)) = responses.pop()
         {
-            let count = if let ShardResponse::Replies(replies) = response { replies.len() } else { 1 };
+            let count =
+                if let ShardResponse::Replies(replies) = response { replies.len() } else { 1 };
             let refusal = Reply::error(if count == 1 {
                 "ERR nothing was done: the command changes more data than one log entry can carry (48 MiB)"
             } else {
@@ -368,11 +383,13 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) -> bool {
         if batch.has_expired_keys {
-            // A follower shows a key until an entry removes it. So a client must not see it as expired before that.
+            // A follower shows a key until an entry removes it. So a client must not see it as
+            // expired before that.
             let own_step = self.coordinator.own_step(&request).map(|(step, _)| step);
             let keys = Participant::keys_of(&request.body, own_step);
             batch.effects.extend(
-                keys.iter().filter_map(|(database, key)| self.dataset.expire(batch.at, *database, key)),
+                keys.iter()
+                    .filter_map(|(database, key)| self.dataset.expire(batch.at, *database, key)),
             );
         }
         match &request.body {
@@ -395,7 +412,9 @@ impl SpeculativeReplica {
             | ShardRequest::Coordinate(_)
             | ShardRequest::Prepare { .. }
             | ShardRequest::Finish { .. }
-            | ShardRequest::Query { .. } => self.execute_cross_shard(now, term, request, batch, out),
+            | ShardRequest::Query { .. } => {
+                self.execute_cross_shard(now, term, request, batch, out)
+            }
             _ => self.execute(now, request, batch, out),
         }
         true
@@ -409,7 +428,8 @@ impl SpeculativeReplica {
         batch: &mut Batch,
         out: &mut Vec<MachineEffect>,
     ) {
-        let response = self.measured(&request, |replica| replica.execution(batch).respond_to(now, &request));
+        let response =
+            self.measured(&request, |replica| replica.execution(batch).respond_to(now, &request));
         self.hold_or_block(request, response, batch, out);
     }
 
@@ -441,7 +461,8 @@ impl SpeculativeReplica {
         while let Some(HeldResponse { request, response, term, .. }) =
             self.held.take_response(committed, confirmed)
         {
-            // After a change of leader, the receiver may know the response from the log already, and have put it back.
+            // After a change of leader, the receiver may know the response from the log already,
+            // and have put it back.
             if term == self.leadership.term()
                 && request.is_canceled()
                 && let Some(requeue) = request.body.requeue(&response)
@@ -460,7 +481,8 @@ impl SpeculativeReplica {
         if self.timers.sweep_at.is_some_and(|at| at <= now) {
             let is_late = |request: &RedisRequest| {
                 let last_check = if request.may_wait() { LAST_CHECK } else { Duration::ZERO };
-                // Elements that were popped for a disconnected client must be put back, however long that takes.
+                // Elements that were popped for a disconnected client must be put back, however
+                // long that takes.
                 !request.is_canceled()
                     && request.deadline.0 != u64::MAX
                     && request.deadline + last_check <= now
@@ -469,22 +491,29 @@ impl SpeculativeReplica {
             self.end_tickets(out);
             let mut late = Vec::new();
             self.queue.retain(|request| {
-                late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
+                late.extend(
+                    is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
+                );
                 !is_late(request)
             });
             self.held.retain(|request| {
                 let is_undone = request.body.can_repeat();
-                let failure = if is_undone { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
+                let failure =
+                    if is_undone { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
                 late.extend(is_late(request).then_some((request.origin, failure)));
                 !is_late(request)
             });
             let others = self.participant.drop_unless(|request| {
-                late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
+                late.extend(
+                    is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
+                );
                 !is_late(request)
             });
             self.queue.put_first(others);
             self.fresh_reads.rounds.retain(|request| {
-                late.extend(is_late(request).then_some((request.origin, RequestFailure::NotApplied)));
+                late.extend(
+                    is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
+                );
                 !is_late(request)
             });
             late.into_iter().for_each(|(origin, failure)| self.respond(origin, Err(failure), out));
@@ -508,8 +537,8 @@ mod tests {
     use crate::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
     use quorate_redis_data::{
-        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, STEPS_MAX, ShardRequest,
-        ShardResponse, Step, Supervisor, TransactionId, Vote,
+        CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, STEPS_MAX,
+        ShardRequest, ShardResponse, Step, Supervisor, TransactionId, Vote,
     };
     use quorate_resp::Reply;
     use quorate_table::MemoryTables;
@@ -562,7 +591,12 @@ mod tests {
             self.request_all(now, Origin::Here(client), &[args])
         }
 
-        fn request_all(&mut self, now: Time, origin: Origin, commands: &[&[&[u8]]]) -> Vec<(u64, Reply)> {
+        fn request_all(
+            &mut self,
+            now: Time,
+            origin: Origin,
+            commands: &[&[&[u8]]],
+        ) -> Vec<(u64, Reply)> {
             let body = ShardRequest::Commands(commands.iter().map(|args| command(args)).collect());
             self.send(now, origin, body);
             self.work(now)
@@ -608,9 +642,9 @@ mod tests {
                 MachineEffect::ToNode(Input::FromMachine { message, .. }) => message,
                 MachineEffect::EndTicket { .. } => return,
                 MachineEffect::PublishMessages { messages } => {
-                    return self
-                        .published
-                        .extend(messages.into_iter().map(|message| (message.channel, message.payload)));
+                    return self.published.extend(
+                        messages.into_iter().map(|message| (message.channel, message.payload)),
+                    );
                 }
                 other => panic!("{other:?}"),
             };
@@ -618,7 +652,9 @@ mod tests {
                 ToGroup::Respond { number: sequence, response, .. } => {
                     let replies = match response.map(|response| response.body) {
                         Ok(ShardResponse::Replies(replies)) => replies,
-                        Ok(ShardResponse::Vote(Vote::Prepared(replies))) => vec![Reply::Array(replies)],
+                        Ok(ShardResponse::Vote(Vote::Prepared(replies))) => {
+                            vec![Reply::Array(replies)]
+                        }
                         Ok(ShardResponse::Refused(refusal)) => vec![refusal.reply()],
                         Ok(other) => vec![Reply::Bulk(format!("{other:?}").into())],
                         Err(failure) => panic!("{failure}"),
@@ -632,7 +668,11 @@ mod tests {
                     self.replica.on_entry(now, index, Term(1), entry, &mut Vec::new()).unwrap();
                 }
                 ToGroup::ConfirmRead { round, .. } => {
-                    self.replica.on_message(now, ToMachine::ReadConfirmed { round }, &mut Vec::new());
+                    self.replica.on_message(
+                        now,
+                        ToMachine::ReadConfirmed { round },
+                        &mut Vec::new(),
+                    );
                 }
                 other => panic!("{other:?}"),
             }
@@ -646,8 +686,15 @@ mod tests {
         let other = Origin::Member(NodeId(2), 9);
         let id = |number| TransactionId { coordinator: 1, term: Term(1), number };
         let prepare = |leader: &mut Leader, number, key| {
-            let step = Box::new(Step { watched: Vec::new(), commands: vec![command(&[b"SET", key, b"1"])] });
-            leader.send(now, other, ShardRequest::Prepare { id: id(number), waits: false, step, lock: None });
+            let step = Box::new(Step {
+                watched: Vec::new(),
+                commands: vec![command(&[b"SET", key, b"1"])],
+            });
+            leader.send(
+                now,
+                other,
+                ShardRequest::Prepare { id: id(number), waits: false, step, lock: None },
+            );
             leader.work(now)
         };
         assert_eq!(prepare(&mut leader, 1, b"a"), [(9, Reply::Array(vec![Reply::OK]))]);
@@ -669,8 +716,7 @@ mod tests {
         assert_eq!(leader.request(now, 1, &[b"BLPOP", b"l", b"0"]), []);
         let element = vec![b'x'; 25 << 20];
         let replies = leader.request(now, 2, &[b"RPUSH", b"l", b"first", &element, &element]);
-        let is_refusal =
-            |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"));
+        let is_refusal = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"));
         assert!(matches!(&replies[..], [(2, reply)] if is_refusal(reply)));
         let element = Reply::Array(vec![Reply::Bulk("l".into()), Reply::Bulk("x".into())]);
         let mut replies = leader.request(now, 3, &[b"RPUSH", b"l", b"x"]);
@@ -685,11 +731,13 @@ mod tests {
         leader.request(now, 1, &[b"SADD", b"s", b"x"]);
         let costly = || command(&[b"SRANDMEMBER", b"s", b"-50000"]);
         let pipeline = || ShardRequest::Commands(vec![costly(), costly()]);
-        let requests =
-            [1, 2].map(|client| RedisRequest::new(Origin::Here(client), pipeline(), Time(u64::MAX))).into();
+        let requests = [1, 2]
+            .map(|client| RedisRequest::new(Origin::Here(client), pipeline(), Time(u64::MAX)))
+            .into();
         leader.replica.on_message(now, ToMachine::Execute { requests }, &mut leader.effects);
-        let clients =
-            |replies: Vec<(u64, Reply)>| Vec::from_iter(replies.into_iter().map(|(client, _)| client));
+        let clients = |replies: Vec<(u64, Reply)>| {
+            Vec::from_iter(replies.into_iter().map(|(client, _)| client))
+        };
         assert_eq!(clients(leader.work(now)), [1]);
         let next = leader.replica.next_deadline().unwrap();
         assert_eq!(clients(leader.work(next)), [2]);
@@ -713,11 +761,17 @@ mod tests {
         let mut leader = Leader::new();
         let now = Time::from_millis(1);
         leader.replica.dataset.set_interest(Some(Arc::new(Everybody)));
-        let script = b"redis.call('SET', 'k', 'v', 'PX', 5) return redis.call('PUBLISH', 'news', 'x')";
-        leader.send(now, Origin::Here(1), ShardRequest::Commands(vec![command(&[b"EVAL", script, b"0"])]));
+        let script =
+            b"redis.call('SET', 'k', 'v', 'PX', 5) return redis.call('PUBLISH', 'news', 'x')";
+        leader.send(
+            now,
+            Origin::Here(1),
+            ShardRequest::Commands(vec![command(&[b"EVAL", script, b"0"])]),
+        );
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
-        let is_published = |effect: &MachineEffect| matches!(effect, MachineEffect::PublishMessages { .. });
+        let is_published =
+            |effect: &MachineEffect| matches!(effect, MachineEffect::PublishMessages { .. });
         assert!(!effects.iter().any(is_published), "nothing is committed");
         assert_eq!(leader.run(now, effects), [(1, Reply::Integer(1))]);
         leader.work(Time::from_millis(1_000));
@@ -740,8 +794,7 @@ mod tests {
         let member = Origin::Member(NodeId(2), 7);
         let pop: &[&[u8]] = &[b"LPOP", b"l", b"2"];
         let replies = leader.request_all(now, member, &[pop]);
-        let is_refusal =
-            |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"));
+        let is_refusal = |reply: &Reply| matches!(reply, Reply::Error(text) if text.starts_with(b"ERR nothing was done"));
         assert!(matches!(&replies[..], [(7, reply)] if is_refusal(reply)));
         leader.send(
             now,
@@ -750,7 +803,11 @@ mod tests {
         );
         assert!(matches!(&leader.work(now)[..], [(7, reply)] if is_refusal(reply)));
         assert_eq!(leader.request(now, 1, &[b"LLEN", b"l"]), [(1, Reply::Integer(2))]);
-        assert_eq!(leader.request(now, 1, pop).len(), 1, "the limit does not apply to clients of the leader");
+        assert_eq!(
+            leader.request(now, 1, pop).len(),
+            1,
+            "the limit does not apply to clients of the leader"
+        );
         assert_eq!(leader.request(now, 1, &[b"LLEN", b"l"]), [(1, Reply::Integer(0))]);
     }
 
@@ -760,8 +817,11 @@ mod tests {
         let now = Time::from_millis(1);
         leader.request(now, 1, &[b"RPUSH", b"l", &vec![b'x'; 5 << 20]]);
         let range: &[&[u8]] = &[b"LRANGE", b"l", b"0", b"-1"];
-        let replies =
-            leader.request_all(now, Origin::Here(1), &[range, &[b"INCR", b"a"], range, &[b"INCR", b"a"]]);
+        let replies = leader.request_all(
+            now,
+            Origin::Here(1),
+            &[range, &[b"INCR", b"a"], range, &[b"INCR", b"a"]],
+        );
         assert_eq!(replies.len(), 2);
         assert_eq!(leader.request(now, 1, &[b"GET", b"a"]), [(1, Reply::Bulk("1".into()))]);
     }
@@ -808,11 +868,19 @@ mod tests {
         let mut leader = Leader::new();
         let now = Time::from_millis(1);
         leader.replica.set_supervisor(Arc::new(OnlyAlone::default()));
-        let load =
-            command(&[b"FUNCTION", b"LOAD", b"#!lua name=a\nredis.register_function('a', function() end)"]);
-        let step = Box::new(Step { watched: Vec::new(), commands: vec![command(&[b"INCR", b"a"]), load] });
+        let load = command(&[
+            b"FUNCTION",
+            b"LOAD",
+            b"#!lua name=a\nredis.register_function('a', function() end)",
+        ]);
+        let step =
+            Box::new(Step { watched: Vec::new(), commands: vec![command(&[b"INCR", b"a"]), load] });
         let id = TransactionId { coordinator: 1, term: Term(1), number: 1 };
-        leader.send(now, Origin::Here(1), ShardRequest::Prepare { id, waits: false, step, lock: None });
+        leader.send(
+            now,
+            Origin::Here(1),
+            ShardRequest::Prepare { id, waits: false, step, lock: None },
+        );
         let replies = leader.work(now);
         assert!(format!("{replies:?}").contains("took too long"), "{replies:?}");
         assert_eq!(leader.request(now, 2, &[b"GET", b"a"]), [(2, Reply::Null)]);
@@ -827,7 +895,8 @@ mod tests {
         assert_eq!(leader.request(now, 9, &[b"BLPOP", b"l", b"0"]), []);
         // Its first attempt serves the client that waits, which must be undone.
         let script = b"redis.call('RPUSH', 'l', 'x', 'y') return redis.call('INCR', 'a')";
-        let requests: [&[&[u8]]; 3] = [&[b"SET", b"a", b"1"], &[b"EVAL", script, b"0"], &[b"GETEX", b"a"]];
+        let requests: [&[&[u8]]; 3] =
+            [&[b"SET", b"a", b"1"], &[b"EVAL", script, b"0"], &[b"GETEX", b"a"]];
         for (client, args) in (1..).zip(requests) {
             leader.send(now, Origin::Here(client), ShardRequest::Commands(vec![command(args)]));
         }
@@ -853,7 +922,11 @@ mod tests {
         let now = Time::from_millis(1);
         let leave = |leader: &mut Leader| {
             let mut effects = Vec::new();
-            leader.replica.on_message(now, ToMachine::Cancel { origin: Origin::Here(1) }, &mut effects);
+            leader.replica.on_message(
+                now,
+                ToMachine::Cancel { origin: Origin::Here(1) },
+                &mut effects,
+            );
             effects
         };
         let pop: &[&[u8]] = &[b"BLPOP", b"l", b"0"];
@@ -861,12 +934,20 @@ mod tests {
         let left = leave(&mut leader);
         assert!(matches!(left[..], [MachineEffect::Respond { response: Err(_), .. }]), "{left:?}");
         assert_eq!(leader.request(now, 1, pop), []);
-        leader.send(now, Origin::Here(2), ShardRequest::Commands(vec![command(&[b"RPUSH", b"l", b"x"])]));
+        leader.send(
+            now,
+            Origin::Here(2),
+            ShardRequest::Commands(vec![command(&[b"RPUSH", b"l", b"x"])]),
+        );
         let mut effects = Vec::new();
         leader.replica.work(now, &mut effects);
         assert!(leave(&mut leader).is_empty(), "its response waits for the log");
         let replies = leader.run(now, effects);
-        assert_eq!(replies, [(2, Reply::Integer(1)), (1, Reply::Integer(1))], "one is pushed, one put back");
+        assert_eq!(
+            replies,
+            [(2, Reply::Integer(1)), (1, Reply::Integer(1))],
+            "one is pushed, one put back"
+        );
         assert_eq!(leader.request(now, 1, &[b"LLEN", b"l"]), [(1, Reply::Integer(1))]);
     }
 
@@ -932,13 +1013,20 @@ mod tests {
         assert!(matches!(
             &effects[..],
             [MachineEffect::ToNode(Input::FromMachine {
-                message: ToGroup::Respond { to: NodeId(2), response: Err(RequestFailure::NoLeader), .. },
+                message: ToGroup::Respond {
+                    to: NodeId(2),
+                    response: Err(RequestFailure::NoLeader),
+                    ..
+                },
                 ..
             })]
         ));
         let mut replies = leader.request(now, 1, &[b"RPUSH", b"l", b"x", b"y"]);
         replies.sort_by_key(|(client, _)| *client);
-        assert!(matches!(replies[..], [(1, Reply::Integer(2)), (7, Reply::Array(_))]), "{replies:?}");
+        assert!(
+            matches!(replies[..], [(1, Reply::Integer(2)), (7, Reply::Array(_))]),
+            "{replies:?}"
+        );
         assert_eq!(leader.request(now, 1, &[b"LLEN", b"l"]), [(1, Reply::Integer(1))]);
     }
 
@@ -965,7 +1053,8 @@ mod tests {
         let now = Time::from_millis(1);
         let pop = ShardRequest::Commands(vec![command(&[b"BLPOP", b"l", b"0"])]);
         let taken = Reply::Array(vec![Reply::Bulk("l".into()), Reply::Bulk("x".into())]);
-        let requeue = pop.requeue(&ShardResponse::Replies(vec![taken])).expect("something was taken");
+        let requeue =
+            pop.requeue(&ShardResponse::Replies(vec![taken])).expect("something was taken");
         let member = Origin::Member(NodeId(2), 7);
         leader.send(now, member, requeue.clone());
         assert_eq!(leader.work(now), [(7, Reply::Integer(1))]);
@@ -992,11 +1081,16 @@ mod tests {
         let fill = |policy| {
             let mut leader = Leader::of_cache(policy, 100_000);
             let refused = (0..300).filter(|number: &u32| {
-                let reply = leader.request(now, 1, &[b"SET", number.to_string().as_bytes(), &[b'x'; 1_000]]);
+                let reply = leader.request(
+                    now,
+                    1,
+                    &[b"SET", number.to_string().as_bytes(), &[b'x'; 1_000]],
+                );
                 !matches!(&reply[..], [(1, Reply::Status(_))])
             });
             let refused = refused.count();
-            let set: Vec<Command> = vec![command(&[b"GET", b"0"]), command(&[b"SET", b"a", &[b'x'; 1_000]])];
+            let set: Vec<Command> =
+                vec![command(&[b"GET", b"0"]), command(&[b"SET", b"a", &[b'x'; 1_000]])];
             leader.send(
                 now,
                 Origin::Here(2),
@@ -1038,7 +1132,10 @@ mod tests {
             leader.replica.dataset.set_memory_meter(Some(Arc::new(Half)));
             let due_at = leader.replica.cache_deadline().expect("no request is needed");
             leader.work(due_at);
-            assert!((49_000..=50_000).contains(&leader.replica.status().memory_bytes), "{policy:?}");
+            assert!(
+                (49_000..=50_000).contains(&leader.replica.status().memory_bytes),
+                "{policy:?}"
+            );
             assert_eq!(leader.request(due_at, 1, &[b"SET", b"a", b"b"]), [(1, Reply::OK)]);
         }
     }
@@ -1084,7 +1181,8 @@ mod tests {
         let mut leader = Leader::new();
         let now = Time::from_millis(1);
         let later = now + TIME_INTERVAL;
-        for (set, entries) in [(&[&b"SET"[..], b"k", b"v"][..], 0), (&[b"SET", b"k", b"v", b"EX", b"60"], 1)]
+        for (set, entries) in
+            [(&[&b"SET"[..], b"k", b"v"][..], 0), (&[b"SET", b"k", b"v", b"EX", b"60"], 1)]
         {
             leader.request(now, 1, set);
             let before = leader.index;
@@ -1101,7 +1199,11 @@ mod tests {
         let later = Time::from_millis(1_000_000);
         let other = Origin::Member(NodeId(2), 7);
         let read_last = |leader: &mut Leader, key: &[u8]| {
-            leader.send(later, Origin::Here(1), ShardRequest::Commands(vec![command(&[b"GET", key])]));
+            leader.send(
+                later,
+                Origin::Here(1),
+                ShardRequest::Commands(vec![command(&[b"GET", key])]),
+            );
             leader.replica.evaluate(later, Term(1), &mut Vec::new());
             assert!(leader.replica.dataset.get(0, key).is_none());
         };
@@ -1131,7 +1233,10 @@ mod tests {
         let now = Time::from_millis(1);
         for number in 0..50 {
             let name = vec![number; 1 << 20];
-            assert_eq!(leader.request(now, 1, &[b"SET", &name, b"", b"PX", b"5"]), [(1, Reply::OK)]);
+            assert_eq!(
+                leader.request(now, 1, &[b"SET", &name, b"", b"PX", b"5"]),
+                [(1, Reply::OK)]
+            );
         }
         leader.longest_entry_len_bytes = 0;
         leader.work(Time::from_millis(1_000));

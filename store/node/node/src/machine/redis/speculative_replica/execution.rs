@@ -6,8 +6,8 @@ use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::waiters::Waiters;
 use crate::redis_messages::RedisRequest;
 use quorate_redis_data::{
-    Command, Dataset, Effect, EncodedEffects, Evaluated, Group, Outcome, Refusal, ResourceLimit, Savepoint,
-    ShardRequest, ShardResponse, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
+    Command, Dataset, Effect, EncodedEffects, Evaluated, Group, Outcome, Refusal, ResourceLimit,
+    Savepoint, ShardRequest, ShardResponse, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
 };
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
@@ -77,7 +77,8 @@ impl Execution<'_> {
         let at = self.batch.at;
         let response = match &request.body {
             ShardRequest::Commands(commands) => {
-                // A blocking command is alone in its request, so that no other response waits for it.
+                // A blocking command is alone in its request, so that no other response waits for
+                // it.
                 let may_wait = request.may_wait() && request.deadline > now;
                 self.run_all(commands, may_wait, &mut reply_limit)?
             }
@@ -98,14 +99,15 @@ impl Execution<'_> {
             }
             ShardRequest::ReadValues { watched, keys, value_max_bytes, len_max_bytes } => {
                 let is_unchanged = self.run_transaction(None, watched, &[], &mut reply_limit);
-                let values = is_unchanged
-                    .and_then(|_| self.dataset.read_values(at, keys, *value_max_bytes, *len_max_bytes));
+                let values = is_unchanged.and_then(|_| {
+                    self.dataset.read_values(at, keys, *value_max_bytes, *len_max_bytes)
+                });
                 values.map_or_else(ShardResponse::Refused, ShardResponse::Values)
             }
             ShardRequest::Rehearse { watched, commands } => {
                 let is_unchanged = self.run_transaction(None, watched, &[], &mut reply_limit);
-                let rehearsed =
-                    is_unchanged.and_then(|_| self.dataset.rehearse(at, self.rng.next_u64(), commands));
+                let rehearsed = is_unchanged
+                    .and_then(|_| self.dataset.rehearse(at, self.rng.next_u64(), commands));
                 rehearsed.map_or_else(ShardResponse::Refused, ShardResponse::Values)
             }
             ShardRequest::DryRun(input) => {
@@ -113,7 +115,8 @@ impl Execution<'_> {
                 let result = self.dataset.dry_run(at, input, DRY_RUN_LEN_MAX_BYTES);
                 result.map_or_else(ShardResponse::Refused, ShardResponse::DryRun)
             }
-            // Other modules execute the rest, except what only replicas without a leader understand.
+            // Other modules execute the rest, except what only replicas without a leader
+            // understand.
             other => other.refusal(Reply::error("ERR this keyspace has a leader")),
         };
         Some(response)
@@ -128,7 +131,9 @@ impl Execution<'_> {
     ) -> Option<ShardResponse> {
         let mut replies = Vec::with_capacity(commands.len());
         for (at, command) in commands.iter().enumerate() {
-            if at > 0 && (!reply_limit.is_left_for(command, self.dataset) || self.dataset.is_over_allowance())
+            if at > 0
+                && (!reply_limit.is_left_for(command, self.dataset)
+                    || self.dataset.is_over_allowance())
             {
                 break;
             }
@@ -139,7 +144,9 @@ impl Execution<'_> {
                 Ok(reply) => replies.push(reply),
                 Err(Unfinished::Blocks) => return None,
                 // The router continues the script, and the next commands must follow it.
-                Err(Unfinished::Lacks(refusal)) => return Some(ShardResponse::Stopped { replies, refusal }),
+                Err(Unfinished::Lacks(refusal)) => {
+                    return Some(ShardResponse::Stopped { replies, refusal });
+                }
             }
         }
         Some(ShardResponse::Replies(replies))
@@ -162,7 +169,8 @@ impl Execution<'_> {
         }
         if command.spec().may_wait() && !may_wait {
             // Commands of a transaction never block, so this one becomes a transaction.
-            let replies = self.run_transaction(None, &[], std::slice::from_ref(command), reply_limit);
+            let replies =
+                self.run_transaction(None, &[], std::slice::from_ref(command), reply_limit);
             // After waiting, Redis always returns the null of arrays.
             let only = |mut replies: Vec<Reply>| {
                 replies.pop().filter(|reply| *reply != Reply::Null).unwrap_or(Reply::NullArray)
@@ -199,7 +207,9 @@ impl Execution<'_> {
         for (request, served) in served {
             let Evaluated { outcome, effects: more } = served.evaluated;
             self.batch.effects.extend(more);
-            let Outcome::Reply(reply) = outcome else { unreachable!("a command that is served has a reply") };
+            let Outcome::Reply(reply) = outcome else {
+                unreachable!("a command that is served has a reply")
+            };
             self.batch.responses.push((request, ShardResponse::Replies(vec![reply])));
         }
         outcome
@@ -216,8 +226,8 @@ impl Execution<'_> {
         ShardResponse::Watching(keys.iter().map(watched).collect())
     }
 
-    /// The replies to the commands of a transaction. With an id, it is only prepared, and its effects are not applied
-    /// yet.
+    /// The replies to the commands of a transaction. With an id, it is only prepared, and its
+    /// effects are not applied yet.
     ///
     /// # Errors
     /// If nothing was done.
@@ -229,16 +239,20 @@ impl Execution<'_> {
         reply_limit: &mut ReplyLimit,
     ) -> Result<Vec<Reply>, Refusal> {
         // Versions of another leader cannot be compared: the keys may have changed since.
-        let mut is_of_other_leader = watched.iter().any(|watched| watched.epoch != self.batch.epoch);
+        let mut is_of_other_leader =
+            watched.iter().any(|watched| watched.epoch != self.batch.epoch);
         bug!(WATCH_OUTLIVES_LEADER, is_of_other_leader = false);
         if is_of_other_leader || self.waiters.must_divide(commands) {
             return Err(Refusal::Changed);
         }
-        if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full() {
+        if commands.iter().any(|command| command.spec().may_take_memory()) && self.dataset.is_full()
+        {
             return Err(Refusal::Error(ResourceLimit::Memory.transaction_refusal()));
         }
-        let watched =
-            watched.iter().map(|watched| (watched.database, watched.key.clone(), watched.version)).collect();
+        let watched = watched
+            .iter()
+            .map(|watched| (watched.database, watched.key.clone(), watched.version))
+            .collect();
         let transaction = Transaction { watched, commands: commands.to_vec() };
         let before = self.dataset.savepoint();
         let seed = self.rng.next_u64();
@@ -252,9 +266,10 @@ impl Execution<'_> {
             (Some(missing), _) => Err(missing),
             (None, None) => Err(Refusal::Error(reply_limit.refusal())),
             (None, Some(evaluated)) => match &evaluated.outcome {
-                Outcome::Reply(reply) => {
-                    reply_limit.take(reply, self.dataset).map(|()| evaluated).map_err(Refusal::Error)
-                }
+                Outcome::Reply(reply) => reply_limit
+                    .take(reply, self.dataset)
+                    .map(|()| evaluated)
+                    .map_err(Refusal::Error),
                 Outcome::WouldBlock { .. } => unreachable!("commands of a transaction never block"),
             },
         };
@@ -268,18 +283,21 @@ mod tests {
     use super::{Batch, Execution, Waiters};
     use crate::bugs;
     use crate::redis_messages::{Origin, RedisRequest};
-    use quorate_redis_data::{Command, Dataset, Refusal, ShardRequest, ShardResponse, UnixMs, Watched};
+    use quorate_redis_data::{
+        Command, Dataset, Refusal, ShardRequest, ShardResponse, UnixMs, Watched,
+    };
     use quorate_resp::Reply;
     use quorate_types::{Bytes, Rng, Time};
 
     fn commands(lines: &[&'static str]) -> Vec<Command> {
-        let args =
-            |line: &'static str| line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect();
+        let args = |line: &'static str| {
+            line.split(' ').map(|arg| Bytes::from_static(arg.as_bytes())).collect()
+        };
         lines.iter().map(|line| Command::parse(args(line), 0).unwrap()).collect()
     }
 
-    /// Executes these requests in one batch of the leadership `epoch`. Returns the responses, and the number of
-    /// effects.
+    /// Executes these requests in one batch of the leadership `epoch`. Returns the responses, and
+    /// the number of effects.
     fn run(
         dataset: &mut Dataset,
         epoch: u64,
@@ -302,7 +320,8 @@ mod tests {
                 None => waiters.wait(dataset, request).unwrap(),
             }
         }
-        let responses = batch.responses.into_iter().map(|(request, response)| (request.origin, response));
+        let responses =
+            batch.responses.into_iter().map(|(request, response)| (request.origin, response));
         (responses.collect(), batch.effects.len())
     }
 
@@ -318,16 +337,26 @@ mod tests {
 
     #[test]
     fn merged_transactions_are_refused_if_they_are_costly_or_meet_a_blocked_client() {
-        for (last, is_refused) in [("RPUSH other x", false), ("RPUSH l x", true), ("GET long", true)] {
+        for (last, is_refused) in
+            [("RPUSH other x", false), ("RPUSH l x", true), ("GET long", true)]
+        {
             let mut merged = commands(&["INCR n", last]);
             merged[0].begin_merged();
             let plain = |line| ShardRequest::Commands(commands(&[line]));
             let merged = ShardRequest::Transaction { watched: Vec::new(), commands: merged };
-            let bodies =
-                vec![plain("SETRANGE long 5000000 x"), plain("BLPOP l 0"), merged, plain("EXISTS n")];
+            let bodies = vec![
+                plain("SETRANGE long 5000000 x"),
+                plain("BLPOP l 0"),
+                merged,
+                plain("EXISTS n"),
+            ];
             let (responses, _) = run(&mut Dataset::new(1), 1, bodies);
             assert_eq!(matches!(responses[1].1, ShardResponse::Refused(_)), is_refused, "{last}");
-            assert_eq!(responses[2].1, ShardResponse::Replies(vec![Reply::flag(!is_refused)]), "{last}");
+            assert_eq!(
+                responses[2].1,
+                ShardResponse::Replies(vec![Reply::flag(!is_refused)]),
+                "{last}"
+            );
         }
     }
 
@@ -354,6 +383,10 @@ mod tests {
         assert_eq!(set(2, watched.clone()), ShardResponse::Refused(Refusal::Changed));
         let done = ShardResponse::Replies(vec![Reply::Array(vec![Reply::OK])]);
         assert_eq!(set(1, watched.clone()), done);
-        assert_eq!(set(1, watched.clone()), ShardResponse::Refused(Refusal::Changed), "it has changed");
+        assert_eq!(
+            set(1, watched.clone()),
+            ShardResponse::Refused(Refusal::Changed),
+            "it has changed"
+        );
     }
 }

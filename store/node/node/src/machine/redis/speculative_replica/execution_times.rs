@@ -1,4 +1,5 @@
-//! How long requests were executed. With it, the node of a client tells a slow request from those that wait behind it.
+//! How long requests were executed. With it, the node of a client tells a slow request from those
+//! that wait behind it.
 
 use crate::redis_messages::Origin;
 use std::collections::VecDeque;
@@ -24,6 +25,8 @@ impl ExecutionTimes {
 
     pub fn take(&mut self, origin: Origin) -> Duration {
         let position = self.0.iter().position(|(other, _)| *other == origin);
-        position.and_then(|position| self.0.remove(position)).map_or(Duration::ZERO, |(_, took)| took)
+        position
+            .and_then(|position| self.0.remove(position))
+            .map_or(Duration::ZERO, |(_, took)| took)
     }
 }

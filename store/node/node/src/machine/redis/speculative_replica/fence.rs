@@ -1,6 +1,7 @@
 //! Refuses what the catalog forbids, logs fences, and executes the requests of jobs.
 //!
-//! **Invariant:** no request of a client is executed with a declaration that is older than a fence in the log.
+//! **Invariant:** no request of a client is executed with a declaration that is older than a fence
+//! in the log.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
@@ -15,8 +16,8 @@ use quorate_types::{RequestFailure, Time, bug};
 
 pub(super) struct Fence {
     admission: Admission,
-    /// The highest version of the catalog that a fence names. It includes fences in flight, and never decreases: to
-    /// refuse too much is safe.
+    /// The highest version of the catalog that a fence names. It includes fences in flight, and
+    /// never decreases: to refuse too much is safe.
     pub version: u64,
 }
 
@@ -34,7 +35,8 @@ impl Fence {
         self.admission.gate.version < self.version
     }
 
-    /// Whether no client sees the data. Then no key expires or is evicted, so that a job finds what it expects.
+    /// Whether no client sees the data. Then no key expires or is evicted, so that a job finds what
+    /// it expects.
     pub fn is_closed(&self) -> bool {
         self.admission.gate.stage.is_closed() || self.is_behind()
     }
@@ -50,7 +52,8 @@ impl Fence {
 
     /// Whether a replica may execute a read without asking the leader.
     pub fn allows_local(&self, read: &ShardRequest) -> bool {
-        // A job logs a fence after its last value. Before that entry, this replica has only a part of the keys.
+        // A job logs a fence after its last value. Before that entry, this replica has only a part
+        // of the keys.
         let is_partial = self.admission.gate.is_loaded && self.version == 0;
         !is_partial && self.refusal(read).is_none()
     }
@@ -109,7 +112,9 @@ impl SpeculativeReplica {
             TransferRequest::Summarize(from) => self.dataset.summarize(*from),
             TransferRequest::Match(checks) => self.dataset.match_checks(checks),
             TransferRequest::Read(read) => self.dataset.export(batch.at, self.rng.next_u64(), read),
-            TransferRequest::Load(values) => self.dataset.load_values(batch.at, values, &mut batch.effects),
+            TransferRequest::Load(values) => {
+                self.dataset.load_values(batch.at, values, &mut batch.effects)
+            }
         }
     }
 }

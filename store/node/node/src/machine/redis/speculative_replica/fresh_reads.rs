@@ -1,15 +1,18 @@
 //! Reads without an entry in the log.
 //!
-//! **Problem:** a replica does not know how far it is behind. **Idea:** reads that arrive together request one read
-//! index. Once the replica has applied the log up to there, it shows everything that was acknowledged before they
-//! arrived. So the leader does not execute them.
+//! **Problem:** a replica does not know how far it is behind. **Idea:** reads that arrive together
+//! request one read index. Once the replica has applied the log up to there, it shows everything
+//! that was acknowledged before they arrived. So the leader does not execute them.
 //!
-//! **Invariant:** a read is executed here only after a round that started when the read had arrived.
+//! **Invariant:** a read is executed here only after a round that started when the read had
+//! arrived.
 //!
-//! If this takes too long, reads go to the leader until a round shows that this replica has caught up.
+//! If this takes too long, reads go to the leader until a round shows that this replica has caught
+//! up.
 //!
-//! The leader needs a round too, because another one may have replaced it. If the keyspace permits stale reads, it
-//! serves them without one, like any replica. A read waits for a commit only if an entry in flight changes its keys.
+//! The leader needs a round too, because another one may have replaced it. If the keyspace permits
+//! stale reads, it serves them without one, like any replica. A read waits for a commit only if an
+//! entry in flight changes its keys.
 //!
 //! Source: Raft dissertation §6.4 (read index, followers).
 
@@ -48,14 +51,16 @@ pub(super) struct FreshReads {
     proof: Option<(u64, Time)>,
     /// Whether reads that the leader has executed wait for a round that has not started.
     pub needs_round: bool,
-    /// Reads that wait for the next step without an allowance. On a follower, they need no further round.
+    /// Reads that wait for the next step without an allowance. On a follower, they need no further
+    /// round.
     postponed: Vec<RedisRequest>,
 }
 
 impl FreshReads {
     pub fn new(local: LocalReads, eviction: Option<Eviction>) -> FreshReads {
-        let used_keys =
-            eviction.filter(|eviction| eviction.policy.depends_on_use()).map(|_| UsedKeys::default());
+        let used_keys = eviction
+            .filter(|eviction| eviction.policy.depends_on_use())
+            .map(|_| UsedKeys::default());
         FreshReads {
             local,
             used_keys,
@@ -69,7 +74,8 @@ impl FreshReads {
 
     pub fn declare(&mut self, keyspace: &Keyspace) {
         self.local.declare(keyspace);
-        let is_needed = keyspace.eviction().is_some_and(|eviction| eviction.policy.depends_on_use());
+        let is_needed =
+            keyspace.eviction().is_some_and(|eviction| eviction.policy.depends_on_use());
         self.used_keys = is_needed.then(|| self.used_keys.take().unwrap_or_default());
     }
 
@@ -113,8 +119,8 @@ pub(super) fn is_read(request: &RedisRequest) -> bool {
 }
 
 impl SpeculativeReplica {
-    /// Handles requests while another node leads. Executes reads, at once if the keyspace's level allows that,
-    /// otherwise after a round. Forwards everything else.
+    /// Handles requests while another node leads. Executes reads, at once if the keyspace's level
+    /// allows that, otherwise after a round. Forwards everything else.
     pub(super) fn follow(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         let has_copy = self.has_copy();
         let mut forwarded = self.fresh_reads.take_late(now);
@@ -127,7 +133,8 @@ impl SpeculativeReplica {
         if is_hopeless {
             forwarded.extend(self.fresh_reads.take_all());
         }
-        let (proved_at, mut confirmed) = self.fresh_reads.rounds.take(..=self.fresh_reads.rounds.confirmed());
+        let (proved_at, mut confirmed) =
+            self.fresh_reads.rounds.take(..=self.fresh_reads.rounds.confirmed());
         if let Some(at) = proved_at {
             self.fresh_reads.is_behind = false;
             self.fresh_reads.local.on_proved(now, at);
@@ -137,7 +144,8 @@ impl SpeculativeReplica {
         }
         let may_read = has_copy && self.in_flight.is_empty();
         forwarded.extend(if may_read { self.execute_here(now, confirmed, out) } else { confirmed });
-        let may_wait = has_copy && !self.fresh_reads.is_behind && self.fresh_reads.len() < WAITING_MAX;
+        let may_wait =
+            has_copy && !self.fresh_reads.is_behind && self.fresh_reads.len() < WAITING_MAX;
         let mut ready = Vec::new();
         let mut waiting = Vec::new();
         let mut is_proof_needed = false;
@@ -145,7 +153,8 @@ impl SpeculativeReplica {
             let is_read = is_read(&request);
             is_proof_needed |= is_read
                 && (self.fresh_reads.local.need_proof(now, request.max_staleness)
-                    || self.fresh_reads.is_behind && self.fresh_reads.rounds.starts().next().is_none());
+                    || self.fresh_reads.is_behind
+                        && self.fresh_reads.rounds.starts().next().is_none());
             if is_read && may_read && self.is_recent(now, &request) {
                 ready.push(request);
             } else if matches!(request.origin, Origin::Member(..)) {
@@ -169,7 +178,9 @@ impl SpeculativeReplica {
             let quorum = Quorum::default();
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: forwarded, quorum }));
         }
-        if let Some(report) = self.fresh_reads.used_keys.as_mut().and_then(|used| used.take_due(now)) {
+        if let Some(report) =
+            self.fresh_reads.used_keys.as_mut().and_then(|used| used.take_due(now))
+        {
             let group = self.group;
             let quorum = Quorum::default();
             out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
@@ -183,8 +194,9 @@ impl SpeculativeReplica {
         is_allowed && self.has_range_of(read) && read.seen <= self.applied().0
     }
 
-    /// Starts a round that confirms that this node still leads. Returns it if these responses must wait for it. Reads
-    /// that may be stale do not, but now and then a round must prove how stale they are.
+    /// Starts a round that confirms that this node still leads. Returns it if these responses must
+    /// wait for it. Reads that may be stale do not, but now and then a round must prove how stale
+    /// they are.
     pub(super) fn confirm_responses(
         &mut self,
         now: Time,
@@ -193,8 +205,11 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) -> Option<u64> {
         let mut requests = responses.iter().map(|(request, _)| request);
-        let may_be_stale = requests.clone().all(|request| is_read(request) && self.is_recent(now, request));
-        if may_be_stale && !requests.any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness)) {
+        let may_be_stale =
+            requests.clone().all(|request| is_read(request) && self.is_recent(now, request));
+        if may_be_stale
+            && !requests.any(|read| self.fresh_reads.local.need_proof(now, read.max_staleness))
+        {
             return None;
         }
         let round = self.prove_leadership(now, term, out);
@@ -202,7 +217,12 @@ impl SpeculativeReplica {
     }
 
     /// Starts a round that confirms that this node still leads, and returns its number.
-    pub(super) fn prove_leadership(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) -> u64 {
+    pub(super) fn prove_leadership(
+        &mut self,
+        now: Time,
+        term: Term,
+        out: &mut Vec<MachineEffect>,
+    ) -> u64 {
         self.fresh_reads.needs_round = false;
         self.fresh_reads.local.request_proof(now);
         let round = self.confirm_read(Some(term), out);
@@ -210,15 +230,16 @@ impl SpeculativeReplica {
         round
     }
 
-    /// On the leader: executes reads, and returns the other requests. In the queue, reads would wait for the writes of
-    /// other clients.
+    /// On the leader: executes reads, and returns the other requests. In the queue, reads would
+    /// wait for the writes of other clients.
     pub(super) fn serve_reads(
         &mut self,
         now: Time,
         requests: Vec<RedisRequest>,
         out: &mut Vec<MachineEffect>,
     ) -> Vec<RedisRequest> {
-        let Some(term) = self.leadership.evaluating().filter(|_| requests.iter().any(is_read)) else {
+        let Some(term) = self.leadership.evaluating().filter(|_| requests.iter().any(is_read))
+        else {
             return requests;
         };
         let steps_end = self.dataset.steps() + STEPS_PER_TURN;
@@ -228,14 +249,20 @@ impl SpeculativeReplica {
             let is_next = is_read(&request) && steps < steps_end && now < request.deadline;
             match is_next.then(|| self.read_as_leader(now, term, &request)).flatten() {
                 Some((body, None)) => {
-                    self.respond(request.origin, Ok(RedisResponse::new(body, self.applied().0)), out);
+                    self.respond(
+                        request.origin,
+                        Ok(RedisResponse::new(body, self.applied().0)),
+                        out,
+                    );
                 }
                 Some((body, Some(wait))) => self
                     .tickets
                     .issue(wait, request.deadline, self.dataset.steps() - steps)
                     .reads
                     .push((request, body)),
-                None if is_next && self.dataset.is_over_allowance() => self.postpone_reads([request]),
+                None if is_next && self.dataset.is_over_allowance() => {
+                    self.postpone_reads([request])
+                }
                 None => others.push(request),
             }
         }
@@ -261,7 +288,8 @@ impl SpeculativeReplica {
         self.postpone();
     }
 
-    /// Executes a read. Returns its response and what that must wait for, or `None` if the read must take the queue.
+    /// Executes a read. Returns its response and what that must wait for, or `None` if the read
+    /// must take the queue.
     pub(super) fn read_as_leader(
         &mut self,
         now: Time,
@@ -283,7 +311,8 @@ impl SpeculativeReplica {
         bug!(REDIS_READ_WITHOUT_ROUND, needs_round = false);
         let entry = self.last_write(read);
         let round = needs_round.then(|| self.fresh_reads.rounds.next());
-        let wait = (needs_round || entry > self.in_flight.committed()).then_some(Wait::For { entry, round });
+        let wait = (needs_round || entry > self.in_flight.committed())
+            .then_some(Wait::For { entry, round });
         let may_wait = self.tickets.has_capacity() && !self.queue.must_be_alone();
         if wait.is_some() && !may_wait || self.needs_leader(read, at) {
             return None;
@@ -292,8 +321,8 @@ impl SpeculativeReplica {
         if may_be_stale && wait.is_none() && !self.in_flight.is_empty() {
             coverage_points::STALE_READ_OVERTOOK.reach();
         }
-        self.fresh_reads.needs_round |=
-            needs_round || may_be_stale && self.fresh_reads.local.need_proof(now, read.max_staleness);
+        self.fresh_reads.needs_round |= needs_round
+            || may_be_stale && self.fresh_reads.local.need_proof(now, read.max_staleness);
         Some((body, wait))
     }
 
@@ -310,8 +339,13 @@ impl SpeculativeReplica {
         if has_open && last == next { next } else { self.in_flight.last_upto(last) }
     }
 
-    /// Executes a request if it is a read for which this replica is recent enough, and which causes no message.
-    pub(super) fn read_as_follower(&mut self, now: Time, read: &RedisRequest) -> Option<ShardResponse> {
+    /// Executes a request if it is a read for which this replica is recent enough, and which causes
+    /// no message.
+    pub(super) fn read_as_follower(
+        &mut self,
+        now: Time,
+        read: &RedisRequest,
+    ) -> Option<ShardResponse> {
         let may_read = !self.leads() && self.has_copy() && self.in_flight.is_empty();
         if !may_read || !self.is_recent(now, read) || !is_read(read) {
             return None;
@@ -366,7 +400,8 @@ impl SpeculativeReplica {
         }
     }
 
-    /// Whether a read assumes another range, meets a fence, or must wait until a transaction is finished.
+    /// Whether a read assumes another range, meets a fence, or must wait until a transaction is
+    /// finished.
     fn needs_leader(&self, request: &RedisRequest, at: UnixMs) -> bool {
         let mut has_moved = !self.has_range_of(request);
         bug!(RANGE_CHECKED_EARLY, has_moved = false);
@@ -395,8 +430,9 @@ impl SpeculativeReplica {
         let mut done = 0;
         for (position, request) in requests.iter().enumerate() {
             if position % TOGETHER == 0 && request.commands().len() == 1 {
-                self.dataset
-                    .read_ahead(requests[position..].iter().flat_map(RedisRequest::commands).take(TOGETHER));
+                self.dataset.read_ahead(
+                    requests[position..].iter().flat_map(RedisRequest::commands).take(TOGETHER),
+                );
             }
             if self.dataset.steps() - steps >= STEPS_PER_TURN {
                 break;
@@ -421,7 +457,9 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Input, MachineEffect, Origin, RedisRequest, SpeculativeReplica, TIMEOUT};
+    use super::{
+        Duration, Input, MachineEffect, Origin, RedisRequest, SpeculativeReplica, TIMEOUT,
+    };
     use crate::bugs;
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
@@ -455,7 +493,9 @@ mod tests {
         started_round(&step(&mut replica, now, get(1)));
         let mut tables = MemoryTables::default();
         tables.commit(replica.without_data(now, Configuration::default())).unwrap();
-        replica.reload(now, &tables, None, Position::read(&tables).unwrap(), &mut Vec::new()).unwrap();
+        replica
+            .reload(now, &tables, None, Position::read(&tables).unwrap(), &mut Vec::new())
+            .unwrap();
         let effects = step(&mut replica, now, None);
         assert!(matches!(effects[..], [MachineEffect::ToNode(Input::Redis { .. })]), "{effects:?}");
     }
@@ -466,7 +506,11 @@ mod tests {
         assert!(bugs::READ_WAITS_FOR_DELETED_COPY.inject_into(test).is_err());
     }
 
-    fn step(replica: &mut SpeculativeReplica, now: Time, message: Option<ToMachine>) -> Vec<MachineEffect> {
+    fn step(
+        replica: &mut SpeculativeReplica,
+        now: Time,
+        message: Option<ToMachine>,
+    ) -> Vec<MachineEffect> {
         let mut effects = Vec::new();
         message.into_iter().for_each(|message| replica.on_message(now, message, &mut effects));
         replica.work(now, &mut effects);
@@ -495,12 +539,18 @@ mod tests {
             step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: 1 }));
             step(&mut replica, now, send(2, "SET source 1", None));
             step(&mut replica, now, send(3, write, None));
-            let effects = step(&mut replica, now, send(4, read, max_staleness_s.map(Duration::from_secs)));
-            effects.iter().any(|effect| matches!(effect, MachineEffect::Respond { sequence: 4, .. }))
+            let effects =
+                step(&mut replica, now, send(4, read, max_staleness_s.map(Duration::from_secs)));
+            effects
+                .iter()
+                .any(|effect| matches!(effect, MachineEffect::Respond { sequence: 4, .. }))
         };
-        for (write, read) in
-            [("SET b 1", "GET a"), ("SET aA 1", "GET a"), ("SET b 1", "MGET a c"), ("GET a", "GET a")]
-        {
+        for (write, read) in [
+            ("SET b 1", "GET a"),
+            ("SET aA 1", "GET a"),
+            ("SET b 1", "MGET a c"),
+            ("GET a", "GET a"),
+        ] {
             assert!(is_served(write, read, Some(9)), "{write}, {read}");
             assert!(!is_served(write, read, None), "{write}, and a linearizable {read}");
         }
@@ -570,21 +620,31 @@ mod tests {
             }
             _ => panic!("{effects:?}"),
         };
-        assert_eq!(replies_to(step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: first }))), 1);
-        assert_eq!(replies_to(step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: second }))), 2);
+        assert_eq!(
+            replies_to(step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: first }))),
+            1
+        );
+        assert_eq!(
+            replies_to(step(&mut replica, now, Some(ToMachine::ReadConfirmed { round: second }))),
+            2
+        );
     }
 
     #[test]
     fn a_leader_serves_stale_reads_without_a_round_as_long_as_they_are_fresh_enough() {
-        let declared = "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness = '100ms'";
+        let declared =
+            "[[keyspace]]\nname = \"a\"\nlevel = \"sequential\"\nmax_staleness = '100ms'";
         let mut replica = follower();
-        replica.fresh_reads.local = LocalReads::new(Declarations::parse(declared).unwrap().get("a").unwrap());
+        replica.fresh_reads.local =
+            LocalReads::new(Declarations::parse(declared).unwrap().get("a").unwrap());
         replica.on_role(Term(1), true, &mut Vec::new());
         replica.on_other(LogIndex(1), Term(1), &mut Vec::new());
         let mut check = |at_ms, message, expect: (usize, Option<u64>)| {
             let effects = step(&mut replica, Time::from_millis(at_ms), message);
-            let count =
-                effects.iter().filter(|effect| matches!(effect, MachineEffect::Respond { .. })).count();
+            let count = effects
+                .iter()
+                .filter(|effect| matches!(effect, MachineEffect::Respond { .. }))
+                .count();
             let round = effects.iter().find_map(|effect| match effect {
                 MachineEffect::ToNode(Input::FromMachine {
                     message: ToGroup::ConfirmRead { round, .. },
@@ -614,7 +674,8 @@ mod tests {
         started_round(&step(&mut replica, now, get(1)));
         now = now + TIMEOUT;
         assert!(matches!(&step(&mut replica, now, None)[..], [only] if is_forward(only)));
-        // The next read goes to the leader, and starts a round that shows whether later ones can be served here.
+        // The next read goes to the leader, and starts a round that shows whether later ones can be
+        // served here.
         let effects = step(&mut replica, now, get(2));
         let round = started_round(&effects[..1]);
         assert!(is_forward(&effects[1]));

@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 
 /// How many responses can wait at a time. While there are more, nothing is executed.
 pub(super) const COUNT_MAX: usize = 65_536;
-/// The same limit for the work of their requests, in steps. It corresponds to at most 64 MiB of replies and new data.
+/// The same limit for the work of their requests, in steps. It corresponds to at most 64 MiB of
+/// replies and new data.
 pub(super) const STEPS_MAX: u64 = 2 << 20;
 
 /// The condition for releasing a response or a message.
@@ -18,12 +19,14 @@ pub(super) const STEPS_MAX: u64 = 2 << 20;
 pub(super) struct Condition {
     /// The last entry that was in flight when the request was executed. It must be committed.
     pub after: u64,
-    /// The round that must confirm that this node led then. `None` if the commit of the entry proves it.
+    /// The round that must confirm that this node led then. `None` if the commit of the entry
+    /// proves it.
     pub round: Option<u64>,
 }
 
 impl Condition {
-    /// `committed` is the last committed entry of this leader, and `confirmed` the last confirmed round.
+    /// `committed` is the last committed entry of this leader, and `confirmed` the last confirmed
+    /// round.
     fn holds(self, committed: u64, confirmed: u64) -> bool {
         let Condition { after, round } = self;
         let mut is_committed = after <= committed;
@@ -74,7 +77,8 @@ impl HeldResponses {
         self.steps += steps;
     }
 
-    /// Adds the responses to requests that were executed together in `term`, and the messages that they have published.
+    /// Adds the responses to requests that were executed together in `term`, and the messages that
+    /// they have published.
     pub fn hold(
         &mut self,
         responses: Vec<(RedisRequest, ShardResponse)>,
@@ -86,7 +90,8 @@ impl HeldResponses {
             self.messages.push_back((messages, until));
         }
         let steps_before = self.steps;
-        let held = |(request, response)| HeldResponse { request, response, term, until, steps_before };
+        let held =
+            |(request, response)| HeldResponse { request, response, term, until, steps_before };
         self.responses.extend(responses.into_iter().map(held));
     }
 
@@ -100,27 +105,32 @@ impl HeldResponses {
     pub fn take_response(&mut self, committed: u64, confirmed: u64) -> Option<HeldResponse> {
         let held = self.responses.front()?;
         let mut may_leave = held.until.holds(committed, confirmed);
-        bug!(VOTE_SENT_EARLY, may_leave |= matches!(held.request.body, ShardRequest::Prepare { .. }));
+        bug!(
+            VOTE_SENT_EARLY,
+            may_leave |= matches!(held.request.body, ShardRequest::Prepare { .. })
+        );
         if !may_leave {
             return None;
         }
         self.responses.pop_front()
     }
 
-    /// Cancels the request of a client that has disconnected. Returns false if it has no response here.
+    /// Cancels the request of a client that has disconnected. Returns false if it has no response
+    /// here.
     pub fn cancel(&mut self, origin: Origin) -> bool {
         let held = self.responses.iter_mut().find(|held| held.request.origin == origin);
         held.map(|held| held.request.cancel()).is_some()
     }
 
-    /// Removes everything that waits for a round, because this leadership is over. Returns its requests. They have
-    /// changed nothing.
+    /// Removes everything that waits for a round, because this leadership is over. Returns its
+    /// requests. They have changed nothing.
     pub fn take_unconfirmed(&mut self) -> impl Iterator<Item = RedisRequest> + use<> {
         self.messages.retain(|(_, until)| until.round.is_none());
         self.take(|until| until.round.is_some())
     }
 
-    /// Removes everything that shows the effects of this entry or a later one. Returns its requests.
+    /// Removes everything that shows the effects of this entry or a later one. Returns its
+    /// requests.
     pub fn take_from(&mut self, number: u64) -> impl Iterator<Item = RedisRequest> + use<> {
         self.messages.retain(|(_, until)| until.after < number);
         self.take(move |until| until.after >= number)
@@ -132,8 +142,12 @@ impl HeldResponses {
         self.take(|_| true)
     }
 
-    fn take<F: Fn(Condition) -> bool>(&mut self, is_taken: F) -> impl Iterator<Item = RedisRequest> + use<F> {
-        let (taken, left): (VecDeque<_>, _) = self.responses.drain(..).partition(|held| is_taken(held.until));
+    fn take<F: Fn(Condition) -> bool>(
+        &mut self,
+        is_taken: F,
+    ) -> impl Iterator<Item = RedisRequest> + use<F> {
+        let (taken, left): (VecDeque<_>, _) =
+            self.responses.drain(..).partition(|held| is_taken(held.until));
         self.responses = left;
         taken.into_iter().map(|held| held.request)
     }

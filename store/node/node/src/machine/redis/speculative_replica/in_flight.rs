@@ -1,7 +1,7 @@
 //! The entries that this leader has proposed and that are not known to be committed.
 //!
-//! **Invariant:** they are committed in the order in which they were proposed. If one is lost, all later ones are lost
-//! too.
+//! **Invariant:** they are committed in the order in which they were proposed. If one is lost, all
+//! later ones are lost too.
 
 use crate::machine::redis::entry::EntrySequence;
 use quorate_redis_data::Savepoint;
@@ -10,7 +10,8 @@ use std::collections::VecDeque;
 
 /// Maximum number of entries in flight.
 const COUNT_MAX: usize = 32;
-/// Maximum size of the entries in flight. More would only wait for disks and networks, and the core would reject them.
+/// Maximum size of the entries in flight. More would only wait for disks and networks, and the core
+/// would reject them.
 const LEN_MAX_BYTES: usize = 16 << 20;
 
 /// An entry that was proposed and is not known to be committed.
@@ -123,7 +124,13 @@ impl InFlight {
     }
 
     /// Adds an entry with [`InFlight::next_sequence`]. Returns its number.
-    pub fn push(&mut self, term: Term, len_bytes: usize, before: Savepoint, hash: StateHash) -> u64 {
+    pub fn push(
+        &mut self,
+        term: Term,
+        len_bytes: usize,
+        before: Savepoint,
+        hash: StateHash,
+    ) -> u64 {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
         self.len_bytes += len_bytes;
@@ -162,16 +169,16 @@ impl InFlight {
         self.hash = hash;
     }
 
-    /// An entry of `term` is applied, so earlier leaders' entries that are not committed yet never will be. Removes
-    /// them. Returns the number of the first one, and the data before it.
+    /// An entry of `term` is applied, so earlier leaders' entries that are not committed yet never
+    /// will be. Removes them. Returns the number of the first one, and the data before it.
     pub fn take_lost(&mut self, term: Term) -> Option<(u64, Savepoint)> {
         let is_lost = self.entries.front().is_some_and(|entry| entry.term < term);
         is_lost.then(|| self.take_from(0))
     }
 
-    /// This entry was not appended to the log. Removes it and all later ones, and begins a new epoch: entries that are
-    /// in the log after the lost one have the old epoch, and are void. Returns the data before the entry, unless it is
-    /// not in flight.
+    /// This entry was not appended to the log. Removes it and all later ones, and begins a new
+    /// epoch: entries that are in the log after the lost one have the old epoch, and are void.
+    /// Returns the data before the entry, unless it is not in flight.
     pub fn take_rejected(&mut self, number: u64) -> Option<(u64, Savepoint)> {
         let at = self.entries.iter().position(|entry| entry.number == number)?;
         self.proposed = EntrySequence { epoch: self.proposed.epoch + 1, number: 0 };
@@ -225,7 +232,10 @@ mod tests {
     fn entries_are_committed_in_order() {
         let mut in_flight = leader((4, 7));
         let entries = [0; 3].map(|_| propose(&mut in_flight, 10));
-        assert_eq!(entries.map(|(_, sequence)| (sequence.epoch, sequence.number)), [(5, 1), (5, 2), (5, 3)]);
+        assert_eq!(
+            entries.map(|(_, sequence)| (sequence.epoch, sequence.number)),
+            [(5, 1), (5, 2), (5, 3)]
+        );
         assert_eq!((in_flight.newest(), in_flight.committed()), (3, 0));
         for (number, sequence) in entries {
             assert!(matches!(in_flight.commit(sequence), Committed::Own));
@@ -244,7 +254,10 @@ mod tests {
         assert_eq!(in_flight.take_rejected(second.0).map(|(number, _)| number), Some(second.0));
         assert_eq!(in_flight.take_rejected(third.0).map(|(number, _)| number), None);
         assert!(matches!(in_flight.commit(first.1), Committed::Own));
-        assert!(matches!(in_flight.commit(third.1), Committed::Void), "it is in the log although it is lost");
+        assert!(
+            matches!(in_flight.commit(third.1), Committed::Void),
+            "it is in the log although it is lost"
+        );
         let (_, sequence) = propose(&mut in_flight, 10);
         assert_eq!((sequence.epoch, sequence.number), (6, 1));
         assert!(in_flight.take_lost(Term(2)).is_none());
@@ -256,8 +269,9 @@ mod tests {
     fn few_entries_are_in_flight_at_a_time() {
         let count = |len_bytes| {
             let mut in_flight = leader((0, 0));
-            let proposed =
-                std::iter::from_fn(|| in_flight.has_capacity().then(|| propose(&mut in_flight, len_bytes)));
+            let proposed = std::iter::from_fn(|| {
+                in_flight.has_capacity().then(|| propose(&mut in_flight, len_bytes))
+            });
             let count = proposed.count();
             let first = EntrySequence { epoch: 1, number: 1 };
             assert!(matches!(in_flight.commit(first), Committed::Own));

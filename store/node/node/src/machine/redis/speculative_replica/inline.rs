@@ -1,12 +1,15 @@
 //! Executes requests on the thread of their client.
 //!
-//! **Problem:** queues and wake-ups cost more than most commands. But a thread with other clients must not get stuck in
-//! a long command, and an entry for each request would cost more than it saves.
+//! **Problem:** queues and wake-ups cost more than most commands. But a thread with other clients
+//! must not get stuck in a long command, and an entry for each request would cost more than it
+//! saves.
 //!
-//! **Idea:** such a thread has an *allowance* of work. A request that exceeds it is undone, and left to the machine's
-//! own thread. The effects of the others join the *open entry*, and their callers keep the responses, with a ticket.
+//! **Idea:** such a thread has an *allowance* of work. A request that exceeds it is undone, and
+//! left to the machine's own thread. The effects of the others join the *open entry*, and their
+//! callers keep the responses, with a ticket.
 //!
-//! **Invariant:** each step of the machine first closes the open entry. So no other module sees one.
+//! **Invariant:** each step of the machine first closes the open entry. So no other module sees
+//! one.
 //!
 //! Source: ADR 54.
 
@@ -55,7 +58,8 @@ pub(super) struct OpenEntry {
     /// The size and the work of its requests.
     len_bytes: usize,
     steps: u64,
-    /// Whether it stays open while another entry is in flight. On a long link, it would wait for a round trip.
+    /// Whether it stays open while another entry is in flight. On a long link, it would wait for a
+    /// round trip.
     may_wait: bool,
 }
 
@@ -95,7 +99,8 @@ impl SpeculativeReplica {
         self.inline.has_postponed
     }
 
-    /// A request has exceeded the allowance. It gets no second attempt with one, and its lookups count only once.
+    /// A request has exceeded the allowance. It gets no second attempt with one, and its lookups
+    /// count only once.
     pub(super) fn give_up_inline(&mut self, lookups_before: Lookups) {
         coverage_points::ALLOWANCE_EXCEEDED.reach();
         self.dataset.restore_lookups(lookups_before);
@@ -116,7 +121,9 @@ impl SpeculativeReplica {
             };
             steps = steps.saturating_add(entry.stamp.steps);
         }
-        (are_own || steps <= allowance) && !self.dataset.has_large_to_forget() && !self.rows.has_undone()
+        (are_own || steps <= allowance)
+            && !self.dataset.has_large_to_forget()
+            && !self.rows.has_undone()
     }
 
     /// As [`RedisMachine::execute_inline`](crate::RedisMachine::execute_inline).
@@ -155,7 +162,11 @@ impl SpeculativeReplica {
         // The queue has the rules for everything that makes a request wait or fail.
         let is_next = self.queue.is_empty() && self.tickets.has_capacity();
         let is_admitted = self.fence.refusal(&request.body).is_none() && self.has_range_of(request);
-        if !is_next || !is_admitted || request.may_wait() || !self.may_try_inline(now, &request.body) {
+        if !is_next
+            || !is_admitted
+            || request.may_wait()
+            || !self.may_try_inline(now, &request.body)
+        {
             return None;
         }
         if self.inline.open.as_ref().is_some_and(|open| open.is_full()) {
@@ -164,7 +175,11 @@ impl SpeculativeReplica {
         let mut open = self.inline.open.take().or_else(|| self.open_entry(now, term))?;
         let steps = self.dataset.steps();
         let response = self.execute_in(now, request, &mut open.batch);
-        self.written.note(self.in_flight.next_number(), &open.batch.effects, self.dataset.databases());
+        self.written.note(
+            self.in_flight.next_number(),
+            &open.batch.effects,
+            self.dataset.databases(),
+        );
         open.batch.encoded.append(&mut open.batch.effects);
         open.len_bytes += request.body.len_bytes();
         open.steps += self.dataset.steps() - steps;
@@ -184,11 +199,16 @@ impl SpeculativeReplica {
         Some(Box::new(OpenEntry { batch, len_bytes: 0, steps: 0, may_wait }))
     }
 
-    fn execute_in(&mut self, now: Time, request: &RedisRequest, batch: &mut Batch) -> Option<ShardResponse> {
+    fn execute_in(
+        &mut self,
+        now: Time,
+        request: &RedisRequest,
+        batch: &mut Batch,
+    ) -> Option<ShardResponse> {
         batch.at = self.clock.now(now);
         let has_locks = self.dataset.has_prepared() || !self.participant.is_idle();
-        let is_locked =
-            has_locks && self.participant.conflict(&request.body, None, &self.dataset, batch.at).is_some();
+        let is_locked = has_locks
+            && self.participant.conflict(&request.body, None, &self.dataset, batch.at).is_some();
         if is_locked || !self.remove_due(now, batch) || batch.has_expired_keys {
             return None;
         }
@@ -249,7 +269,8 @@ impl SpeculativeReplica {
             ShardRequest::Watch(keys) => (&[][..], keys.len()),
             _ => return false,
         };
-        let scripts = commands.iter().filter(|command| command.spec().group == Group::Script).count();
+        let scripts =
+            commands.iter().filter(|command| command.spec().group == Group::Script).count();
         let runs_scripts =
             self.inline.scripts_paused_until <= now && self.inline.scripts_time < SCRIPTS_TIME_MAX;
         let is_short = body.len_bytes() <= INLINE_LEN_MAX_BYTES && watched <= EFFECTS_PER_ENTRY;
@@ -264,7 +285,8 @@ impl SpeculativeReplica {
         batch: &mut Batch,
     ) -> (Option<ShardResponse>, bool) {
         let supervisor = self.supervisor.as_ref().filter(|_| request.body.runs_scripts());
-        let is_supervised = supervisor.map(|supervisor| supervisor.begin_inline(request.origin)).is_some();
+        let is_supervised =
+            supervisor.map(|supervisor| supervisor.begin_inline(request.origin)).is_some();
         let lookups = self.dataset.lookups();
         let response = self.execution(batch).respond_to(now, request);
         let mut is_complete = !self.dataset.is_over_allowance();
@@ -285,8 +307,8 @@ impl SpeculativeReplica {
     /// As [`RedisMachine::has_open_work`](crate::RedisMachine::has_open_work).
     pub fn has_open_work(&self) -> bool {
         let is_due = |open: &OpenEntry| {
-            // The entry in flight must commit first, and the requests until then can share the next one. The sweep
-            // closes it if that stalls.
+            // The entry in flight must commit first, and the requests until then can share the next
+            // one. The sweep closes it if that stalls.
             let waits = open.may_wait && !self.in_flight.is_empty();
             !waits || self.timers.sweep_at.is_none()
         };
@@ -309,7 +331,9 @@ impl SpeculativeReplica {
     pub(super) fn end_tickets(&mut self, out: &mut Vec<MachineEffect>) {
         let committed = self.in_flight.committed();
         let confirmed = self.fresh_reads.rounds.confirmed();
-        while let Some((issued, outcome)) = self.tickets.take_ended(committed, confirmed, self.applied().0) {
+        while let Some((issued, outcome)) =
+            self.tickets.take_ended(committed, confirmed, self.applied().0)
+        {
             out.push(MachineEffect::EndTicket { ticket: issued.ticket, outcome });
             for (read, body) in issued.reads {
                 match outcome.resolve(read.commands(), body) {

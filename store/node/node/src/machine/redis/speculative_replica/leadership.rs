@@ -1,4 +1,5 @@
-//! Whether this node can execute commands: it leads, and its data contains everything from before this leadership.
+//! Whether this node can execute commands: it leads, and its data contains everything from before
+//! this leadership.
 
 use crate::machine::redis::sole_leader::SoleLeader;
 use quorate_types::{LogIndex, Term};
@@ -40,7 +41,8 @@ impl Leadership {
         self.term
     }
 
-    /// The term in which this node leads and has applied all earlier entries. It executes commands only then.
+    /// The term in which this node leads and has applied all earlier entries. It executes commands
+    /// only then.
     pub fn evaluating(&self) -> Option<Term> {
         self.term.filter(|term| *term == self.applied.1)
     }

@@ -1,9 +1,10 @@
 //! Long-running scripts.
 //!
-//! **Problem.** The leader executes one request at a time. While a script runs for a minute, nobody else would get a
-//! response, not even clients whose commands were executed before it. **Idea.** A script gets a short time first. If
-//! that is not enough, its changes are undone, and it waits until all earlier responses are sent. Then it runs again,
-//! alone. Meanwhile, the [`ScriptSupervisor`] refuses other requests with `BUSY`. **Invariant.** A refused request is
+//! **Problem.** The leader executes one request at a time. While a script runs for a minute, nobody
+//! else would get a response, not even clients whose commands were executed before it. **Idea.** A
+//! script gets a short time first. If that is not enough, its changes are undone, and it waits
+//! until all earlier responses are sent. Then it runs again, alone. Meanwhile, the
+//! [`ScriptSupervisor`] refuses other requests with `BUSY`. **Invariant.** A refused request is
 //! never executed.
 
 use super::SpeculativeReplica;
@@ -26,12 +27,18 @@ impl SpeculativeReplica {
 
     /// Executes a request, and keeps its duration for its response.
     #[inline]
-    pub(super) fn measured<T>(&mut self, request: &RedisRequest, execute: impl FnOnce(&mut Self) -> T) -> T {
+    pub(super) fn measured<T>(
+        &mut self,
+        request: &RedisRequest,
+        execute: impl FnOnce(&mut Self) -> T,
+    ) -> T {
         // An inline request is short, and its connection reads the clock anyway.
         if request.origin == Origin::Here(NO_WAITER) {
             return execute(self);
         }
-        let now = |replica: &Self| replica.supervisor.as_ref().map_or(Time(0), |supervisor| supervisor.now());
+        let now = |replica: &Self| {
+            replica.supervisor.as_ref().map_or(Time(0), |supervisor| supervisor.now())
+        };
         let begun_at = now(self);
         let result = execute(self);
         let took = now(self).since(begun_at);
@@ -59,7 +66,8 @@ impl SpeculativeReplica {
             self.undo_if_locked(&before, batch, out);
             return true;
         };
-        let others = runs_alone.then(|| self.waiters.take_all().chain(self.queue.take_all()).collect());
+        let others =
+            runs_alone.then(|| self.waiters.take_all().chain(self.queue.take_all()).collect());
         supervisor.begin(request.origin, others);
         self.execute(now, request, batch, out);
         let ended = supervisor.end();
@@ -90,12 +98,18 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn has_met_lock(&mut self, before: &Point, batch: &Batch) -> bool {
-        self.dataset.take_met_lock() || self.participant.is_violated_by(&batch.effects[before.effects..])
+        self.dataset.take_met_lock()
+            || self.participant.is_violated_by(&batch.effects[before.effects..])
     }
 
-    /// A script can use keys that it does not declare. If a transaction or a router has locked one of them, undoes the
-    /// script, which then waits.
-    pub(super) fn undo_if_locked(&mut self, before: &Point, batch: &mut Batch, out: &mut Vec<MachineEffect>) {
+    /// A script can use keys that it does not declare. If a transaction or a router has locked one
+    /// of them, undoes the script, which then waits.
+    pub(super) fn undo_if_locked(
+        &mut self,
+        before: &Point,
+        batch: &mut Batch,
+        out: &mut Vec<MachineEffect>,
+    ) {
         if self.has_met_lock(before, batch) {
             coverage_points::SCRIPT_MET_LOCK.reach();
             let mut undone = before.undo(&mut self.dataset, batch);
@@ -115,7 +129,11 @@ pub(super) struct Point {
 
 impl Point {
     pub fn of(dataset: &Dataset, batch: &Batch) -> Point {
-        Point { data: dataset.savepoint(), effects: batch.effects.len(), responses: batch.responses.len() }
+        Point {
+            data: dataset.savepoint(),
+            effects: batch.effects.len(),
+            responses: batch.responses.len(),
+        }
     }
 
     /// Undoes everything since then, and returns the requests.

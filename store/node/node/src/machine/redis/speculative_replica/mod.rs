@@ -1,15 +1,15 @@
-//! A replica of a keyspace with Redis data. It executes commands if this node is the leader, and applies log entries
-//! otherwise.
+//! A replica of a keyspace with Redis data. It executes commands if this node is the leader, and
+//! applies log entries otherwise.
 //!
-//! **Problem:** a response can only be sent after the effects of its command are committed, but the next commands need
-//! these effects much earlier.
+//! **Problem:** a response can only be sent after the effects of its command are committed, but the
+//! next commands need these effects much earlier.
 //!
-//! **Idea:** the leader executes commands ahead of the log. The effects of all waiting requests become one entry. Until
-//! this entry is committed, it is *in flight*, and the responses are held, including those of reads that saw its
-//! effects.
+//! **Idea:** the leader executes commands ahead of the log. The effects of all waiting requests
+//! become one entry. Until this entry is committed, it is *in flight*, and the responses are held,
+//! including those of reads that saw its effects.
 //!
-//! **Invariant:** no response shows uncommitted data. When no entry is in flight, the data is the result of the log
-//! (ADR 0012).
+//! **Invariant:** no response shows uncommitted data. When no entry is in flight, the data is the
+//! result of the log (ADR 0012).
 //!
 //! | module | what it does |
 //! |---|---|
@@ -27,8 +27,9 @@
 //! | `storage` | writes rows, and deletes a copy that this node should not keep |
 //! | `leadership` | says whether this node can execute commands |
 //!
-//! An entry in flight is lost if the core rejects it, or if an entry of a later term is applied before it. In this
-//! case, no replica will ever apply it. So this replica undoes its effects and executes its requests again.
+//! An entry in flight is lost if the core rejects it, or if an entry of a later term is applied
+//! before it. In this case, no replica will ever apply it. So this replica undoes its effects and
+//! executes its requests again.
 
 mod barrier;
 mod cache_limit;
@@ -73,8 +74,8 @@ use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{
-    BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Savepoint, ShardRequest, ShardResponse, Supervisor,
-    UnixMs,
+    BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Savepoint, ShardRequest, ShardResponse,
+    Supervisor, UnixMs,
 };
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
@@ -128,7 +129,8 @@ impl SpeculativeReplica {
         options: RedisOptions,
     ) -> Result<SpeculativeReplica, TableError> {
         let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
-        let RedisOptions { me, group, databases, hash_seed, keyspace, sole_leader, range_end, rng } = options;
+        let RedisOptions { me, group, databases, hash_seed, keyspace, sole_leader, range_end, rng } =
+            options;
         let dataset = Dataset::load_with_seed(tables, databases, hash_seed)?;
         let mut replica = SpeculativeReplica {
             group,
@@ -183,7 +185,11 @@ impl SpeculativeReplica {
     }
 
     /// Sets the receivers of published messages, and the memory meter for large data.
-    pub fn set_up(&mut self, interest: Arc<dyn SubscriberInterest>, meter: Option<Arc<dyn MemoryMeter>>) {
+    pub fn set_up(
+        &mut self,
+        interest: Arc<dyn SubscriberInterest>,
+        meter: Option<Arc<dyn MemoryMeter>>,
+    ) {
         self.tracking = Tracking::new(self.group, interest.clone());
         let (index, term) = self.applied();
         self.tracking.on_loaded(index, term, self.is_deleted());
@@ -220,7 +226,8 @@ impl SpeculativeReplica {
             ToMachine::Execute { mut requests } => {
                 self.tracking.require_heard(&mut requests);
                 for request in self.serve_reads(now, requests, out) {
-                    if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
+                    if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. }))
+                    {
                         self.queue.resume();
                         self.queue.push_first(request);
                     } else if self.queue.is_at_barrier() && barrier::begins(&request) {
@@ -228,14 +235,20 @@ impl SpeculativeReplica {
                     } else if let ShardRequest::Shrink(share) = request.body {
                         self.on_shrink(now, share);
                         let body = ShardResponse::Done;
-                        self.respond(request.origin, Ok(RedisResponse::new(body, LogIndex(0))), out);
+                        self.respond(
+                            request.origin,
+                            Ok(RedisResponse::new(body, LogIndex(0))),
+                            out,
+                        );
                     } else if let Err(origin) = self.queue.push(request) {
                         coverage_points::REFUSED_OVERLOADED.reach();
                         self.respond(origin, Err(RequestFailure::Overloaded), out);
                     }
                 }
             }
-            ToMachine::Responded { number, response } => self.on_shard_response(now, number, response, out),
+            ToMachine::Responded { number, response } => {
+                self.on_shard_response(now, number, response, out)
+            }
             ToMachine::Rejected { number } => self.on_rejected(now, number),
             ToMachine::LeaderChanged { term } => self.clock.on_leader(term),
             ToMachine::ReadConfirmed { round } => self.fresh_reads.rounds.confirm(round),
@@ -250,8 +263,7 @@ impl SpeculativeReplica {
             }
             ToMachine::Forget { origin } => drop(self.cancel(origin, out)),
             ToMachine::MemberLost { id } => {
-                let is_of_lost =
-                    |request: &RedisRequest| matches!(request.origin, Origin::Member(from, _) if from == id);
+                let is_of_lost = |request: &RedisRequest| matches!(request.origin, Origin::Member(from, _) if from == id);
                 let locked = self.participant.take_waiting().into_iter();
                 let (lost, others): (Vec<_>, Vec<_>) =
                     locked.partition(|request| is_of_lost(request) && request.may_wait());
@@ -262,8 +274,9 @@ impl SpeculativeReplica {
         }
     }
 
-    /// This client has disconnected. If its request was executed already, the response is sent nevertheless, so that
-    /// the receiver can put back what was taken. Returns false if there is no request of this client.
+    /// This client has disconnected. If its request was executed already, the response is sent
+    /// nevertheless, so that the receiver can put back what was taken. Returns false if there is no
+    /// request of this client.
     fn cancel(&mut self, origin: Origin, out: &mut Vec<MachineEffect>) -> bool {
         if self.held.cancel(origin) {
             return true;
@@ -292,8 +305,8 @@ impl SpeculativeReplica {
         self.report_role();
         self.end_split_attempt();
         self.dataset.keep_export_to(None);
-        // It can no longer be confirmed that this node was the leader when it executed these requests. They have
-        // changed nothing. Blocking commands cannot wait here either.
+        // It can no longer be confirmed that this node was the leader when it executed these
+        // requests. They have changed nothing. Blocking commands cannot wait here either.
         self.tickets.on_leadership_ended();
         let unconfirmed = self.held.take_unconfirmed();
         let waiting = self.waiters.take_all().chain(self.fresh_reads.take_all());
@@ -311,7 +324,8 @@ impl SpeculativeReplica {
     /// An entry with Redis effects was committed. Returns its kind, unless it is void.
     ///
     /// # Errors
-    /// [`DecodeError`] if it cannot be decoded. Then it is void, like an entry that does not follow the last one.
+    /// [`DecodeError`] if it cannot be decoded. Then it is void, like an entry that does not follow
+    /// the last one.
     pub fn on_entry(
         &mut self,
         now: Time,
@@ -342,13 +356,20 @@ impl SpeculativeReplica {
         {
             let parent = self.group.number();
             let at_ms = at.0.saturating_add(stamp.ahead_ms);
-            self.splitting.done.push(super::Split { parent, child: child.into(), index, term, at_ms });
+            self.splitting.done.push(super::Split {
+                parent,
+                child: child.into(),
+                index,
+                term,
+                at_ms,
+            });
         }
         match self.in_flight.commit(sequence) {
             Committed::Own => {
                 self.kept_responses.note_own();
                 self.timers.pace.on_done(now, self.in_flight.committed());
-                let kept = self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
+                let kept =
+                    self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
                 self.written.forget(self.in_flight.committed());
                 self.rows.on_entry(index, kind);
@@ -370,8 +391,8 @@ impl SpeculativeReplica {
         Ok(Some(kind))
     }
 
-    /// An entry of `term` is applied. Entries that were proposed in an earlier term and are not committed yet never
-    /// will be.
+    /// An entry of `term` is applied. Entries that were proposed in an earlier term and are not
+    /// committed yet never will be.
     fn enter(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
         self.leadership.apply(index, term);
         self.report_outcomes(out);
@@ -396,8 +417,8 @@ impl SpeculativeReplica {
         }
     }
 
-    /// An entry was not appended to the log. This node is still the leader, and executes the requests again before all
-    /// others.
+    /// An entry was not appended to the log. This node is still the leader, and executes the
+    /// requests again before all others.
     fn on_rejected(&mut self, now: Time, number: u64) {
         let Some((first, savepoint)) = self.in_flight.take_rejected(number) else { return };
         coverage_points::ENTRY_REJECTED.reach();
@@ -406,8 +427,8 @@ impl SpeculativeReplica {
         self.queue.pause(now);
     }
 
-    /// This node has left the group, so no entry of the next leader shows which proposals came too late. Those after
-    /// `appended` did. Their requests go to that leader.
+    /// This node has left the group, so no entry of the next leader shows which proposals came too
+    /// late. Those after `appended` did. Their requests go to that leader.
     pub fn on_left(&mut self, appended: u64, out: &mut Vec<MachineEffect>) {
         if let Some((first, savepoint)) = self.in_flight.take_after(appended) {
             let lost = self.undo(first, savepoint);
@@ -421,16 +442,21 @@ impl SpeculativeReplica {
         self.queue.put_first(requests.chain(self.waiters.take_all()));
     }
 
-    /// Puts blocking commands back that the newest request had served before it was undone. Without any, all others are
-    /// still right to wait.
+    /// Puts blocking commands back that the newest request had served before it was undone. Without
+    /// any, all others are still right to wait.
     fn requeue_served(&mut self, served: Vec<RedisRequest>) {
         if !served.is_empty() {
             self.requeue(served.into_iter());
         }
     }
 
-    /// Undoes this entry and all later ones, and returns their requests. Their messages are published again.
-    fn undo(&mut self, number: u64, before: Savepoint) -> impl Iterator<Item = RedisRequest> + use<> {
+    /// Undoes this entry and all later ones, and returns their requests. Their messages are
+    /// published again.
+    fn undo(
+        &mut self,
+        number: u64,
+        before: Savepoint,
+    ) -> impl Iterator<Item = RedisRequest> + use<> {
         self.tickets.on_undone(number);
         self.rows.on_undone(number);
         bug!(LOST_EFFECTS_KEPT, return self.held.take_from(number));
@@ -445,7 +471,8 @@ impl SpeculativeReplica {
         self.held.take_from(number)
     }
 
-    /// Reports the outcomes of requests to earlier leaders to the group, once an entry of a later term is applied.
+    /// Reports the outcomes of requests to earlier leaders to the group, once an entry of a later
+    /// term is applied.
     fn report_outcomes(&mut self, out: &mut Vec<MachineEffect>) {
         if let Some((outcomes, of_others)) = self.kept_responses.enter(self.applied().1) {
             let (seen, term) = self.applied();
@@ -473,9 +500,11 @@ impl SpeculativeReplica {
         let meter = self.dataset.memory_meter().cloned();
         // Frees the old data first: there may not be enough memory for both.
         self.dataset = Dataset::new(databases);
-        self.dataset = dataset.map_or_else(|| Dataset::load_with_seed(tables, databases, hash_seed), Ok)?;
-        self.dataset
-            .set_supervisor(self.supervisor.clone().map(|supervisor| supervisor as Arc<dyn Supervisor>));
+        self.dataset =
+            dataset.map_or_else(|| Dataset::load_with_seed(tables, databases, hash_seed), Ok)?;
+        self.dataset.set_supervisor(
+            self.supervisor.clone().map(|supervisor| supervisor as Arc<dyn Supervisor>),
+        );
         self.dataset.set_interest(interest);
         self.follow_range();
         self.dataset.set_memory_meter(meter);
@@ -488,7 +517,8 @@ impl SpeculativeReplica {
         self.causes = CauseTracker::new(causes, at.index);
         self.kept_responses.skip_entries();
         self.report_outcomes(out);
-        // The snapshot also contains entries of the current term, whose requests have no outcome yet.
+        // The snapshot also contains entries of the current term, whose requests have no outcome
+        // yet.
         self.kept_responses.skip_entries();
         self.in_flight.replace(last, self.dataset.state_hash());
         self.tickets.give_up(Time(u64::MAX));
@@ -536,7 +566,10 @@ impl SpeculativeReplica {
             );
         }
         self.held.check_invariants();
-        assert!(self.leads() || self.waiters.is_empty(), "blocking commands wait only on the leader");
+        assert!(
+            self.leads() || self.waiters.is_empty(),
+            "blocking commands wait only on the leader"
+        );
         assert!(
             self.waiters.iter().all(|request| self.has_range_of(request)),
             "they wait in the shard of their keys"
@@ -602,12 +635,17 @@ mod tests {
         replica
     }
 
-    /// The time that commands are executed with after the first entry of the term, in ms since the stop.
+    /// The time that commands are executed with after the first entry of the term, in ms since the
+    /// stop.
     fn evaluates_at(replica: &mut SpeculativeReplica, now: Time, term: Term) -> i64 {
         replica.on_other(LogIndex(2), term, &mut Vec::new());
         replica.work(now, &mut Vec::new());
         assert_eq!(replica.leadership.evaluating(), Some(term));
-        assert_eq!(replica.clock.wall_clock_ahead_ms(), 0, "keys use the same time as the wall clock");
+        assert_eq!(
+            replica.clock.wall_clock_ahead_ms(),
+            0,
+            "keys use the same time as the wall clock"
+        );
         replica.clock.now(now).0 - STOPPED
     }
 
@@ -627,7 +665,11 @@ mod tests {
         replica.kept_responses.enter(Term(1));
         replica.reload(Time(5), &tables, None, position, &mut Vec::new()).unwrap();
         let (_, of_others) = replica.kept_responses.enter(Term(3)).unwrap();
-        assert_eq!(of_others.unwrap().since, Term(3), "term 2 had entries before the snapshot, too");
+        assert_eq!(
+            of_others.unwrap().since,
+            Term(3),
+            "term 2 had entries before the snapshot, too"
+        );
     }
 
     #[test]

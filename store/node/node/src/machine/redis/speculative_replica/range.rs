@@ -1,8 +1,10 @@
 //! The buckets that a replica owns, and the entry that splits them.
 //!
-//! **Invariant:** a request is executed only if its sender has assumed the range that the data has at this moment.
+//! **Invariant:** a request is executed only if its sender has assumed the range that the data has
+//! at this moment.
 //!
-//! **Invariant:** no prepared transaction locks a key that moves. While a split is in flight, nothing is executed.
+//! **Invariant:** no prepared transaction locks a key that moves. While a split is in flight,
+//! nothing is executed.
 
 use super::SpeculativeReplica;
 use super::execution::Batch;
@@ -21,8 +23,9 @@ use quorate_types::{BUCKETS, GroupId, LogIndex, ShardSet, Term, Time, bug};
 use std::ops::Range;
 use std::time::Duration;
 
-/// How long the first attempt holds back new transactions. The time doubles with each attempt, because distant shards
-/// need more. After this many, it starts again: a coordinator may be down for long.
+/// How long the first attempt holds back new transactions. The time doubles with each attempt,
+/// because distant shards need more. After this many, it starts again: a coordinator may be down
+/// for long.
 const FIRST_WAIT: Duration = Duration::from_millis(50);
 const DOUBLINGS: u32 = 5;
 /// The pause after an attempt, as a multiple of its time.
@@ -85,11 +88,14 @@ impl SpeculativeReplica {
         if end < BUCKETS { end.min(self.declared.range_end) } else { self.declared.range_end }
     }
 
-    /// Sets what follows from the range: the keys that scripts can use, and the share of `maxmemory`.
+    /// Sets what follows from the range: the keys that scripts can use, and the share of
+    /// `maxmemory`.
     pub(super) fn follow_range(&mut self) {
         let end = self.range_end();
         let buckets = if end == UNSHARDED { 0..BUCKETS } else { self.group.number() as u16..end };
-        let share = |all: u64| (u128::from(all) * buckets.len() as u128 / u128::from(BUCKETS)).max(1) as u64;
+        let share = |all: u64| {
+            (u128::from(all) * buckets.len() as u128 / u128::from(BUCKETS)).max(1) as u64
+        };
         let eviction = self
             .declared
             .eviction
@@ -102,8 +108,8 @@ impl SpeculativeReplica {
         self.compare_halves();
     }
 
-    /// Finds the memory limit below which a split in the middle would evict keys or refuse writes: each half gets the
-    /// share of its buckets, wherever the keys are.
+    /// Finds the memory limit below which a split in the middle would evict keys or refuse writes:
+    /// each half gets the share of its buckets, wherever the keys are.
     pub(super) fn compare_halves(&mut self) {
         let start = self.group.number() as u16;
         let end = self.range_end();
@@ -114,7 +120,8 @@ impl SpeculativeReplica {
         let middle = start.midpoint(end);
         let all = self.dataset.memory_bytes();
         let upper = self.dataset.memory_bytes_from(middle as u8);
-        let limit_for = |len_bytes: u64, buckets: u16| len_bytes * u64::from(BUCKETS) / u64::from(buckets);
+        let limit_for =
+            |len_bytes: u64, buckets: u16| len_bytes * u64::from(BUCKETS) / u64::from(buckets);
         let needed = limit_for(all - upper, middle - start).max(limit_for(upper, end - middle));
         // The halves of a full cache are never exactly equal.
         if needed > limit_for(all + all / UNEVEN_ONE_OF, end - start) {
@@ -123,10 +130,12 @@ impl SpeculativeReplica {
     }
 
     pub(super) fn has_range_of(&self, request: &RedisRequest) -> bool {
-        request.range_end.is_none_or(|end| end == self.range_end()) || !request.body.depends_on_range()
+        request.range_end.is_none_or(|end| end == self.range_end())
+            || !request.body.depends_on_range()
     }
 
-    /// Returns the request if this leader can execute it now. Otherwise it is refused, or waits for a split.
+    /// Returns the request if this leader can execute it now. Otherwise it is refused, or waits for
+    /// a split.
     pub(super) fn pass_range(
         &mut self,
         now: Time,
@@ -135,7 +144,9 @@ impl SpeculativeReplica {
     ) -> Option<RedisRequest> {
         bug!(RANGE_UNCHECKED, return Some(request));
         if self.has_range_of(&request) {
-            if self.splitting.attempt.is_none() || !matches!(request.body, ShardRequest::Prepare { .. }) {
+            if self.splitting.attempt.is_none()
+                || !matches!(request.body, ShardRequest::Prepare { .. })
+            {
                 return Some(request);
             }
             self.splitting.held_back.push(request);
@@ -160,7 +171,8 @@ impl SpeculativeReplica {
 
     /// Begins an attempt to give the buckets from `at` on to a new shard.
     pub(super) fn request_split(&mut self, now: Time, at: u8) {
-        let is_possible = self.leadership.evaluating().is_some() && u16::from(at) < self.range_end();
+        let is_possible =
+            self.leadership.evaluating().is_some() && u16::from(at) < self.range_end();
         if is_possible && !self.is_split_in_flight() && now >= self.splitting.paused_until {
             let wait = FIRST_WAIT * (1 << (self.splitting.attempts % DOUBLINGS));
             self.splitting.attempts += 1;
@@ -177,8 +189,10 @@ impl SpeculativeReplica {
     /// Proposes the split, if one is wanted and no key that moves is locked.
     pub(super) fn try_split(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
         // A backup may have paused the shard.
-        let Some((at, _)) =
-            self.splitting.attempt.filter(|_| self.queue.paused_until().is_none() && !self.rows.has_undone())
+        let Some((at, _)) = self
+            .splitting
+            .attempt
+            .filter(|_| self.queue.paused_until().is_none() && !self.rows.has_undone())
         else {
             return;
         };
@@ -238,7 +252,8 @@ impl SpeculativeReplica {
         self.queue.put_first(self.waiters.take_all());
     }
 
-    /// The rows of this half. The next ones follow after the child had time to make the tables durable.
+    /// The rows of this half. The next ones follow after the child had time to make the tables
+    /// durable.
     pub fn stage_half(
         &mut self,
         now: Time,

@@ -16,7 +16,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 pub(super) struct RequestQueue {
     /// A new request has the value of `busy_time` at its arrival.
     requests: VecDeque<(RedisRequest, Option<Duration>)>,
-    /// The duration of all turns that requests have waited for. A wait for a disk or an election is no overload.
+    /// The duration of all turns that requests have waited for. A wait for a disk or an election is
+    /// no overload.
     busy_time: Duration,
     busy_since: Option<Time>,
     overload: Overload,
@@ -54,7 +55,9 @@ impl RequestQueue {
         // The steps of transactions and jobs have cost other work already.
         let may_be_refused = matches!(
             request.body,
-            ShardRequest::Commands(_) | ShardRequest::Transaction { .. } | ShardRequest::DryRun { .. }
+            ShardRequest::Commands(_)
+                | ShardRequest::Transaction { .. }
+                | ShardRequest::DryRun { .. }
         );
         self.requests.push_back((request, may_be_refused.then_some(self.busy_time)));
         Ok(())
@@ -87,7 +90,8 @@ impl RequestQueue {
         if self.overload.refuses(now, self.busy_time - arrival) { self.pop() } else { None }
     }
 
-    /// The work that began at `now` has used up a turn. The replica handles its other inputs before the next one.
+    /// The work that began at `now` has used up a turn. The replica handles its other inputs before
+    /// the next one.
     pub fn end_turn(&mut self, now: Time) {
         self.wake(now);
         self.busy_since = Some(now);
@@ -128,7 +132,8 @@ impl RequestQueue {
 
     /// The requests of one entry are executed.
     pub fn end_entry(&mut self) {
-        self.runs_alone &= self.requests.front().is_some_and(|(request, _)| request.body.runs_scripts());
+        self.runs_alone &=
+            self.requests.front().is_some_and(|(request, _)| request.body.runs_scripts());
         self.one_by_one = self.one_by_one.saturating_sub(1);
     }
 

@@ -1,4 +1,5 @@
-//! Responds to the senders of requests: clients of this node, other members, and other shards of the keyspace.
+//! Responds to the senders of requests: clients of this node, other members, and other shards of
+//! the keyspace.
 
 use super::SpeculativeReplica;
 use crate::input::Input;
@@ -17,7 +18,10 @@ impl SpeculativeReplica {
         let executed = self.execution_times.take(origin);
         response.iter_mut().for_each(|response| response.executed_us = executed.as_micros() as u64);
         if let Ok(RedisResponse { body, seen, .. }) = &mut response
-            && matches!(body, ShardResponse::Vote(_) | ShardResponse::Decision { .. } | ShardResponse::Done)
+            && matches!(
+                body,
+                ShardResponse::Vote(_) | ShardResponse::Decision { .. } | ShardResponse::Done
+            )
         {
             // Another shard logs this index as a cause, so no power failure may lose its entry.
             *seen = self.causes.synced.min(*seen);
@@ -36,8 +40,8 @@ impl SpeculativeReplica {
         MachineEffect::ToNode(Input::FromMachine { group: self.group, message })
     }
 
-    /// Returns requests that were not executed, because this leadership is over. Requests of this node's clients go to
-    /// the front of the queue. Other members send theirs to the next leader.
+    /// Returns requests that were not executed, because this leadership is over. Requests of this
+    /// node's clients go to the front of the queue. Other members send theirs to the next leader.
     pub(super) fn return_requests(
         &mut self,
         requests: impl Iterator<Item = RedisRequest>,
@@ -53,8 +57,8 @@ impl SpeculativeReplica {
         self.queue.put_first(again);
     }
 
-    /// Returns a request to another member without executing it. If it would have put something back, that member must
-    /// do it.
+    /// Returns a request to another member without executing it. If it would have put something
+    /// back, that member must do it.
     pub(super) fn decline(&mut self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
         let response = match request.body {
             ShardRequest::Requeue { reply, .. } => {

@@ -25,10 +25,14 @@ impl SpeculativeReplica {
             .in_flight
             .oldest_savepoint()
             .is_some_and(|committed| self.dataset.can_stage_beyond(committed));
-        can_be_undone && !self.rows.is_ahead() && !self.is_split_in_flight() && !self.has_long_rows()
+        can_be_undone
+            && !self.rows.is_ahead()
+            && !self.is_split_in_flight()
+            && !self.has_long_rows()
     }
 
-    /// Whether new entries wait, because rows are due that can be written only while no entry is in flight.
+    /// Whether new entries wait, because rows are due that can be written only while no entry is in
+    /// flight.
     pub(super) fn awaits_rows(&self, now: Time) -> bool {
         if self.rows.is_ahead() {
             return self.rows.has_undone();
@@ -53,7 +57,10 @@ impl SpeculativeReplica {
         if self.rows.await_entry(self.in_flight.committed()) {
             let (index, term) = self.applied();
             self.rows.on_committed(
-                self.position(now, SnapshotMeta { index, term, configuration: configuration.clone() }),
+                self.position(
+                    now,
+                    SnapshotMeta { index, term, configuration: configuration.clone() },
+                ),
             );
         }
     }
@@ -67,8 +74,8 @@ impl SpeculativeReplica {
         self.rows.is_due(now) || self.has_long_rows()
     }
 
-    /// Whether the changed strings are so long that their rows must be written before there are more: each row is a
-    /// copy.
+    /// Whether the changed strings are so long that their rows must be written before there are
+    /// more: each row is a copy.
     pub fn has_long_rows(&self) -> bool {
         self.dataset.unwritten_len_bytes() >= UNWRITTEN_LEN_BYTES
     }
@@ -89,8 +96,8 @@ impl SpeculativeReplica {
         self.rows.note(effects);
     }
 
-    /// The rows that have changed since the last call, for tables that contain all earlier ones. `configuration`
-    /// contains the members of the group.
+    /// The rows that have changed since the last call, for tables that contain all earlier ones.
+    /// `configuration` contains the members of the group.
     ///
     /// # Panics
     /// If [`SpeculativeReplica::may_stage`] returns false.
@@ -108,7 +115,8 @@ impl SpeculativeReplica {
         (position.at, batch)
     }
 
-    /// The term of the leader whose time is stored now. `None` if no key expires, or the wall clock is not known.
+    /// The term of the leader whose time is stored now. `None` if no key expires, or the wall clock
+    /// is not known.
     pub fn clock_term(&self, now: Time) -> Option<Term> {
         let moment = self.clock.moment(now);
         (moment.unix.0 > 0 && self.dataset.next_expiry().is_some()).then_some(moment.term)

@@ -1,5 +1,5 @@
-//! The tickets that have not ended. Requests that wait for the same thing share one, so a commit costs the same for one
-//! request as for a thousand.
+//! The tickets that have not ended. Requests that wait for the same thing share one, so a commit
+//! costs the same for one request as for a thousand.
 
 use super::held_responses::{COUNT_MAX, STEPS_MAX};
 use crate::machine::ticket::{Ticket, TicketOutcome};
@@ -18,7 +18,8 @@ const DEADLINES_APART_MAX: Duration = Duration::from_millis(50);
 pub(super) enum Wait {
     /// That is known when the open entry closes, because it may have no effects.
     OpenEntry,
-    /// The commit of the entry with this number, and perhaps a round that confirms that this node has led.
+    /// The commit of the entry with this number, and perhaps a round that confirms that this node
+    /// has led.
     For { entry: u64, round: Option<u64> },
 }
 
@@ -57,8 +58,8 @@ impl Tickets {
     /// The ticket for a request that has needed these steps.
     pub fn issue(&mut self, wait: Wait, deadline: Time, steps: u64) -> &mut Issued {
         let fits = |issued: &Issued| {
-            let is_near =
-                issued.deadline <= deadline && deadline.since(issued.deadline) < DEADLINES_APART_MAX;
+            let is_near = issued.deadline <= deadline
+                && deadline.since(issued.deadline) < DEADLINES_APART_MAX;
             issued.wait == wait && issued.failure.is_none() && is_near
         };
         let position = self.issued.iter().rposition(fits).unwrap_or(self.issued.len());
@@ -107,7 +108,9 @@ impl Tickets {
     /// No round will be confirmed any more. Entries can still commit under the next leader.
     pub fn on_leadership_ended(&mut self) {
         bug!(TICKET_REPEATED_EARLY, return self.fail(TicketOutcome::Lost, |_| true));
-        self.fail(TicketOutcome::Lost, |issued| matches!(issued.wait, Wait::For { round: Some(_), .. }));
+        self.fail(TicketOutcome::Lost, |issued| {
+            matches!(issued.wait, Wait::For { round: Some(_), .. })
+        });
     }
 
     /// Gives up the tickets with a deadline up to this time.
@@ -121,8 +124,8 @@ impl Tickets {
         }
     }
 
-    /// Removes a ticket that has ended. `committed` is the last committed entry of this leader, `confirmed` the last
-    /// confirmed round, and `applied` the position in the log.
+    /// Removes a ticket that has ended. `committed` is the last committed entry of this leader,
+    /// `confirmed` the last confirmed round, and `applied` the position in the log.
     pub fn take_ended(
         &mut self,
         committed: u64,
@@ -135,8 +138,10 @@ impl Tickets {
             bug!(TICKET_BEFORE_COMMIT, is_committed = true);
             is_committed && round.is_none_or(|round| round <= confirmed)
         };
-        let position =
-            self.issued.iter().position(|issued| issued.failure.is_some() || is_over(issued.wait))?;
+        let position = self
+            .issued
+            .iter()
+            .position(|issued| issued.failure.is_some() || is_over(issued.wait))?;
         let issued = self.issued.remove(position);
         self.requests -= issued.requests;
         self.steps -= issued.steps;

@@ -18,13 +18,17 @@ impl Tracking {
 
     /// The replica has loaded the data after this entry, or has deleted its data.
     pub fn on_loaded(&mut self, index: LogIndex, term: Term, is_deleted: bool) {
-        self.0.iter_mut().for_each(|reporter| reporter.on_loaded(Position { term, index }, is_deleted));
+        self.0
+            .iter_mut()
+            .for_each(|reporter| reporter.on_loaded(Position { term, index }, is_deleted));
     }
 
-    /// The node can hear of a change before the replica that serves a stale read has it. Nothing would invalidate that
-    /// reply later. So requests must see what the node has heard of.
+    /// The node can hear of a change before the replica that serves a stale read has it. Nothing
+    /// would invalidate that reply later. So requests must see what the node has heard of.
     pub fn require_heard(&self, requests: &mut [RedisRequest]) {
-        if let Some(heard) = self.0.as_ref().map(ChangeReporter::heard).filter(|heard| *heard > LogIndex(0)) {
+        if let Some(heard) =
+            self.0.as_ref().map(ChangeReporter::heard).filter(|heard| *heard > LogIndex(0))
+        {
             requests.iter_mut().for_each(|request| request.seen = request.seen.max(heard));
         }
     }
@@ -88,7 +92,8 @@ mod tests {
         let mut other = ChangeReporter::new(replica.group, interest).unwrap();
         other.on_loaded(Position { term: Term(1), index: LogIndex(5) }, false);
         for (seen, expect) in [(0, 5), (7, 7)] {
-            let request = RedisRequest::new(Origin::Here(1), ShardRequest::Commands(Vec::new()), Time(9));
+            let request =
+                RedisRequest::new(Origin::Here(1), ShardRequest::Commands(Vec::new()), Time(9));
             let requests = vec![RedisRequest { seen: LogIndex(seen), ..request }];
             replica.on_message(Time(2), ToMachine::Execute { requests }, &mut Vec::new());
             assert_eq!(replica.queue.pop().unwrap().seen, LogIndex(expect));

@@ -1,4 +1,5 @@
-//! The keys that uncommitted entries change, so that a read waits only for the entries that can change its reply.
+//! The keys that uncommitted entries change, so that a read waits only for the entries that can
+//! change its reply.
 //!
 //! **Invariant:** a changed key is always found. Another one is found only if its hash is the same.
 
@@ -18,8 +19,8 @@ const WRITES_KEPT: usize = 4_096;
 #[derive(Default, Debug)]
 pub(super) struct WrittenKeys {
     seed: HashSeed,
-    /// The hash of a key and the entry that writes it, the oldest first. Entries that were undone stay until a later
-    /// one is committed.
+    /// The hash of a key and the entry that writes it, the oldest first. Entries that were undone
+    /// stay until a later one is committed.
     writes: VecDeque<(u64, u64)>,
     /// The last entry for each of the first `indexed` writes. Only reads add to it.
     last: IndexMap<u64, u64, FxBuildHasher>,
@@ -54,13 +55,16 @@ impl WrittenKeys {
         }
     }
 
-    /// The last entry that may change the key or the leaderboard with this name, or a committed one.
+    /// The last entry that may change the key or the leaderboard with this name, or a committed
+    /// one.
     pub fn last_entry(&mut self, key: &[u8]) -> u64 {
         if self.indexed < self.writes.len() {
             self.last.extend(self.writes.range(self.indexed..).copied());
             self.indexed = self.writes.len();
         }
-        self.last.get(&self.seed.hash(key)).map_or(self.last_of_all, |entry| self.last_of_all.max(*entry))
+        self.last
+            .get(&self.seed.hash(key))
+            .map_or(self.last_of_all, |entry| self.last_of_all.max(*entry))
     }
 
     /// The entries up to this one are committed or lost.
@@ -86,9 +90,12 @@ mod tests {
     #[test]
     fn a_key_has_the_last_entry_that_changes_it() {
         let mut written = WrittenKeys::default();
-        let delete =
-            |database, key: &'static str| Effect { database, change: Change::Delete { key: key.into() } };
-        let rename = Effect { database: 0, change: Change::Rename { key: "a".into(), to: "b".into() } };
+        let delete = |database, key: &'static str| Effect {
+            database,
+            change: Change::Delete { key: key.into() },
+        };
+        let rename =
+            Effect { database: 0, change: Change::Rename { key: "a".into(), to: "b".into() } };
         written.note(1, &[rename, delete(0, "board@week"), delete(1, "hidden")], 1);
         let entries = |written: &mut WrittenKeys| {
             ["a", "b", "board", "hidden"].map(|key| written.last_entry(key.as_bytes()))

@@ -4,7 +4,8 @@ use crate::coverage_points;
 use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
-    CrossShardTransaction, Dataset, Decision, Refusal, ShardRequest, ShardResponse, Step, TransactionId, Vote,
+    CrossShardTransaction, Dataset, Decision, Refusal, ShardRequest, ShardResponse, Step,
+    TransactionId, Vote,
 };
 use quorate_resp::Reply;
 use quorate_types::{LogIndex, RequestFailure, Term, Time, bug};
@@ -21,13 +22,15 @@ const RESEND_INTERVAL: Duration = Duration::from_millis(500);
 pub(in super::super) enum Action {
     /// Send a request to another shard, and pass its response to [`Coordinator::on_response`].
     Send { shard: usize, number: u64, body: ShardRequest, deadline: Time },
-    /// All other shards have prepared. Execute the own step, and pass its result to [`Coordinator::decide`].
+    /// All other shards have prepared. Execute the own step, and pass its result to
+    /// [`Coordinator::decide`].
     Decide(RedisRequest),
     /// The transaction is aborted. Respond to its router.
     Abort(Origin, Result<Refusal, RequestFailure>),
 }
 
-/// A transaction that commits. The replica must log this decision together with the effects of the own step.
+/// A transaction that commits. The replica must log this decision together with the effects of the
+/// own step.
 #[derive(PartialEq, Debug)]
 pub(in super::super) struct Commit {
     pub id: TransactionId,
@@ -98,7 +101,9 @@ pub(in super::super) struct Coordinator {
 }
 
 fn transaction(request: &RedisRequest) -> &CrossShardTransaction {
-    let ShardRequest::Coordinate(transaction) = &request.body else { unreachable!("it is no transaction") };
+    let ShardRequest::Coordinate(transaction) = &request.body else {
+        unreachable!("it is no transaction")
+    };
     transaction
 }
 
@@ -138,10 +143,12 @@ impl Coordinator {
         self.must_forget
     }
 
-    /// The step of this shard and the space for its replies, if all other shards have prepared this request.
+    /// The step of this shard and the space for its replies, if all other shards have prepared this
+    /// request.
     pub fn own_step<'a>(&self, request: &'a RedisRequest) -> Option<(&'a Step, ReplyLimit)> {
         static NOTHING: Step = Step { watched: Vec::new(), commands: Vec::new() };
-        let attempt = self.attempts.get(&request.origin).filter(|attempt| attempt.request.is_none())?;
+        let attempt =
+            self.attempts.get(&request.origin).filter(|attempt| attempt.request.is_none())?;
         Some((transaction(request).steps.get(&self.shard).unwrap_or(&NOTHING), attempt.reply_limit))
     }
 
@@ -173,7 +180,12 @@ impl Coordinator {
             id: TransactionId { coordinator: self.shard, term, number: self.last },
             deadline: request.deadline,
             reply_limit,
-            left: transaction(&request).steps.keys().copied().filter(|shard| *shard != self.shard).collect(),
+            left: transaction(&request)
+                .steps
+                .keys()
+                .copied()
+                .filter(|shard| *shard != self.shard)
+                .collect(),
             request: Some(request),
             waits,
             missing: 0,
@@ -212,8 +224,12 @@ impl Coordinator {
             bug!(LOCKS_IN_ANY_ORDER, attempt.missing = attempt.left.len());
             let CrossShardTransaction { steps, lock, .. } = transaction(&request);
             for shard in attempt.left.drain(..attempt.missing) {
-                let body =
-                    ShardRequest::Prepare { id, waits, step: Box::new(steps[&shard].clone()), lock: *lock };
+                let body = ShardRequest::Prepare {
+                    id,
+                    waits,
+                    step: Box::new(steps[&shard].clone()),
+                    lock: *lock,
+                };
                 let number = self.send(shard, body, deadline, out);
                 self.sent.insert(
                     number,
@@ -225,7 +241,13 @@ impl Coordinator {
         self.attempts.insert(origin, attempt);
     }
 
-    fn send(&mut self, shard: usize, body: ShardRequest, deadline: Time, out: &mut Vec<Action>) -> u64 {
+    fn send(
+        &mut self,
+        shard: usize,
+        body: ShardRequest,
+        deadline: Time,
+        out: &mut Vec<Action>,
+    ) -> u64 {
         self.last += 1;
         out.push(Action::Send { shard, number: self.last, body, deadline });
         self.last
@@ -247,7 +269,8 @@ impl Coordinator {
         self.sent.get(&number).map(|sent| sent.shard)
     }
 
-    /// The range that the router has assumed for the receiver, if the request with this number prepares a step.
+    /// The range that the router has assumed for the receiver, if the request with this number
+    /// prepares a step.
     pub fn range_end_of(&self, number: u64) -> Option<u16> {
         let sent = self.sent.get(&number)?;
         let request = self.attempts.get(&sent.origin?)?.request.as_ref()?;
@@ -271,7 +294,10 @@ impl Coordinator {
             return;
         };
         // If the attempt has ended, a shard that has prepared will query its outcome.
-        let Some(attempt) = self.attempts.get_mut(&origin).filter(|attempt| attempt.id == id) else { return };
+        let Some(attempt) = self.attempts.get_mut(&origin).filter(|attempt| attempt.id == id)
+        else {
+            return;
+        };
         let vote = match response {
             Ok(ShardResponse::Vote(vote)) => Ok(vote),
             // The client can act on these.
@@ -303,15 +329,22 @@ impl Coordinator {
         out: &mut Vec<Action>,
     ) -> Result<Commit, Refusal> {
         let attempt = self.attempts.remove(&request.origin).expect("it has an own step");
-        assert!(attempt.is_prepared(), "a transaction is decided only after all other shards have prepared");
+        assert!(
+            attempt.is_prepared(),
+            "a transaction is decided only after all other shards have prepared"
+        );
         let transaction = transaction(request);
         let own = own.and_then(|replies| check_errors(transaction, &replies).map(|()| replies));
         let mut own = own.inspect_err(|_| self.send_aborts(now, &attempt, out))?;
-        let replies =
-            |shard| attempt.prepared.get(shard).cloned().unwrap_or_else(|| std::mem::take(&mut own));
+        let replies = |shard| {
+            attempt.prepared.get(shard).cloned().unwrap_or_else(|| std::mem::take(&mut own))
+        };
         let response = ShardResponse::Committed(transaction.steps.keys().map(replies).collect());
-        let commit =
-            Commit { id: attempt.id, participants: attempt.prepared.keys().copied().collect(), response };
+        let commit = Commit {
+            id: attempt.id,
+            participants: attempt.prepared.keys().copied().collect(),
+            response,
+        };
         // If the entry is too long, it is decided again.
         self.deciding.push(request.origin);
         self.attempts.insert(request.origin, attempt);
@@ -341,7 +374,8 @@ impl Coordinator {
         }
     }
 
-    /// The entry with the newest decisions was too long. If it had only one request, it will always be.
+    /// The entry with the newest decisions was too long. If it had only one request, it will always
+    /// be.
     pub fn on_too_long(&mut self, is_only_one: bool) {
         for origin in std::mem::take(&mut self.deciding) {
             if let Some(attempt) = self.attempts.get_mut(&origin).filter(|_| is_only_one) {
@@ -356,7 +390,13 @@ impl Coordinator {
     }
 
     /// The entries up to this number are committed. Sends their decisions to the other shards.
-    pub fn on_committed(&mut self, now: Time, mut committed: u64, dataset: &Dataset, out: &mut Vec<Action>) {
+    pub fn on_committed(
+        &mut self,
+        now: Time,
+        mut committed: u64,
+        dataset: &Dataset,
+        out: &mut Vec<Action>,
+    ) {
         bug!(DECISION_ANNOUNCED_EARLY, committed = u64::MAX);
         while let Some((number, id)) = self.decided.front().copied()
             && number <= committed
@@ -380,7 +420,8 @@ impl Coordinator {
         let shards = self.unfinished.remove(&id).map_or_else(all, |unfinished| unfinished.shards);
         for shard in shards.iter().copied() {
             let number = self.send(shard, finish(id, true), now + MESSAGE_TIMEOUT, out);
-            self.sent.insert(number, Sent { id, shard, origin: None, until: now + 2 * MESSAGE_TIMEOUT });
+            self.sent
+                .insert(number, Sent { id, shard, origin: None, until: now + 2 * MESSAGE_TIMEOUT });
         }
         bug!(DECISION_FORGOTTEN_EARLY, _ = self.finished.insert(id));
         if shards.is_empty() {
@@ -399,7 +440,8 @@ impl Coordinator {
         }
     }
 
-    /// Takes the decisions that all shards have carried out. The replica must forget them in its next entry.
+    /// Takes the decisions that all shards have carried out. The replica must forget them in its
+    /// next entry.
     pub fn take_finished(&mut self) -> BTreeSet<TransactionId> {
         self.must_forget = false;
         std::mem::take(&mut self.finished)
@@ -412,7 +454,9 @@ impl Coordinator {
         for origin in late.map(|(origin, _)| *origin).collect::<Vec<_>>() {
             let Some(attempt) = self.attempts.remove(&origin) else { continue };
             self.send_aborts(now, &attempt, out);
-            out.extend(attempt.request.map(|_| Action::Abort(origin, Err(RequestFailure::NotApplied))));
+            out.extend(
+                attempt.request.map(|_| Action::Abort(origin, Err(RequestFailure::NotApplied))),
+            );
         }
         bug!(ABORT_AFTER_DECISION, {
             for (_, id) in self.decided.clone() {
@@ -421,13 +465,16 @@ impl Coordinator {
         });
     }
 
-    /// Sends decisions again that some shards have not confirmed. Those of earlier leaders are in the data.
+    /// Sends decisions again that some shards have not confirmed. Those of earlier leaders are in
+    /// the data.
     pub fn resend_decisions(&mut self, now: Time, dataset: &Dataset, out: &mut Vec<Action>) {
         self.unfinished.retain(|id, _| dataset.has_decided(*id));
         self.must_forget = !self.finished.is_empty();
         let is_due = |id: &TransactionId| {
-            let is_known = self.finished.contains(id) || self.decided.iter().any(|(_, other)| other == id);
-            !is_known && self.unfinished.get(id).is_none_or(|unfinished| unfinished.resend_at <= now)
+            let is_known =
+                self.finished.contains(id) || self.decided.iter().any(|(_, other)| other == id);
+            !is_known
+                && self.unfinished.get(id).is_none_or(|unfinished| unfinished.resend_at <= now)
         };
         for id in dataset.decisions().map(|(id, _)| id).filter(is_due).collect::<Vec<_>>() {
             self.announce(now, id, dataset, out);
@@ -448,7 +495,8 @@ impl Attempt {
         self.left.is_empty() && self.missing == 0 && !self.is_locked && self.abort.is_none()
     }
 
-    /// Counts the vote of a shard. Without one, the shard may have prepared, but nothing will be applied.
+    /// Counts the vote of a shard. Without one, the shard may have prepared, but nothing will be
+    /// applied.
     fn on_vote(&mut self, shard: usize, vote: Result<Vote, RequestFailure>, dataset: &Dataset) {
         assert!(
             !self.waits || self.prepared.keys().all(|other| *other < shard),
@@ -459,7 +507,8 @@ impl Attempt {
         match vote {
             Ok(Vote::Prepared(mut replies)) => {
                 let request = self.request.as_ref().expect("a vote was missing");
-                let fits = replies.iter().try_for_each(|reply| self.reply_limit.take(reply, dataset));
+                let fits =
+                    replies.iter().try_for_each(|reply| self.reply_limit.take(reply, dataset));
                 if let Err(refusal) =
                     fits.map_err(Refusal::Error).and(check_errors(transaction(request), &replies))
                 {
@@ -498,8 +547,11 @@ mod tests {
                 aborts_on_error,
                 lock: None,
             }));
-            let mut test =
-                Test { coordinator: Coordinator::new(5), dataset: Dataset::new(1), actions: Vec::new() };
+            let mut test = Test {
+                coordinator: Coordinator::new(5),
+                dataset: Dataset::new(1),
+                actions: Vec::new(),
+            };
             let request = RedisRequest::new(CLIENT, body, Time::from_millis(5_000));
             test.coordinator.begin(NOW, Term(2), request, &test.dataset, &mut test.actions);
             test
@@ -508,11 +560,17 @@ mod tests {
         /// The pending actions, in words.
         fn pending(&self) -> Vec<String> {
             let describe = |action: &Action| match action {
-                Action::Send { shard, body: ShardRequest::Prepare { waits: false, .. }, .. } => {
+                Action::Send {
+                    shard, body: ShardRequest::Prepare { waits: false, .. }, ..
+                } => {
                     format!("prepare {shard}")
                 }
-                Action::Send { shard, body: ShardRequest::Prepare { .. }, .. } => format!("wait {shard}"),
-                Action::Send { shard, body: ShardRequest::Finish { commits: true, .. }, .. } => {
+                Action::Send { shard, body: ShardRequest::Prepare { .. }, .. } => {
+                    format!("wait {shard}")
+                }
+                Action::Send {
+                    shard, body: ShardRequest::Finish { commits: true, .. }, ..
+                } => {
                     format!("commit {shard}")
                 }
                 Action::Send { shard, .. } => format!("abort {shard}"),
@@ -524,7 +582,9 @@ mod tests {
 
         /// Responds to the oldest request.
         fn respond(&mut self, response: Result<ShardResponse, RequestFailure>) {
-            let Action::Send { number, .. } = self.actions.remove(0) else { panic!("nothing was sent") };
+            let Action::Send { number, .. } = self.actions.remove(0) else {
+                panic!("nothing was sent")
+            };
             self.coordinator.on_response(NOW, number, response, &self.dataset, &mut self.actions);
         }
 
@@ -533,7 +593,9 @@ mod tests {
         }
 
         fn decide(&mut self, own: Result<Vec<Reply>, Refusal>) -> Result<Commit, Refusal> {
-            let Action::Decide(request) = self.actions.remove(0) else { panic!("votes are missing") };
+            let Action::Decide(request) = self.actions.remove(0) else {
+                panic!("votes are missing")
+            };
             self.coordinator.decide(NOW, &request, own, &mut self.actions)
         }
     }
@@ -544,7 +606,8 @@ mod tests {
         assert_eq!(test.pending(), ["prepare 1", "prepare 3"]);
         let replies = [Reply::Integer(1), Reply::error("ERR of MULTI"), Reply::Integer(5)];
         replies[..2].iter().for_each(|reply| test.prepare(reply.clone()));
-        let Commit { id, participants, response } = test.decide(Ok(vec![Reply::Integer(5)])).unwrap();
+        let Commit { id, participants, response } =
+            test.decide(Ok(vec![Reply::Integer(5)])).unwrap();
         assert_eq!(response, ShardResponse::Committed(replies.map(|reply| vec![reply]).to_vec()));
         test.dataset.decide(id, &participants);
         test.coordinator.on_proposed(7);

@@ -13,7 +13,8 @@ pub(super) struct LockQueue {
     keys: BTreeSet<Bytes>,
     /// Whether one of them needs all keys.
     needs_all: bool,
-    /// Whether one of them has a command such as `DBSIZE`, which waits until no prepared transaction writes.
+    /// Whether one of them has a command such as `DBSIZE`, which waits until no prepared
+    /// transaction writes.
     needs_no_prepare: bool,
 }
 
@@ -46,7 +47,8 @@ impl LockQueue {
             return Err(request.origin);
         }
         self.needs_all |= keys.is_empty() && !request.body.is_read();
-        self.needs_no_prepare |= request.commands().iter().any(|command| command.keys().next().is_none());
+        self.needs_no_prepare |=
+            request.commands().iter().any(|command| command.keys().next().is_none());
         self.keys.extend(keys);
         self.requests.push_back(request);
         Ok(())
@@ -57,7 +59,10 @@ impl LockQueue {
         std::mem::take(self).requests
     }
 
-    pub fn drop_unless(&mut self, keep: impl FnMut(&RedisRequest) -> bool) -> VecDeque<RedisRequest> {
+    pub fn drop_unless(
+        &mut self,
+        keep: impl FnMut(&RedisRequest) -> bool,
+    ) -> VecDeque<RedisRequest> {
         let before = self.len();
         self.requests.retain(keep);
         if self.len() < before { self.take_all() } else { VecDeque::new() }

@@ -1,8 +1,9 @@
-//! The participant of two-phase commit: which requests must wait for a lock, and when to query a coordinator.
+//! The participant of two-phase commit: which requests must wait for a lock, and when to query a
+//! coordinator.
 //!
-//! Prepared transactions lock keys in the data, and routers lock them in memory. **Invariant:** a request that writes
-//! or locks a key waits behind earlier requests for this key, so nobody waits forever. The holder of a lock never does,
-//! because these wait for it.
+//! Prepared transactions lock keys in the data, and routers lock them in memory. **Invariant:** a
+//! request that writes or locks a key waits behind earlier requests for this key, so nobody waits
+//! forever. The holder of a lock never does, because these wait for it.
 
 use super::lock_queue::LockQueue;
 use super::router_locks::RouterLocks;
@@ -73,9 +74,10 @@ impl<'a> Uses<'a> {
             }
             (ShardRequest::Watch(keys), _) => of_keys(keys, Access::Read, None),
             (ShardRequest::Lock { id, keys, .. }, _) => of_keys(keys, Access::Lock, Some(*id)),
-            (ShardRequest::ReadValues { watched, .. } | ShardRequest::Rehearse { watched, .. }, _) => {
-                uses(watched, &[], Access::Read, None)
-            }
+            (
+                ShardRequest::ReadValues { watched, .. } | ShardRequest::Rehearse { watched, .. },
+                _,
+            ) => uses(watched, &[], Access::Read, None),
             (ShardRequest::DryRun(input), _) => uses(&[], &input.commands, Access::Read, None),
             (ShardRequest::Prepare { step, lock, .. }, _) => {
                 uses(&step.watched, &step.commands, Access::Prepare, *lock)
@@ -103,14 +105,18 @@ impl<'a> Uses<'a> {
 
     /// The commands that may change keys.
     fn writes(&self) -> impl Iterator<Item = &'a Command> {
-        self.commands.iter().filter(|command| self.access != Access::Read && !command.spec().only_reads())
+        self.commands
+            .iter()
+            .filter(|command| self.access != Access::Read && !command.spec().only_reads())
     }
 
     /// Whether it locks the whole shard, or deletes all keys.
     fn needs_all(&self) -> bool {
         let has_no_keys = |command: &Command| command.keys().next().is_none();
         self.access == Access::Prepare && self.commands.iter().any(has_no_keys)
-            || self.writes().any(|command| has_no_keys(command) && command.spec().group != Group::Script)
+            || self
+                .writes()
+                .any(|command| has_no_keys(command) && command.spec().group != Group::Script)
     }
 }
 
@@ -126,14 +132,19 @@ impl Participant {
     }
 
     /// The databases and keys that a request names. `own_step` is that of the coordinator.
-    pub fn keys_of<'a>(body: &'a ShardRequest, own_step: Option<&'a Step>) -> Vec<(u16, &'a Bytes)> {
+    pub fn keys_of<'a>(
+        body: &'a ShardRequest,
+        own_step: Option<&'a Step>,
+    ) -> Vec<(u16, &'a Bytes)> {
         let Uses { mut watched, commands, .. } = Uses::of(body, own_step);
-        watched
-            .extend(commands.iter().flat_map(|command| command.keys().map(|key| (command.database(), key))));
+        watched.extend(
+            commands.iter().flat_map(|command| command.keys().map(|key| (command.database(), key))),
+        );
         watched
     }
 
-    /// The keys for [`Participant::wait`], if a request cannot be executed now. `own_step` is that of the coordinator.
+    /// The keys for [`Participant::wait`], if a request cannot be executed now. `own_step` is that
+    /// of the coordinator.
     pub fn conflict(
         &self,
         body: &ShardRequest,
@@ -153,11 +164,9 @@ impl Participant {
         if uses.needs_all() && (dataset.has_locks() || !self.router_locks.is_empty()) {
             return Some(Vec::new());
         }
-        let is_prepared = uses
-            .watched
-            .iter()
-            .any(|(database, key)| dataset.is_locked(*database, key, uses.access == Access::Lock, at))
-            || uses.commands.iter().any(|command| dataset.is_blocked(command, at));
+        let is_prepared = uses.watched.iter().any(|(database, key)| {
+            dataset.is_locked(*database, key, uses.access == Access::Lock, at)
+        }) || uses.commands.iter().any(|command| dataset.is_blocked(command, at));
         reach!(
             "node: the second read of a shard met a prepared transaction",
             if is_prepared && !uses.watched.is_empty() && body.is_read()
@@ -166,8 +175,9 @@ impl Participant {
         must_wait.then(|| uses.keys().cloned().collect())
     }
 
-    /// Whether this step of an optimistic attempt must be refused instead of waiting. Its other steps may have locked
-    /// keys that the holder of a lock finds out about only later, so both would wait until that lock expires.
+    /// Whether this step of an optimistic attempt must be refused instead of waiting. Its other
+    /// steps may have locked keys that the holder of a lock finds out about only later, so both
+    /// would wait until that lock expires.
     pub fn must_yield(&self, body: &ShardRequest, own_step: Option<&Step>) -> bool {
         let uses = Uses::of(body, own_step);
         uses.can_begin_again() && self.is_preceded(&uses)
@@ -190,7 +200,8 @@ impl Participant {
         is_locked || takes_turns && is_behind()
     }
 
-    /// Whether these effects change a key that a router has locked. A script can do that with undeclared keys.
+    /// Whether these effects change a key that a router has locked. A script can do that with
+    /// undeclared keys.
     pub fn is_violated_by(&self, effects: &[Effect]) -> bool {
         let mut keys = effects.iter().flat_map(|effect| effect.change.keys()).flatten();
         !self.router_locks.is_empty() && keys.any(|key| self.router_locks.excludes(key, None))
@@ -217,7 +228,8 @@ impl Participant {
 
     /// Returns the requests that can try again, because locks have expired or were undone.
     pub fn take_unblocked(&mut self, now: Time, dataset: &Dataset) -> VecDeque<RedisRequest> {
-        let has_ended = self.router_locks.expire(now) || self.router_locks.is_empty() && !dataset.has_locks();
+        let has_ended =
+            self.router_locks.expire(now) || self.router_locks.is_empty() && !dataset.has_locks();
         if has_ended { self.take_waiting() } else { VecDeque::new() }
     }
 
@@ -226,13 +238,17 @@ impl Participant {
         self.waiting.take_all()
     }
 
-    /// Drops the waiting requests for which `keep` is false. If there are some, returns all others: they may have
-    /// waited behind these.
-    pub fn drop_unless(&mut self, keep: impl FnMut(&RedisRequest) -> bool) -> VecDeque<RedisRequest> {
+    /// Drops the waiting requests for which `keep` is false. If there are some, returns all others:
+    /// they may have waited behind these.
+    pub fn drop_unless(
+        &mut self,
+        keep: impl FnMut(&RedisRequest) -> bool,
+    ) -> VecDeque<RedisRequest> {
         self.waiting.drop_unless(keep)
     }
 
-    /// The prepared transactions whose outcome must be queried now. Those of earlier leaders are in the data.
+    /// The prepared transactions whose outcome must be queried now. Those of earlier leaders are in
+    /// the data.
     pub fn take_queries(&mut self, now: Time, dataset: &Dataset) -> Vec<TransactionId> {
         let before = std::mem::take(&mut self.query_at);
         let mut due = Vec::new();
@@ -245,8 +261,9 @@ impl Participant {
         due
     }
 
-    /// The transaction `blocked` has found a key locked. Returns those of `prepared` that earlier leaders of its
-    /// coordinator have begun, once for each term. Nobody sends an abort for these, so they must be queried now.
+    /// The transaction `blocked` has found a key locked. Returns those of `prepared` that earlier
+    /// leaders of its coordinator have begun, once for each term. Nobody sends an abort for these,
+    /// so they must be queried now.
     pub fn take_orphans(
         &mut self,
         blocked: TransactionId,
@@ -258,7 +275,9 @@ impl Participant {
             return Vec::new();
         }
         *before = blocked.term;
-        prepared.filter(|id| id.coordinator == blocked.coordinator && id.term < blocked.term).collect()
+        prepared
+            .filter(|id| id.coordinator == blocked.coordinator && id.term < blocked.term)
+            .collect()
     }
 
     /// This leadership is over. Returns the waiting requests.
@@ -292,10 +311,20 @@ mod tests {
         ShardRequest::Lock { id: LockId(id), keys: vec![(0, key.into())], duration_ms: 1_000 }
     }
 
-    fn check(participant: &Participant, dataset: &Dataset, pass: &[ShardRequest], wait: &[ShardRequest]) {
-        for (body, waits) in pass.iter().map(|body| (body, false)).chain(wait.iter().map(|body| (body, true)))
+    fn check(
+        participant: &Participant,
+        dataset: &Dataset,
+        pass: &[ShardRequest],
+        wait: &[ShardRequest],
+    ) {
+        for (body, waits) in
+            pass.iter().map(|body| (body, false)).chain(wait.iter().map(|body| (body, true)))
         {
-            assert_eq!(participant.conflict(body, None, dataset, UnixMs(0)).is_some(), waits, "{body:?}");
+            assert_eq!(
+                participant.conflict(body, None, dataset, UnixMs(0)).is_some(),
+                waits,
+                "{body:?}"
+            );
         }
     }
 
@@ -310,11 +339,17 @@ mod tests {
 
     #[test]
     fn a_prepared_transaction_excludes_conflicting_requests() {
-        let pass = [execute("GET a"), prepare("GET a", None), execute("SET b 1"), execute("DBSIZE")];
+        let pass =
+            [execute("GET a"), prepare("GET a", None), execute("SET b 1"), execute("DBSIZE")];
         let wait = [execute("SET a 1"), lock(1, "a"), execute("FLUSHALL"), prepare("DBSIZE", None)];
         check(&Participant::default(), &prepared("GET a"), &pass, &wait);
         let wait = [execute("GET b"), execute("FCALL f 0"), execute("FUNCTION LIST"), lock(1, "b")];
-        check(&Participant::default(), &prepared("FUNCTION FLUSH"), &[ShardRequest::Query { id: ID }], &wait);
+        check(
+            &Participant::default(),
+            &prepared("FUNCTION FLUSH"),
+            &[ShardRequest::Query { id: ID }],
+            &wait,
+        );
     }
 
     #[test]
@@ -331,11 +366,16 @@ mod tests {
             prepare("DEL a b", Some(1)),
             lock(2, "c"),
         ];
-        let wait =
-            [execute("DEL a"), execute("DEL b"), lock(2, "b"), prepare("GET a", None), execute("FLUSHDB")];
+        let wait = [
+            execute("DEL a"),
+            execute("DEL b"),
+            lock(2, "b"),
+            prepare("GET a", None),
+            execute("FLUSHDB"),
+        ];
         // The write of another optimistic attempt is refused instead.
-        let yields =
-            [Some(2), Some(1), None].map(|lock| participant.must_yield(&prepare("GET a", lock), None));
+        let yields = [Some(2), Some(1), None]
+            .map(|lock| participant.must_yield(&prepare("GET a", lock), None));
         assert_eq!(yields, [true, false, false]);
         check(&participant, &dataset, &pass, &wait);
         assert_eq!([2, 1].map(|id| participant.unlock(LockId(id)).len()), [0, 1]);
@@ -351,7 +391,8 @@ mod tests {
             .wait(RedisRequest::new(Origin::Here(1), execute("DEL a"), Time(9)), vec!["a".into()])
             .unwrap();
         assert_eq!(
-            [3_999, 4_000].map(|ms| participant.take_unblocked(Time::from_millis(ms), &dataset).len()),
+            [3_999, 4_000]
+                .map(|ms| participant.take_unblocked(Time::from_millis(ms), &dataset).len()),
             [0, 1]
         );
     }
@@ -370,7 +411,8 @@ mod tests {
         let id = |coordinator, term| TransactionId { coordinator, term: Term(term), number: 1 };
         let mut participant = Participant::default();
         let prepared = [id(5, 2), id(5, 3), id(6, 1)];
-        let orphans = [2, 3, 2, 3].map(|term| participant.take_orphans(id(5, term), prepared.into_iter()));
+        let orphans =
+            [2, 3, 2, 3].map(|term| participant.take_orphans(id(5, term), prepared.into_iter()));
         assert_eq!(orphans, [vec![], vec![id(5, 2)], vec![], vec![]]);
     }
 }

@@ -1,7 +1,7 @@
 //! The keys that routers have locked, so that their next optimistic attempt succeeds.
 //!
-//! These locks are not in the log, and end by themselves. No result depends on them: a router checks the versions of
-//! its keys nevertheless.
+//! These locks are not in the log, and end by themselves. No result depends on them: a router
+//! checks the versions of its keys nevertheless.
 
 use quorate_redis_data::LockId;
 use quorate_types::{Bytes, Time};
@@ -51,7 +51,10 @@ impl RouterLocks {
     pub fn unlock(&mut self, id: LockId) -> bool {
         let keys = self.locks.remove(&id).map(|(keys, _)| keys);
         keys.iter().flatten().for_each(|key| _ = self.owners.remove(key));
-        assert!(!self.is_empty() || self.owners.is_empty(), "no key stays locked after the last lock ends");
+        assert!(
+            !self.is_empty() || self.owners.is_empty(),
+            "no key stays locked after the last lock ends"
+        );
         keys.is_some()
     }
 
