@@ -1,7 +1,7 @@
 //! A cache stays writable when a node reaches its memory limit, and lets one client compute a
 //! missing value.
 
-use crate::cluster::{Cluster, launcher, redis_as_root};
+use crate::harness::cluster::{Cluster, launcher, redis_as_root};
 use bytes::Bytes;
 use quorate_redis_oracle::Connection;
 use quorate_resp::Reply;

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
-use crate::process::take_turn;
+use crate::harness::process::take_turn;
 use serde_json::Value;
 use std::io::Write;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Features that must work together with levels, tenants, backups and the protection of peers.
 
-use crate::cluster::{Cluster, launcher, redis_as_root, steady};
-use crate::process::{run, start, survey, wait_until};
-use crate::redis_files::{redis, send_request};
+use crate::harness::cluster::{Cluster, launcher, redis_as_root, steady};
+use crate::harness::process::{run, start, survey, wait_until};
+use crate::transfers::redis_files::{redis, send_request};
 use quorate_redis_oracle::{Connection, Server};
 use quorate_resp::Protocol;
 

@@ -1,8 +1,8 @@
 //! What commands ask before they lose data, how they read Redis data, and which cause their errors
 //! name.
 
-use crate::cluster::{Cluster, steady};
-use crate::process::{run, wait_until};
+use crate::harness::cluster::{Cluster, steady};
+use crate::harness::process::{run, wait_until};
 use crate::teams::{Redis, check, root};
 
 #[test]

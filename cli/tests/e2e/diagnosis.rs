@@ -1,6 +1,6 @@
 //! `quorate analyze traces` with traces in a file, and metrics from each kind of source.
 
-use crate::process::{free_address, run, take_turn};
+use crate::harness::process::{free_address, run, take_turn};
 use http::StatusCode;
 use http_body_util::Full;
 use quorate_http::text_response;

@@ -1,6 +1,6 @@
 //! etcd's own command-line client, unmodified.
 
-use crate::cluster::{Cluster, NODES, steady};
+use crate::harness::cluster::{Cluster, NODES, steady};
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 

@@ -1,6 +1,6 @@
 //! The JSON interface, as a shell uses it.
 
-use crate::cluster::{Cluster, NODES, steady};
+use crate::harness::cluster::{Cluster, NODES, steady};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -1,7 +1,7 @@
 //! Keyspaces are created, altered and deleted while a cluster runs, also while one node is down.
 
-use crate::cluster::{Cluster, NODES, launcher, others, redis_as_root};
-use crate::process::{quorate, wait_until};
+use crate::harness::cluster::{Cluster, NODES, launcher, others, redis_as_root};
+use crate::harness::process::{quorate, wait_until};
 use quorate_resp::Reply;
 use serde_json::Value;
 use std::io::Write;
@@ -254,7 +254,7 @@ fn a_keyspace_with_data_gets_replicas_and_splits() {
 
 #[test]
 fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
-    let cluster = Cluster::start(&crate::cluster::steady().nodes(1));
+    let cluster = Cluster::start(&crate::harness::cluster::steady().nodes(1));
     cluster.run("keyspace alter redis --replicas 3 --yes");
     let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
     // The keys a and b are in different halves.
@@ -270,7 +270,7 @@ fn the_limit_of_whole_values_is_the_same_before_and_after_a_split() {
 
 #[test]
 fn a_leaderboard_moves_to_a_keyspace_without_a_leader_if_its_rules_merge() {
-    let cluster = Cluster::start(&crate::cluster::steady().nodes(1));
+    let cluster = Cluster::start(&crate::harness::cluster::steady().nodes(1));
     let mut redis = crate::teams::Redis::log_in(&cluster, 0, "root");
     redis.until("LB.CREATE sums MERGE sum", "OK");
     redis.check("LB.ADD sums 40 ann", "40");

@@ -1,6 +1,6 @@
 //! `quorate up --lab`: what its page shows and does.
 
-use crate::process::{start, take_turn};
+use crate::harness::process::{start, take_turn};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

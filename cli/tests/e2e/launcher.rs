@@ -1,7 +1,7 @@
 //! Each option of the launcher takes effect. These tests are also the shortest examples.
 
-use crate::cluster::{Cluster, launcher, redis_as_root};
-use crate::process::{run, wait_until};
+use crate::harness::cluster::{Cluster, launcher, redis_as_root};
+use crate::harness::process::{run, wait_until};
 use quorate_processes::{ClockOffsets, Node, SmallDisk};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};

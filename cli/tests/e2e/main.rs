@@ -12,52 +12,29 @@
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests may panic")]
 
-mod backups;
+mod applications;
 mod caches;
 mod check;
-mod cluster;
 mod combinations;
 mod command_line;
-mod consumers;
-mod crashes;
 mod diagnosis;
-mod etcd_key;
 mod etcdctl;
-mod events;
-mod experiments;
-mod full_disk;
-mod history;
-mod imports;
-mod jobs;
+mod faults;
+mod harness;
 mod json_api;
 mod keyspaces;
 mod lab;
 mod launcher;
-mod load;
-mod loads;
 mod maintenance;
-mod membership;
-mod once;
-mod orders;
-mod pauses;
 #[path = "../../../base/tls/tests/pki/mod.rs"]
 #[expect(dead_code, reason = "these tests give options on command lines, not as values")]
 mod pki;
-mod process;
 mod production;
-mod proxy;
 mod redis_command;
-mod redis_files;
-mod releases;
-mod repair;
-mod restored_sagas;
-mod sagas;
 mod serve;
-mod services;
 mod sim;
-mod snapshots;
 mod teams;
 mod tls;
+mod transfers;
 mod unix_sockets;
 mod up;
-mod web;

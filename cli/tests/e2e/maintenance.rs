@@ -1,8 +1,8 @@
 //! Maintenance operations, as etcd's own command-line client sees them.
 
-use crate::cluster::{Cluster, NODES, steady};
 use crate::etcdctl::Etcdctl;
-use crate::process::wait_until;
+use crate::harness::cluster::{Cluster, NODES, steady};
+use crate::harness::process::wait_until;
 
 #[test]
 #[ignore = "slow"]

@@ -1,8 +1,8 @@
 //! The files of `quorate init` start a cluster, and `quorate status --check` finds what is wrong
 //! with it.
 
-use crate::cluster::Cluster;
-use crate::process::{free_address, run, take_turn, wait_until};
+use crate::harness::cluster::Cluster;
+use crate::harness::process::{free_address, run, take_turn, wait_until};
 use quorate_health::Finding;
 use quorate_processes::Launcher;
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `quorate redis`, and the writes of `quorate kv` to Redis data.
 
-use crate::cluster::{Cluster, launcher, secured};
-use crate::process::{quorate, start};
+use crate::harness::cluster::{Cluster, launcher, secured};
+use crate::harness::process::{quorate, start};
 use std::io::Write;
 use std::process::Stdio;
 

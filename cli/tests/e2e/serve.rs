@@ -1,7 +1,7 @@
 //! The settings of `quorate serve`, and a directory that is not its own.
 
 use crate::etcdctl::Etcdctl;
-use crate::process::{Process, free_address, quorate, run, start, take_turn};
+use crate::harness::process::{Process, free_address, quorate, run, start, take_turn};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;

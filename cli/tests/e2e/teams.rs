@@ -1,8 +1,8 @@
 //! Teams with keyspaces of their own on a cluster of three: homes, scripts, quotas, copies and the
 //! audit log.
 
-use crate::cluster::{Cluster, steady};
-use crate::process::run;
+use crate::harness::cluster::{Cluster, steady};
+use crate::harness::process::run;
 use quorate_client::{Client, Config, User, pb};
 use quorate_redis_oracle::Connection;
 use quorate_resp::{Protocol, Reply};

@@ -1,9 +1,9 @@
 //! Three nodes with mutual TLS among themselves and with their clients, tested with our client and
 //! with etcd's.
 
-use crate::cluster::{Cluster, NODES, steady};
+use crate::harness::cluster::{Cluster, NODES, steady};
+use crate::harness::process::{free_address, run, start, take_turn};
 use crate::pki::{Authority, CertificateOptions};
-use crate::process::{free_address, run, start, take_turn};
 use quorate_tls::Identity;
 use std::process::{Command, Output};
 use tempfile::TempDir;

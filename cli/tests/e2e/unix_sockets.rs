@@ -1,8 +1,8 @@
 //! Clients of Unix sockets, and the files of these sockets.
 
-use crate::cluster::{Cluster, steady};
 use crate::etcdctl::Etcdctl;
-use crate::process::{Process, free_address, quorate, run, take_turn, without_login};
+use crate::harness::cluster::{Cluster, steady};
+use crate::harness::process::{Process, free_address, quorate, run, take_turn, without_login};
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};

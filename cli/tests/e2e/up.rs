@@ -1,6 +1,8 @@
 //! `quorate up` and related commands, as a first-time user runs them.
 
-use crate::process::{self, Process, free_address, run, start, survey, take_turn, wait_until};
+use crate::harness::process::{
+    self, Process, free_address, run, start, survey, take_turn, wait_until,
+};
 use quorate_health::NodeStatus;
 use serde_json::Value;
 use std::io::{Read, Write};

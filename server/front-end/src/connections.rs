@@ -9,7 +9,7 @@
 //! need the memory (`budget`).
 
 use crate::flag::Flag;
-use crate::slow_log::Limit;
+use crate::observe::slow_log::Limit;
 use crate::unread_input::UnreadInput;
 use quorate_driver::ConnectionPermits;
 use quorate_redis_server::{Accounts, Holder, Owner, PortKind};

@@ -1,6 +1,6 @@
 //! etcd's codes and texts. Clients compare them character by character.
 
-use crate::blame::declare;
+use crate::observe::blame::declare;
 use quorate_driver::{RequestFailure, TableError};
 use quorate_kv::{ReadError, Refusal};
 use quorate_membership::MemberRefusal;

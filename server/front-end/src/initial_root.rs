@@ -9,9 +9,9 @@
 //! Until then, requests wait at the [`StartBarrier`]. Only the initial password shows what the node
 //! is waiting for.
 
-use crate::credentials::{LOGIN_REQUIRED, name_and_password};
 use crate::etcd::auth::draw_secret;
 use crate::passwords::{PASSWORD_LEN_MAX_BYTES, PASSWORD_TIMEOUT};
+use crate::requests::credentials::{LOGIN_REQUIRED, name_and_password};
 use crate::server::Server;
 use http::HeaderMap;
 use quorate_driver::{Freshness, Keyspace, RequestOptions, without_client};

@@ -2,9 +2,9 @@
 
 use crate::access::AuthOptions;
 use crate::connections::Connections;
-use crate::counters::Counters;
-use crate::monitor_state::Monitor;
-use crate::sagas::Sagas;
+use crate::observe::counters::Counters;
+use crate::observe::monitor_state::Monitor;
+use crate::services::sagas::Sagas;
 use quorate_driver::SLOW_CALL;
 use quorate_redis_server::Memory;
 use quorate_tls::Acceptor;

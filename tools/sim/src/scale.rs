@@ -6,7 +6,7 @@
 //! **Idea:** this runs the production code for lanes, Raft groups and placement. Disks and state
 //! machines only take time, and processors take none. The monitors of the nodes do not run.
 
-use crate::world::event::EventQueue;
+use crate::world::environment::event::EventQueue;
 use quorate_consensus::raft::{Config, Raft, Restored, Role, SnapshotMeta};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_node::declaration::{DEFAULT_GROUP, Declarations};
@@ -54,7 +54,7 @@ pub struct Figures {
 struct RunningLane {
     lane: Lane,
     core: Node,
-    timer: crate::world::event::Timer,
+    timer: crate::world::environment::event::Timer,
 }
 
 struct Cluster {

@@ -55,7 +55,7 @@ mod tests {
     fn subjects_pass() {
         assert_eq!(
             check(&Tree::of(&[
-                ("store/kv/src/lease.rs", ""),
+                ("store/kv/src/tables/lease.rs", ""),
                 ("store/kv/fixtures/put_v1.bin", "")
             ])),
             []

@@ -1,6 +1,6 @@
 //! The right that a method or a route needs. This is checked before its handler sees the request.
 
-use crate::counters::Method;
+use crate::observe::counters::Method;
 use quorate_kv::Need;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,7 +82,7 @@ pub fn message_len_max_bytes(method: Method) -> usize {
 #[cfg(test)]
 mod tests {
     use super::{Right, of};
-    use crate::counters::Method;
+    use crate::observe::counters::Method;
 
     #[test]
     fn what_manages_the_cluster_needs_root_and_what_shows_a_whole_keyspace_its_owner() {

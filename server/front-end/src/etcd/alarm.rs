@@ -1,7 +1,7 @@
 //! Alarms.
 
-use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
+use crate::requests::call::Rpc;
 use quorate_kv::{Alarm, AlarmCommand, AlarmKind, Command, Need, Outcome, RaisedBy, View};
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{self as pb, AlarmType};

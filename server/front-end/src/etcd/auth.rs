@@ -9,9 +9,9 @@
 //! `admission`).
 
 use crate::access::Principal;
-use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Reply, Status};
+use crate::requests::call::{Rpc, WriteOutcome};
 use quorate_driver::{AuditEvent, AuditKind, Keyspace};
 use quorate_kv::{AuthCommand, Command, Envelope, View};
 use quorate_node::declaration::ChangeRefusal;

@@ -4,10 +4,10 @@
 //! change their voters to match it. A new member first receives all data without a vote, and gets
 //! its vote automatically once it has caught up. So adding a member never delays writes.
 
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
-use crate::member_option::MemberOption;
+use crate::metadata::member_option::MemberOption;
+use crate::requests::call::Rpc;
 use crate::server::Server;
 use quorate_consensus::raft::Configuration;
 use quorate_control::{Removal, RemovalRefusal};

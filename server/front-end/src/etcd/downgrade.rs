@@ -1,9 +1,9 @@
 //! Downgrades, which are not supported: the cluster format has only one version.
 
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::options::COMPATIBILITY_LEVEL;
+use crate::requests::call::Rpc;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 

@@ -7,9 +7,9 @@
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
 use super::{convert::key_value, convert::lease_id, kv};
-use crate::blame::declare;
-use crate::call::{Rpc, WriteOutcome};
 use crate::grpc::{Code, Reply, Status};
+use crate::observe::blame::declare;
+use crate::requests::call::{Rpc, WriteOutcome};
 use quorate_kv::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Need, Operation,
     Outcome, PutRequest, TxnRequest,

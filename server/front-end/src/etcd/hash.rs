@@ -3,9 +3,9 @@
 //! As in etcd, the hash covers this member's data. It reads the whole store, so it runs on a
 //! separate thread and waits for its turn among the large reads.
 
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
+use crate::requests::call::Rpc;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::Revision;
 

@@ -1,8 +1,8 @@
 //! gRPC's health service: whether this node serves requests at all. `/readyz` also checks the
 //! quorum.
 
-use crate::call::Rpc;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode};
+use crate::requests::call::Rpc;
 use crate::server::Server;
 use quorate_proto::health::health_check_response::ServingStatus;
 use quorate_proto::health::{HealthCheckRequest, HealthCheckResponse};

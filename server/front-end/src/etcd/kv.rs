@@ -2,10 +2,10 @@
 
 use super::convert;
 use crate::budget::Permit;
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
-use crate::large_requests::{RangeReading, ReadFailure, Reading, SMALL};
+use crate::requests::call::Rpc;
+use crate::requests::large_requests::{RangeReading, ReadFailure, Reading, SMALL};
 use quorate_kv::{Command, Cost, Need, Operation, Outcome, ReadError, Refusal, TxnRequest, View};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;

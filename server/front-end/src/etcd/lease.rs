@@ -1,10 +1,10 @@
 //! The Lease service.
 
 use super::convert::lease_id;
-use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Incoming, Messages, Reply, Responses, Status, Streamed, decode, encode_into};
-use crate::large_requests::{ReadFailure, Reading, SizedReading};
+use crate::requests::call::{Rpc, WriteOutcome};
+use crate::requests::large_requests::{ReadFailure, Reading, SizedReading};
 use bytes::BytesMut;
 use quorate_kv::{Command, Cost, Need, Outcome, ReadError, Refusal, View};
 use quorate_proto::etcdserverpb::{self as pb, ResponseHeader};

@@ -6,8 +6,8 @@
 //! requests.
 
 use super::queue::{self, Candidate, QueuedKey, Seen};
-use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
+use crate::requests::call::Rpc;
 use quorate_kv::{Command, DeleteRequest, KeyRange};
 use quorate_proto::v3lockpb as pb;
 use quorate_types::Bytes;

@@ -1,10 +1,10 @@
 //! The Maintenance service.
 
 use super::alarm;
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
 use crate::options::{COMPATIBILITY_LEVEL, COMPATIBILITY_VERSION};
+use crate::requests::call::Rpc;
 use http::HeaderValue;
 use quorate_driver::RequestFailure;
 use quorate_proto::etcdserverpb::{self as pb};

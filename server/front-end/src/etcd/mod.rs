@@ -23,9 +23,9 @@ mod watch;
 
 pub use cluster::checked_peer_urls;
 
-use crate::counters::Method;
 use crate::grpc::Incoming;
-use crate::response::{PendingResponse, streaming, unary};
+use crate::observe::counters::Method;
+use crate::requests::response::{PendingResponse, streaming, unary};
 use crate::server::Server;
 use http::Request;
 use std::sync::Arc;

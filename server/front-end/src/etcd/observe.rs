@@ -7,9 +7,9 @@
 use super::convert::key_value;
 use super::queue;
 use crate::budget::{Permit, UNKNOWN_LEN_BYTES};
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
+use crate::requests::call::Rpc;
 use crate::server::REQUEST_BYTES;
 use quorate_driver::WatchStream;
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};

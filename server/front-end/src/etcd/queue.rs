@@ -14,12 +14,12 @@
 //! while the call waits, because no client can do it.
 
 use super::{kv, lease};
-use crate::blame::declare;
 use crate::budget::Permit;
-use crate::call::{Rpc, WriteOutcome};
 use crate::error;
 use crate::grpc::{Code, Reply, Status};
-use crate::large_requests::{RangeReading, SMALL};
+use crate::observe::blame::declare;
+use crate::requests::call::{Rpc, WriteOutcome};
+use crate::requests::large_requests::{RangeReading, SMALL};
 use crate::server::REQUEST_BYTES;
 use quorate_driver::{RequestOptions, WatchStream};
 use quorate_kv::watch::{WatchMessage, WatchRequest, WatchSpec};
@@ -196,9 +196,10 @@ fn oldest(range: KeyRange) -> RangeRequest {
 /// A rejection as etcd sends it for these services: the text without a specific code.
 pub(super) fn uncoded(status: Status) -> Status {
     match status.code() {
-        Code::NotFound | Code::InvalidArgument | Code::OutOfRange => {
-            declare(crate::blame::of_status(&status), Status::new(Code::Unknown, status.message()))
-        }
+        Code::NotFound | Code::InvalidArgument | Code::OutOfRange => declare(
+            crate::observe::blame::of_status(&status),
+            Status::new(Code::Unknown, status.message()),
+        ),
         _ => status,
     }
 }

@@ -2,10 +2,10 @@
 
 use super::convert;
 use crate::budget::UNKNOWN_LEN_BYTES;
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
-use crate::large_requests::SMALL_ROWS;
+use crate::requests::call::Rpc;
+use crate::requests::large_requests::SMALL_ROWS;
 use prost::Message;
 use quorate_kv::{
     Cost, Need, RangeRequest, RangeResponse, ReadError, Refusal, SortOrder, SortTarget, View,

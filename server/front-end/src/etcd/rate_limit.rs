@@ -1,7 +1,7 @@
 //! Envoy's service for rate limits. The rules are those of `/v1/limits`.
 
-use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
+use crate::requests::call::Rpc;
 use quorate_kv::Need;
 use quorate_limits::driver::{counter_key, envoy};
 use quorate_proto::ratelimit as pb;
@@ -17,10 +17,10 @@ pub(super) async fn should_rate_limit(
         demands.iter().map(|demand| counter_key(&domain, &demand.entries)).collect();
     let needs: Vec<Need<'_>> = keys.iter().map(|key| Need::WriteKey(key.as_bytes())).collect();
     call.permit(&call.served.keyspace.local_view(), &needs)?;
-    if crate::home::own_keyspace(&call.server, &call.principal).as_deref()
+    if crate::requests::home::own_keyspace(&call.server, &call.principal).as_deref()
         != Some(call.served.keyspace.name())
     {
-        return Err(Status::invalid_argument(crate::home::FOREIGN_LIMIT));
+        return Err(Status::invalid_argument(crate::requests::home::FOREIGN_LIMIT));
     }
     let limits = &call.served.limits;
     let Some(rules) = limits.rules(&domain) else {

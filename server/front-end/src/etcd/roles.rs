@@ -1,10 +1,10 @@
 //! The Auth service's roles.
 
 use super::auth::{change, keyspace, rules};
-use crate::call::Rpc;
 use crate::error;
 use crate::grpc::{Reply, Status};
-use crate::large_requests::{SizedReading, list_len_bytes};
+use crate::requests::call::Rpc;
+use crate::requests::large_requests::{SizedReading, list_len_bytes};
 use quorate_backup::{keyspace_permission, permission, role_message};
 use quorate_kv::{Access, AuthCommand, KeyRange, Need, Permission, ROOT, Refusal};
 use quorate_node::declaration::DEFAULT_KEYSPACE;

@@ -7,13 +7,13 @@
 //! **Invariant.** All chunks are from one view. Only a few chunks are in memory, and none is on the
 //! disk. Few backups run at once.
 
-use crate::call::Rpc;
 use crate::error;
 use crate::flag::Flag;
 use crate::grpc::{Incoming, Messages, Responses, Status, Streamed, decode, encode};
 use crate::options::COMPATIBILITY_LEVEL;
 use crate::pipe::{PipeWriter, pipe};
 use crate::redis::{DumpError, dump};
+use crate::requests::call::Rpc;
 use quorate_backup::{Export, ExportError};
 use quorate_driver::BackupFailure;
 use quorate_node::declaration::DEFAULT_KEYSPACE;

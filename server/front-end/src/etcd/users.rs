@@ -1,10 +1,10 @@
 //! The Auth service's users. Passwords are hashed here, so they are never in the log.
 
 use super::auth::{change, keyspace, rules};
-use crate::call::Rpc;
 use crate::grpc::{Reply, Status};
-use crate::large_requests::{SizedReading, list_len_bytes};
 use crate::passwords::is_hash;
+use crate::requests::call::Rpc;
+use crate::requests::large_requests::{SizedReading, list_len_bytes};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use quorate_kv::{AuthCommand, Need, Refusal};

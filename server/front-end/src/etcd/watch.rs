@@ -8,11 +8,11 @@
 //! they have seen.
 
 use super::convert;
-use crate::call::Rpc;
 use crate::client::Client;
-use crate::counters::Counters;
 use crate::error;
 use crate::grpc::{Code, Incoming, Messages, Responses, Status, Streamed, decode, encode_into};
+use crate::observe::counters::Counters;
+use crate::requests::call::Rpc;
 use crate::server::Server;
 use bytes::BytesMut;
 use quorate_driver::WatchStream;
@@ -205,7 +205,7 @@ impl Task {
             }
         }
         let frame = buffer.freeze();
-        crate::slow_log::message_taken(waited, frame.len());
+        crate::observe::slow_log::message_taken(waited, frame.len());
         if !frame.is_empty() && responses.send_in(permit, frame).await.is_err() {
             return Ok(());
         }

@@ -2,8 +2,8 @@
 
 use super::{Code, Status};
 use crate::client::Open;
-use crate::counters::{Counters, Method};
-use crate::request_trace::RequestTrace;
+use crate::observe::counters::{Counters, Method};
+use crate::observe::request_trace::RequestTrace;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Frame, SizeHint};
 use quorate_driver::Keyspace;
@@ -85,7 +85,8 @@ impl Handled {
     /// Counts the error that ends a stream, if it has a declared cause. Most streams end because of
     /// their clients.
     fn count_error(&self, status: &Status) {
-        if let Some((keyspace, cause)) = self.keyspace.as_ref().zip(crate::blame::declared(status))
+        if let Some((keyspace, cause)) =
+            self.keyspace.as_ref().zip(crate::observe::blame::declared(status))
         {
             keyspace.count_errors(self.method.name(), cause, 1, status.message());
         }

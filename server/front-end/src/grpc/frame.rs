@@ -1,7 +1,7 @@
 //! The prefix of each message: `compressed u8 | length u32 BE | message`.
 
 use super::Status;
-use crate::blame::declare;
+use crate::observe::blame::declare;
 use bytes::{BufMut, BytesMut};
 use prost::Message;
 use quorate_node::RefusalCause;

@@ -1,7 +1,7 @@
 //! What a session keeps of a request until its response is counted. The shards take the request
 //! itself.
 
-use crate::blame;
+use crate::observe::blame;
 use quorate_node::RefusalCause;
 use quorate_redis_data::{Command, Request, Spec};
 use quorate_redis_server::{CommandFailure, SLOW_ARGUMENTS_MAX};

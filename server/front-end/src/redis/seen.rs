@@ -6,7 +6,7 @@
 //! moment when the client requests a token: before that, it cannot continue on another node.
 //! **Invariant.** What was seen is kept until every replica has it, or it is lost.
 
-use crate::session::{self, Seen};
+use crate::metadata::session::{self, Seen};
 use quorate_driver::{
     Handle, Keyspace, RedisOptions, RequestFailure, SeenUpdates, SessionPosition, ShardPositions,
 };

@@ -1,9 +1,9 @@
 //! Past events, read from the history rows of a view.
 
-use crate::event::{Event, EventKind, History, HistoryError};
-use crate::old_revisions;
-use crate::request::KeyValue;
-use crate::row::{self, Change, Position};
+use crate::requests::event::{Event, EventKind, History, HistoryError};
+use crate::requests::request::KeyValue;
+use crate::tables::old_revisions;
+use crate::tables::row::{self, Change, Position};
 use crate::view::View;
 use quorate_table::{Direction, TableError};
 use quorate_types::{Bytes, Revision};

@@ -9,11 +9,11 @@
 //!
 //! **Invariant:** the same records give the same rows and the same state hash on every replica.
 
-use crate::auth_apply::ImportedAuth;
 use crate::kv::{Kv, KvOptions, OpenError};
-use crate::lease;
-use crate::request::KeyValue;
-use crate::row::{Position, Stored};
+use crate::operations::auth_apply::ImportedAuth;
+use crate::requests::request::KeyValue;
+use crate::tables::lease;
+use crate::tables::row::{Position, Stored};
 use quorate_table::{TableError, Tables};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, Term};
 

@@ -15,88 +15,52 @@
 
 #![forbid(unsafe_code)]
 
-mod alarm;
-mod alarm_rows;
-mod alarm_rule;
 mod auth;
-mod auth_apply;
-mod auth_rows;
-mod backup_settings;
 pub mod bugs;
-mod codec;
-mod compact;
-mod compare;
-mod copy;
-mod count;
-mod count_cache;
-mod count_tree;
 mod coverage_points;
-pub mod envelope;
-mod event;
-mod fence;
-mod hash;
 mod history;
 mod import;
 #[cfg(test)]
 mod injected_bugs;
-mod key_range;
 mod keys;
 mod kv;
-mod lease;
-mod lease_apply;
-mod measure;
-mod members;
-mod merge;
-mod meta;
-mod meter;
-mod old_revisions;
-mod quota;
-mod range;
-mod request;
-mod revision_floor;
-mod revision_times;
+mod maintenance;
+mod operations;
+mod requests;
 mod rights;
-mod row;
-mod session;
-mod session_rows;
-mod staged_rows;
-mod state;
-mod store;
-mod txn;
-mod txn_apply;
-mod validate;
-mod verify;
+mod tables;
 mod view;
 pub mod watch;
 
-pub use alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
-pub use alarm_rule::ALARMS_MAX;
 pub use auth::{Access, Auth, AuthCommand, By, Permission, ROOT, Role, Scope, User};
-pub use auth_apply::{ImportedAuth, ImportedUser};
+pub use maintenance::alarm_rule::ALARMS_MAX;
+pub use operations::auth_apply::{ImportedAuth, ImportedUser};
+pub use operations::envelope;
+pub use requests::alarm::{Alarm, AlarmCommand, AlarmKind, RaisedBy};
 
 pub use coverage_points::COVERAGE_POINTS;
-pub use envelope::{Envelope, SessionWrite};
-pub use event::{Event, EventKind, History, HistoryError};
-pub use hash::HistoryHash;
 pub use import::{Import, ImportError, ImportedLease, Record};
 pub use kv::{Applied, Committed, Kv, KvOptions, OpenError};
-pub use merge::MergeState;
-pub use meter::{
+pub use maintenance::hash::HistoryHash;
+pub use maintenance::merge::MergeState;
+pub use maintenance::quota::{Quota, deleted_len_bytes, growth_len_bytes};
+pub use maintenance::verify::{Damage, VerifyError, verify};
+pub use operations::envelope::{Envelope, SessionWrite};
+pub use operations::meter::{
     Cost, ENTRY_LEN_MAX_BYTES, PAIR_LEN_BYTES, REPEATED_LEN_MAX_BYTES, REPEATED_STEPS_MAX,
 };
-pub use quota::{Quota, deleted_len_bytes, growth_len_bytes};
-pub use request::{
+pub use operations::session::{KEPT_LEN_MAX_BYTES, WINDOW as SESSION_WINDOW};
+pub use requests::event::{Event, EventKind, History, HistoryError};
+pub use requests::request::{
     Command, Compare, CompareResult, CompareTarget, Copied, DeleteRequest, KeyRange, KeyValue,
     LeaseStatus, MergeStep, Operation, OperationResponse, Outcome, PutRequest, RangeRequest,
     RangeResponse, Refusal, SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
-pub use rights::{KeySpan, Need, needs, txn_needs};
-pub use session::{KEPT_LEN_MAX_BYTES, WINDOW as SESSION_WINDOW};
-pub use session_rows::SESSIONS_MAX;
-pub use state::ReadError;
-pub use validate::{
+pub use requests::validate::{
     KEY_LEN_MAX_BYTES, LEASE_TTL_MAX_S, OPERATIONS_MAX, has_at_most, is_read_only, validate,
     validate_range, validate_txn,
 };
-pub use verify::{Damage, VerifyError, verify};
+pub use rights::{KeySpan, Need, needs, txn_needs};
+pub use tables::session_rows::SESSIONS_MAX;
+pub use tables::state::ReadError;
 pub use view::View;

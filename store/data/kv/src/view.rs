@@ -1,24 +1,27 @@
 //! Committed states that any thread can read for any length of time.
 
-use crate::alarm::{Alarm, AlarmKind};
-use crate::alarm_rows::Alarms;
 use crate::auth::{Auth, By, Scope};
-use crate::count_cache::CountCache;
-use crate::count_tree::CountTree;
-use crate::envelope::SessionWrite;
-use crate::lease::{self, LeaseIndex};
-use crate::measure::Measure;
-use crate::meta::Meta;
-use crate::meter::{Cost, Meter, PAIR_LEN_BYTES};
-use crate::request::{
+use crate::operations::envelope::SessionWrite;
+use crate::operations::measure::Measure;
+use crate::operations::meter::{Cost, Meter, PAIR_LEN_BYTES};
+use crate::operations::range;
+use crate::operations::txn;
+use crate::requests::alarm::{Alarm, AlarmKind};
+use crate::requests::request::{
     Command, KeyRange, KeyValue, LeaseStatus, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use crate::revision_times::RevisionTimes;
+use crate::requests::validate::{is_read_only, validate_range, validate_txn};
 use crate::rights::Need;
-use crate::state::{ReadError, StoreState};
-use crate::store::Store;
-use crate::validate::{is_read_only, validate_range, validate_txn};
-use crate::{range, row, session_rows, txn};
+use crate::tables::alarm_rows::Alarms;
+use crate::tables::count_cache::CountCache;
+use crate::tables::count_tree::CountTree;
+use crate::tables::lease::{self, LeaseIndex};
+use crate::tables::meta::Meta;
+use crate::tables::revision_times::RevisionTimes;
+use crate::tables::row;
+use crate::tables::session_rows;
+use crate::tables::state::{ReadError, StoreState};
+use crate::tables::store::Store;
 use quorate_membership::ClusterMetadata;
 use quorate_table::{Snapshot, TableError};
 use quorate_types::{Bytes, LeaseId, LogIndex, Revision, StateHash, Term};

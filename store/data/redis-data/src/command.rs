@@ -6,9 +6,9 @@
 use crate::argument::{is, printed};
 use crate::call::{Rehearsal, RemoteCall};
 use crate::commands::sort::{reads_computed_keys, reads_other_slots};
+use crate::databases::slot::has_tag;
 use crate::failure::Failure;
 use crate::rights::Rights;
-use crate::slot::has_tag;
 use crate::spec::{Group, Keys, Run, Script, Spec};
 use crate::table;
 use bytes::Bytes;

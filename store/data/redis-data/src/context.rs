@@ -3,12 +3,12 @@
 //! A change is applied immediately, and recorded for the log if it changed anything. So later
 //! commands see it, and the leader's state always corresponds to the recorded effects.
 
-use crate::database::Database;
+use crate::databases::database::Database;
+use crate::databases::effect::{Applied, Change, Effect};
+use crate::databases::entry::{Entry, UnixMs};
 use crate::dataset::Dataset;
-use crate::effect::{Applied, Change, Effect};
-use crate::entry::{Entry, UnixMs};
 use crate::failure::Failure;
-use crate::request_budget::{RequestBudget, STEP_LEN_BYTES};
+use crate::limits::request_budget::{RequestBudget, STEP_LEN_BYTES};
 use crate::value::{Content, Hash, List, Set, SortedSet, Stream, StringValue, Value};
 use bytes::Bytes;
 use quorate_types::Rng;

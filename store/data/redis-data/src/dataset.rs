@@ -4,27 +4,27 @@
 //! `inspect` only reads the state. `evaluate`, `prepare` and `dry_run` change it only through
 //! effects.
 
-use crate::cache_budget::ProcessMemory;
-use crate::database::Database;
-use crate::effect::{Applied, Effect};
-use crate::entry::UnixMs;
-use crate::eviction_policy::Eviction;
-use crate::hash_seed::HashSeed;
+use crate::collections::hash_seed::HashSeed;
+use crate::databases::database::Database;
+use crate::databases::effect::{Applied, Effect};
+use crate::databases::entry::UnixMs;
+use crate::databases::rows::{self, KeyFilter, Stored};
+use crate::databases::state::ReplicatedState;
+use crate::databases::taken_expiries::TakenExpiries;
+use crate::databases::undo::Savepoint;
+use crate::databases::usage::Measure;
+use crate::databases::wall_clock::WallClock;
 use crate::interpreter::Interpreter;
+use crate::limits::cache_budget::ProcessMemory;
+use crate::limits::eviction_policy::Eviction;
+use crate::limits::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
+use crate::limits::write_limits::{MemoryMeter, WriteLimits};
 use crate::lua::{Libraries, Supervisor};
 use crate::published::Published;
 use crate::pubsub::{Message, Notifications, SubscriberInterest};
 use crate::refusal::Refusal;
-use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, RequestLimit};
-use crate::rows::{self, KeyFilter, Stored};
 use crate::scope::KeyScope;
-use crate::state::ReplicatedState;
-use crate::taken_expiries::TakenExpiries;
 use crate::transfer::export::Export;
-use crate::undo::Savepoint;
-use crate::usage::Measure;
-use crate::wall_clock::WallClock;
-use crate::write_limits::{MemoryMeter, WriteLimits};
 use bytes::Bytes;
 use quorate_resp::Reply;
 use quorate_table::{Batch, Read, TableError};

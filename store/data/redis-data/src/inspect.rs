@@ -1,13 +1,13 @@
 //! Reads the state of a dataset without a command: for metrics, backups, watches and the removal of
 //! expired keys.
 
-use crate::database::Database;
+use crate::databases::database::Database;
+use crate::databases::effect::{Change, Effect};
+use crate::databases::entry::{Entry, UnixMs, Version};
+use crate::databases::usage::Lookups;
 use crate::dataset::Dataset;
-use crate::effect::{Change, Effect};
-use crate::entry::{Entry, UnixMs, Version};
 use crate::interpreter;
 use crate::pubsub::ChangedKeys;
-use crate::usage::Lookups;
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_types::StateHash;

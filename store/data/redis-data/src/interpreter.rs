@@ -3,7 +3,7 @@
 //!
 //! **Invariant:** nobody calls a function of a library that is no longer in the database.
 
-use crate::database::Database;
+use crate::databases::database::Database;
 use crate::lua::{Host, Libraries, Ran, ScriptArguments, Scripts, Supervisor};
 use crate::value::Value;
 use bytes::Bytes;

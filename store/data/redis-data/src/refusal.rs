@@ -2,7 +2,7 @@
 
 use crate::Step;
 use crate::call::RemoteCall;
-use crate::wall_clock::FrozenClock;
+use crate::databases::wall_clock::FrozenClock;
 use bytes::Bytes;
 use quorate_resp::Reply;
 

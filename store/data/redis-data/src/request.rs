@@ -4,7 +4,7 @@
 //! connect them. Commands that arrived together are one request, so that they share a log entry.
 
 use crate::command::Command;
-use crate::entry::Version;
+use crate::databases::entry::Version;
 use bytes::Bytes;
 use quorate_resp::Reply;
 

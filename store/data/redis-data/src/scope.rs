@@ -1,8 +1,8 @@
 //! The keys that a dataset is responsible for, if it is a shard of a keyspace.
 
 use crate::call::RemoteCall;
+use crate::databases::slot::{SLOTS, has_tag, slot};
 use crate::refusal::Refusal;
-use crate::slot::{SLOTS, has_tag, slot};
 use bytes::Bytes;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -5,10 +5,10 @@
 //! `quorate-kv`.
 
 use crate::config::{NodeConfig, node_id};
-use crate::keyspace::{Freshness, Keyspace, RequestOptions};
-use crate::start::{Running, start};
+use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
+use crate::requests::watch_stream::WatchStream;
 use crate::start_error::StartError;
-use crate::watch_stream::WatchStream;
+use crate::startup::start::{Running, start};
 use quorate_kv::watch::{EventRef, WatchMessage, WatchRequest, WatchSpec};
 use quorate_kv::{
     Command, DeleteRequest, Envelope, Event, KeyRange, KeyValue, LeaseStatus, Outcome, PutRequest,

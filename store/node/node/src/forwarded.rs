@@ -2,8 +2,8 @@
 
 use crate::input::Effect;
 use crate::machine::redis::FORWARDED_LEN_MAX_BYTES;
-use crate::peer::PeerMessage;
-use crate::redis_messages::{Origin, RedisMessage, RedisResponse, ToMachine};
+use crate::messages::peer::PeerMessage;
+use crate::messages::redis_messages::{Origin, RedisMessage, RedisResponse, ToMachine};
 use quorate_redis_data::{Refusal, ShardResponse};
 use quorate_resp::Reply;
 use quorate_types::{GroupId, NodeId, RequestFailure};

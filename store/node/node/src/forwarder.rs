@@ -9,7 +9,7 @@
 use crate::coverage_points;
 use crate::forwarded::send;
 use crate::input::Effect;
-use crate::redis_messages::{
+use crate::messages::redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RequestBatch,
 };
 use quorate_consensus::raft::{ForwardId, SeenForwards};
@@ -197,7 +197,7 @@ pub(crate) fn forwarded(request: &RedisRequest, timeout: Duration) -> ForwardedR
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::PeerMessage;
+    use crate::messages::peer::PeerMessage;
     use quorate_redis_data::{Command, ShardRequest};
     use quorate_types::Bytes;
 

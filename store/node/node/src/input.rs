@@ -1,9 +1,9 @@
 //! The inputs and effects of a node.
 
 use crate::forced_recovery::Order;
-use crate::peer::PeerMessage;
+use crate::messages::peer::PeerMessage;
+use crate::messages::redis_messages::{Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use crate::proximity::Distances;
-use crate::redis_messages::{Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use crate::staleness::Staleness;
 use quorate_consensus::raft::{
     Configuration, Contradiction, Entry, LogWrite, Retention, Role, SnapshotMeta, WriteId,

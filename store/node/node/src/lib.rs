@@ -18,30 +18,22 @@ mod coverage_points;
 mod crash_loop;
 pub mod declaration;
 mod early_messages;
-mod elections;
-mod envelope;
 pub mod forced_recovery;
 mod forwarded;
 mod forwarder;
 mod group;
-mod heartbeats;
 mod input;
-mod lane;
-mod link_report;
+mod lanes;
 pub mod links;
 mod machine;
+mod messages;
 mod node;
 mod overload;
-mod pace;
-mod peer;
 pub mod plan;
-mod priority;
 mod proximity;
 mod read_rounds;
-mod redis_messages;
 mod replica;
 mod restored;
-mod rounds;
 mod shard;
 pub mod shard_policy;
 mod staleness;
@@ -61,7 +53,6 @@ pub use input::{
     ChunkRequest, Effect, Input, InvalidMessage, LogRequest, ReadRequest, SnapshotChunk,
     WriteRequest,
 };
-pub use lane::{Claim, Heartbeat, Lane, LaneMessage, ReadRound, Topic};
 pub use machine::Machine;
 pub use machine::auto_compaction::AutoCompaction;
 pub use machine::failure::MachineFailure;
@@ -77,14 +68,15 @@ pub use machine::redis::{
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
 pub use machine::ticket::{Executed, Ticket, TicketOutcome};
-pub use node::{Loan, Node};
-pub use peer::PeerMessage;
-pub use priority::Priority;
-pub use quorate_consensus::raft::CatchUp;
-pub use quorate_redis_data::PAGE_TABLES;
-pub use redis_messages::{
+pub use messages::lane::{Claim, Heartbeat, Lane, LaneMessage, ReadRound, Topic};
+pub use messages::peer::PeerMessage;
+pub use messages::priority::Priority;
+pub use messages::redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, ToGroup, ToMachine,
 };
+pub use node::{Loan, Node};
+pub use quorate_consensus::raft::CatchUp;
+pub use quorate_redis_data::PAGE_TABLES;
 pub use replica::status::ReplicaStatus;
 pub use replica::{RecoveredReplica, Replica, ReplicaOptions};
 pub use restored::{RestoredRedis, RestoredRedisError};

@@ -1,16 +1,16 @@
 //! The shards of one node.
 
 use crate::declaration::{DEFAULT_GROUP, Keyspace};
-use crate::elections::Elections;
 use crate::forwarded::fail;
 use crate::group::{Group, non_members};
-use crate::heartbeats::{self, Heartbeats};
 use crate::input::{Effect, Input};
-use crate::lane::{Lane, LaneMessage, ReadRound, Topic};
+use crate::lanes::elections::Elections;
+use crate::lanes::heartbeats::{self, Heartbeats};
+use crate::lanes::rounds::{Rounds, Share, Work};
+use crate::messages::lane::{Lane, LaneMessage, ReadRound, Topic};
+use crate::messages::peer::PeerMessage;
 use crate::overload::Overload;
-use crate::peer::PeerMessage;
 use crate::replica::Replica;
-use crate::rounds::{Rounds, Share, Work};
 use crate::shard::Shard;
 use quorate_consensus::raft::{Body, Message};
 use quorate_membership::GroupNeeds;

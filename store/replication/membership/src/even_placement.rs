@@ -32,8 +32,8 @@ pub(crate) struct Shard {
     pub(crate) replication_factor: usize,
     /// The members that should hold it.
     pub(crate) nodes: BTreeSet<NodeId>,
-    /// Whether [its bytes and its load](crate::balance) decide about moves, instead of the number
-    /// of shards.
+    /// Whether [its bytes and its load](crate::placement::balance) decide about moves, instead of
+    /// the number of shards.
     pub(crate) is_measured: bool,
     /// Whether a split is creating it. It moves before others: its clients lose their `WATCH`es
     /// anyway.

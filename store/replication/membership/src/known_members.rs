@@ -261,8 +261,9 @@ mod tests {
     fn a_removed_member_is_accepted_while_a_group_is_unknown() {
         let mut known = KnownMembers::new(NodeId(1), Vec::new(), false);
         let list = ClusterMetadata::of(members(&[1, 2]), 7);
-        let list =
-            list.apply(&crate::catalog_rules::tests::declare(&list, 256, 2, true, None)).unwrap();
+        let list = list
+            .apply(&crate::rules::catalog_rules::tests::declare(&list, 256, 2, true, None))
+            .unwrap();
         known.set_list(Arc::new(list.apply(&MemberCommand::Remove { id: NodeId(2) }).unwrap()));
         for (executor, group, expect) in
             [(0, 256, Ok(Access::Full)), (1, 384, Err(AccessRefusal::Removed))]

@@ -23,53 +23,42 @@
 #![forbid(unsafe_code)]
 
 mod backup_writers;
-mod balance;
-mod bootstrap;
 pub mod bugs;
 mod catalog;
-mod catalog_rules;
 mod codec;
 mod command;
 mod coverage_points;
-mod dead_members;
-mod default_voters;
 mod even_placement;
 pub mod failure_detector;
 mod gate;
-mod group_placement;
-mod handover_turns;
 mod job;
-mod job_rules;
 mod known_members;
-mod learner_placement;
 mod list;
 mod load;
 mod member;
-mod preferred_leader;
+mod placement;
 mod reconciler;
 mod removal;
 mod repair;
 mod row;
 mod rules;
-mod successor;
 mod usage;
-mod usage_rules;
 mod version;
 
 pub use backup_writers::{BackupWriters, Tokens, WriterChange};
-pub use bootstrap::Bootstrapper;
 pub use catalog::{Catalog, CatalogChange, CatalogEntry, KeyspaceState};
 pub use command::{LEARNERS_MAX, MEMBER_LEN_MAX_BYTES, MEMBERS_MAX, MemberCommand, MemberRefusal};
 pub use coverage_points::COVERAGE_POINTS;
+pub use rules::bootstrap::Bootstrapper;
 
 pub use gate::{Gate, Stage};
-pub use handover_turns::HandoverTurns;
 pub use job::{Job, JobId, MemberStep, Phase, Progress, RUNNING_JOBS_MAX, Task};
 pub use known_members::{Access, AccessRefusal, GroupNeeds, KnownMembers};
 pub use list::{ClusterMetadata, GroupPlacement, InitialVoters, VOTERS_MAX};
 pub use load::{KeyChanges, Load, Merge, MergeMode, Sealed, Selection};
 pub use member::{Member, is_same_address};
-pub use preferred_leader::PreferredLeader;
+pub use placement::handover_turns::HandoverTurns;
+pub use placement::preferred_leader::PreferredLeader;
 pub use reconciler::MembershipReconciler;
 pub use repair::{Capacity, Repair, Withheld};
 pub use row::{DamagedRow, ROW_PREFIX};

@@ -212,7 +212,7 @@ fn has_room(id: NodeId, list: &ClusterMetadata, capacities: &BTreeMap<NodeId, Ca
 #[cfg(test)]
 mod tests {
     use super::{Capacity, Repair, Withheld};
-    use crate::catalog_rules::tests::declare;
+    use crate::rules::catalog_rules::tests::declare;
     use crate::{ClusterMetadata, Member, MemberCommand};
     use quorate_types::{GroupId, NodeId, Time};
     use std::time::Duration;

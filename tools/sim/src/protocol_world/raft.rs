@@ -1,7 +1,7 @@
 //! The product's Raft core behind the interface that all protocols share.
 
 use crate::protocols::{Command, Config, Core, Effect, Effects, Input, Position, Summary, Value};
-use crate::world::descriptions;
+use crate::world::environment::descriptions;
 use quorate_consensus::raft::{
     self, Body, Configuration, Entry, LogWrite, Payload, Proposal, Raft, Restored, Role,
     SnapshotMeta, WriteId,

@@ -4,11 +4,12 @@
 //! the link has lost must end within the limit, too, because its client sends no other one
 //! meanwhile.
 
-use super::requests::FIRST_LINK_PROBE;
-use super::{MS, World, probes};
 use crate::client::RequestId;
 use crate::scenario::{Fault, FaultKind, Scenario, Shape};
 use crate::violation::Invariant;
+use crate::world::clients::probes;
+use crate::world::clients::requests::FIRST_LINK_PROBE;
+use crate::world::{MS, World};
 use quorate_types::{NodeId, Time};
 
 /// Clients are served again this long after the link breaks.

@@ -1,13 +1,13 @@
 //! Starts and ends faults, and heals a core of nodes for phase two.
 
-use super::disk::HostDisk;
-use super::host::Host;
-use super::network::Degraded;
-use super::noise::Topic;
-use super::running::Running;
-use super::{Event, MS, World, coverage_points};
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
+use crate::world::devices::disk::HostDisk;
+use crate::world::devices::network::Degraded;
+use crate::world::environment::noise::Topic;
+use crate::world::nodes::host::Host;
+use crate::world::nodes::running::Running;
+use crate::world::{Event, MS, World, coverage_points};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_node::{Effect, Input};
 use quorate_types::NodeId;

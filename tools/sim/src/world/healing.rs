@@ -10,12 +10,12 @@
 //! A fault outside this model only restarts its node. A host has one member id, so another host
 //! stands for a machine that rejoins.
 
-use super::disk::HostDisk;
-use super::event::Event;
-use super::host::Host;
-use super::{MS, World, coverage_points};
 use crate::scenario::{FaultKind, Wiped};
 use crate::violation::Invariant;
+use crate::world::devices::disk::HostDisk;
+use crate::world::environment::event::Event;
+use crate::world::nodes::host::Host;
+use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_control::Admission;
 use quorate_node::declaration::DEFAULT_GROUP;

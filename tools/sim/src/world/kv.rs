@@ -1,10 +1,10 @@
 //! Requests and watch streams between clients and the default keyspace.
 
-use super::environment::Environment;
-use super::host::Host;
-use super::noise::Topic;
-use super::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
 use crate::client::{RequestId, Response, StreamEvent};
+use crate::world::clients::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
+use crate::world::environment::Environment;
+use crate::world::environment::noise::Topic;
+use crate::world::nodes::host::Host;
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_kv::{Command, Envelope, Refusal};
 use quorate_membership::MemberCommand;

@@ -1,15 +1,15 @@
 //! The end of a run: checks that the healed nodes serve requests and converge.
 
-use super::copies;
-use super::environment::Environment;
-use super::hosts::Hosts;
-use super::keyspaces::region_name;
-use super::requests::FIRST_PROBE;
-use super::wall_clocks::true_unix_ms;
-use super::{MS, World, coverage_points};
 use crate::client::RequestId;
 use crate::scenario::{Keyspace, Settings};
 use crate::violation::Invariant;
+use crate::world::clients::requests::FIRST_PROBE;
+use crate::world::devices::wall_clocks::true_unix_ms;
+use crate::world::environment::Environment;
+use crate::world::environment::copies;
+use crate::world::environment::keyspaces::region_name;
+use crate::world::nodes::hosts::Hosts;
+use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::Configuration;
 use quorate_membership::{GroupPlacement, Job, MemberCommand, Task};
 use quorate_node::declaration::DEFAULT_GROUP;

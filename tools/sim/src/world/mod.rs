@@ -12,72 +12,38 @@
 //!
 //! **Invariant:** everything that happens follows from the scenario.
 
-mod archiving;
-mod backup;
 mod broken_link;
-mod caches;
-mod catalog;
-mod checks;
-pub(crate) mod clock;
-mod connection;
-mod connections;
-mod control;
-mod copies;
+pub(crate) mod clients;
 pub mod coverage_points;
-mod damaged_tables;
-pub(crate) mod descriptions;
-mod disk;
+pub(crate) mod devices;
 mod environment;
-pub(crate) mod event;
-mod executor;
 mod faults;
 mod healing;
-mod host;
-mod hosts;
-mod inline;
-mod keyspaces;
 mod kv;
-mod lanes;
-mod lifecycle;
-mod links;
 mod liveness;
-mod log_worker;
-mod machine_worker;
-mod membership;
-mod monitor;
-pub(crate) mod network;
-pub(crate) mod noise;
-mod operator;
-mod probes;
-mod recovery;
+pub(crate) mod nodes;
+pub(crate) mod operations;
 mod redis;
-mod requests;
-mod restores;
-mod routers;
-mod running;
 mod sessions;
-mod timeline;
 mod tracking;
-mod undos;
-mod wall_clocks;
 
 use crate::client::{ClientRequest, Clients, RequestKind};
 use crate::outcome::Counts;
 use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::violation::{Invariant, Violation};
+use clients::requests::Requests;
+use devices::network::Network;
 use environment::Environment;
-use event::{Event, Local};
+use environment::event::{Event, Local};
+use environment::noise::Topic;
 use faults::ActiveFaults;
-use host::Host;
-use hosts::Hosts;
 use kv::KvFrontEnd;
 use liveness::LivenessCheck;
-use network::Network;
-use noise::Topic;
+use nodes::host::Host;
+use nodes::hosts::Hosts;
 use quorate_types::{NodeId, Time};
 use redis::RedisFrontEnd;
-use requests::Requests;
 use sessions::Sessions;
 
 const MS: u64 = 1_000_000;
@@ -93,9 +59,9 @@ pub struct World {
     faults: ActiveFaults,
     requests: Requests,
     sessions: Sessions,
-    backups: restores::Backups,
-    undos: undos::Undos,
-    recovery: recovery::Progress,
+    backups: operations::restores::Backups,
+    undos: operations::undos::Undos,
+    recovery: operations::recovery::Progress,
     healing: healing::Healing,
     healed_at: Option<Time>,
     counts: Counts,
@@ -115,9 +81,9 @@ impl World {
             faults: ActiveFaults::default(),
             requests: Requests::new(scenario),
             sessions: Sessions::default(),
-            backups: restores::Backups::default(),
-            undos: undos::Undos::default(),
-            recovery: recovery::Progress::default(),
+            backups: operations::restores::Backups::default(),
+            undos: operations::undos::Undos::default(),
+            recovery: operations::recovery::Progress::default(),
             healing: healing::Healing::default(),
             healed_at: None,
             counts: Counts::default(),

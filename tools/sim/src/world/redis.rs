@@ -5,18 +5,18 @@
 //! Also as in the driver, a keyspace that is deleted on this node refuses requests, and
 //! acknowledges no more writes. What a fence refuses is repeated, in the keyspace that serves then.
 
-use super::backup::BackupReader;
-use super::environment::Environment;
-use super::event::{Local, Timer};
-use super::hosts::Hosts;
-use super::noise::Topic;
-use super::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
-use super::routers::{Repeated, Routed};
-use super::running::Running;
-use super::sessions::Sessions;
-use super::{MS, coverage_points};
 use crate::client::{RedisCall, RedisWork, RequestId, Response};
 use crate::violation::Invariant;
+use crate::world::clients::backup::BackupReader;
+use crate::world::clients::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
+use crate::world::clients::routers::{Repeated, Routed};
+use crate::world::environment::Environment;
+use crate::world::environment::event::{Local, Timer};
+use crate::world::environment::noise::Topic;
+use crate::world::nodes::hosts::Hosts;
+use crate::world::nodes::running::Running;
+use crate::world::sessions::Sessions;
+use crate::world::{MS, coverage_points};
 use quorate_membership::Stage;
 use quorate_node::declaration::Keyspace;
 use quorate_node::{Input, Origin, Quorum, RedisRequest, RedisResponse, ToMachine};

@@ -2,9 +2,9 @@
 //! this module records what replicas have shown to each client, and checks that none of it is
 //! missing later.
 
-use super::environment::Environment;
-use super::hosts::Hosts;
 use crate::violation::Invariant;
+use crate::world::environment::Environment;
+use crate::world::nodes::hosts::Hosts;
 use quorate_leaderless::Leaderless;
 use quorate_node::declaration::Durability;
 use quorate_node::{Input, PeerMessage, RedisMessage, Replica};

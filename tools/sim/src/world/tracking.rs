@@ -1,8 +1,8 @@
 //! Connects the [`Caches`] of each node with its state machines, its timer and the network.
 
-use super::caches::{Caches, Outbox, TICK_NS};
-use super::host::Host;
-use super::{Local, World};
+use crate::world::clients::caches::{Caches, Outbox, TICK_NS};
+use crate::world::nodes::host::Host;
+use crate::world::{Local, World};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{PeerMessage, RedisResponse, ToMachine};
 use quorate_redis_data::pubsub;
@@ -11,7 +11,7 @@ use quorate_types::NodeId;
 impl World {
     /// Gives a node that has started its clients that cache, if the scenario has any. It has no
     /// shards yet.
-    pub(super) fn start_caches(&mut self, id: NodeId) {
+    pub(crate) fn start_caches(&mut self, id: NodeId) {
         if !self.env.scenario.redis.as_ref().is_some_and(|redis| redis.tracking) {
             return;
         }
@@ -20,7 +20,7 @@ impl World {
         self.env.timeline.schedule_local(host.incarnation(), TICK_NS, Local::Caches);
     }
 
-    pub(super) fn tick_caches(&mut self, id: NodeId) {
+    pub(crate) fn tick_caches(&mut self, id: NodeId) {
         let is_any_paused = self.hosts.iter().any(Host::is_paused);
         let host = &mut self.hosts[&id];
         let env = &mut self.env;
@@ -46,7 +46,7 @@ impl World {
     }
 
     /// Handles the result of a read of a client that caches.
-    pub(super) fn on_cache_read(
+    pub(crate) fn on_cache_read(
         &mut self,
         id: NodeId,
         sequence: u64,
@@ -59,7 +59,7 @@ impl World {
             .for_each(|caches| caches.on_response(sequence, response));
     }
 
-    pub(super) fn on_pubsub(&mut self, id: NodeId, from: NodeId, message: pubsub::PeerMessage) {
+    pub(crate) fn on_pubsub(&mut self, id: NodeId, from: NodeId, message: pubsub::PeerMessage) {
         let local = self.hosts[&id].clock.local(self.env.now());
         let messages = self
             .host(id)
@@ -71,7 +71,7 @@ impl World {
     }
 
     /// Sends the messages about changed keys that a step of a state machine has caused.
-    pub(super) fn send_changes(&mut self, id: NodeId) {
+    pub(crate) fn send_changes(&mut self, id: NodeId) {
         let messages = self.host(id).up().caches.as_ref().map(Caches::take_unsent);
         self.send_pubsub(id, messages.unwrap_or_default());
     }

@@ -1,9 +1,9 @@
 //! Counts each response of a session, and records the slow ones.
 
 use super::RedisSession;
-use crate::blame;
+use crate::observe::blame;
+use crate::observe::slow_log::{self, Ended};
 use crate::redis::outline::Label;
-use crate::slow_log::{self, Ended};
 use quorate_driver::{CLIENT_SAMPLED_ONE_IN, Keyspace};
 use quorate_node::RefusalCause;
 use quorate_redis_data::{Request, Response};

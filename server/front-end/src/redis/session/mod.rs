@@ -12,9 +12,9 @@ use super::rights::Access;
 use super::seen::SeenKeyspaces;
 use crate::access;
 use crate::access::{Identity, Principal, Proof};
-use crate::audit;
+use crate::metadata::session::Seen;
+use crate::observe::audit;
 use crate::passwords::{Claim, PASSWORD_TIMEOUT};
-use crate::session::Seen;
 use quorate_driver::{
     AuditEvent, AuditKind, ConnectionPermits, Keyspace, RedisOptions, ReplyBudget, RequestFailure,
     RoutedResponse, audit_name,

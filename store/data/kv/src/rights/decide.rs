@@ -5,7 +5,7 @@
 
 use super::need::Need;
 use crate::auth::{Access, Auth, By, Permission, Scope, User};
-use crate::request::{KeyRange, Refusal};
+use crate::requests::request::{KeyRange, Refusal};
 use quorate_types::bug;
 use quorate_types::{Bytes, LeaseId};
 use std::cell::{Cell, OnceCell};
@@ -76,7 +76,7 @@ impl Auth {
         let mut all_keys = |id, granted: &Granted<'_>| {
             let is_new = leases.insert((id, granted.right == Right::Write));
             // A lease can have many keys, and most users may use all keys of their keyspace.
-            if is_new && !granted.has(&crate::request::KeyRange::all()) {
+            if is_new && !granted.has(&crate::requests::request::KeyRange::all()) {
                 lease_keys(id, &|key| granted.has_key(key))
             } else {
                 Ok(true)

@@ -1,7 +1,7 @@
 //! The permissions that a request needs.
 
 use crate::auth::AuthCommand;
-use crate::request::{Command, KeyRange, Operation, PutRequest, TxnRequest};
+use crate::requests::request::{Command, KeyRange, Operation, PutRequest, TxnRequest};
 use quorate_types::LeaseId;
 use quorate_types::bug;
 
@@ -91,8 +91,8 @@ fn delete_needs<'a>(range: &'a KeyRange, prev_kv: bool, needs: &mut Vec<Need<'a>
 
 impl AuthCommand {
     /// The error if a required name is empty.
-    pub(crate) fn lacks_name(&self) -> Option<crate::request::Refusal> {
-        use crate::request::Refusal;
+    pub(crate) fn lacks_name(&self) -> Option<crate::requests::request::Refusal> {
+        use crate::requests::request::Refusal;
         match self {
             AuthCommand::UserAdd { name, .. } if name.is_empty() => Some(Refusal::UserNameEmpty),
             AuthCommand::RoleAdd { name } if name.is_empty() => Some(Refusal::RoleNameEmpty),

@@ -4,8 +4,8 @@
 //! [`EventBatch`]. A message has a counted reference to a part of it. Another watcher then needs no
 //! copy and no allocation.
 
-use crate::event::{Event, EventKind};
-use crate::request::KeyValue;
+use crate::requests::event::{Event, EventKind};
+use crate::requests::request::KeyValue;
 use quorate_types::Revision;
 use std::fmt;
 use std::sync::Arc;

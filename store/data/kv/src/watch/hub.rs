@@ -17,7 +17,7 @@ use super::stream::{STREAM_WINDOW_LEN_BYTES, Stream};
 use super::unread::Unread;
 use super::watcher::{Phase, Watcher};
 use crate::coverage_points;
-use crate::event::{Event, History, HistoryError};
+use crate::requests::event::{Event, History, HistoryError};
 use quorate_types::{Revision, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -9,7 +9,7 @@
 
 use super::interval::{IntervalTree, RangeEnd, Span};
 use super::slab::{GroupSlot, Slab, WatcherSlot};
-use crate::request::KeyRange;
+use crate::requests::request::KeyRange;
 use quorate_types::{Bytes, Rng};
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The requests to the hub and its messages.
 
 use super::batch::EventList;
-use crate::request::{KeyRange, Refusal};
+use crate::requests::request::{KeyRange, Refusal};
 use quorate_types::Revision;
 
 /// The size of a message without events in the window of its stream. So at most window / this

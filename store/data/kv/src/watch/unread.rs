@@ -12,7 +12,7 @@
 
 use super::batch::{event_len_bytes, prev_len_bytes};
 use super::slab::{Slab, Slot, slot};
-use crate::event::Event;
+use crate::requests::event::Event;
 use std::collections::VecDeque;
 
 slot!(RunSlot);

@@ -3,7 +3,7 @@
 use super::batch::Filter;
 use super::matcher::WatcherPosition;
 use super::slab::StreamSlot;
-use crate::request::KeyRange;
+use crate::requests::request::KeyRange;
 use quorate_types::{Revision, Time};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

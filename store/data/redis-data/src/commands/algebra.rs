@@ -2,9 +2,9 @@
 
 use crate::argument::{at_least, is};
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::ELEMENT_LEN_BYTES;
+use crate::limits::request_budget::ELEMENT_LEN_BYTES;
 use crate::spec::CommandResult;
 use crate::value::{PACKED_LEN_MAX_BYTES, Set};
 use bytes::Bytes;

@@ -4,10 +4,10 @@
 use crate::argument::{integer, is};
 use crate::commands::bit_field::{Field, offset};
 use crate::context::{Edit, View};
+use crate::databases::effect::{Change, Expiry};
 use crate::dataset::EFFECT_LEN_BYTES;
-use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
-use crate::request_budget::EDIT_STEPS;
+use crate::limits::request_budget::EDIT_STEPS;
 use crate::spec::CommandResult;
 use crate::value::StringEncoding;
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 
 use crate::argument::is;
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
 use crate::spec::CommandResult;
 use bytes::Bytes;

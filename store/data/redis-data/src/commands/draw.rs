@@ -2,9 +2,9 @@
 
 use crate::argument::{count, is, negatable};
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::LOOKUP_STEPS;
+use crate::limits::request_budget::LOOKUP_STEPS;
 use crate::spec::CommandResult;
 use crate::value::Set;
 use bytes::Bytes;

@@ -7,15 +7,15 @@ use crate::argument::{integer, is};
 use crate::commands::hash_expiry::{self, Time};
 use crate::commands::{sorted_set, stream};
 use crate::context::{Edit, View};
+use crate::databases::effect::{Change, Expiry};
 use crate::dataset::Dataset;
-use crate::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::inspect::Held;
 use crate::rdb::{Item, Kind, Part, ReadError, Reader, Writer};
 use crate::spec::CommandResult;
 
+use crate::limits::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use crate::value::{End, SortedSet, StreamChange, StringEncoding};
-use crate::write_limits::{ENTRY_LEN_MAX_BYTES, VALUE_LEN_MAX_BYTES};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::Reply;

@@ -2,7 +2,7 @@
 
 use crate::argument::{integer, is, printed};
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
 use crate::spec::CommandResult;
 use bytes::Bytes;

@@ -2,7 +2,7 @@
 
 use crate::argument::integer;
 use crate::context::{Edit, View};
-use crate::effect::{Change, Expiry};
+use crate::databases::effect::{Change, Expiry};
 use crate::failure::{Failure, known};
 use crate::number::Wide;
 use crate::spec::CommandResult;

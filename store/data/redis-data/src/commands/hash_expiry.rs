@@ -4,7 +4,7 @@ use super::expiry::Conditions;
 use super::hash;
 use crate::argument::{integer, is, printed};
 use crate::context::{Edit, View};
-use crate::effect::{Change, Expiry};
+use crate::databases::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
 use bytes::Bytes;

@@ -9,7 +9,7 @@
 //! HyperLogLog sketches" (2017), as in Redis.
 
 use crate::context::{Edit, View};
-use crate::effect::{Change, Expiry};
+use crate::databases::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
 use crate::value::StringEncoding;

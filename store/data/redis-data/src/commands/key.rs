@@ -3,9 +3,9 @@
 use crate::argument::{integer, is};
 use crate::commands::leaderboard;
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
+use crate::databases::keys::memory_bytes;
 use crate::failure::Failure;
-use crate::keys::memory_bytes;
 use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::Reply;

@@ -2,9 +2,9 @@
 
 use crate::argument::{at_least, integer, is, negatable, range, resolve_index};
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::STEP_LEN_BYTES;
+use crate::limits::request_budget::STEP_LEN_BYTES;
 use crate::spec::CommandResult;
 use crate::value::{Element, End, List};
 use bytes::Bytes;

@@ -3,10 +3,10 @@
 
 use crate::argument::{integer, is, printed};
 use crate::context::View;
+use crate::databases::keys::memory_bytes;
+use crate::databases::usage::Measure;
 use crate::failure::Failure;
-use crate::keys::memory_bytes;
 use crate::spec::CommandResult;
-use crate::usage::Measure;
 use bytes::Bytes;
 use quorate_resp::Reply;
 

@@ -2,7 +2,7 @@
 
 use crate::argument::{at_least, count, is};
 use crate::context::Edit;
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
 use crate::number::Wide;
 use crate::spec::{BlockingResult, CommandResult};

@@ -7,7 +7,7 @@
 use crate::argument::{integer, is};
 use crate::context::View;
 use crate::failure::Failure;
-use crate::request_budget::{ELEMENT_LEN_BYTES, LOOKUP_STEPS};
+use crate::limits::request_budget::{ELEMENT_LEN_BYTES, LOOKUP_STEPS};
 use crate::spec::CommandResult;
 use crate::value::{Field, PACKED_LEN_MAX_BYTES};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Sets.
 
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::spec::CommandResult;
 use bytes::Bytes;
 use quorate_resp::Reply;

@@ -2,11 +2,11 @@
 
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
+use crate::databases::slot::{has_tag, slot};
 use crate::failure::Failure;
+use crate::limits::request_budget::{LOOKUP_STEPS, STEP_LEN_BYTES};
 use crate::number::parse_sort_score;
-use crate::request_budget::{LOOKUP_STEPS, STEP_LEN_BYTES};
-use crate::slot::{has_tag, slot};
 use crate::spec::CommandResult;
 use crate::value::{End, Value};
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use super::compare::Comparison;
 use crate::argument::{at_least, integer, is};
 use crate::context::{Edit, View};
-use crate::effect::{Change, Expiry};
+use crate::databases::effect::{Change, Expiry};
 use crate::failure::Failure;
 use crate::spec::CommandResult;
 use crate::value::{StringEncoding, StringValue};

@@ -9,9 +9,9 @@
 
 use crate::argument::integer;
 use crate::context::Edit;
-use crate::effect::{Change, Expiry};
+use crate::databases::effect::{Change, Expiry};
+use crate::databases::keys::is_service_key;
 use crate::failure::Failure;
-use crate::keys::is_service_key;
 use crate::spec::CommandResult;
 use crate::value::StringEncoding;
 use quorate_resp::{Reply, parse_integer};

@@ -2,8 +2,8 @@
 //! knows it.
 
 use super::{Check, Cursor, Page, Read, Target};
-use crate::effect::{Change, Effect};
-use crate::state::Position;
+use crate::databases::effect::{Change, Effect};
+use crate::databases::state::Position;
 use crate::value::Value;
 use bytes::Bytes;
 use quorate_types::codec::Codec;

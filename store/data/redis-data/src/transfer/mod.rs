@@ -17,7 +17,7 @@ mod target;
 
 pub use target::{Obstacle, Target};
 
-use crate::effect::Effect;
+use crate::databases::effect::Effect;
 use bytes::Bytes;
 use quorate_types::{GroupId, layout};
 

@@ -19,8 +19,8 @@ use super::sorted_set::Ranked;
 use super::string::LongString;
 use super::table::Table;
 use super::{Parts, Stream, Value, digest, list, sorted_set, stream, string, table};
-use crate::hash_seed::HashSeed;
-use crate::incarnation::Incarnation;
+use crate::collections::hash_seed::HashSeed;
+use crate::collections::incarnation::Incarnation;
 use std::ops::Range;
 
 /// The bit of the first byte that says that an expiry follows.

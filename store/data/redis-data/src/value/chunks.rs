@@ -10,7 +10,7 @@ use super::End;
 use super::chunk::Chunk;
 use super::digest::{ElementDigest, Sequence};
 use super::parts::{Parts, PutRow};
-use crate::incarnation::Incarnation;
+use crate::collections::incarnation::Incarnation;
 use bytes::Bytes;
 use quorate_types::codec::DecodeError;
 use std::collections::VecDeque;

@@ -246,7 +246,7 @@ impl<P: Iterator, L: Iterator<Item = P::Item>> Iterator for Walk<P, L> {
 
     #[inline]
     fn next(&mut self) -> Option<P::Item> {
-        crate::read_counter::note_read();
+        crate::collections::read_counter::note_read();
         match self {
             Walk::Packed(packed) => packed.next(),
             Walk::Large(large) => large.next(),
@@ -266,7 +266,7 @@ impl<P: DoubleEndedIterator, L: DoubleEndedIterator<Item = P::Item>> DoubleEnded
 {
     #[inline]
     fn next_back(&mut self) -> Option<P::Item> {
-        crate::read_counter::note_read();
+        crate::collections::read_counter::note_read();
         match self {
             Walk::Packed(packed) => packed.next_back(),
             Walk::Large(large) => large.next_back(),

@@ -3,7 +3,7 @@
 //! Each part has its own row, so that a change only writes the rows of the changed parts. The name
 //! of a part is that of an element, or a number.
 
-use crate::incarnation::Incarnation;
+use crate::collections::incarnation::Incarnation;
 use bytes::Bytes;
 use quorate_types::codec::DecodeError;
 

@@ -6,8 +6,8 @@ use super::sorted_set::Ranked;
 use super::string_rows::SEGMENTED_MIN_BYTES;
 use super::table::Table;
 use super::{Body, Content, Form, Large, Stream, hash, list, set, sorted_set, string};
-use crate::hash_seed::HashSeed;
-use crate::incarnation::Incarnation;
+use crate::collections::hash_seed::HashSeed;
+use crate::collections::incarnation::Incarnation;
 use quorate_types::codec::{DecodeError, Reader, Write};
 
 /// More than a log entry can carry. A prepared transaction is a string, too.

@@ -18,8 +18,8 @@ pub(crate) use top::RankQuery;
 
 use super::digest;
 use super::packed::{Walk, allocated_bytes};
-use crate::incarnation::Incarnation;
-use crate::read_counter::note_read;
+use crate::collections::incarnation::Incarnation;
+use crate::collections::read_counter::note_read;
 use bytes::Bytes;
 use packed::Packed;
 use quorate_ranking::{Ranking, Score};

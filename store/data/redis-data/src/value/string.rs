@@ -5,7 +5,7 @@ use super::parts::{Parts, PutRow};
 use super::string_rows::{SEGMENT_BYTES, SEGMENTED_MIN_BYTES, StringRows};
 use super::{Body, Editor, Form, Large, digest};
 use crate::VALUE_LEN_MAX_BYTES;
-use crate::incarnation::Incarnation;
+use crate::collections::incarnation::Incarnation;
 use bytes::{Bytes, BytesMut};
 use quorate_resp::parse_integer;
 use quorate_types::codec::DecodeError;

@@ -3,8 +3,8 @@
 //!
 //! **Invariant:** there is a state for each segment of the string. Rows beyond its end are ignored.
 
-use crate::dirty_set::DirtySet;
-use crate::incarnation::Incarnation;
+use crate::collections::dirty_set::DirtySet;
+use crate::collections::incarnation::Incarnation;
 use std::ops::Range;
 
 pub(super) const SEGMENT_BYTES: usize = 16 << 10;

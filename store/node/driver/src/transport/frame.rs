@@ -1,6 +1,6 @@
 //! Frames: messages with their length and checksum.
 
-use crate::peer_clock::Sent;
+use crate::observe::peer_clock::Sent;
 use quorate_node::PeerMessage;
 use quorate_types::codec::{Codec, DecodeError, decode_whole};
 use quorate_types::{Bytes, GroupId, Time};

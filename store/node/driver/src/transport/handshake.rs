@@ -91,7 +91,7 @@ pub struct Hello {
     /// The active cluster version, as far as the dialer knows. It may send messages that older
     /// releases cannot decode.
     pub cluster_version: ClusterVersion,
-    /// The [number of the connection](crate::lanes::LaneKind::connection).
+    /// The [number of the connection](crate::transport::lanes::LaneKind::connection).
     pub lane: u8,
     /// The address for peers; empty if there is none.
     pub peer_address: String,

@@ -4,13 +4,13 @@ use super::frame;
 use super::handshake::{HandshakeError, Hello, Host, MOVED_LANE, Refused, accept_handshake};
 use super::security::PeerSecurity;
 use super::socket::HANDSHAKE_TIMEOUT;
-use crate::inbox::Event;
-use crate::keyspace::{Freshness, Keyspace, RequestOptions};
-use crate::lanes::{LaneKind, Lanes};
-use crate::meters::{PeerTraffic, Traffic};
+use crate::observe::meters::{PeerTraffic, Traffic};
+use crate::observe::peer_clock::Sent;
 use crate::peer_auth::Proof;
-use crate::peer_clock::Sent;
-use crate::peer_directory::{AdvertisedAddresses, PeerDirectory};
+use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
+use crate::runtime::inbox::Event;
+use crate::runtime::peer_directory::{AdvertisedAddresses, PeerDirectory};
+use crate::transport::lanes::{LaneKind, Lanes};
 use quorate_control::Admission;
 use quorate_membership::{Access, AccessRefusal, ClusterMetadata, Member};
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -146,7 +146,7 @@ impl Host for ConnectionCheck<'_> {
 
     async fn members(&self, hello: &Hello) -> Result<Vec<Member>, Refused> {
         let mut metadata = self.confirmed_metadata().await?;
-        let node = crate::handle::Handle { inner: self.default_keyspace.node.clone() };
+        let node = crate::runtime::handle::Handle { inner: self.default_keyspace.node.clone() };
         // Some clients read ids as signed numbers.
         let new = NodeId((getrandom::u64().map_err(|_| Refused::NoQuorum)? >> 1).max(1));
         match node.with_cluster(metadata.clone(), |cluster| {

@@ -31,6 +31,7 @@ mod frame;
 pub mod fuzzing;
 mod handshake;
 mod incoming;
+pub(crate) mod lanes;
 mod link;
 mod outgoing;
 mod registration;

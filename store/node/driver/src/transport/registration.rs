@@ -4,7 +4,7 @@
 use super::handshake::{HandshakeError, Hello, Refused, register};
 use super::security::PeerSecurity;
 use super::socket::in_time;
-use crate::peer_directory::PeerDirectory;
+use crate::runtime::peer_directory::PeerDirectory;
 use quorate_membership::Member;
 use quorate_types::DirectoryId;
 use std::time::{Duration, Instant};

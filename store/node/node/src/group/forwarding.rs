@@ -28,7 +28,7 @@ use crate::forwarded::{fail, respond, send};
 use crate::forwarder::{Forwarder, REQUESTS_MAX, Route, forwarded};
 use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
-use crate::redis_messages::{
+use crate::messages::redis_messages::{
     Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };
 use quorate_redis_data::ShardRequest;
@@ -442,8 +442,8 @@ mod tests {
     use super::*;
     use crate::declaration::Declarations;
     use crate::machine::redis::LocalReads;
-    use crate::peer::PeerMessage;
-    use crate::redis_messages::ForwardedRequest;
+    use crate::messages::peer::PeerMessage;
+    use crate::messages::redis_messages::ForwardedRequest;
     use quorate_consensus::raft::ForwardId;
     use quorate_redis_data::Command;
     use quorate_redis_data::ShardResponse;

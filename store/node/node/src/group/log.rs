@@ -4,7 +4,7 @@ use crate::coverage_points;
 use crate::group::Group;
 use crate::group::unsynced::Unsynced;
 use crate::input::Effect;
-use crate::peer::PeerMessage;
+use crate::messages::peer::PeerMessage;
 use quorate_consensus::raft::{self, LogWrite, WriteId};
 use quorate_types::{NodeId, Time};
 use std::time::Duration;

@@ -9,8 +9,10 @@
 use crate::forwarded::{respond, send};
 use crate::forwarder::forwarded;
 use crate::input::Effect;
+use crate::messages::redis_messages::{
+    ForwardedRequest, Origin, RedisMessage, RedisRequest, RedisResponse,
+};
 use crate::proximity::Proximity;
-use crate::redis_messages::{ForwardedRequest, Origin, RedisMessage, RedisRequest, RedisResponse};
 use quorate_membership::ClusterMetadata;
 use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug};

@@ -4,14 +4,14 @@
 //! cannot learn its leader from the log, nor the outcomes of requests to a lost leader. **Idea:**
 //! the leader notifies them, at once and then every second. They forward requests to it, as
 //! followers do. They also respond, so that the leader knows whether their clients still wait. Once
-//! all agree, the [heartbeats of their lanes](crate::heartbeats) replace these messages.
+//! all agree, the [heartbeats of their lanes](crate::lanes::heartbeats) replace these messages.
 
 use super::Group;
 use crate::forwarded::send;
 use crate::group::invalid_messages::TERM_STEP_MAX;
 use crate::input::Effect;
-use crate::lane::Claim;
-use crate::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
+use crate::messages::lane::Claim;
+use crate::messages::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::ClusterMetadata;
 use quorate_types::codec::Codec;
@@ -335,7 +335,7 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use crate::bugs;
-    use crate::redis_messages::ToMachine;
+    use crate::messages::redis_messages::ToMachine;
     use crate::{Effect, Group, Input, PeerMessage};
     use quorate_consensus::raft::{
         Body, Config, Configuration, Entry, Message, Payload, Raft, Restored, SnapshotMeta,

@@ -1,15 +1,16 @@
-//! When a group can leave its periodic messages to the [heartbeats of its lane](crate::heartbeats).
+//! When a group can leave its periodic messages to the [heartbeats of its
+//! lane](crate::lanes::heartbeats).
 //!
 //! **Invariant:** before a group takes a step that depends on when it has heard its partners, it
 //! gets those times.
 
 use super::Group;
 use crate::coverage_points;
-use crate::heartbeats::{Heard, Heartbeats};
 use crate::input::Input;
-use crate::lane::{Claim, ReadRound, Topic};
-use crate::peer::PeerMessage;
-use crate::redis_messages::ToGroup;
+use crate::lanes::heartbeats::{Heard, Heartbeats};
+use crate::messages::lane::{Claim, ReadRound, Topic};
+use crate::messages::peer::PeerMessage;
+use crate::messages::redis_messages::ToGroup;
 use quorate_consensus::raft::{Body, Entry, Message, Payload, Role};
 use quorate_types::{NodeId, Time, bug, reach};
 

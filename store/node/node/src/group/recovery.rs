@@ -3,7 +3,7 @@
 use super::Group;
 use crate::forced_recovery::{GroupReport, Order};
 use crate::input::Effect;
-use crate::redis_messages::ToMachine;
+use crate::messages::redis_messages::ToMachine;
 use crate::status::Damage;
 use quorate_consensus::raft::{self, Role};
 use quorate_types::{LogIndex, Time, bug};

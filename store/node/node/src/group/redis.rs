@@ -8,7 +8,7 @@ use crate::group::Group;
 use crate::group::forwarding::{CHECK_INTERVAL, Context, Forwarding};
 use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
-use crate::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
+use crate::messages::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
 use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
 use quorate_types::{NO_WAITER, NodeId, RequestFailure, Term, Time};
 

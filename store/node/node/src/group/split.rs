@@ -14,7 +14,7 @@ use super::Group;
 use crate::RangeEnd;
 use crate::coverage_points;
 use crate::input::Effect;
-use crate::redis_messages::ToMachine;
+use crate::messages::redis_messages::ToMachine;
 use quorate_consensus::raft::{self, Body, Message, Role, SnapshotMeta};
 use quorate_membership::{CatalogEntry, ClusterMetadata, MemberCommand};
 use quorate_types::{BUCKETS, GroupId, LogIndex, NodeId, ShardSet, Time, bug};

@@ -11,9 +11,9 @@
 
 use super::monitor::Route;
 use crate::coverage_points;
-use crate::envelope::Envelope;
-use crate::peer::PeerMessage;
-use crate::priority::Priority;
+use crate::messages::envelope::Envelope;
+use crate::messages::peer::PeerMessage;
+use crate::messages::priority::Priority;
 use quorate_types::{Bytes, NodeId, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -18,8 +18,8 @@
 mod detours;
 mod monitor;
 
-pub use crate::envelope::{Envelope, Handling};
-pub use crate::link_report::Report;
+pub use crate::messages::envelope::{Envelope, Handling};
+pub use crate::messages::link_report::Report;
 pub use crate::proximity::Distances;
 pub use detours::Detours;
 pub use monitor::{Connection, LinkMonitor, LinkStatus, Route};

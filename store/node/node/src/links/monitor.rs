@@ -8,7 +8,7 @@
 //! its links.
 
 use crate::coverage_points;
-use crate::link_report::Report;
+use crate::messages::link_report::Report;
 use crate::proximity::Distances;
 use quorate_consensus::raft::Configuration;
 use quorate_types::{NodeId, Time, bug};

@@ -4,7 +4,7 @@ use super::ticket::{Ticket, TicketOutcome};
 use crate::declaration::Keyspace;
 use crate::input::{Input, SnapshotChunk};
 use crate::machine::tables::StoredState;
-use crate::redis_messages::{RedisResponse, ToMachine};
+use crate::messages::redis_messages::{RedisResponse, ToMachine};
 use quorate_consensus::raft::Entry;
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_kv::{Outcome, Refusal, View};

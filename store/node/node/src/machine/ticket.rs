@@ -3,7 +3,7 @@
 //! **Invariant:** each ticket ends exactly once. A write is repeated only if its entry can no
 //! longer commit (ADR 7).
 
-use crate::redis_messages::RedisResponse;
+use crate::messages::redis_messages::RedisResponse;
 use quorate_redis_data::{Command, ShardResponse};
 use quorate_types::{LogIndex, RequestFailure};
 

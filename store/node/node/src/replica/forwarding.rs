@@ -22,8 +22,10 @@ use crate::coverage_points;
 use crate::forwarded::{fail, respond};
 use crate::forwarder::{self, Forwarder, REQUESTS_MAX, Route};
 use crate::input::Effect;
+use crate::messages::redis_messages::{
+    ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch,
+};
 use crate::proximity::Proximity;
-use crate::redis_messages::{ForwardedRequest, Origin, RedisRequest, RedisResponse, RequestBatch};
 use quorate_redis_data::ShardRequest;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time, bug, reach};
 use std::collections::BTreeSet;
@@ -374,8 +376,10 @@ fn forwarded(now: Time, request: &RedisRequest) -> ForwardedRequest {
 mod tests {
     use super::{Forwarding, HEDGE_DELAY, QuorumRequest, RESPONSE_TIMEOUT, RETURN_DELAY};
     use crate::input::Effect;
-    use crate::peer::PeerMessage;
-    use crate::redis_messages::{Origin, Quorum, RedisMessage, RedisRequest, RedisResponse};
+    use crate::messages::peer::PeerMessage;
+    use crate::messages::redis_messages::{
+        Origin, Quorum, RedisMessage, RedisRequest, RedisResponse,
+    };
     use quorate_redis_data::{Command, ShardRequest, ShardResponse};
     use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Time};
     use std::sync::Arc;

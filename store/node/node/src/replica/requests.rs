@@ -2,7 +2,7 @@
 
 use super::{SWEEP_INTERVAL, fail};
 use crate::input::Effect;
-use crate::redis_messages::{Quorum, RedisRequest};
+use crate::messages::redis_messages::{Quorum, RedisRequest};
 use quorate_leaderless::ReadId;
 use quorate_types::{GroupId, RequestFailure, Time};
 use std::collections::{BTreeMap, VecDeque};

@@ -7,7 +7,7 @@
 use super::{SWEEP_INTERVAL, fail};
 use crate::forwarded;
 use crate::input::Effect;
-use crate::redis_messages::{Origin, RedisResponse};
+use crate::messages::redis_messages::{Origin, RedisResponse};
 use quorate_redis_data::ShardResponse;
 use quorate_resp::Reply;
 use quorate_types::{GroupId, LogIndex, RequestFailure, Time, bug};

@@ -5,8 +5,8 @@ use crate::explain::describe_fault_in;
 use crate::protocols::Core;
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
-use crate::world::network::Degraded;
-use crate::world::noise::Topic;
+use crate::world::devices::network::Degraded;
+use crate::world::environment::noise::Topic;
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
 

@@ -2,7 +2,7 @@
 
 use super::Event;
 use crate::protocols::{Command, Core, Position};
-use crate::world::clock::HostClock;
+use crate::world::devices::clock::HostClock;
 use quorate_consensus::raft::Role;
 use quorate_types::{NodeId, Rng, Time};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

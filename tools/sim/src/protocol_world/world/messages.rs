@@ -4,7 +4,7 @@ use super::{Event, MS, World};
 use crate::protocol_world::connections::{Arrival, MessagePosition};
 use crate::protocols::{Bug, Core, Input, Summary};
 use crate::trace::{Actor, EventKind};
-use crate::world::network::Fate;
+use crate::world::devices::network::Fate;
 use quorate_types::{NodeId, Term, Time};
 
 /// How often TCP sends a packet before the connection ends.

@@ -14,10 +14,10 @@ use crate::protocols::{Bug, Command, Config, Core, Effect, Input, Protocol, Valu
 use crate::scenario::Scenario;
 use crate::trace::{Actor, Event as Happened, EventKind, Trace};
 use crate::violation::{Invariant, Violation};
-use crate::world::clock::HostClock;
-use crate::world::event::EventQueue;
-use crate::world::network::Network;
-use crate::world::noise::{Noise, Topic};
+use crate::world::devices::clock::HostClock;
+use crate::world::devices::network::Network;
+use crate::world::environment::event::EventQueue;
+use crate::world::environment::noise::{Noise, Topic};
 use faults::ActiveFaults;
 use host::Host;
 use quorate_consensus::raft::Role;

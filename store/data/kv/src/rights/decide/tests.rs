@@ -3,7 +3,7 @@
 
 use super::super::need::{Need, needs};
 use crate::auth::{Access, Auth, By, Permission, ROOT, Role, User};
-use crate::request::{
+use crate::requests::request::{
     Command, Compare, CompareResult, CompareTarget, DeleteRequest, KeyRange, Operation, PutRequest,
     RangeRequest, Refusal, TxnRequest,
 };

@@ -6,7 +6,7 @@
 
 use super::WatchHub;
 use crate::coverage_points;
-use crate::event::Event;
+use crate::requests::event::Event;
 use crate::watch::batch::{EventBatch, Filter, Selector, event_len_bytes};
 use crate::watch::message::{StreamId, WatchMessage};
 use crate::watch::slab::{GroupSlot, WatcherSlot};

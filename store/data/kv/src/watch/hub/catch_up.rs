@@ -12,8 +12,8 @@
 
 use super::WatchHub;
 use super::applied::{MESSAGE_EVENTS_LEN_BYTES, MESSAGE_REVISIONS_MAX};
-use crate::event::{Event, History, HistoryError};
-use crate::request::KeyRange;
+use crate::requests::event::{Event, History, HistoryError};
+use crate::requests::request::KeyRange;
 use crate::watch::batch::{EventBatch, Filter, Selector, event_len_bytes};
 use crate::watch::message::{StreamId, WatchMessage};
 use crate::watch::slab::{Slot, WatcherSlot};

@@ -2,8 +2,8 @@
 
 use super::WatchHub;
 use crate::coverage_points;
-use crate::event::History;
-use crate::request::KeyRange;
+use crate::requests::event::History;
+use crate::requests::request::KeyRange;
 use crate::watch::batch::Filter;
 use crate::watch::message::{
     StreamEnd, StreamId, WatchMessage, WatchRefusal, WatchRequest, WatchSpec,

@@ -2,8 +2,8 @@
 
 use super::log::Log;
 use super::script::changes;
-use crate::event::{Event, History};
-use crate::request::KeyRange;
+use crate::requests::event::{Event, History};
+use crate::requests::request::KeyRange;
 use crate::watch::{
     HubInput, HubOptions, STREAM_RESPONSES_LEN_BYTES, STREAM_WATCHERS_MAX, STREAM_WINDOW_LEN_BYTES,
     STREAMS_MAX, StreamEnd, StreamId, WatchHub, WatchMessage, WatchRefusal, WatchRequest,

@@ -1,7 +1,7 @@
 //! A history that keeps everything in memory.
 
-use crate::event::{Event, EventKind, History, HistoryError};
-use crate::request::KeyValue;
+use crate::requests::event::{Event, EventKind, History, HistoryError};
+use crate::requests::request::KeyValue;
 use quorate_table::TableError;
 use quorate_types::{Bytes, Revision};
 use std::cell::Cell;

@@ -1,7 +1,9 @@
 //! Tests the hub with the real state machine: new events and the history give the same result.
 
 use crate::kv::Kv;
-use crate::request::{Command, DeleteRequest, KeyRange, Operation, PutRequest, TxnRequest};
+use crate::requests::request::{
+    Command, DeleteRequest, KeyRange, Operation, PutRequest, TxnRequest,
+};
 use crate::watch::{
     HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec,
 };

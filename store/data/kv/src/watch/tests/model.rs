@@ -1,7 +1,7 @@
 //! A simple model of the guarantees. Each watcher checks every message against the whole log.
 
 use super::log::Log;
-use crate::event::{Event, EventKind, History};
+use crate::requests::event::{Event, EventKind, History};
 use crate::watch::{EventRef, StreamId, WatchMessage, WatchSpec};
 use quorate_types::Revision;
 use std::collections::{BTreeMap, VecDeque};

@@ -2,8 +2,8 @@
 
 use super::log::{Change, Log};
 use super::model::{Model, Seen};
-use crate::event::{Event, History, HistoryError};
-use crate::request::KeyRange;
+use crate::requests::event::{Event, History, HistoryError};
+use crate::requests::request::KeyRange;
 use crate::watch::{HubInput, HubOptions, StreamId, WatchHub, WatchRequest, WatchSpec};
 use quorate_testkit::{assert_coverage, seeds};
 use quorate_types::{Bytes, Revision, Rng, Time};

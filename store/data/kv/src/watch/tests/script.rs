@@ -14,8 +14,8 @@
 //! ```
 
 use super::log::{Change, Log};
-use crate::event::{Event, EventKind, History};
-use crate::request::KeyRange;
+use crate::requests::event::{Event, EventKind, History};
+use crate::requests::request::KeyRange;
 use crate::watch::{
     EventRef, HubInput, HubOptions, StreamId, WatchHub, WatchMessage, WatchRequest, WatchSpec,
 };

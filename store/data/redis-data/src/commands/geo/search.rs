@@ -8,7 +8,7 @@ use crate::argument::{integer, is};
 use crate::commands::sorted_set;
 use crate::context::{Edit, View};
 use crate::failure::Failure;
-use crate::request_budget::RequestBudget;
+use crate::limits::request_budget::RequestBudget;
 use crate::spec::CommandResult;
 use crate::value::SortedSet;
 use bytes::Bytes;

@@ -1,8 +1,8 @@
 //! The rules in `LB.CREATE`. They are stored as the options of this command.
 
 use super::season::Period;
+use crate::databases::slot::{PLACES, can_be_tag};
 use crate::failure::Failure;
-use crate::slot::{PLACES, can_be_tag};
 use bytes::Bytes;
 use quorate_ranking::Score;
 use quorate_resp::parse_integer;

@@ -1,6 +1,6 @@
 //! The start and end of seasons in UTC.
 
-use crate::entry::UnixMs;
+use crate::databases::entry::UnixMs;
 use crate::failure::Failure;
 use time::{Date, Month, OffsetDateTime};
 

@@ -4,8 +4,8 @@
 //! each shard. They have the names `weekly@{7}`, `weekly@{12}` and so on.
 
 use super::rules::{Rules, ScoreOrder};
+use crate::databases::slot::{has_tag, spread_names};
 use crate::failure::Failure;
-use crate::slot::{has_tag, spread_names};
 use bytes::Bytes;
 use quorate_resp::Reply;
 
@@ -55,7 +55,7 @@ pub(super) fn refusal(rules: &Rules) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::{Bytes, Rules, Spread, refusal};
-    use crate::slot;
+    use crate::databases::slot;
     use quorate_resp::Reply;
     use std::collections::BTreeSet;
 

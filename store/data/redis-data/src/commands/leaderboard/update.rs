@@ -8,13 +8,13 @@ use super::standing::{
     scores_key, times_key,
 };
 use crate::argument::is;
+use crate::collections::hash_seed::HashSeed;
 use crate::commands::sorted_set::{FULL, has_capacity};
 use crate::context::{Edit, View};
-use crate::effect::{Change, Expiry};
+use crate::databases::effect::{Change, Expiry};
+use crate::databases::slot::can_be_tag;
 use crate::failure::Failure;
-use crate::hash_seed::HashSeed;
 use crate::number::parse_score;
-use crate::slot::can_be_tag;
 use crate::spec::CommandResult;
 use crate::value::{StringEncoding, digest};
 use bytes::Bytes;

@@ -3,11 +3,11 @@
 
 use super::{copied, listed, store};
 use crate::argument::{at_least, integer, is};
+use crate::collections::hash_seed::HashSeed;
 use crate::context::{Edit, View};
 use crate::failure::Failure;
-use crate::hash_seed::HashSeed;
+use crate::limits::request_budget::RequestBudget;
 use crate::number::parse_score;
-use crate::request_budget::RequestBudget;
 use crate::spec::CommandResult;
 use crate::value::{Set, SortedSet, Value};
 use bytes::Bytes;

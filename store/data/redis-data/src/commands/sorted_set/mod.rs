@@ -13,9 +13,9 @@ pub(crate) use read::{rank, zcard, zmscore, zrandmember, zscore};
 pub(crate) use update::{has_capacity, zadd, zincrby, zrem};
 
 use crate::context::Edit;
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::RequestBudget;
+use crate::limits::request_budget::RequestBudget;
 use crate::value::SortedSet;
 use bytes::Bytes;
 use quorate_ranking::Score;

@@ -3,7 +3,7 @@
 use super::{FULL, score_reply};
 use crate::argument::is;
 use crate::context::Edit;
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
 use crate::number::parse_score;
 use crate::spec::CommandResult;

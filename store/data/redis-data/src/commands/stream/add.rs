@@ -5,7 +5,7 @@ use super::delete::{self, References};
 use super::{FIND_STEPS, shown_id};
 use crate::argument::{integer, is};
 use crate::context::{Edit, View};
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
 use crate::spec::CommandResult;
 use crate::value::{Receipt, Stream, StreamChange, StreamCounters, StreamId, Trim, TrimTo};

@@ -6,7 +6,7 @@ use super::{change_group, charge_delivery, naming, no_group, shown, shown_id};
 use crate::argument::{at_least, integer, is};
 use crate::context::Edit;
 use crate::failure::Failure;
-use crate::request_budget::RequestBudget;
+use crate::limits::request_budget::RequestBudget;
 use crate::spec::CommandResult;
 use crate::value::{
     GroupChange, GroupPosition, PendingEntry, Stream, StreamGroup, StreamId, counted_on,

@@ -5,9 +5,9 @@ use super::read_arguments::LAST;
 use super::{change_group, naming};
 use crate::argument::{integer, is, printed};
 use crate::context::Edit;
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::STEP_LEN_BYTES;
+use crate::limits::request_budget::STEP_LEN_BYTES;
 use crate::spec::CommandResult;
 use crate::value::{
     GroupChange, GroupPosition, Stream, StreamChange, StreamCounters, StreamGroup, StreamId,

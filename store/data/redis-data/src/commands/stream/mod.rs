@@ -21,9 +21,9 @@ pub(crate) use read_arguments::{LAST, ReadArguments, only_stream};
 
 use crate::argument::printed;
 use crate::context::Edit;
-use crate::effect::Change;
+use crate::databases::effect::Change;
 use crate::failure::Failure;
-use crate::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, STEP_LEN_BYTES};
+use crate::limits::request_budget::{ELEMENT_LEN_BYTES, RequestBudget, STEP_LEN_BYTES};
 use crate::spec::CommandResult;
 use crate::value::{GroupChange, PendingEntry, StreamChange, StreamEntry, StreamGroup, StreamId};
 use bytes::Bytes;

@@ -3,8 +3,8 @@
 use super::packed::{self, Packed, is_packable};
 use super::top::Top;
 use super::{Ranked, element_digest};
-use crate::hash_seed::HashSeed;
-use crate::incarnation::Incarnation;
+use crate::collections::hash_seed::HashSeed;
+use crate::collections::incarnation::Incarnation;
 use crate::value::{self, Body, Editor, Form, Large, Recorder, Value};
 use bytes::Bytes;
 use quorate_ranking::{Ranking, Score};

@@ -1,7 +1,7 @@
 //! The storage of large sorted sets, with a row for each member.
 
 use super::{Ranked, element_digest};
-use crate::incarnation::Incarnation;
+use crate::collections::incarnation::Incarnation;
 use crate::value::{Parts, PutRow};
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, decode_whole};

@@ -83,7 +83,7 @@ impl Clone for Top {
 mod tests {
     use super::super::{Ranked, SortedSet};
     use super::RankQuery;
-    use crate::incarnation::Incarnation;
+    use crate::collections::incarnation::Incarnation;
     use quorate_ranking::Score;
     use quorate_resp::Reply;
     use quorate_testkit::{assert_coverage, seeds};

@@ -12,7 +12,7 @@
 use super::StreamId;
 use super::blocks::Block;
 use super::packed_len::{self, TOGETHER_MAX_BYTES};
-use crate::read_counter::note_read;
+use crate::collections::read_counter::note_read;
 use crate::value::digest;
 use bytes::Bytes;
 use quorate_types::codec::{DecodeError, Reader, Write};

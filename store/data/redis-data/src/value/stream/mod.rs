@@ -26,7 +26,7 @@ pub use producers::Receipt;
 pub(crate) use trim::{Trim, TrimTo};
 
 use super::{allocated_bytes, digest};
-use crate::incarnation::Incarnation;
+use crate::collections::incarnation::Incarnation;
 use blocks::{Blocks, NameTable};
 use bytes::Bytes;
 use entries::{Drained, Entries, Size};

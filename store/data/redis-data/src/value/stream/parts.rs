@@ -15,7 +15,7 @@ use super::entries::Entries;
 use super::groups::{GROUP, PENDING};
 use super::producers::PRODUCER;
 use super::{Stream, StreamId, Totals, change};
-use crate::incarnation::Incarnation;
+use crate::collections::incarnation::Incarnation;
 use crate::value::{Parts, PutRow};
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, decode_whole};

@@ -8,7 +8,7 @@
 
 use super::StreamId;
 use super::blocks::{Block, Blocks, NameTable};
-use crate::read_counter::note_read;
+use crate::collections::read_counter::note_read;
 use bytes::Bytes;
 use quorate_types::codec::{Codec, DecodeError, Reader, Write};
 

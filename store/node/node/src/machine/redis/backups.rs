@@ -9,7 +9,7 @@ use crate::coverage_points;
 use crate::input::{ChunkRequest, SnapshotChunk};
 use crate::machine::snapshot::SnapshotReader;
 use crate::machine::tables::StoredState;
-use crate::redis_messages::RedisResponse;
+use crate::messages::redis_messages::RedisResponse;
 use quorate_redis_data::{BarrierRequest, ShardRequest, ShardResponse};
 use quorate_types::{NodeId, RequestFailure, Time};
 use std::collections::VecDeque;

@@ -56,7 +56,7 @@ use crate::input::Input;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::{CHECKPOINT_INTERVAL, MachineEffect, MachineInput};
 use crate::machine::tables::{StoredState, TableSpace};
-use crate::redis_messages::{RedisRequest, ToGroup, ToMachine};
+use crate::messages::redis_messages::{RedisRequest, ToGroup, ToMachine};
 use backups::Backups;
 use entry::EntryKind;
 use quorate_consensus::raft::{Configuration, Entry, Payload, SnapshotMeta};

@@ -14,7 +14,7 @@
 //! key  =  0 | (member | number | response, empty if it is too long)*
 //! ```
 
-use crate::redis_messages::{Origin, Outcomes, OutcomesOfOthers, RedisRequest};
+use crate::messages::redis_messages::{Origin, Outcomes, OutcomesOfOthers, RedisRequest};
 use quorate_redis_data::{Change, Effect, ShardResponse};
 use quorate_types::codec::{Codec, DecodeError, Reader, Write, decode_whole};
 use quorate_types::{Bytes, NodeId, Term, bug, reach};
@@ -184,7 +184,7 @@ impl KeptResponses {
 #[cfg(test)]
 mod tests {
     use super::{KEPT_MAX, KeptResponses, effect};
-    use crate::redis_messages::{Origin, Outcomes, RedisRequest};
+    use crate::messages::redis_messages::{Origin, Outcomes, RedisRequest};
     use quorate_redis_data::{Change, Command, Effect, ShardRequest, ShardResponse};
     use quorate_resp::Reply;
     use quorate_types::{Bytes, LogIndex, NodeId, Term, Time};

@@ -5,7 +5,7 @@ use super::rows::Position;
 use crate::forced_recovery::Order;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
-use crate::redis_messages::ToGroup;
+use crate::messages::redis_messages::ToGroup;
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
 use quorate_redis_data::TransactionId;
 use quorate_table::TableError;

@@ -6,7 +6,7 @@
 //! fails. After a long reply or much work, commands that may be costly are postponed: the client's
 //! node sends them again when the client has read the first reply.
 
-use crate::redis_messages::Origin;
+use crate::messages::redis_messages::Origin;
 use quorate_redis_data::{Command, Dataset, is_costly};
 use quorate_resp::Reply;
 

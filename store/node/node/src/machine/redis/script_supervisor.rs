@@ -1,7 +1,7 @@
 //! The interface that decides how long the scripts of a leader may run, and what other clients see
 //! meanwhile.
 
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{ShardRequest, ShardResponse, Supervisor};
 use quorate_resp::Reply;
 use quorate_types::Time;

@@ -14,7 +14,7 @@ use crate::coverage_points;
 use crate::input::Input;
 use crate::machine::failure::MachineFailure;
 use crate::machine::input::MachineEffect;
-use crate::redis_messages::ToGroup;
+use crate::messages::redis_messages::ToGroup;
 use quorate_redis_data::Dataset;
 use quorate_table::TableError;
 use quorate_types::{BUCKETS, GroupId, Lock, LogIndex, Term, Time, bug, layout};

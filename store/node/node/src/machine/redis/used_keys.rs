@@ -9,7 +9,7 @@
 //! **Invariant:** the number and size of the collected keys are limited. If a report is lost, the
 //! leader only knows older uses.
 
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Command, ShardRequest};
 use quorate_types::{Bytes, LogIndex, NO_WAITER, Time};
 use std::collections::BTreeSet;

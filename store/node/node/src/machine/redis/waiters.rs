@@ -3,7 +3,7 @@
 //! `quorate_redis_data::Waiting` decides which client is served first. This module keeps their
 //! requests, for when they time out, and for the next leader if this node stops leading.
 
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Dataset, Effect, Outcome, Served, ShardRequest, UnixMs, Waiting};
 use quorate_types::{NodeId, Time};
 use std::collections::{BTreeMap, BTreeSet};

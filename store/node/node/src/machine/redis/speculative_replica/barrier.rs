@@ -19,7 +19,7 @@ use super::execution::Batch;
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::EntryKind;
-use crate::redis_messages::{Origin, RedisRequest, RedisResponse};
+use crate::messages::redis_messages::{Origin, RedisRequest, RedisResponse};
 use quorate_redis_data::{BarrierRequest, ShardRequest, ShardResponse};
 use quorate_types::{LogIndex, Time, bug};
 use std::time::Duration;

@@ -10,7 +10,7 @@ use super::execution::Batch;
 use crate::coverage_points;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
-use crate::redis_messages::{Origin, Quorum, RedisRequest};
+use crate::messages::redis_messages::{Origin, Quorum, RedisRequest};
 use quorate_redis_data::{CacheShare, CacheUsage, Eviction, ShardRequest};
 use quorate_types::{NO_WAITER, Time};
 use std::time::Duration;

@@ -10,7 +10,7 @@ use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::transactions::{Action, MESSAGE_TIMEOUT};
-use crate::redis_messages::{Origin, Quorum, RedisRequest, RedisResponse};
+use crate::messages::redis_messages::{Origin, Quorum, RedisRequest, RedisResponse};
 use quorate_redis_data::{
     Decision, Group, Refusal, ShardRequest, ShardResponse, Step, TransactionId, Vote,
 };

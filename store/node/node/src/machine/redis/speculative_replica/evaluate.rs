@@ -5,12 +5,12 @@ use super::execution::Batch;
 use super::held_responses::{Condition, HeldResponse};
 use super::tickets::Wait;
 use crate::coverage_points;
+use crate::lanes::pace::Pace;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
-use crate::pace::Pace;
-use crate::redis_messages::{RedisRequest, RedisResponse, ToGroup};
+use crate::messages::redis_messages::{RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
@@ -534,7 +534,7 @@ mod tests {
     use crate::input::Input;
     use crate::machine::redis::speculative_replica::CacheLimit;
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
-    use crate::redis_messages::{Origin, ToMachine};
+    use crate::messages::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
     use quorate_redis_data::{
         CacheShare, Command, Eviction, EvictionPolicy, MemoryMeter, ProcessMemory, STEPS_MAX,

@@ -4,7 +4,7 @@ use crate::coverage_points;
 use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::reply_limit::ReplyLimit;
 use crate::machine::redis::waiters::Waiters;
-use crate::redis_messages::RedisRequest;
+use crate::messages::redis_messages::RedisRequest;
 use quorate_redis_data::{
     Command, Dataset, Effect, EncodedEffects, Evaluated, Group, Outcome, Refusal, ResourceLimit,
     Savepoint, ShardRequest, ShardResponse, TOGETHER, Transaction, TransactionId, UnixMs, Watched,
@@ -282,7 +282,7 @@ impl Execution<'_> {
 mod tests {
     use super::{Batch, Execution, Waiters};
     use crate::bugs;
-    use crate::redis_messages::{Origin, RedisRequest};
+    use crate::messages::redis_messages::{Origin, RedisRequest};
     use quorate_redis_data::{
         Command, Dataset, Refusal, ShardRequest, ShardResponse, UnixMs, Watched,
     };

@@ -1,7 +1,7 @@
 //! How long requests were executed. With it, the node of a client tells a slow request from those
 //! that wait behind it.
 
-use crate::redis_messages::Origin;
+use crate::messages::redis_messages::Origin;
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -9,7 +9,7 @@ use crate::coverage_points;
 use crate::declaration::{Admission, Keyspace};
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::EntryKind;
-use crate::redis_messages::RedisRequest;
+use crate::messages::redis_messages::RedisRequest;
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
 use quorate_redis_data::{Refusal, ShardRequest};
 use quorate_types::{RequestFailure, Time, bug};

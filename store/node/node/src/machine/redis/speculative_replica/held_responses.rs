@@ -2,7 +2,7 @@
 //!
 //! **Invariant:** they leave in the order in which their requests were executed.
 
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::pubsub::Message;
 use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_types::{Term, bug};
@@ -169,7 +169,7 @@ impl HeldResponses {
 #[cfg(test)]
 mod tests {
     use super::{Condition, HeldResponses};
-    use crate::redis_messages::{Origin, RedisRequest};
+    use crate::messages::redis_messages::{Origin, RedisRequest};
     use quorate_redis_data::{ShardRequest, ShardResponse};
     use quorate_types::{LogIndex, Time};
 

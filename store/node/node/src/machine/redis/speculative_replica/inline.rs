@@ -23,7 +23,7 @@ use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::ticket::Executed;
-use crate::redis_messages::{RedisRequest, RedisResponse};
+use crate::messages::redis_messages::{RedisRequest, RedisResponse};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_redis_data::{Group, Lookups, Refusal, ShardRequest, ShardResponse, TOGETHER};
 use quorate_types::{Term, Time};

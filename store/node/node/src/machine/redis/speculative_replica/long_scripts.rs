@@ -12,7 +12,7 @@ use super::execution::Batch;
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::script_supervisor::ScriptSupervisor;
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{Dataset, Savepoint};
 use quorate_types::{NO_WAITER, Time};
 use std::sync::Arc;

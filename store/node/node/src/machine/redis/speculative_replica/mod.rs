@@ -65,7 +65,7 @@ use super::waiters::Waiters;
 use crate::coverage_points;
 use crate::declaration::Durability;
 use crate::machine::input::MachineEffect;
-use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
+use crate::messages::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
 use cache_limit::CacheLimit;
 use evaluate::Timers;
 use fresh_reads::FreshReads;

@@ -14,7 +14,7 @@ use crate::declaration::Keyspace;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::EntryKind;
 use crate::machine::redis::rows::{Position, Rows};
-use crate::redis_messages::{RedisRequest, RedisResponse};
+use crate::messages::redis_messages::{RedisRequest, RedisResponse};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
 use quorate_redis_data::pubsub::Notifications;
 use quorate_redis_data::{Dataset, Eviction, Refusal, ShardRequest, slots_of};

@@ -1,7 +1,7 @@
 //! Requests that wait for their execution.
 
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use crate::overload::Overload;
-use crate::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::ShardRequest;
 use quorate_types::Time;
 use std::collections::VecDeque;
@@ -179,7 +179,7 @@ impl RequestQueue {
 #[cfg(test)]
 mod tests {
     use super::{REQUESTS_MAX, RequestQueue};
-    use crate::redis_messages::{Origin, RedisRequest};
+    use crate::messages::redis_messages::{Origin, RedisRequest};
     use quorate_redis_data::{Command, ShardRequest};
     use quorate_types::{Bytes, LogIndex, Time};
 

@@ -4,7 +4,7 @@
 use super::SpeculativeReplica;
 use crate::input::Input;
 use crate::machine::input::MachineEffect;
-use crate::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup};
+use crate::messages::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup};
 use quorate_redis_data::{ShardRequest, ShardResponse};
 use quorate_types::RequestFailure;
 

@@ -3,7 +3,7 @@
 
 use super::held_responses::{COUNT_MAX, STEPS_MAX};
 use crate::machine::ticket::{Ticket, TicketOutcome};
-use crate::redis_messages::RedisRequest;
+use crate::messages::redis_messages::RedisRequest;
 use quorate_redis_data::ShardResponse;
 use quorate_types::{LogIndex, Time, bug};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 
 use super::SpeculativeReplica;
 use crate::machine::redis::entry::RedisEntry;
-use crate::redis_messages::RedisRequest;
+use crate::messages::redis_messages::RedisRequest;
 use quorate_redis_data::pubsub::{ChangeReporter, Position, SubscriberInterest};
 use quorate_types::{Bytes, GroupId, LogIndex, Term};
 use std::sync::Arc;
@@ -57,7 +57,7 @@ impl SpeculativeReplica {
 #[cfg(test)]
 mod tests {
     use super::{ChangeReporter, Position, RedisRequest, SpeculativeReplica, SubscriberInterest};
-    use crate::redis_messages::{Origin, ToMachine};
+    use crate::messages::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::ShardRequest;
     use quorate_redis_data::pubsub::{Broker, Message, Notifications, TrackedKeys};
     use quorate_table::MemoryTables;

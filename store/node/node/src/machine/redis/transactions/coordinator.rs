@@ -2,7 +2,7 @@
 
 use crate::coverage_points;
 use crate::machine::redis::reply_limit::ReplyLimit;
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
     CrossShardTransaction, Dataset, Decision, Refusal, ShardRequest, ShardResponse, Step,
     TransactionId, Vote,

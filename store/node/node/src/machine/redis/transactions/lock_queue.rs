@@ -1,6 +1,6 @@
 //! Requests that wait for a lock, and the keys that they need.
 
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_types::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 

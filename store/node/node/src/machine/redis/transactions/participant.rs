@@ -7,7 +7,7 @@
 
 use super::lock_queue::LockQueue;
 use super::router_locks::RouterLocks;
-use crate::redis_messages::{Origin, RedisRequest};
+use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{
     Command, Dataset, Effect, Group, LockId, ShardRequest, Step, TransactionId, UnixMs, Watched,
 };

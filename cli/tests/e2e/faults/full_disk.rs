@@ -1,0 +1,145 @@
+//! A disk that is almost full, and one that is full under the log or under the tables.
+
+use crate::harness::cluster::{Cluster, launcher, redis_as_root};
+use crate::harness::history::{History, RECORDED};
+use crate::harness::process::{TIMEOUT, without_login};
+use quorate_client::pb::RangeRequest;
+use quorate_client::{Client, Keys};
+use quorate_processes::SmallDisk;
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// The size of the disk. A removable file takes some of it.
+const DISK_LEN_MIB: usize = 160;
+const BALLAST_LEN_MIB: usize = 128;
+const VALUE_LEN_BYTES: usize = 200_000;
+/// Together larger than one delete may be while the disk is low.
+const LARGE_KEYS: usize = 25;
+/// More writes than fit on the disk, even where each is stored several times.
+const MAX_WRITES: usize = 2 * (DISK_LEN_MIB << 20) / VALUE_LEN_BYTES;
+/// Short, because the last writes may get no response.
+const FILL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Starts a node with only one subdirectory of its data on a small disk. It takes writes until that
+/// is full. Returns `None` if the test is skipped.
+fn start_with_small(subdir: &str) -> Option<Cluster> {
+    if !SmallDisk::is_possible_or_skip() {
+        return None;
+    }
+    // A node whose log has failed cannot confirm a password.
+    let mut cluster = Cluster::prepare(
+        &launcher().without_logins().nodes(1).small_disks((DISK_LEN_MIB as u64) << 20),
+    );
+    let node = &mut cluster[0];
+    node.disk().occupy((BALLAST_LEN_MIB as u64) << 20);
+    node.data = node.disk().path().with_file_name("large-disk");
+    // The first run creates the subdirectory.
+    node.flag("--disk-reserve-bytes", "0").start();
+    assert!(node.terminate().success());
+    let original = node.data.join(subdir);
+    let moved = node.disk().path().join(subdir);
+    assert!(Command::new("cp").arg("-a").arg(&original).arg(&moved).status().unwrap().success());
+    fs::remove_dir_all(&original).unwrap();
+    std::os::unix::fs::symlink(&moved, &original).unwrap();
+    node.start();
+    Some(cluster)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_adds_no_data_is_done_on_a_disk_that_is_almost_full() {
+    let Some(mut cluster) = start_with_small("log") else { return };
+    let writer = cluster.client(&[0], TIMEOUT);
+    writer.put("key", "value").await.unwrap();
+    for number in 0..LARGE_KEYS {
+        writer.put(format!("large/{number}"), "x".repeat(VALUE_LEN_BYTES)).await.unwrap();
+    }
+    drop(writer);
+    assert!(cluster[0].terminate().success());
+
+    cluster[0].flags = vec![format!("--disk-reserve-bytes={}", DISK_LEN_MIB << 19)];
+    cluster[0].start();
+    let client = cluster.client(&[0], TIMEOUT);
+    let refused = client.put("other", "value").await.unwrap_err().to_string();
+    assert!(refused.contains("database space exceeded"), "{refused}");
+    assert_eq!(client.delete("key").await.unwrap().deleted, 1);
+    let refused = client.delete(Keys::prefix("large/")).await.unwrap_err().to_string();
+    assert!(refused.contains("delete at most"), "{refused}");
+    assert_eq!(client.delete("large/0").await.unwrap().deleted, 1);
+    let mut redis = redis_as_root(cluster[0].addresses.redis_socket());
+    let mut send_request = |line: &str| {
+        redis.send_request(&line.split(' ').map(|word| word.to_owned().into()).collect::<Vec<_>>())
+    };
+    assert!(send_request("SET key value").is_error() && !send_request("DEL key").is_error());
+
+    cluster[0].disk().make_space();
+    let end = Instant::now() + TIMEOUT;
+    while client.put("other", "value").await.is_err() {
+        assert!(Instant::now() < end, "there is free space again");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(!send_request("SET key value").is_error());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_full_disk_under_the_log_stops_writes_and_loses_nothing() {
+    let Some(mut cluster) = start_with_small("log") else { return };
+    let history = History::new();
+    let error = write_until_it_fails(&cluster.client(&[0], FILL_TIMEOUT), &history).await;
+    assert!(error.contains("disk failed or is full"), "{error}");
+    // Reads that need no quorum still work, and the problem is reported to the operator.
+    let request = RangeRequest {
+        key: format!("{RECORDED}000000").into(),
+        serializable: true,
+        ..Default::default()
+    };
+    assert_eq!(cluster.client(&[0], TIMEOUT).range(request).await.unwrap().count, 1);
+    let status =
+        without_login().args(["status", "--endpoints", cluster.endpoint(0)]).output().unwrap();
+    assert_eq!(status.status.code(), Some(1), "{status:?}");
+    let failure = String::from_utf8(status.stdout).unwrap();
+    assert!(failure.contains("has stopped serving requests"), "{failure}");
+    assert!(failure.contains("no space is left on the disk"), "{failure}");
+    cluster[0].kill();
+    check_after_freeing_space(&mut cluster, &history).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow"]
+async fn a_full_disk_under_the_tables_ends_the_node_and_loses_nothing() {
+    let Some(mut cluster) = start_with_small("tables") else { return };
+    let history = History::new();
+    write_until_it_fails(&cluster.client(&[0], FILL_TIMEOUT), &history).await;
+    assert_eq!(cluster[0].wait().code(), Some(1));
+    let said = cluster[0].log();
+    let last = said.lines().last().unwrap();
+    assert_eq!(last, "quorate: n1: keyspace default had to stop on this node: the disk is full");
+    check_after_freeing_space(&mut cluster, &history).await;
+}
+
+/// Checks that all acknowledged writes are there, and that the node accepts writes again.
+async fn check_after_freeing_space(cluster: &mut Cluster, history: &History) {
+    cluster[0].disk().make_space();
+    cluster[0].start();
+    history.read_all(&cluster.client(&[0], TIMEOUT), "final reads").await;
+    history.judge();
+    cluster.client(&[0], TIMEOUT).put("after", "x").await.unwrap();
+}
+
+/// Writes until two writes in a row fail, and returns the second error: the first write was in
+/// flight when the disk filled up.
+async fn write_until_it_fails(client: &Client, history: &History) -> String {
+    let mut caller = history.caller("writer", client.clone());
+    let mut has_failed = false;
+    for number in 0..MAX_WRITES {
+        let key = format!("{RECORDED}{number:06}");
+        let mut value = format!("{number:06}").repeat(VALUE_LEN_BYTES / 6 + 1);
+        value.truncate(VALUE_LEN_BYTES);
+        match caller.put(&key, &value).await {
+            Err(error) if has_failed => return error.to_string(),
+            response => has_failed = response.is_err(),
+        }
+    }
+    panic!("{MAX_WRITES} values of {VALUE_LEN_BYTES} bytes fit on {DISK_LEN_MIB} MiB");
+}

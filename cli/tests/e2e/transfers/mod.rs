@@ -1,0 +1,8 @@
+//! Data enters and leaves a cluster: backups, undos, imports and other jobs.
+
+pub(crate) mod backups;
+pub(crate) mod imports;
+pub(crate) mod jobs;
+pub(crate) mod loads;
+pub(crate) mod redis_files;
+pub(crate) mod releases;

@@ -1,0 +1,158 @@
+//! The gate of gRPC calls. `gate` describes those of all protocols.
+//!
+//! Only `authorize` creates an `Rpc`, and it looks the method up in one table (`access::rights`).
+//! Methods that are not in the table need the root role. Permissions for keys are decided by
+//! `kv::rights` in two places that no handler can bypass: on the view that a read uses, and when a
+//! write is applied.
+//!
+//! Without a majority, a password or the token of a new login shows the status of the cluster. For
+//! any other call, a majority must confirm its user first.
+//!
+//! A call uses the keyspace in its metadata, or else the home of its user, or else the default
+//! keyspace.
+//!
+//! **Source.** etcd's `AuthInfoFromCtx`. The table covers the unguarded methods in etcd's advisory
+//! CVE-2026-33413.
+
+use crate::access::{Principal, Proof, Right, rights, scope};
+use crate::error;
+use crate::observe::blame::declare;
+use crate::observe::counters::Method;
+use crate::requests::call::{KEYSPACE, Rpc};
+use crate::requests::credentials;
+use crate::requests::exchange::Exchange;
+use crate::server::Server;
+use http::HeaderMap;
+use http::request::Parts;
+use quorate_kv::{User, View};
+use quorate_node::RefusalCause;
+use quorate_node::declaration::DEFAULT_KEYSPACE;
+use std::sync::Arc;
+use tonic::Status;
+
+/// Reads a call's metadata, and authenticates and admits its client. `exchange` gets the client
+/// even if it is refused.
+///
+/// # Errors
+/// The status for the client, for example if it may not call `method`.
+pub(crate) async fn authorize(
+    server: Arc<Server>,
+    method: Method,
+    request: &Parts,
+    exchange: &mut Exchange,
+) -> Result<Rpc, Status> {
+    // A thread that only serves reads may never be about to sleep.
+    quorate_driver::help_if_overdue(std::time::Instant::now());
+    let mut call = Rpc::read(server, method, &request.headers, exchange.principal.clone())?;
+    let mut users = call.served.keyspace.local_view();
+    if rights::of(method) != Right::Open {
+        exchange.principal = authenticate(&call, method, request, &mut users).await?;
+        call.principal = exchange.principal.clone();
+        let admitted = admit(&mut call, method, &request.headers, &users).await;
+        if call.principal.name().is_some() || !users.auth().is_enabled() {
+            exchange.keyspace = Some(call.keyspace().clone());
+            exchange.first_key = Some(call.first_key.clone());
+        }
+        admitted?;
+    }
+    call.read_level(&request.headers)?;
+    call.await_leader().await?;
+    call.check_quotas().await?;
+    Ok(call)
+}
+
+/// Replaces `users` with the newest ones if the token needs that.
+async fn authenticate(
+    call: &Rpc,
+    method: Method,
+    request: &Parts,
+    users: &mut Arc<View>,
+) -> Result<Principal, Status> {
+    // The member that issued the token may know newer users and roles than this one.
+    let hint = credentials::token(&request.headers)
+        .and_then(|token| call.server.tokens.revision_hint(token));
+    let known = users.auth().revision() + u64::from(users.auth().is_enabled());
+    if hint.is_some_and(|hint| hint >= known) {
+        *users = Box::pin(call.newest_view()).await?;
+    }
+    let principal = credentials::authenticate(
+        &call.server,
+        users.auth(),
+        &request.headers,
+        &request.extensions,
+    )
+    .await?;
+    let may_be_outdated = match principal.proof {
+        Proof::Unconfirmed(_) => true,
+        // Rate limits stay available in a partition.
+        Proof::Password(_) => !call.served.has_leader() && method != Method::ShouldRateLimit,
+        _ => false,
+    };
+    if may_be_outdated && !matches!(method, Method::Status | Method::MemberList) {
+        *users = Box::pin(call.newest_view()).await?;
+    }
+    Ok(principal.confirmed())
+}
+
+/// Selects the keyspace of the call, if the client has the right for the method there.
+async fn admit(
+    call: &mut Rpc,
+    method: Method,
+    headers: &HeaderMap,
+    users: &View,
+) -> Result<(), Status> {
+    let user = call.principal.user(users.auth());
+    call.is_tenant = user.is_some_and(User::is_tenant);
+    let named = headers.get(KEYSPACE).map(|name| String::from_utf8_lossy(name.as_bytes()));
+    if method == Method::Watch
+        && named.is_none()
+        && matches!(call.principal.proof, Proof::InvalidToken)
+    {
+        // As in etcd, each watcher of this stream is refused. Clients then log in again.
+        return Ok(());
+    }
+    let name = match (&named, user) {
+        _ if method.is_about_cluster() => DEFAULT_KEYSPACE,
+        (Some(name), _) => name,
+        (None, Some(user)) if !user.homes.is_empty() => home(call, user).await?,
+        (None, _) => DEFAULT_KEYSPACE,
+    };
+    // This comes first, so that the response is the same whether or not the keyspace exists.
+    call.principal.permit(
+        users.auth(),
+        users,
+        scope(&call.server.handle, name),
+        rights::of(method).needs(),
+    )?;
+    if name != DEFAULT_KEYSPACE {
+        if call.server.handle.keyspace(name).is_none() {
+            sync_catalog(call).await?;
+        }
+        call.enter(name).map_err(|status| declare(RefusalCause::NoKeyspace, status))?;
+    }
+    Ok(())
+}
+
+/// A keyspace may be newer than the catalog of this node.
+async fn sync_catalog(call: &Rpc) -> Result<(), Status> {
+    Box::pin(call.server.handle.sync_catalog())
+        .await
+        .map(drop)
+        .map_err(|failure| error::failure(failure, false))
+}
+
+/// The home keyspace of a user that has etcd keys.
+async fn home<'a>(call: &Rpc, user: &'a User) -> Result<&'a str, Status> {
+    let find = || {
+        let keyspaces = call.server.keyspaces();
+        user.homes.iter().find(|name| keyspaces.contains_key(*name)).map(String::as_str)
+    };
+    if find().is_none() && user.homes.iter().any(|name| call.server.handle.keyspace(name).is_none())
+    {
+        sync_catalog(call).await?;
+    }
+    find().ok_or_else(|| {
+        let text = "this user has no home keyspace with etcd keys, or it was deleted: `quorate user show` shows the homes";
+        declare(RefusalCause::NoKeyspace, Status::failed_precondition(text))
+    })
+}

@@ -1,0 +1,18 @@
+//! The stored data: the layout of the rows, and the indexes over them.
+
+pub(crate) mod alarm_rows;
+pub(crate) mod auth_rows;
+pub(crate) mod count;
+pub(crate) mod count_cache;
+pub(crate) mod count_tree;
+pub(crate) mod key_range;
+pub(crate) mod lease;
+pub(crate) mod members;
+pub(crate) mod meta;
+pub(crate) mod old_revisions;
+pub(crate) mod revision_times;
+pub(crate) mod row;
+pub(crate) mod session_rows;
+pub(crate) mod staged_rows;
+pub(crate) mod state;
+pub(crate) mod store;

@@ -1,0 +1,76 @@
+//! The [`Monitor`] of this node, for all threads. The first executor runs it.
+
+use crate::observe::meters::Traffic;
+use quorate_control::monitor::{Monitor, Options, Protocols};
+use quorate_membership::failure_detector::PhiThreshold;
+use quorate_node::links::Connection;
+use quorate_types::{Lock, NodeId, Time};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// The longest pause between two attempts to connect.
+const CONNECT_TIME: Duration = Duration::from_secs(1);
+
+pub struct PeerMonitor {
+    monitor: Mutex<Monitor>,
+    /// A copy of what the monitor knows, because each write reads it.
+    is_disk_low: AtomicBool,
+    /// For each executor, the peers to which one of its connections is closed.
+    closed: Mutex<BTreeMap<usize, BTreeSet<NodeId>>>,
+}
+
+impl PeerMonitor {
+    /// `seed` must differ after each start.
+    pub fn new(
+        me: NodeId,
+        now: Time,
+        seed: u64,
+        phi_threshold: Option<PhiThreshold>,
+    ) -> PeerMonitor {
+        let options =
+            Options { seed, phi_threshold, protocols: Protocols::ALL, connect_time: CONNECT_TIME };
+        let monitor = Monitor::new(me, now, options);
+        PeerMonitor {
+            monitor: Mutex::new(monitor),
+            is_disk_low: AtomicBool::new(false),
+            closed: Mutex::default(),
+        }
+    }
+
+    /// Locks the monitor. `access` must take no other lock.
+    pub fn with<T>(&self, access: impl FnOnce(&mut Monitor) -> T) -> T {
+        let mut monitor = self.monitor.hold();
+        let result = access(&mut monitor);
+        self.is_disk_low.store(monitor.disks().is_low(), Ordering::Relaxed);
+        result
+    }
+
+    /// Whether less than the reserve is free, here or on another member.
+    pub fn is_disk_low(&self) -> bool {
+        self.is_disk_low.load(Ordering::Relaxed)
+    }
+
+    /// Sets the peers to which a connection of this executor is closed.
+    pub fn set_closed(&self, executor: usize, peers: BTreeSet<NodeId>) {
+        self.closed.hold().insert(executor, peers);
+    }
+
+    /// The connections of all executors to these peers.
+    pub fn connections(
+        &self,
+        peers: impl Iterator<Item = NodeId>,
+        traffic: &Traffic,
+    ) -> BTreeMap<NodeId, Connection> {
+        let closed: BTreeSet<NodeId> = self.closed.hold().values().flatten().copied().collect();
+        let connection = |id| {
+            let round_trip = match traffic.with(id).round_trip_us.load(Ordering::Relaxed) {
+                0 => Duration::MAX,
+                us => Duration::from_micros(us),
+            };
+            (id, Connection { is_open: !closed.contains(&id), round_trip })
+        };
+        peers.map(connection).collect()
+    }
+}

@@ -1,0 +1,471 @@
+//! The interface to the data of a keyspace, for front ends and embedding programs. It works from
+//! any thread.
+
+use crate::requests::watch_stream::WatchStream;
+use crate::runtime::handle::{Handle, HandleInner};
+use crate::runtime::inbox::Event;
+use crate::runtime::registry::Hosted;
+use crate::runtime::shard_handle::ShardHandle;
+use crate::runtime::waiters::Completion;
+use quorate_kv::{Envelope, Quota, Refusal, View};
+use quorate_node::declaration::{Data, Durability, Level};
+use quorate_node::{Input, ReadRequest, ShardStatus, WriteRequest, WriteResult};
+use quorate_redis_data::slots_of;
+use quorate_trace::Span;
+use quorate_types::{GroupId, LogIndex, NodeId, ProposalId, RequestFailure, Time, TraceContext};
+use std::borrow::Cow;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// A request fails here this long after its deadline, if the node has not completed it.
+const GRACE: Duration = Duration::from_millis(500);
+/// The pause before a write that a job holds is proposed again.
+const HELD_PAUSE: Duration = Duration::from_millis(100);
+
+/// A keyspace on a running node. Functions that concern a single shard, such as the status, use the
+/// first one or the one that [`Keyspace::route`] or [`Keyspace::shards`] has selected.
+///
+/// It follows changes of its declaration. After a deletion, an undo or a conversion, it is
+/// [retired](Keyspace::is_retired).
+#[derive(Clone)]
+pub struct Keyspace {
+    pub(crate) node: Arc<HandleInner>,
+    pub(crate) hosted: Arc<Hosted>,
+    pub(crate) number: usize,
+    /// Whether requests reach it although it serves no clients.
+    pub(crate) is_for_job: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RequestOptions {
+    /// Time limit from now on; `None` uses the default of the node.
+    pub timeout: Option<Duration>,
+    /// Fails immediately if there is no known leader.
+    pub require_leader: bool,
+    /// The span of the caller, if its trace is recorded.
+    pub trace: Option<TraceContext>,
+}
+
+/// How fresh a read must be.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Freshness {
+    /// Includes all writes that were acknowledged before the read.
+    Linearizable,
+    /// May be older than that by at most this time.
+    Within(Duration),
+    /// Includes this log index, which the session of the client has seen.
+    Session(LogIndex),
+    /// Any state of this node.
+    Local,
+}
+
+impl Keyspace {
+    pub(crate) fn new(node: &Arc<HandleInner>, hosted: &Arc<Hosted>) -> Keyspace {
+        Keyspace { node: node.clone(), hosted: hosted.clone(), number: 0, is_for_job: false }
+    }
+
+    /// The id in the catalog. No other keyspace ever has it.
+    #[must_use]
+    pub fn id(&self) -> GroupId {
+        self.hosted.shards[0].group.id
+    }
+
+    /// Whether it fails all requests with [`RequestFailure::NoKeyspace`]. Its name may belong to
+    /// another keyspace now.
+    #[must_use]
+    pub fn is_retired(&self) -> bool {
+        self.hosted.is_retired()
+    }
+
+    /// Returns when it [is retired](Keyspace::is_retired).
+    pub async fn retired(&self) {
+        let _ = self.node.generations.subscribe().wait_for(|_| self.is_retired()).await;
+    }
+
+    /// The keyspace that serves its clients now, if a conversion has replaced it.
+    #[must_use]
+    pub fn successor(&self) -> Option<Keyspace> {
+        let named = Handle { inner: self.node.clone() }.keyspace(self.name())?;
+        (named.id() != self.id() && named.lineage() == self.lineage()).then_some(named)
+    }
+
+    /// Identifies it for subscribers. Unlike the id, it stays the same in a conversion.
+    #[must_use]
+    pub fn lineage(&self) -> GroupId {
+        self.shard().group.declaration.load().lineage()
+    }
+
+    /// Whether its shards refuse all requests because of a job. All writes before that are in the
+    /// result of the job.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.shard().group.declaration.load().gate.stage.is_closed()
+    }
+
+    /// The maximum size of the data, in a keyspace with etcd keys.
+    #[must_use]
+    pub fn quota(&self) -> Quota {
+        let declared = self.shard().group.declaration.load().quota_bytes;
+        declared.map_or(self.node.config.maintenance.quota, |size| Quota { len_bytes: size.0 })
+    }
+
+    pub(crate) fn shard(&self) -> &Arc<ShardHandle> {
+        &self.hosted.shards[self.number]
+    }
+
+    /// Selects one shard after the other, of those that this node knows to exist.
+    pub fn shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
+        self.hosted
+            .routing
+            .shards()
+            .numbers
+            .iter()
+            .map(|number| Keyspace { number, ..self.clone() })
+    }
+
+    /// The same, including a shard whose split may not have happened yet.
+    pub fn opened_shards(&self) -> impl Iterator<Item = Keyspace> + '_ {
+        self.declaration().shard_set().iter().map(|number| Keyspace { number, ..self.clone() })
+    }
+
+    /// The number of the selected shard, which is its first bucket.
+    #[must_use]
+    pub fn number(&self) -> usize {
+        self.number
+    }
+
+    /// The hash slots of the selected shard.
+    #[must_use]
+    pub fn slots(&self) -> RangeInclusive<u16> {
+        slots_of(self.hosted.routing.shards().numbers.buckets(self.number))
+    }
+
+    /// Selects the shard that contains `key`.
+    #[must_use]
+    pub fn route(&self, key: &[u8]) -> Cow<'_, Keyspace> {
+        let number = self.hosted.routing.shards().of(key);
+        if number == self.number {
+            Cow::Borrowed(self)
+        } else {
+            Cow::Owned(Keyspace { number, ..self.clone() })
+        }
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.hosted.name
+    }
+
+    /// The declaration that is in force on this node now.
+    #[must_use]
+    pub fn declaration(&self) -> Arc<quorate_node::declaration::Keyspace> {
+        self.shard().group.declaration.load_full()
+    }
+
+    /// Whether the keyspace declares shards.
+    #[must_use]
+    pub fn is_sharded(&self) -> bool {
+        self.shard().group.declaration.load().is_sharded()
+    }
+
+    /// Whether a leader orders the writes. This never changes.
+    #[must_use]
+    pub fn has_leader(&self) -> bool {
+        self.shard().group.has_leader
+    }
+
+    /// The declared consistency level.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.shard().group.declaration.load().level
+    }
+
+    /// The maximum staleness of reads, if one is declared.
+    #[must_use]
+    pub fn max_staleness(&self) -> Option<Duration> {
+        self.shard().group.declaration.load().max_staleness()
+    }
+
+    /// Which failures an acknowledged write survives, on a node with a disk.
+    #[must_use]
+    pub fn durability(&self) -> Durability {
+        self.shard().group.declaration.load().durability
+    }
+
+    /// The kind of data, which determines the supported requests.
+    #[must_use]
+    pub fn data(&self) -> Data {
+        self.shard().group.data
+    }
+
+    /// Role, leader and indexes, with their changes.
+    #[must_use]
+    pub fn status(&self) -> watch::Receiver<ShardStatus> {
+        self.shard().group.status.subscribe()
+    }
+
+    /// The users and roles on this node, with their changes. Only the default keyspace has any.
+    #[must_use]
+    pub fn users(&self) -> watch::Receiver<quorate_kv::Auth> {
+        self.shard().group.auth.subscribe()
+    }
+
+    /// The newest view on this node. It can be old.
+    #[must_use]
+    pub fn local_view(&self) -> Arc<View> {
+        self.shard().group.view()
+    }
+
+    /// The log time as estimated by this node, in nanoseconds. Lease expiries use it.
+    #[must_use]
+    pub fn log_time_ns(&self) -> u64 {
+        self.node.clock.now().0.saturating_add_signed(self.shard().group.clock_offset_ns())
+    }
+
+    /// The log index at which the data on this node differs from the leader's, if a difference was
+    /// found.
+    #[must_use]
+    pub fn diverged(&self) -> Option<LogIndex> {
+        self.shard().group.diverged()
+    }
+
+    /// Whether this node has found damage in the tables of the keyspace, and still uses them.
+    #[must_use]
+    pub fn has_damaged_file(&self) -> bool {
+        self.node.shared.integrity.damaged_tables().contains_key(&self.id())
+    }
+
+    /// The number of watchers on this node that have not received all past events.
+    #[must_use]
+    pub fn slow_watchers(&self) -> u64 {
+        self.shard().group.slow_watchers()
+    }
+
+    pub(crate) fn deadline(&self, options: RequestOptions) -> Time {
+        let timeout = options.timeout.unwrap_or_else(|| self.node.config.timing.request_timeout());
+        self.node.clock.now() + timeout.min(self.node.config.timing.request_timeout())
+    }
+
+    pub(crate) fn check_serving(&self) -> Result<(), RequestFailure> {
+        self.check_serving_in(self.shard())
+    }
+
+    pub(crate) fn check_serving_in(&self, shard: &ShardHandle) -> Result<(), RequestFailure> {
+        if shard.group.diverged().is_some() {
+            Err(RequestFailure::Corrupt)
+        } else if self.is_retired() && !self.is_for_job {
+            Err(if self.is_fenced() { RequestFailure::Fenced } else { RequestFailure::NoKeyspace })
+        } else if self.node.shared.is_leaving() {
+            Err(RequestFailure::NoLeader)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Executes a command once, and waits for the outcome. The command must have passed
+    /// [`quorate_kv::validate`]. The node sets the id and the trace of the envelope.
+    ///
+    /// # Errors
+    /// [`RequestFailure`], which says whether the command may have been executed.
+    pub async fn execute(
+        &self,
+        envelope: impl Into<Envelope>,
+        options: RequestOptions,
+    ) -> Result<WriteResult, RequestFailure> {
+        let traced = self.begin_step(options);
+        let trace = traced.map(|(context, _)| context);
+        let response = self.execute_traced(Envelope { trace, ..envelope.into() }, options).await;
+        self.end_step(options, "write", traced, response.as_ref().err().copied());
+        response
+    }
+
+    pub(crate) async fn execute_traced(
+        &self,
+        mut envelope: Envelope,
+        options: RequestOptions,
+    ) -> Result<WriteResult, RequestFailure> {
+        let deadline = self.deadline(options);
+        if self.local_view().awaits_revision_floor() {
+            envelope.unix_ms = Some(self.node.clock.unix().0);
+        }
+        // Only during a job can a write be held, so only then is it copied.
+        while self.shard().group.declaration.load().gate.stage.destination().is_some() {
+            let response = self.propose_once(envelope.clone(), options, deadline).await?;
+            if response.outcome != Err(Refusal::Held)
+                || self.node.clock.until(deadline) < 4 * HELD_PAUSE
+            {
+                return Ok(response);
+            }
+            tokio::time::sleep(HELD_PAUSE).await;
+        }
+        self.propose_once(envelope, options, deadline).await
+    }
+
+    async fn propose_once(
+        &self,
+        mut envelope: Envelope,
+        options: RequestOptions,
+        deadline: Time,
+    ) -> Result<WriteResult, RequestFailure> {
+        self.check_serving()?;
+        self.shard().group.declaration.load().admit(&mut envelope)?;
+        let (waiting, completion) = self.node.shared.waiters.register();
+        envelope.id = ProposalId { origin: self.node.me, sequence: waiting.sequence };
+        let write = WriteRequest { envelope, deadline, require_leader: options.require_leader };
+        self.send(Event::Write(self.shard().group.id, write, self.node.clock.now()))?;
+        match self.wait(completion, deadline).await? {
+            // The response of a replica with different data may be wrong, although the write itself
+            // is in the log.
+            Completion::Write(_) if self.shard().group.diverged().is_some() => {
+                Err(RequestFailure::TimedOut)
+            }
+            Completion::Write(WriteResult { outcome: Err(Refusal::Fenced), .. }) => {
+                Err(RequestFailure::ReadOnly)
+            }
+            Completion::Write(response) => Ok(response),
+            Completion::Failed(failure) => Err(failure),
+            Completion::ReadReady | Completion::Redis(_) => {
+                unreachable!("the number belongs to a write")
+            }
+        }
+    }
+
+    /// An immutable view that is as fresh as requested. The caller can read from it for any length
+    /// of time.
+    ///
+    /// # Errors
+    /// [`RequestFailure`]; nothing was read.
+    pub async fn view(
+        &self,
+        freshness: Freshness,
+        options: RequestOptions,
+    ) -> Result<Arc<View>, RequestFailure> {
+        self.check_serving()?;
+        match freshness {
+            // Lost tables look like an empty keyspace.
+            _ if self.shard().group.status.borrow().damage
+                == Some(quorate_node::Damage::Tables) =>
+            {
+                Err(RequestFailure::Loading)
+            }
+            Freshness::Local => Ok(self.local_view()),
+            Freshness::Session(at_least) => self.view_at(at_least, options).await,
+            Freshness::Linearizable => self.recent_view(Duration::ZERO, options).await,
+            Freshness::Within(max)
+                if self.shard().group.staleness().is_fresh(self.node.clock.now(), max) =>
+            {
+                Ok(self.local_view())
+            }
+            Freshness::Within(max) => self.recent_view(max, options).await,
+        }
+    }
+
+    /// The newest view, after the node has confirmed that it is recent enough.
+    async fn recent_view(
+        &self,
+        max_staleness: Duration,
+        options: RequestOptions,
+    ) -> Result<Arc<View>, RequestFailure> {
+        self.confirm(max_staleness, options).await?;
+        self.check_serving().map(|()| self.local_view())
+    }
+
+    /// Waits until the state machine has applied everything that is older than `max_staleness`.
+    pub(crate) async fn confirm(
+        &self,
+        max_staleness: Duration,
+        options: RequestOptions,
+    ) -> Result<(), RequestFailure> {
+        let traced = self.begin_step(options);
+        let deadline = self.deadline(options);
+        let (waiting, end) = self.node.shared.waiters.register();
+        let sequence = waiting.sequence;
+        let require_leader = options.require_leader;
+        let read = ReadRequest { sequence, deadline, require_leader, max_staleness };
+        let requested_at = self.node.clock.now();
+        self.send(Event::Read(self.shard().group.id, read))?;
+        let end = self.wait(end, deadline).await;
+        self.node.shared.meters.read_confirmed(self.node.clock.now().since(requested_at));
+        self.end_step(options, "read index", traced, end.as_ref().err().copied());
+        match end? {
+            Completion::ReadReady => Ok(()),
+            Completion::Failed(failure) => Err(failure),
+            Completion::Write(_) | Completion::Redis(_) => {
+                unreachable!("the number belongs to a read")
+            }
+        }
+    }
+
+    async fn view_at(
+        &self,
+        at_least: LogIndex,
+        options: RequestOptions,
+    ) -> Result<Arc<View>, RequestFailure> {
+        let view = self.local_view();
+        if view.applied().0 >= at_least {
+            return Ok(view);
+        }
+        let wait = self.node.clock.until(self.deadline(options));
+        let mut applied = self.shard().group.applied.subscribe();
+        match tokio::time::timeout(wait, applied.wait_for(|applied| *applied >= at_least)).await {
+            Ok(Ok(_)) => Ok(self.local_view()),
+            Ok(Err(_)) => Err(RequestFailure::Stopped),
+            Err(_) => Err(RequestFailure::NotApplied),
+        }
+    }
+
+    /// Starts the span of a step of a traced request.
+    fn begin_step(&self, options: RequestOptions) -> Option<(TraceContext, Instant)> {
+        let (tracer, parent) = self.node.shared.tracer.as_ref().zip(options.trace)?;
+        Some((tracer.child(parent), Instant::now()))
+    }
+
+    fn end_step(
+        &self,
+        options: RequestOptions,
+        name: &'static str,
+        begun: Option<(TraceContext, Instant)>,
+        error: Option<RequestFailure>,
+    ) {
+        if let (Some(tracer), Some((context, start))) = (&self.node.shared.tracer, begun) {
+            let parent = options.trace.map(|parent| parent.span);
+            let span = tracer.span(context, parent, name, start, Instant::now());
+            tracer.end(Span { error: error.map(|error| error.to_string()), ..span });
+        }
+    }
+
+    pub(crate) fn send(&self, event: Event) -> Result<(), RequestFailure> {
+        self.shard().inbox.request(event)
+    }
+
+    pub(crate) async fn wait(
+        &self,
+        completion: tokio::sync::oneshot::Receiver<Completion>,
+        deadline: Time,
+    ) -> Result<Completion, RequestFailure> {
+        let wait = self.node.clock.until(deadline) + GRACE;
+        match tokio::time::timeout(wait, completion).await {
+            Ok(Ok(completion)) => Ok(completion),
+            Ok(Err(_)) => Err(RequestFailure::Stopped),
+            Err(_) => Err(RequestFailure::TimedOut),
+        }
+    }
+
+    #[must_use]
+    pub fn watch(&self) -> WatchStream {
+        let stream = WatchStream::open(self.shard().clone());
+        if self.is_retired() {
+            stream.end();
+        }
+        stream
+    }
+
+    /// Transfers the leadership of the group to `to`, if this node is the leader.
+    ///
+    /// # Errors
+    /// [`RequestFailure::Overloaded`] or [`RequestFailure::Stopped`].
+    pub fn transfer_leadership(&self, to: NodeId) -> Result<(), RequestFailure> {
+        self.send(Event::Input(Input::TransferLeadership { group: self.shard().group.id, to }))
+    }
+}

@@ -1,0 +1,109 @@
+//! The quotas of a keyspace for requests and connections. Each node counts its own clients, on all
+//! ports together.
+//!
+//! **Problem:** a refusal costs a node almost as much as a small request. A client that repeats
+//! refused requests at once would still slow down the others.
+//!
+//! **Idea:** refusals are paced, too. The client waits for its refusal, so it sends less.
+//!
+//! **Source:** the generic cell rate algorithm (ITU-T I.371). A batch is admitted as a whole and
+//! paid afterwards, so a pipeline can be longer than the quota.
+
+use crate::observe::usage::{NS_PER_S, Usage};
+use crate::requests::keyspace::Keyspace;
+use quorate_types::{GroupId, OverQuota};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+/// The time between two refused requests of a keyspace.
+const REFUSAL_INTERVAL_NS: u64 = 2_000_000;
+/// No refusal waits longer, so that clients get it before their own timeouts.
+const REFUSAL_WAIT_MAX_NS: u64 = NS_PER_S;
+
+/// A connection counts for a keyspace until this is dropped.
+#[derive(Debug)]
+struct Permit {
+    keyspace: GroupId,
+    connections: Arc<AtomicU32>,
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.connections.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The keyspaces that one connection has used.
+#[derive(Debug, Default)]
+pub struct ConnectionPermits(Vec<Permit>);
+
+impl ConnectionPermits {
+    /// Whether the connection counts for this keyspace already.
+    #[must_use]
+    #[inline]
+    pub fn contains(&self, keyspace: GroupId) -> bool {
+        self.0.iter().any(|permit| permit.keyspace == keyspace)
+    }
+}
+
+impl Keyspace {
+    fn usage(&self) -> &Usage {
+        &self.hosted.shards[0].group.activity.usage
+    }
+
+    /// Counts requests of a client, and its connection if that is new to this keyspace.
+    ///
+    /// # Errors
+    /// [`OverQuota`]. Await [`Keyspace::pace_refusal`] before the client gets it.
+    pub fn admit(
+        &self,
+        connection: &mut ConnectionPermits,
+        requests: usize,
+    ) -> Result<(), OverQuota> {
+        let keyspace = self.id();
+        let usage = self.usage();
+        let declared = self.shard().group.declaration.load();
+        if !connection.contains(keyspace) {
+            let max = declared.quota_connections.map_or(u32::MAX, u32::from);
+            let more = |open| (open < max).then_some(open + 1);
+            let entered =
+                usage.connections.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
+            entered.map_err(|_| OverQuota::Connections(max))?;
+            connection.0.push(Permit { keyspace, connections: usage.connections.clone() });
+        }
+        let Some(rate) = declared.quota_requests_per_s.filter(|_| requests > 0).map(u32::from)
+        else {
+            return Ok(());
+        };
+        usage.add_requests(self.node.clock.now(), rate, requests)
+    }
+
+    /// Counts a request that opens or closes a session for numbered writes. These have a quota of
+    /// their own, with one session for each other request. Otherwise, opening a session could take
+    /// the turn of its only write.
+    ///
+    /// # Errors
+    /// As [`Keyspace::admit`].
+    pub fn admit_session_request(
+        &self,
+        connection: &mut ConnectionPermits,
+        closes: bool,
+    ) -> Result<(), OverQuota> {
+        self.admit(connection, 0)?;
+        let Some(rate) = self.shard().group.declaration.load().quota_requests_per_s.map(u32::from)
+        else {
+            return Ok(());
+        };
+        self.usage().add_session_request(self.node.clock.now(), rate, closes)
+    }
+
+    /// Waits until a client should learn that its requests were over a quota.
+    pub async fn pace_refusal(&self, requests: usize) {
+        // The commands of a pipeline are much cheaper to refuse than single ones.
+        let cost_ns = REFUSAL_INTERVAL_NS * (1 + requests as u64 / 16);
+        let wait_ns =
+            self.usage().refusals.add(self.node.clock.now().0, cost_ns, REFUSAL_WAIT_MAX_NS);
+        tokio::time::sleep(Duration::from_nanos(wait_ns.unwrap_or(REFUSAL_WAIT_MAX_NS))).await;
+    }
+}

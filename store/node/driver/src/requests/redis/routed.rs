@@ -1,0 +1,371 @@
+//! Runs a router: carries out its effects, and waits for its next input.
+
+use crate::requests::keyspace::{Keyspace, RequestOptions};
+use crate::runtime::apply_thread::ApplyJob;
+use crate::runtime::inbox::Event;
+use crate::runtime::shard_handle::ShardHandle;
+use crate::runtime::waiters::Completion;
+use quorate_node::{MachineInput, Origin, Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine};
+use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
+use quorate_redis_data::{ShardRequest, ShardResponse};
+use quorate_router::{CallId, Effect, Input, Router, Session, ShardCall, Warning};
+use quorate_types::{RequestFailure, Time};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Once;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+
+/// A running router. If this is dropped early, the router learns that its client has disconnected,
+/// and finishes its work in a task of its own.
+pub(super) struct Routed<'a> {
+    keyspace: &'a Keyspace,
+    /// `None` only while it is dropped.
+    state: Option<RouterState>,
+}
+
+struct RouterState {
+    router: Router,
+    quorum: Quorum,
+    unblocked: Option<oneshot::Receiver<()>>,
+    effects: Vec<Effect>,
+    pending: Vec<Pending>,
+    /// The requests that could not be sent.
+    unsent: Vec<(CallId, RequestFailure)>,
+    /// The sum over all responses of shards.
+    executed: Duration,
+}
+
+/// A request that a shard has.
+struct Pending {
+    call: CallId,
+    shard: usize,
+    /// Its number on this node.
+    sequence: u64,
+    /// Whether it was sent to the group, not to the machine.
+    via_group: bool,
+    completion: oneshot::Receiver<Completion>,
+}
+
+impl<'a> Routed<'a> {
+    pub fn new(
+        keyspace: &'a Keyspace,
+        session: Session,
+        quorum: Quorum,
+        unblocked: Option<oneshot::Receiver<()>>,
+    ) -> Self {
+        let router = Router::new(keyspace.hosted.routing.clone(), session);
+        Routed {
+            keyspace,
+            state: Some(RouterState {
+                router,
+                quorum,
+                unblocked,
+                effects: Vec::new(),
+                pending: Vec::new(),
+                unsent: Vec::new(),
+                executed: Duration::ZERO,
+            }),
+        }
+    }
+
+    fn state(&mut self) -> &mut RouterState {
+        self.state.as_mut().expect("it is not dropped")
+    }
+
+    pub fn session(&mut self) -> &mut Session {
+        self.state().router.session()
+    }
+
+    /// How long the shards have executed the request.
+    pub fn executed(&mut self) -> Duration {
+        self.state().executed
+    }
+
+    /// The signal that has not unblocked the command, for the next attempt.
+    pub fn take_unblocked(&mut self) -> Option<oneshot::Receiver<()>> {
+        self.state().unblocked.take()
+    }
+
+    /// Passes an input that arrived at `now`. Returns the next effect that is for the caller.
+    pub async fn run(&mut self, mut now: Time, mut input: Input) -> Effect {
+        let keyspace = self.keyspace;
+        let state = self.state();
+        loop {
+            if let Some(effect) = state.step(keyspace, now, input) {
+                return effect;
+            }
+            input = state.next_input(keyspace).await;
+            now = keyspace.node.clock.now();
+        }
+    }
+}
+
+impl Drop for Routed<'_> {
+    fn drop(&mut self) {
+        let Some(state) = &mut self.state else { return };
+        if !state.router.is_idle() {
+            state.step(self.keyspace, self.keyspace.node.clock.now(), Input::Disconnect);
+        }
+        // Without a runtime, the program is ending, and nobody can wait for a response.
+        let runtime = (!state.router.is_idle()).then(Handle::try_current).and_then(Result::ok);
+        let Some(runtime) = runtime else { return state.forget_pending(self.keyspace) };
+        let keyspace = self.keyspace.clone();
+        let mut state = self.state.take().expect("it was there");
+        runtime.spawn(async move {
+            while !state.router.is_idle() {
+                let input = state.next_input(&keyspace).await;
+                state.step(&keyspace, keyspace.node.clock.now(), input);
+            }
+            state.forget_pending(&keyspace);
+        });
+    }
+}
+
+impl RouterState {
+    fn step(&mut self, keyspace: &Keyspace, now: Time, input: Input) -> Option<Effect> {
+        self.router.step(now, input, &mut self.effects);
+        let mut for_caller = None;
+        for effect in self.effects.drain(..) {
+            match effect {
+                Effect::Send(call) => match (call.id, keyspace.submit(call, self.quorum)) {
+                    (_, Ok(pending)) => self.pending.push(pending),
+                    (call, Err(failure)) => self.unsent.push((call, failure)),
+                },
+                Effect::Cancel(call) => {
+                    self.pending
+                        .iter()
+                        .filter(|pending| pending.call == call)
+                        .for_each(|pending| keyspace.cancel(pending));
+                }
+                Effect::Publish(messages) => {
+                    messages
+                        .iter()
+                        .for_each(|message| _ = keyspace.node.shared.pubsub.publish(message));
+                }
+                Effect::Warn(warning @ Warning::UndeclaredKeys) => {
+                    static ONCE: Once = Once::new();
+                    ONCE.call_once(|| {
+                        tracing::warn!(
+                            keyspace = keyspace.name(),
+                            "{warning}. This is logged only once"
+                        );
+                    });
+                }
+                Effect::Warn(warning) => tracing::warn!(keyspace = keyspace.name(), "{warning}"),
+                Effect::Respond(_) | Effect::Backup(_) => for_caller = Some(effect),
+            }
+        }
+        for_caller
+    }
+
+    async fn next_input(&mut self, keyspace: &Keyspace) -> Input {
+        if let Some((call, failure)) = self.unsent.pop() {
+            return Input::Failed { call, failure };
+        }
+        let wait = self.router.next_deadline().map(|at| keyspace.node.clock.until(at));
+        let input = poll_fn(|context| {
+            for (at, pending) in self.pending.iter_mut().enumerate() {
+                if let Poll::Ready(completion) = Pin::new(&mut pending.completion).poll(context) {
+                    if let Ok(Completion::Redis(response)) = &completion {
+                        self.executed = self
+                            .executed
+                            .saturating_add(Duration::from_micros(response.executed_us));
+                    }
+                    return Poll::Ready(
+                        keyspace.input_of(&self.pending.swap_remove(at), completion.ok()),
+                    );
+                }
+            }
+            let Some(Poll::Ready(signal)) =
+                self.unblocked.as_mut().map(|signal| Pin::new(signal).poll(context))
+            else {
+                return Poll::Pending;
+            };
+            self.unblocked = None;
+            // After an error, nothing can unblock the command any more.
+            signal.map_or(Poll::Pending, |()| Poll::Ready(Input::Unblock))
+        });
+        match wait {
+            Some(wait) => tokio::time::timeout(wait, input).await.unwrap_or(Input::Tick),
+            None => input.await,
+        }
+    }
+
+    fn forget_pending(&self, keyspace: &Keyspace) {
+        self.pending
+            .iter()
+            .for_each(|pending| keyspace.node.shared.waiters.forget(pending.sequence));
+    }
+}
+
+impl Keyspace {
+    /// Sends a request to the machine of its shard, which evaluates it if this node leads.
+    /// Otherwise, the group sends it to the leader.
+    fn submit(&self, call: ShardCall, quorum: Quorum) -> Result<Pending, RequestFailure> {
+        let ShardCall { id, shard: number, body, range_end, deadline, seen, max_staleness } = call;
+        let shard = &self.hosted.shards[number];
+        self.check_serving_in(shard)?;
+        if let ShardRequest::Commands(commands) | ShardRequest::Transaction { commands, .. } = &body
+        {
+            self.count_load(number, commands.len(), |at| commands[at].keys().next());
+        }
+        let (sequence, via_group, completion) =
+            self.send_request(shard, quorum, |origin| RedisRequest {
+                origin,
+                body,
+                range_end: Some(range_end),
+                deadline,
+                seen,
+                max_staleness,
+                is_repeated: false,
+            })?;
+        Ok(Pending { call: id, shard: number, sequence, via_group, completion })
+    }
+
+    /// Sends the request of a job to the selected shard, and waits for the response.
+    pub(crate) async fn transfer(
+        &self,
+        request: TransferRequest,
+        quorum: Quorum,
+    ) -> Result<TransferResponse, RequestFailure> {
+        self.check_serving()?;
+        let deadline = self.deadline(RequestOptions::default());
+        let body = ShardRequest::Transfer(Box::new(request));
+        let (sequence, _, completion) = self.send_request(self.shard(), quorum, |origin| {
+            RedisRequest::new(origin, body, deadline)
+        })?;
+        let completion = self.wait(completion, deadline).await;
+        self.node.shared.waiters.forget(sequence);
+        match completion? {
+            // A replica that differs may send a wrong response.
+            Completion::Redis(_) if self.diverged().is_some() => Err(RequestFailure::TimedOut),
+            Completion::Redis(RedisResponse {
+                body: ShardResponse::Transfer(response), ..
+            }) => Ok(response),
+            Completion::Failed(failure) => Err(failure),
+            // The shard has refused the request, for example because it is too large.
+            _ => Err(RequestFailure::NotApplied),
+        }
+    }
+
+    /// Returns the number of the request, whether it went to the group, and the receiver of its
+    /// completion.
+    #[inline]
+    fn send_request(
+        &self,
+        shard: &ShardHandle,
+        quorum: Quorum,
+        request: impl FnOnce(Origin) -> RedisRequest,
+    ) -> Result<(u64, bool, oneshot::Receiver<Completion>), RequestFailure> {
+        let group = shard.group.id;
+        let has_leader = shard.group.has_leader;
+        if !has_leader && self.node.peer_directory.bootstrapping.is_pending() {
+            // Another member may know that this one has lost its data.
+            return Err(RequestFailure::NoLeader);
+        }
+        let (waiting, completion) = self.node.shared.waiters.register();
+        let request = request(Origin::Here(waiting.sequence));
+        // A keyspace without a leader has no machine, and a machine takes no requests while it
+        // replaces its data.
+        let via_group = !has_leader || shard.group.is_reloading();
+        match (via_group, has_leader) {
+            (false, _) => {
+                self.send_to_machine(shard, ToMachine::Execute { requests: vec![request] })
+            }
+            (true, false) => shard.inbox.request(Event::Redis(group, request, quorum))?,
+            (true, true) => {
+                // Only the machine knows what a stale read must show to clients that cache it.
+                let request = RedisRequest { max_staleness: Some(Duration::ZERO), ..request };
+                shard.inbox.request(Event::Input(quorate_node::Input::Redis {
+                    group,
+                    requests: vec![request],
+                    quorum,
+                }))?;
+            }
+        }
+        Ok((waiting.detach(), via_group, completion))
+    }
+
+    /// Cancels a blocking command. It gets a response nevertheless.
+    fn cancel(&self, pending: &Pending) {
+        let shard = &self.hosted.shards[pending.shard];
+        let origin = Origin::Here(pending.sequence);
+        // The cancellation takes the same way as the request, so that it does not overtake it. The
+        // group may have the request by now even if it was sent to the machine. If not, it informs
+        // the machine.
+        let via_group = pending.via_group || shard.group.is_reloading();
+        let input = quorate_node::Input::FromMachine {
+            group: shard.group.id,
+            message: ToGroup::Cancel { origin },
+        };
+        if !(via_group && shard.inbox.request(Event::Input(input)).is_ok()) {
+            self.send_to_machine(shard, ToMachine::Cancel { origin });
+        }
+    }
+
+    fn send_to_machine(&self, shard: &ShardHandle, message: ToMachine) {
+        shard
+            .apply
+            .send(ApplyJob::new(MachineInput::Redis { message, unix: self.node.clock.unix() }));
+    }
+
+    /// The input for a request that has ended. Without a completion, the node has stopped.
+    fn input_of(&self, pending: &Pending, completion: Option<Completion>) -> Input {
+        let failure = match completion {
+            // A replica that differs may send a wrong response, although the effects are in the
+            // log.
+            Some(Completion::Redis(_))
+                if self.hosted.shards[pending.shard].group.diverged().is_some() =>
+            {
+                RequestFailure::TimedOut
+            }
+            Some(Completion::Redis(RedisResponse { body, seen, .. })) => {
+                return Input::Response { call: pending.call, body, seen };
+            }
+            Some(Completion::Failed(failure)) => failure,
+            Some(Completion::Write(_) | Completion::ReadReady) => {
+                unreachable!("request numbers are unique")
+            }
+            None => RequestFailure::Stopped,
+        };
+        Input::Failed { call: pending.call, failure }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::request;
+    use crate::{Quorate, RedisOptions};
+    use quorate_node::declaration::{Declarations, REDIS_KEYSPACE};
+    use quorate_redis_data::Response;
+    use quorate_resp::Reply;
+    use quorate_types::Bytes;
+    use std::time::Duration;
+
+    /// The client is served, but disconnects before it reads the response.
+    #[tokio::test]
+    async fn what_was_taken_for_a_client_that_disconnected_is_put_back() {
+        let declarations = Declarations::default().with_redis().expect("room for it");
+        let store = Quorate::open_with(None, declarations).expect("a store");
+        let keyspace = store.handle().keyspace(REDIS_KEYSPACE).expect("it is declared");
+        let mut waiting = Box::pin(
+            keyspace.execute_redis(request(&["BLPOP", "list", "0"]), RedisOptions::default()),
+        );
+        let response = tokio::time::timeout(Duration::from_millis(1), &mut waiting).await;
+        assert!(response.is_err(), "the list is empty");
+        keyspace
+            .execute_redis(request(&["RPUSH", "list", "a"]), RedisOptions::default())
+            .await
+            .expect("done");
+        drop(waiting);
+        let element = keyspace
+            .execute_redis(request(&["BLPOP", "list", "5"]), RedisOptions::default())
+            .await
+            .expect("done");
+        let pair = ["list", "a"].map(|text| Reply::Bulk(Bytes::from_static(text.as_bytes())));
+        assert_eq!(element.body, Response::Replies(vec![Reply::Array(pair.to_vec())]));
+    }
+}

@@ -1,0 +1,252 @@
+//! Decides which thread runs the actors of a node.
+//!
+//! **Problem.** Each actor has a thread, and a request crosses several actors. Waking the next
+//! thread costs more than most of the work that it then does.
+//!
+//! **Idea.** Any thread can run an actor, but only one at a time. A thread that has given work to
+//! actors runs them itself (*inline*) before it sleeps. Each actor limits what it does then, and
+//! leaves the rest to its own thread.
+//!
+//! **Invariant.** Work that was given to an actor is either done by this thread before it sleeps,
+//! or the actor's own thread is woken.
+
+use crate::runtime::job_queue::JobQueue;
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// After this many jobs, a thread wakes the actors that it has given them to, so that they work in
+/// parallel.
+const JOBS_MAX: usize = 64;
+/// A thread that never sleeps runs its actors after this time. It also spends no more time on them.
+const DELAY_MAX: Duration = Duration::from_millis(2);
+/// The number of actor runs before the thread reads the clock. One write needs this many.
+const UNTIMED_RUNS: usize = 6;
+
+/// An actor of a node, with a queue of its own.
+pub trait Actor: Send + Sync {
+    /// Does the waiting work as far as that is short, unless another thread runs this actor. It
+    /// uses the disk only if the thread `may_wait`. Returns false if the actor needs its own
+    /// thread.
+    fn try_run(&self, may_wait: bool) -> bool;
+
+    /// Wakes the actor's own thread.
+    fn wake(&self);
+}
+
+/// The actors that this thread has given work to.
+#[derive(Default)]
+struct Notified {
+    actors: Vec<Arc<dyn Actor>>,
+    jobs: usize,
+    /// The requests of clients since the thread was last about to sleep.
+    requests: usize,
+    /// When [`help_if_overdue`] runs them.
+    due_at: Option<Instant>,
+}
+
+thread_local! {
+    /// `None`: this thread runs no actors inline.
+    static NOTIFIED: RefCell<Option<Notified>> = const { RefCell::new(None) };
+}
+
+/// Call this after giving `actor` this number of jobs. Work that is cheaper on this thread counts
+/// as 0.
+pub fn notify(actor: &Arc<dyn Actor>, jobs: usize) {
+    let is_late = NOTIFIED.with_borrow_mut(|notified| {
+        let notified = notified.as_mut()?;
+        let is_same =
+            |other: &Arc<dyn Actor>| std::ptr::addr_eq(Arc::as_ptr(other), Arc::as_ptr(actor));
+        if !notified.actors.iter().any(is_same) {
+            notified.actors.push(actor.clone());
+        }
+        notified.jobs += jobs;
+        Some(notified.jobs >= JOBS_MAX)
+    });
+    match is_late {
+        Some(true) => wake_notified(),
+        Some(false) => {}
+        None => actor.wake(),
+    }
+}
+
+/// Counts a request of a client. Returns how many came before it since this thread was about to
+/// sleep: always 0 if the thread runs no actors.
+pub fn count_request() -> usize {
+    NOTIFIED.with_borrow_mut(|notified| {
+        let Some(notified) = notified else { return 0 };
+        notified.requests += 1;
+        notified.requests - 1
+    })
+}
+
+/// Runs the actors that this thread has given work to. The event loops that serve clients call this
+/// whenever they are about to sleep. With a single request, nothing else can be done during a sync.
+/// Several requests are worth waking the log thread.
+pub fn help_before_sleep() {
+    let is_alone = NOTIFIED.with_borrow_mut(|notified| {
+        let notified = notified.get_or_insert_default();
+        std::mem::take(&mut notified.requests).max(notified.jobs) <= 1
+    });
+    run(is_alone);
+}
+
+/// An event loop calls this between pieces of work, because it may never be about to sleep.
+pub fn help_if_overdue(now: Instant) {
+    let is_overdue = NOTIFIED.with_borrow_mut(|notified| match notified {
+        Some(Notified { actors, due_at, .. }) if !actors.is_empty() => {
+            now >= *due_at.get_or_insert_with(|| now + DELAY_MAX)
+        }
+        _ => false,
+    });
+    if is_overdue {
+        run_notified();
+    }
+}
+
+/// Runs the actors that this thread has given work to. After the first call, the thread must call
+/// this or [`wake_notified`] whenever it is about to sleep.
+pub fn run_notified() {
+    run(false);
+}
+
+fn run(may_wait: bool) {
+    let mut begun_at = None;
+    let mut runs = 0;
+    while let Some((actor, is_last)) = next() {
+        runs += 1;
+        let has_time =
+            runs <= UNTIMED_RUNS || begun_at.get_or_insert_with(Instant::now).elapsed() < DELAY_MAX;
+        let _guard = WakeOnPanic(&*actor);
+        // No other actor may wait behind the disk.
+        if !has_time || !actor.try_run(may_wait && is_last) {
+            actor.wake();
+        }
+    }
+}
+
+/// Runs an actor on its own thread until `run` returns `None`. Otherwise, `run` returns how long
+/// the thread can sleep.
+pub fn run_on_own_thread<T>(jobs: &JobQueue<T>, run: impl Fn() -> Option<Duration>) {
+    while let Some(idle_time) = run() {
+        if jobs.len() == 0 {
+            run_notified();
+        } else {
+            wake_notified();
+        }
+        jobs.sleep(idle_time);
+    }
+    jobs.close();
+}
+
+/// If this thread panics in an actor, the actor's own thread learns that at once, and the node
+/// fails.
+pub struct WakeOnPanic<'a>(pub &'a dyn Actor);
+
+impl Drop for WakeOnPanic<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.wake();
+        }
+    }
+}
+
+/// Leaves the work that this thread has given to actors to their own threads, because this one is
+/// busy.
+pub fn wake_notified() {
+    while let Some((actor, _)) = next() {
+        actor.wake();
+    }
+}
+
+/// The next actor, and whether it is the last one.
+fn next() -> Option<(Arc<dyn Actor>, bool)> {
+    NOTIFIED.with_borrow_mut(|notified| {
+        let Notified { actors, jobs, due_at, .. } = notified.get_or_insert_default();
+        *due_at = None;
+        *jobs = 0;
+        (!actors.is_empty()).then(|| (actors.remove(0), actors.is_empty()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Actor, JOBS_MAX, help_before_sleep, notify, run_notified, wake_notified};
+    use std::sync::{Arc, Mutex};
+
+    /// An actor that records the calls to it.
+    #[derive(Default)]
+    struct RecordingActor {
+        events: Mutex<Vec<&'static str>>,
+        /// Gets work when this runs.
+        next: Option<Arc<dyn Actor>>,
+        is_busy: bool,
+    }
+
+    impl Actor for RecordingActor {
+        fn try_run(&self, may_wait: bool) -> bool {
+            self.events.lock().unwrap().push(if may_wait {
+                "runs"
+            } else {
+                "runs without the log"
+            });
+            self.next.iter().for_each(|next| notify(next, 1));
+            !self.is_busy
+        }
+
+        fn wake(&self) {
+            self.events.lock().unwrap().push("is woken");
+        }
+    }
+
+    fn assert_noted(actor: &RecordingActor, expect: &[&str]) {
+        assert_eq!(std::mem::take(&mut *actor.events.lock().unwrap()), expect);
+    }
+
+    #[test]
+    fn a_thread_that_never_sleeps_runs_the_actors() {
+        let actor = Arc::<RecordingActor>::default();
+        help_before_sleep();
+        notify(&(actor.clone() as Arc<dyn Actor>), 1);
+        let now = std::time::Instant::now();
+        super::help_if_overdue(now);
+        assert_noted(&actor, &[]);
+        super::help_if_overdue(now + super::DELAY_MAX);
+        assert_noted(&actor, &["runs without the log"]);
+    }
+
+    #[test]
+    fn work_runs_inline_or_wakes_the_thread_of_its_actor() {
+        let last = Arc::<RecordingActor>::default();
+        let first =
+            Arc::new(RecordingActor { next: Some(last.clone()), ..RecordingActor::default() });
+        let actor: Arc<dyn Actor> = first.clone();
+        notify(&actor, 1);
+        assert_noted(&first, &["is woken"]);
+        // From now on, this thread runs actors.
+        help_before_sleep();
+        notify(&actor, 1);
+        assert_noted(&first, &[]);
+        help_before_sleep();
+        assert_noted(&first, &["runs"]);
+        assert_noted(&last, &["runs"]);
+        (0..2).for_each(|_| notify(&actor, 1));
+        help_before_sleep();
+        assert_noted(&first, &["runs without the log"]);
+        assert_noted(&last, &["runs without the log"]);
+        notify(&actor, 1);
+        wake_notified();
+        assert_noted(&first, &["is woken"]);
+        (0..JOBS_MAX).for_each(|_| notify(&actor, 1));
+        assert_noted(&first, &["is woken"]);
+    }
+
+    #[test]
+    fn an_actor_that_needs_its_own_thread_wakes_it() {
+        let busy = Arc::new(RecordingActor { is_busy: true, ..RecordingActor::default() });
+        run_notified();
+        notify(&(busy.clone() as Arc<dyn Actor>), 1);
+        run_notified();
+        assert_noted(&busy, &["runs without the log", "is woken"]);
+    }
+}

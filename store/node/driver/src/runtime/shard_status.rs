@@ -1,0 +1,84 @@
+//! Publishes the status of a shard, and logs changes of its members for operators.
+
+use crate::runtime::peer_directory::PeerDirectory;
+use crate::runtime::shared::GroupShared;
+use quorate_consensus::raft::CatchUp;
+use quorate_node::ShardStatus;
+
+pub fn publish_status(shared: &GroupShared, status: ShardStatus, peer_directory: &PeerDirectory) {
+    shared.status.send_if_modified(|old| {
+        if old.damage.is_some() && status.damage.is_none() {
+            tracing::info!(
+                keyspace = shared.name(),
+                shard = status.group.number(),
+                "this replica is repaired"
+            );
+        }
+        let keyspace =
+            if old.catching_up == status.catching_up { String::new() } else { shared.name() };
+        log_catching_up(&keyspace, &old.catching_up, &status.catching_up, |transfer| {
+            let member = peer_directory
+                .members()
+                .into_iter()
+                .find(|member| member.id == transfer.member && !member.name.is_empty());
+            member.map_or_else(|| transfer.member.to_string(), |member| member.name)
+        });
+        let changed = *old != status;
+        *old = status;
+        changed
+    });
+}
+
+/// Logs what has changed between two statuses of a leader. `name` returns the name of a member.
+fn log_catching_up(
+    keyspace: &str,
+    before: &[CatchUp],
+    now: &[CatchUp],
+    name: impl Fn(&CatchUp) -> String,
+) {
+    for one in now {
+        let was = before.iter().find(|was| was.member == one.member);
+        let CatchUp { lag, received_bytes, written_bytes_per_s, .. } = *one;
+        let source = if one.snapshot.is_some() { "snapshot" } else { "log" };
+        let rates =
+            |transfer: &CatchUp| (transfer.received_bytes_per_s, transfer.written_bytes_per_s);
+        if was.is_none() {
+            tracing::info!(keyspace, member = name(one), lag, "a member is catching up");
+        }
+        let Some(received_bytes_per_s) =
+            one.received_bytes_per_s.filter(|_| was.map(rates) != Some(rates(one)))
+        else {
+            continue;
+        };
+        if one.is_outrun() {
+            tracing::warn!(
+                keyspace,
+                member = name(one),
+                source,
+                lag,
+                received_bytes_per_s,
+                written_bytes_per_s,
+                "writes outrun a member that is catching up: write less, or make its link or its disk faster"
+            );
+        } else {
+            tracing::info!(
+                keyspace,
+                member = name(one),
+                source,
+                lag,
+                received_bytes,
+                received_bytes_per_s,
+                "a member is still catching up"
+            );
+        }
+    }
+    for was in before.iter().filter(|was| now.iter().all(|transfer| transfer.member != was.member))
+    {
+        tracing::info!(
+            keyspace,
+            member = name(was),
+            received_bytes = was.received_bytes,
+            "a member is no longer catching up"
+        );
+    }
+}

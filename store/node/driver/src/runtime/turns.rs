@@ -1,0 +1,97 @@
+//! Shares the thread of Redis connections among their keyspaces.
+//!
+//! **Problem:** a connection executes its own requests, and an event loop runs all tasks that are
+//! ready before it looks at its sockets. So the client of a quiet keyspace would wait for the whole
+//! backlog of a flooded one.
+//!
+//! **Idea:** a keyspace has a short *turn*. After it, its connections wait in line, until the loop
+//! has served the others.
+
+use crate::runtime::actors;
+use quorate_types::GroupId;
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+
+const TURN: Duration = Duration::from_micros(500);
+/// No turn ends before the thread has done this much work: about 200 short commands. Waiting in
+/// line costs more than one.
+const STEPS_MIN: u64 = 2_000;
+
+struct Turn {
+    keyspace: GroupId,
+    ends_at: Instant,
+    /// Its connections get the lock in the order of their arrival. `None` until a turn was too
+    /// short.
+    line: Option<Arc<Mutex<()>>>,
+}
+
+thread_local! {
+    /// The work of this thread since it was about to sleep.
+    static STEPS: Cell<u64> = const { Cell::new(0) };
+    /// The keyspaces that have had requests since this thread was about to sleep.
+    static TURNS: RefCell<Vec<Turn>> = const { RefCell::new(Vec::new()) };
+}
+
+fn with_turn<T>(keyspace: GroupId, now: Instant, work: impl FnOnce(&mut Turn) -> T) -> T {
+    TURNS.with_borrow_mut(|turns| {
+        let position =
+            turns.iter().position(|turn| turn.keyspace == keyspace).unwrap_or(turns.len());
+        if position == turns.len() {
+            turns.push(Turn { keyspace, ends_at: now + TURN, line: None });
+        }
+        work(&mut turns[position])
+    })
+}
+
+/// Counts a request. Returns whether it must [`wait`] before it is executed.
+pub fn must_wait(keyspace: GroupId, now: Instant) -> bool {
+    if actors::count_request() == 0 && STEPS.replace(0) >= STEPS_MIN {
+        TURNS.with_borrow_mut(Vec::clear);
+    }
+    let has_line = |turn: &Turn| turn.line.as_ref().is_some_and(|line| Arc::strong_count(line) > 1);
+    STEPS.get() >= STEPS_MIN
+        && with_turn(keyspace, now, |turn| now >= turn.ends_at || has_line(turn))
+}
+
+/// Counts the work of a request that this thread has executed.
+#[inline]
+pub fn note_steps(steps: u64) {
+    STEPS.set(STEPS.get() + steps);
+}
+
+/// Waits for the turn of the keyspace, and returns the time.
+pub async fn wait(keyspace: GroupId, now: Instant) -> Instant {
+    let line = with_turn(keyspace, now, |turn| turn.line.get_or_insert_default().clone());
+    let _first = line.lock().await;
+    let mut now = Instant::now();
+    actors::help_if_overdue(now);
+    if with_turn(keyspace, now, |turn| now >= turn.ends_at) {
+        tokio::task::yield_now().await;
+        now = Instant::now();
+        with_turn(keyspace, now, |turn| turn.ends_at = now + TURN);
+    }
+    now
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{TURN, must_wait};
+    use crate::runtime::actors::help_before_sleep;
+    use quorate_types::GroupId;
+    use std::time::Instant;
+
+    #[test]
+    fn only_the_keyspace_that_has_used_its_turn_waits() {
+        let now = Instant::now();
+        help_before_sleep();
+        assert!(!must_wait(GroupId(256), now));
+        super::note_steps(super::STEPS_MIN);
+        assert!(!must_wait(GroupId(256), now));
+        assert!(must_wait(GroupId(256), now + TURN));
+        assert!(!must_wait(GroupId(512), now + TURN));
+        help_before_sleep();
+        assert!(!must_wait(GroupId(256), now + TURN));
+    }
+}

@@ -1,0 +1,105 @@
+//! The loss of several nodes, and the operator who runs `quorate member recover`. That starts a
+//! job.
+//!
+//! The nodes are lost at a moment at which each shard has a survivor with all committed entries. So
+//! a right recovery loses nothing, and all checks stay in force.
+
+use crate::world::environment::event::Event;
+use crate::world::{MS, World};
+use quorate_consensus::raft::Raft;
+use quorate_control::jobs;
+use quorate_membership::Task;
+use quorate_types::{GroupId, NodeId};
+use std::collections::BTreeSet;
+
+/// How often the operator looks at the job.
+const ROUND_NS: u64 = 40 * MS;
+
+#[derive(Default)]
+pub struct Progress {
+    /// The nodes that are turned off.
+    off: BTreeSet<NodeId>,
+    /// Whether the nodes were lost.
+    pub has_begun: bool,
+    rounds: u64,
+}
+
+impl Progress {
+    pub fn is_off(&self, id: NodeId) -> bool {
+        self.off.contains(&id)
+    }
+}
+
+impl World {
+    pub(crate) fn recover(&mut self) {
+        let lost: BTreeSet<NodeId> =
+            self.env.scenario.settings.lost_nodes.iter().copied().map(NodeId).collect();
+        if self.recovery.off.is_empty() {
+            if self.healed_at.is_some() {
+                return;
+            }
+            self.note_repairs();
+            if !self.healing.has_harm()
+                && self.env.checks.groups().all(|group| self.survives(group, &lost))
+            {
+                lost.iter().for_each(|id| self.crash(*id, true));
+                self.recovery.off = lost;
+                self.recovery.has_begun = true;
+            }
+            return self.env.timeline.schedule(MS, Event::Recover);
+        }
+
+        // A job can create shards after the loss. Nobody can know that these are empty, so the
+        // operator must say it. The checks still report each committed entry that is lost.
+        let allows_empty = self.env.scenario.has_faults_and_copies();
+        let task = Task::Recover { lost, allows_empty };
+        let job = self.env.checks.members().jobs.values().find(|job| job.task == task);
+        if job.is_some_and(|job| job.phase.has_ended()) {
+            // Somebody starts one of the lost nodes by mistake.
+            return self.recovery.off.pop_first().into_iter().for_each(|id| self.restart(id));
+        }
+        self.recovery.rounds += 1;
+        let id = NodeId(1 + self.recovery.rounds % self.env.scenario.hosts());
+        if job.is_none() && self.hosts.is_up(id) && !self.hosts.is_paused(id) {
+            let started = self.with_cluster(id, |cluster| jobs::start(cluster, task, ""));
+            started
+                .into_iter()
+                .flat_map(|started| started.change)
+                .for_each(|change| _ = self.kv(id).propose(change.into()));
+        }
+        self.env.timeline.schedule(ROUND_NS, Event::Recover);
+    }
+
+    /// Whether a shard may have only one replica, because the lost nodes are not replaced yet.
+    pub(crate) fn is_recovering(&self) -> bool {
+        let lost = &self.env.scenario.settings.lost_nodes;
+        self.recovery.has_begun && !lost.iter().all(|id| self.is_replaced(NodeId(*id)))
+    }
+
+    /// Whether a node that is not lost has all committed entries of a group on disk.
+    fn survives(&self, group: GroupId, lost: &BTreeSet<NodeId>) -> bool {
+        let raft = |id: NodeId| Some(self.hosts.running(id)?.group(group)?.raft());
+        let Some(all) = self.hosts.ids().into_iter().map(raft).collect::<Option<Vec<&Raft>>>()
+        else {
+            return false;
+        };
+        let Some(leader) = self.hosts.leader_of(group).and_then(raft) else {
+            // A split may not have created it yet.
+            return all.iter().all(|raft| raft.last_index().0 == 0 && !raft.can_campaign())
+                && self
+                    .env
+                    .checks
+                    .members()
+                    .groups
+                    .get(&group)
+                    .is_some_and(|initial| initial.voters.is_empty());
+        };
+        let has_all = |raft: &&Raft| {
+            let is_durable = raft.durable_index() >= leader.commit() && !raft.lacks_data();
+            !lost.contains(&raft.id())
+                && is_durable
+                && raft.term_at(leader.commit()) == Some(leader.term())
+        };
+        all.iter().all(|raft| raft.term() <= leader.term()) && all.iter().any(has_all)
+    }
+}
