@@ -12,7 +12,7 @@ use std::process::{Command, Output};
 const SLOW: &str = "\
 format = 1
 nodes = 3
-noise = 0
+timing_seed = 0
 faulty_ms = 300
 healing_ms = 3000
 core = [1, 2, 3]

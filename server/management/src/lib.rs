@@ -26,7 +26,7 @@ mod vars;
 
 pub use backup::{BackupInfo, BackupRequest};
 pub use catalog::transfer::{
-    Conversion, ConvertRequest, CopyRequest, LIMITS_OF_SHARDS, MisfitInfo,
+    Conversion, ConvertRequest, CopyRequest, IncompatibleKeyInfo, LIMITS_OF_SHARDS,
 };
 pub use catalog::{KeyspaceInfo, KeyspaceList, KeyspacePhase};
 pub use jobs::{JobInfo, JobKind, JobList, JobPhase, LoadRequest, ReplaceRequest};

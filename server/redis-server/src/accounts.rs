@@ -30,7 +30,7 @@ const USERS_SHARE: u64 = 4;
 const USERS_MIN_BYTES: usize = 16 << 20;
 const UNLIMITED_BYTES: usize = 1 << 30;
 /// Clients without a login may hold that amount divided by this.
-const STRANGERS_SHARE: usize = 4;
+const ANONYMOUS_SHARE: usize = 4;
 /// One of their connections may hold their allowance divided by this. So it cannot push out all
 /// logins in progress.
 const STRANGER_CONNECTION_SHARE: usize = 8;
@@ -45,7 +45,7 @@ pub enum Owner<'a> {
     /// Access control is disabled.
     Anybody,
     /// The client has not logged in.
-    Stranger,
+    Anonymous,
     User(&'a str),
 }
 
@@ -59,11 +59,11 @@ pub enum PortKind {
 /// The accounts of a node.
 pub struct Accounts {
     max_bytes: AtomicUsize,
-    /// Without those of strangers.
+    /// Without those of anonymous.
     held_bytes: AtomicUsize,
     next_id: AtomicU64,
     anybody: Arc<Account>,
-    strangers: Arc<Account>,
+    anonymous: Arc<Account>,
     users: Mutex<BTreeMap<String, Arc<Account>>>,
     /// Of all users, by the kind of port.
     user_connections: [AtomicUsize; 2],
@@ -170,7 +170,7 @@ impl Accounts {
             held_bytes: AtomicUsize::new(0),
             next_id: AtomicU64::new(2),
             anybody: Account::new(0, None),
-            strangers: Account::new(1, None),
+            anonymous: Account::new(1, None),
             users: Mutex::default(),
             user_connections: Default::default(),
         };
@@ -193,7 +193,7 @@ impl Accounts {
 
     /// The accounts that have connections.
     pub fn usage(&self) -> Vec<AccountUsage> {
-        let all = [self.anybody.clone(), self.strangers.clone()].into_iter().chain(self.users());
+        let all = [self.anybody.clone(), self.anonymous.clone()].into_iter().chain(self.users());
         all.map(|account| account.usage()).filter(|usage| usage.connections > 0).collect()
     }
 
@@ -221,7 +221,7 @@ impl Accounts {
         });
         holder.join(
             &mut holder.holding.hold(),
-            self.account(if needs_login { Owner::Stranger } else { Owner::Anybody }),
+            self.account(if needs_login { Owner::Anonymous } else { Owner::Anybody }),
         );
         self.enforce();
         holder
@@ -230,13 +230,13 @@ impl Accounts {
     /// Closes the oldest connection without a login, for a port that has too many. False if there
     /// is none.
     pub fn close_stranger(&self, kind: PortKind) -> bool {
-        self.strangers.oldest(kind).map(|oldest| oldest.evict()).is_some()
+        self.anonymous.oldest(kind).map(|oldest| oldest.evict()).is_some()
     }
 
     fn account(&self, owner: Owner<'_>) -> Arc<Account> {
         let name = match owner {
             Owner::Anybody => return self.anybody.clone(),
-            Owner::Stranger => return self.strangers.clone(),
+            Owner::Anonymous => return self.anonymous.clone(),
             Owner::User(name) => name,
         };
         let mut users = self.users.hold();
@@ -254,7 +254,7 @@ impl Accounts {
 
     fn owner_of<'a>(&self, account: &'a Account) -> Owner<'a> {
         let nameless =
-            if account.id == self.strangers.id { Owner::Stranger } else { Owner::Anybody };
+            if account.id == self.anonymous.id { Owner::Anonymous } else { Owner::Anybody };
         account.name.as_deref().map_or(nameless, Owner::User)
     }
 
@@ -262,7 +262,7 @@ impl Accounts {
         // Atomic sums wrap, so this also subtracts.
         let change = after.wrapping_sub(before);
         account.held_bytes.fetch_add(change, Relaxed);
-        if account.id != self.strangers.id {
+        if account.id != self.anonymous.id {
             self.held_bytes.fetch_add(change, Relaxed);
         }
     }
@@ -288,10 +288,10 @@ impl Accounts {
     /// Closes connections until both limits hold.
     fn enforce(&self) {
         let max_bytes = self.max_bytes();
-        while self.strangers.held_bytes.load(Relaxed) > max_bytes / STRANGERS_SHARE {
-            let [redis, http] = self.strangers.holders.hold().each_ref().map(BTreeMap::len);
+        while self.anonymous.held_bytes.load(Relaxed) > max_bytes / ANONYMOUS_SHARE {
+            let [redis, http] = self.anonymous.holders.hold().each_ref().map(BTreeMap::len);
             let Some(oldest) =
-                self.strangers.oldest(if redis > http { PortKind::Redis } else { PortKind::Http })
+                self.anonymous.oldest(if redis > http { PortKind::Redis } else { PortKind::Http })
             else {
                 break;
             };
@@ -368,8 +368,8 @@ impl Holder {
         let holding = self.holding.hold();
         let account = holding.account.as_ref()?;
         let (held_bytes, share_bytes) = match self.accounts.owner_of(account) {
-            Owner::Stranger => {
-                (holding.len_bytes, max_bytes / STRANGERS_SHARE / STRANGER_CONNECTION_SHARE)
+            Owner::Anonymous => {
+                (holding.len_bytes, max_bytes / ANONYMOUS_SHARE / STRANGER_CONNECTION_SHARE)
             }
             Owner::User(_) => (account.held_bytes.load(Relaxed), max_bytes / 2),
             // The rest is for the responses.
@@ -382,7 +382,7 @@ impl Holder {
     /// The memory of the idle connection of a stranger. For others, the number of connections is
     /// limited.
     fn idle_bytes(&self, account: &Account) -> usize {
-        if account.id == self.accounts.strangers.id { IDLE_BYTES[self.kind as usize] } else { 0 }
+        if account.id == self.accounts.anonymous.id { IDLE_BYTES[self.kind as usize] } else { 0 }
     }
 
     /// Sets the address of its client.
@@ -494,17 +494,17 @@ mod tests {
     }
 
     #[test]
-    fn strangers_push_out_only_older_strangers() {
+    fn anonymous_clients_push_out_only_older_ones() {
         let accounts = accounts();
         let (_user, is_user_closed) = connect(&accounts, Owner::User("a"));
-        let strangers: Vec<_> = (0..1000).map(|_| connect(&accounts, Owner::Stranger)).collect();
+        let anonymous: Vec<_> = (0..1000).map(|_| connect(&accounts, Owner::Anonymous)).collect();
         assert!(
-            strangers
+            anonymous
                 .iter()
                 .enumerate()
                 .all(|(age, (_, is_closed))| is_closed.load(Relaxed) == (age < 600))
         );
-        assert!(strangers[999].0.try_charge(4 * MIB).is_none());
+        assert!(anonymous[999].0.try_charge(4 * MIB).is_none());
         assert!(!is_user_closed.load(Relaxed));
     }
 
@@ -512,7 +512,7 @@ mod tests {
     fn each_user_leaves_connections_to_the_next() {
         let accounts = accounts();
         let log_in = |user| {
-            Some(connect(&accounts, Owner::Stranger).0)
+            Some(connect(&accounts, Owner::Anonymous).0)
                 .filter(|new| new.assign(Owner::User(user), 64))
         };
         let taken =
@@ -524,7 +524,7 @@ mod tests {
     fn idle_connections_neither_block_requests_nor_pay_for_those_of_others() {
         let accounts = accounts();
         let idle: Vec<_> = (0..1200).map(|_| connect(&accounts, Owner::User("b"))).collect();
-        assert!(!connect(&accounts, Owner::Stranger).0.assign(Owner::User("b"), usize::MAX));
+        assert!(!connect(&accounts, Owner::Anonymous).0.assign(Owner::User("b"), usize::MAX));
         let (other, _) = connect(&accounts, Owner::User("a"));
         let _charge = other.charge(60 * MIB);
         assert!(
@@ -536,9 +536,9 @@ mod tests {
     #[test]
     fn a_flood_of_strangers_spares_a_slow_login_from_another_address() {
         let accounts = accounts();
-        let (slow, is_closed) = connect(&accounts, Owner::Stranger);
+        let (slow, is_closed) = connect(&accounts, Owner::Anonymous);
         slow.set_address([10, 0, 0, 1].into());
-        let _flood: Vec<_> = (0..1000).map(|_| connect(&accounts, Owner::Stranger)).collect();
+        let _flood: Vec<_> = (0..1000).map(|_| connect(&accounts, Owner::Anonymous)).collect();
         assert!(!is_closed.load(Relaxed));
     }
 }

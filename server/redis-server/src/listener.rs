@@ -167,7 +167,7 @@ fn admit<S: Store>(
     let state = ConnectionState::new(port.clone(), entry, store.databases());
     let store = store.clone();
     if store.needs_login() {
-        connected.holder.assign(Owner::Stranger, clients_max);
+        connected.holder.assign(Owner::Anonymous, clients_max);
     }
     let task = Box::pin(async move {
         let id = state.connected().id;

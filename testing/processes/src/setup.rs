@@ -17,7 +17,7 @@ const CONFIG_FILE: &str = "quorate.toml";
 const PASSWORD_FILE: &str = "root-password";
 /// It only ends a test that fails, so it suffices on a busy machine.
 const COMMAND_TIMEOUT: &str = "30s";
-/// What the nodes take for their numbers of cores, in turn. So they have unequal numbers of lanes
+/// What the nodes take for their numbers of cores, in turn. So they have unequal numbers of workers
 /// on any machine.
 const CORES: [usize; 4] = [2, 4, 8, 1];
 

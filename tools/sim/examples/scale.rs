@@ -14,7 +14,7 @@ fn main() -> Result<(), String> {
     let mut all = Vec::new();
     for nodes in NODES {
         let figures =
-            run(Options { nodes, shards: SHARDS_PER_NODE * nodes, lanes_max: 1, seed: 1 })?;
+            run(Options { nodes, shards: SHARDS_PER_NODE * nodes, workers_max: 1, seed: 1 })?;
         eprintln!("{nodes} nodes: {figures:?}");
         all.push(figures);
     }

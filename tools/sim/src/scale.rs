@@ -3,7 +3,7 @@
 //! **Problem:** the simulator of [scenarios](crate::Scenario) checks each byte of a few nodes. It
 //! cannot show how costs grow with a hundred nodes and thousands of shards.
 //!
-//! **Idea:** this runs the production code for lanes, Raft groups and placement. Disks and state
+//! **Idea:** this runs the production code for workers, Raft groups and placement. Disks and state
 //! machines only take time, and processors take none. The monitors of the nodes do not run.
 
 use crate::world::environment::event::EventQueue;
@@ -11,7 +11,7 @@ use quorate_consensus::raft::{Config, Raft, Restored, Role, SnapshotMeta};
 use quorate_membership::{ClusterMetadata, Member, MemberCommand};
 use quorate_node::declaration::{DEFAULT_GROUP, Declarations};
 use quorate_node::{
-    Effect, Group, Input, Lane, Node, PeerMessage, RangeEnd, Shard, SoleLeader, ToGroup,
+    Effect, Group, Input, PeerMessage, RangeEnd, Shard, ShardWorker, SoleLeader, ToGroup, WorkerId,
 };
 use quorate_types::{Bytes, GroupId, NodeId, Rng, Term, Time};
 use std::collections::BTreeMap;
@@ -34,8 +34,8 @@ pub struct Options {
     pub nodes: u64,
     /// Each has three replicas. At most 4,000.
     pub shards: u64,
-    /// Each node has a random number of lanes up to this.
-    pub lanes_max: u64,
+    /// Each node has a random number of workers up to this.
+    pub workers_max: u64,
     pub seed: u64,
 }
 
@@ -51,17 +51,17 @@ pub struct Figures {
     pub recovery: Duration,
 }
 
-struct RunningLane {
-    lane: Lane,
-    core: Node,
+struct RunningWorker {
+    worker: WorkerId,
+    core: ShardWorker,
     timer: crate::world::environment::event::Timer,
 }
 
 struct Cluster {
     now: Time,
     rng: Rng,
-    nodes: BTreeMap<NodeId, Vec<RunningLane>>,
-    /// Each input with its node and lane.
+    nodes: BTreeMap<NodeId, Vec<RunningWorker>>,
+    /// Each input with its node and worker.
     events: EventQueue<(NodeId, usize, Input)>,
     /// The newest leader of each group.
     leaders: BTreeMap<GroupId, (Term, NodeId)>,
@@ -137,27 +137,28 @@ impl Cluster {
             group_messages: 0,
         };
         for id in list.present.keys().copied() {
-            let lanes = Lane::all(cluster.rng.between(1, options.lanes_max) as usize);
-            let lanes =
-                lanes.map(|lane| cluster.start_lane(id, lane, list, &declarations)).collect();
-            cluster.nodes.insert(id, lanes);
+            let workers = WorkerId::all(cluster.rng.between(1, options.workers_max) as usize);
+            let workers = workers
+                .map(|worker| cluster.start_worker(id, worker, list, &declarations))
+                .collect();
+            cluster.nodes.insert(id, workers);
             cluster.schedule(Duration::ZERO, id, &Input::Members { list: list.clone() });
         }
         cluster
     }
 
-    fn start_lane(
+    fn start_worker(
         &mut self,
         me: NodeId,
-        lane: Lane,
+        worker: WorkerId,
         list: &ClusterMetadata,
         declarations: &Declarations,
-    ) -> RunningLane {
-        let mut core = Node::of_lane(lane);
+    ) -> RunningWorker {
+        let mut core = ShardWorker::with_id(worker);
         for keyspace in declarations.iter() {
             let config =
                 Group::raft_config(Config { aligns_heartbeats: true, ..Config::new(me) }, keyspace);
-            for id in keyspace.shards().into_iter().filter(|id| lane.has(*id)) {
+            for id in keyspace.shards().into_iter().filter(|id| worker.has(*id)) {
                 let configuration = (id == DEFAULT_GROUP)
                     .then(|| list.configuration(id))
                     .flatten()
@@ -181,17 +182,17 @@ impl Cluster {
                 core.add(self.now, Shard::Raft(Box::new(group)), &mut Vec::new());
             }
         }
-        RunningLane { lane, core, timer: Default::default() }
+        RunningWorker { worker, core, timer: Default::default() }
     }
 
-    /// Passes an input to the lanes that it concerns, unless their node is down.
+    /// Passes an input to the workers that it concerns, unless their node is down.
     fn schedule(&mut self, delay: Duration, to: NodeId, input: &Input) {
         for (at, running) in self.nodes.get(&to).into_iter().flatten().enumerate() {
             let is_concerned = match input {
-                Input::Peer { message: PeerMessage::Lane { lane, .. }, .. } => {
-                    running.lane.overlaps(*lane)
+                Input::Peer { message: PeerMessage::WorkerId { worker, .. }, .. } => {
+                    running.worker.overlaps(*worker)
                 }
-                _ => input.group().is_none_or(|group| running.lane.has(group)),
+                _ => input.group().is_none_or(|group| running.worker.has(group)),
             };
             if is_concerned {
                 self.events.put(self.now + delay, (to, at, input.clone()));
@@ -204,8 +205,8 @@ impl Cluster {
         let mut effects = Vec::new();
         while let Some((now, (id, at, input))) = self.events.take(until) {
             self.now = now;
-            let Some(RunningLane { core, timer, .. }) =
-                self.nodes.get_mut(&id).map(|lanes| &mut lanes[at])
+            let Some(RunningWorker { core, timer, .. }) =
+                self.nodes.get_mut(&id).map(|workers| &mut workers[at])
             else {
                 continue;
             };
@@ -262,7 +263,7 @@ impl Cluster {
         message: PeerMessage,
     ) {
         self.messages += 1;
-        self.group_messages += u64::from(!matches!(message, PeerMessage::Lane { .. }));
+        self.group_messages += u64::from(!matches!(message, PeerMessage::WorkerId { .. }));
         let delay = after + Duration::from_micros(self.rng.between(DELAY_US.0, DELAY_US.1));
         self.schedule(delay, to, &Input::Peer { from, group, message, sent_at: self.now });
     }
@@ -317,9 +318,9 @@ mod tests {
     use quorate_testkit::seeds;
 
     #[test]
-    fn nodes_with_different_numbers_of_lanes_become_idle_and_survive_a_zone() {
+    fn nodes_with_different_numbers_of_workers_become_idle_and_survive_a_zone() {
         for seed in seeds(3) {
-            let figures = run(Options { nodes: 9, shards: 60, lanes_max: 8, seed }).unwrap();
+            let figures = run(Options { nodes: 9, shards: 60, workers_max: 8, seed }).unwrap();
             assert!(figures.recovery.as_millis() < 1_000, "{figures:?}");
         }
     }
@@ -327,7 +328,7 @@ mod tests {
     #[test]
     fn idle_shards_add_no_messages() {
         let messages = |shards| {
-            run(Options { nodes: 3, shards, lanes_max: 1, seed: 1 }).unwrap().idle_messages_per_s
+            run(Options { nodes: 3, shards, workers_max: 1, seed: 1 }).unwrap().idle_messages_per_s
         };
         assert_eq!([3, 500].map(messages), [40, 40]);
     }

@@ -12,7 +12,7 @@ use quorate_types::Time;
 const LIFE: &str = r#"
 format = 1
 nodes = 3
-noise = 1
+timing_seed = 1
 faulty_ms = 5000
 healing_ms = 6000
 core = [1, 2, 3]

@@ -14,7 +14,7 @@ fn has(scenario: &Scenario, feature: Feature) -> bool {
         Feature::Backup => settings.backup,
         Feature::Healing => settings.healing,
         Feature::Jobs => has_change("Convert") || has_change("Undo"),
-        Feature::Lanes => settings.lanes.iter().any(|count| *count != settings.lanes[0]),
+        Feature::Workers => settings.workers.iter().any(|count| *count != settings.workers[0]),
         Feature::Recover => !settings.lost_nodes.is_empty(),
         Feature::Repair => settings.repair_after_ms > 0,
         Feature::Splits => has_change("Split"),

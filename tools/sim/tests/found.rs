@@ -1,8 +1,8 @@
 //! Minimized scenarios that once violated an invariant.
 //!
-//! Each runs with many values of `noise`. All runs must hold, and one must reach the coverage point
-//! that the scenario names. So a change of timing needs no new value, and a scenario that tests
-//! nothing any more fails.
+//! Each runs with many values of `timing_seed`. All runs must hold, and one must reach the coverage
+//! point that the scenario names. So a change of timing needs no new value, and a scenario that
+//! tests nothing any more fails.
 
 use quorate_sim::run::can_run;
 use quorate_sim::{Scenario, run};

@@ -26,7 +26,7 @@ const CALL_EVERY_US: u64 = 10_000;
 const FIRST_CALL: u64 = 60;
 
 /// The keyspace gets two and three shards in turn, while a client on each node makes these calls.
-fn converted(noise: u64, faults: Vec<Fault>, call: impl Fn(u64) -> ApiCall) -> Scenario {
+fn converted(timing_seed: u64, faults: Vec<Fault>, call: impl Fn(u64) -> ApiCall) -> Scenario {
     let convert = |number: u64| {
         let layout = Layout {
             level: Level::Linearizable,
@@ -47,7 +47,7 @@ fn converted(noise: u64, faults: Vec<Fault>, call: impl Fn(u64) -> ApiCall) -> S
         Operation { at_us: number * CALL_EVERY_US, client: node, node, call: call(number) }
     };
     Scenario {
-        noise,
+        timing_seed,
         nodes: 3,
         new_members: 0,
         core: vec![1, 2, 3],
@@ -62,13 +62,13 @@ fn converted(noise: u64, faults: Vec<Fault>, call: impl Fn(u64) -> ApiCall) -> S
 
 /// With any fault in a run, nodes are sometimes late with their catalog.
 fn reads_are_never_old(bug: Option<Bug>) -> bool {
-    (0..2).all(|noise| {
+    (0..2).all(|timing_seed| {
         let pause =
             Fault { at_us: 0, for_us: 1, kind: FaultKind::Pause { target: Target::Node(1) } };
         let read = |_| ApiCall::GetRecent { key: 1, max_staleness_ms: 200 };
         let scenario = Scenario {
             bug: bug.map(|bug| bug.name().to_owned()),
-            ..converted(noise, vec![pause], read)
+            ..converted(timing_seed, vec![pause], read)
         };
         run(&scenario, false).violation.is_none()
     })

@@ -5,7 +5,7 @@ use quorate_consensus::raft::{
 };
 use quorate_kv::{Command, Envelope, Kv};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Group, Node, Shard, WriteResult};
+use quorate_node::{Group, Shard, ShardWorker, WriteResult};
 use quorate_sim::draw::{DrawOptions, draw};
 use quorate_sim::oracle::Oracle;
 use quorate_sim::scenario::{
@@ -39,7 +39,7 @@ pub fn with(changes: &[(u64, u64, ApiCall)], faults: Vec<Fault>) -> Scenario {
         etcd_clients: Vec::new(),
         catalog: Vec::new(),
         leaderless: Vec::new(),
-        noise: 1,
+        timing_seed: 1,
         faulty_ms: 2_500,
         healing_ms: 3_000,
         core: vec![1, 2, 3, 4, 5],
@@ -212,7 +212,7 @@ fn check_write_response(on: &[u64], expect: Option<Invariant>) {
         let snapshot =
             SnapshotMeta { configuration: configuration.clone(), ..SnapshotMeta::default() };
         let restored = Restored { snapshot, ..Restored::default() };
-        let mut node = Node::new();
+        let mut node = ShardWorker::new();
         let group = Group::new(DEFAULT_GROUP, Raft::new(Config::new(id), restored, Time(0), 1));
         node.add(Time(0), Shard::Raft(Box::new(group)), &mut Vec::new());
         oracle.on_started(Time(0), id, &node, kv().applied().0, &kv().view());
@@ -295,8 +295,8 @@ fn snapshots_of_a_new_leader_contain_the_members() {
     scenario.settings.disk.persist_every_ms = 20;
     scenario.settings.bounds.log_tail_bytes = 0;
     scenario.settings.bounds.log_tail_entries = 0;
-    for noise in [1_546, 2_646, 2_968] {
-        scenario.noise = noise;
+    for timing_seed in [1_546, 2_646, 2_968] {
+        scenario.timing_seed = timing_seed;
         let outcome = run(&scenario, false);
         assert_eq!(outcome.violation, None);
         assert!(outcome.counts.snapshots > 1, "the new member has received and sent a snapshot");

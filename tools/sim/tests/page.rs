@@ -33,7 +33,7 @@ fn scenario() -> Scenario {
         etcd_clients: Vec::new(),
         catalog: Vec::new(),
         leaderless: Vec::new(),
-        noise: 1,
+        timing_seed: 1,
         faulty_ms: 50,
         healing_ms: 70,
         core: vec![1, 2],

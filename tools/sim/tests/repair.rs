@@ -13,7 +13,9 @@ pub type Case = (Bug, fn(Option<Bug>) -> bool);
 
 pub const CASES: [Case; 6] = [
     // Only in some runs does a write arrive at the right moment.
-    (bugs::LEADER_REMOVES_ITSELF, |bug| (1..=8).all(|noise| moves_fail_no_write(noise, bug))),
+    (bugs::LEADER_REMOVES_ITSELF, |bug| {
+        (1..=8).all(|timing_seed| moves_fail_no_write(timing_seed, bug))
+    }),
     (bugs::MARK_NEVER_ENDS, |bug| {
         marks(&cluster(4, 3, &[(4, 1, 7)], bug), &["4 as dead", "4 as alive"])
     }),
@@ -61,7 +63,7 @@ pub fn cluster(nodes: u64, replicas: u8, down: &[(u64, u64, u64)], bug: Option<B
 
 /// Six nodes join at once, so that some shards lose all their first members. Clients write
 /// meanwhile.
-fn moves_fail_no_write(noise: u64, bug: Option<Bug>) -> bool {
+fn moves_fail_no_write(timing_seed: u64, bug: Option<Bug>) -> bool {
     let call = |at_us, client, node, call| Operation { at_us, client, node, call };
     let add = |member| call(1_000_000, 20 + member, 1, ApiCall::AddMember { member });
     let write = |n: u64| {
@@ -73,7 +75,7 @@ fn moves_fail_no_write(noise: u64, bug: Option<Bug>) -> bool {
         )
     };
     let scenario = Scenario {
-        noise,
+        timing_seed,
         new_members: 6,
         core: (1..=9).collect(),
         settings: Settings::plain(9),

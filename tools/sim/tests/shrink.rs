@@ -52,7 +52,7 @@ fn large(seed: u64) -> Scenario {
         etcd_clients: Vec::new(),
         catalog: Vec::new(),
         leaderless: Vec::new(),
-        noise: 123_456,
+        timing_seed: 123_456,
         faulty_ms,
         healing_ms: 5_000,
         core: vec![1, 3, 4],
@@ -152,7 +152,7 @@ fn the_smallest_scenario_is_found() {
         let expect = Size { nodes: 1, faults: 2, clients: 1, operations: 1, faulty_ms: 0 };
         assert_eq!(shrunk.after, expect, "{}", small.to_toml());
         assert_eq!(small.settings, Settings::plain(1), "{}", small.to_toml());
-        assert_eq!((small.noise, small.operations[0].client), (0, 1));
+        assert_eq!((small.timing_seed, small.operations[0].client), (0, 1));
         for fault in &small.faults {
             assert_eq!(fault.kind.target(), Some(Target::Node(1)));
             let is_mild = match fault.kind {

@@ -34,7 +34,7 @@ fn with(kind: FaultKind, for_ms: u64) -> Scenario {
         etcd_clients: Vec::new(),
         catalog: Vec::new(),
         leaderless: Vec::new(),
-        noise: 1,
+        timing_seed: 1,
         faulty_ms: 2500,
         healing_ms: 3000,
         core: vec![1, 2, 3],

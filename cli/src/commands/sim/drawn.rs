@@ -14,7 +14,7 @@ use std::ops::Range;
 /// These options are about parts of the product that a single protocol does not have.
 const PRODUCT_ONLY: [&str; 13] = [
     "plain",
-    "lanes",
+    "workers",
     "backup",
     "repair",
     "recover",
@@ -77,9 +77,9 @@ pub(super) struct Drawn {
     /// Convert and copy keyspaces, replace members, and cancel such jobs while clients work
     #[arg(long, help_heading = FEATURES)]
     jobs: bool,
-    /// Give the nodes unequal numbers of lanes, as on machines with 2 to 16 cores
+    /// Give the nodes unequal numbers of workers, as on machines with 2 to 16 cores
     #[arg(long, help_heading = FEATURES)]
-    lanes: bool,
+    workers: bool,
     /// Lose two of at least five nodes, and recover their shards by force
     #[arg(long, help_heading = FEATURES)]
     recover: bool,
@@ -182,7 +182,7 @@ impl Drawn {
             Feature::Backup => self.backup,
             Feature::Healing => self.healing,
             Feature::Jobs => self.jobs,
-            Feature::Lanes => self.lanes,
+            Feature::Workers => self.workers,
             Feature::Recover => self.recover,
             Feature::Repair => self.repair,
             Feature::Splits => self.splits,

@@ -80,7 +80,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "TIME", value_parser = quorate_command::args::duration)]
     duration: Option<Duration>,
     /// Run a saved scenario, or a built-in one that --list names; it is minimized only with --save.
-    /// Seeds are added to its `noise`, and so vary its delays
+    /// Seeds are added to its `timing_seed`, and so vary its delays
     #[arg(long, value_name = "FILE|NAME", conflicts_with_all = NOT_WITH_SCENARIO)]
     #[arg(conflicts_with_all = Feature::ALL.map(Feature::name))]
     scenario: Option<PathBuf>,

@@ -67,19 +67,22 @@ impl Search {
             .map(|(path, _)| path);
         let copies = if method.kind() == "bidi_stream" { messages::MANY } else { 1 };
         // Candidates wait for their turn, and most streams have no end.
-        let may_wait =
+        let is_blocking =
             method.kind() != "unary" || matches!(method, Method::Lock | Method::Campaign);
         let target = Target::start().await;
         for ExtremeRequest { name, encoded, json } in extremes {
             let name = format!("{} with {name}", method.path());
             target.fill().await;
-            self.check(&name, target.call(method, &encoded, copies, may_wait)).await;
+            self.check(&name, target.call(method, &encoded, copies, is_blocking)).await;
             let Some(path) = json_path else { continue };
             target.fill().await;
             let line = format!("POST /v3/{path}");
             let text = json.repeat(copies);
-            self.check(&format!("{name} as JSON"), target.send(&line, text.as_bytes(), may_wait))
-                .await;
+            self.check(
+                &format!("{name} as JSON"),
+                target.send(&line, text.as_bytes(), is_blocking),
+            )
+            .await;
         }
         target.close().await;
     }

@@ -37,8 +37,8 @@ pub(super) struct Target {
 }
 
 /// The result of `future`; `None` after a pause, if it may take forever.
-async fn until_pause<T>(may_wait: bool, future: impl Future<Output = T>) -> Option<T> {
-    if may_wait { tokio::time::timeout(PAUSE, future).await.ok() } else { Some(future.await) }
+async fn until_pause<T>(is_blocking: bool, future: impl Future<Output = T>) -> Option<T> {
+    if is_blocking { tokio::time::timeout(PAUSE, future).await.ok() } else { Some(future.await) }
 }
 
 impl Target {
@@ -86,7 +86,13 @@ impl Target {
     }
 
     /// Sends copies of a message over gRPC, and reads the response. Errors are responses, too.
-    pub(super) async fn call(&self, method: Method, message: &[u8], copies: usize, may_wait: bool) {
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        message: &[u8],
+        copies: usize,
+        is_blocking: bool,
+    ) {
         let mut builder = h2::client::Builder::new();
         builder
             .initial_window_size(1 << 20)
@@ -103,10 +109,10 @@ impl Target {
         frame.put_u32(u32::try_from(message.len()).unwrap());
         frame.extend_from_slice(message);
         let _ = sent.send_data(frame.repeat(copies).into(), true);
-        if let Some(Ok(response)) = until_pause(may_wait, response).await {
+        if let Some(Ok(response)) = until_pause(is_blocking, response).await {
             let mut body = response.into_body();
             let mut len_bytes = 0;
-            while let Some(Some(Ok(data))) = until_pause(may_wait, body.data()).await
+            while let Some(Some(Ok(data))) = until_pause(is_blocking, body.data()).await
                 && len_bytes < STREAM_LEN_MAX_BYTES
             {
                 len_bytes += data.len();
@@ -117,7 +123,7 @@ impl Target {
     }
 
     /// Sends a request over HTTP/1, and reads the response. `line` has its method and path.
-    pub(super) async fn send(&self, line: &str, body: &[u8], may_wait: bool) {
+    pub(super) async fn send(&self, line: &str, body: &[u8], is_blocking: bool) {
         let mut stream = self.connect().await;
         let (mut reader, mut writer) = stream.split();
         let head = format!(
@@ -133,7 +139,8 @@ impl Target {
         let read = async {
             let mut buffer = vec![0; 1 << 18];
             let mut len_bytes = 0;
-            while let Some(Ok(read @ 1..)) = until_pause(may_wait, reader.read(&mut buffer)).await
+            while let Some(Ok(read @ 1..)) =
+                until_pause(is_blocking, reader.read(&mut buffer)).await
                 && len_bytes < STREAM_LEN_MAX_BYTES
             {
                 len_bytes += read;

@@ -158,8 +158,8 @@ async fn route(
     let method = request.method().clone();
     let uri = request.uri().clone();
     let keyspace = named_keyspace(request.headers());
-    let may_wait = uri.query().is_some_and(|query| query.contains("wait"));
-    let started = (!may_wait).then(std::time::Instant::now);
+    let is_blocking = uri.query().is_some_and(|query| query.contains("wait"));
+    let started = (!is_blocking).then(std::time::Instant::now);
     request.extensions_mut().insert(arrival.clone());
     let Ok(mut page) = ROUTER.clone().call(request).await;
     // A stranger gets the same response to all requests of an API.

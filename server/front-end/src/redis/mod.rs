@@ -9,13 +9,13 @@
 
 mod databases;
 mod dump;
-mod outline;
 mod own_shards;
 mod reach;
 mod rights;
 mod seen;
 mod sentinel;
 mod session;
+mod summary;
 mod waiting;
 
 use crate::access::Principal;

@@ -79,7 +79,7 @@ async fn identify(
 }
 
 /// A client whose credentials do not matter, or are not checked yet.
-pub(crate) fn stranger(server: &Server) -> Principal {
+pub(crate) fn anonymous(server: &Server) -> Principal {
     Principal { address: server.address, proof: Proof::None }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Exchange {
 
 impl Exchange {
     pub fn new(server: Arc<Server>, method: Method, now: Instant) -> Exchange {
-        let principal = credentials::stranger(&server);
+        let principal = credentials::anonymous(&server);
         Exchange {
             server,
             method,

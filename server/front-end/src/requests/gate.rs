@@ -87,7 +87,7 @@ impl Arrival {
     pub async fn pass(&self, request: &Parts, right: Right) -> Result<Caller, Page> {
         let server = self.server.clone();
         if right == Right::Open {
-            return Ok(Caller { principal: credentials::stranger(&server), server });
+            return Ok(Caller { principal: credentials::anonymous(&server), server });
         }
         let users = server.default_keyspace().keyspace.local_view();
         let authenticate = || {
@@ -156,7 +156,7 @@ impl Arrival {
     /// As [`Principal::audit_event`].
     #[must_use]
     pub fn audit_event(&self, action: &str) -> AuditEvent {
-        self.principal.get().unwrap_or(&credentials::stranger(&self.server)).audit_event(action)
+        self.principal.get().unwrap_or(&credentials::anonymous(&self.server)).audit_event(action)
     }
 }
 

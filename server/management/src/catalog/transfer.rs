@@ -72,14 +72,14 @@ pub struct Conversion {
     pub limits: Vec<String>,
     /// How many keys the new declaration cannot hold, and the first ones. Only a dry run searches
     /// them.
-    pub misfits: Option<u64>,
-    pub examples: Vec<MisfitInfo>,
+    pub incompatible_keys: Option<u64>,
+    pub examples: Vec<IncompatibleKeyInfo>,
     pub job: Option<JobInfo>,
 }
 
 /// A key that a declaration cannot hold.
 #[derive(Clone, Serialize, Deserialize, Debug, JsonSchema)]
-pub struct MisfitInfo {
+pub struct IncompatibleKeyInfo {
     pub database: u16,
     /// With escapes, and shortened.
     pub key: String,
@@ -137,12 +137,12 @@ pub(super) async fn convert(
         moves_keys,
         declaration,
         limits,
-        misfits: None,
+        incompatible_keys: None,
         examples: Vec::new(),
         job: None,
     };
     if moves_keys && request.dry_run {
-        find_misfits(server, was, &mut conversion).await?;
+        find_incompatible_keys(server, was, &mut conversion).await?;
     } else if moves_keys {
         let wanted = &conversion.declaration;
         let task = Task::Convert {
@@ -156,20 +156,21 @@ pub(super) async fn convert(
     Ok(conversion)
 }
 
-async fn find_misfits(
+async fn find_incompatible_keys(
     server: &Server,
     was: &Keyspace,
     conversion: &mut Conversion,
 ) -> Result<(), Response> {
     let target = conversion.declaration.target();
     if was.data == Data::Keys || was.target() == target {
-        conversion.misfits = Some(0);
+        conversion.incompatible_keys = Some(0);
         return Ok(());
     }
     let keyspace =
         server.handle.hosted_keyspace(was.id).ok_or_else(|| refused(&ChangeRefusal::Overtaken))?;
     let search =
-        tokio::time::timeout(SEARCH_TIMEOUT, without_client(keyspace.misfits(target))).await;
+        tokio::time::timeout(SEARCH_TIMEOUT, without_client(keyspace.incompatible_keys(target)))
+            .await;
     let too_long = |_| {
         json_error(
             ErrorCode::Overloaded,
@@ -177,13 +178,13 @@ async fn find_misfits(
         )
     };
     let found = search.map_err(too_long)?.map_err(unavailable)?;
-    conversion.misfits = Some(found.count);
-    for misfit in found.examples {
-        let key = audit_name(&misfit.key);
-        conversion.examples.push(MisfitInfo {
-            database: misfit.database,
+    conversion.incompatible_keys = Some(found.count);
+    for incompatible in found.examples {
+        let key = audit_name(&incompatible.key);
+        conversion.examples.push(IncompatibleKeyInfo {
+            database: incompatible.database,
             key,
-            reason: misfit.obstacle.to_string(),
+            reason: incompatible.obstacle.to_string(),
         });
     }
     Ok(())

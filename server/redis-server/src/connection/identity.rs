@@ -87,7 +87,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         self.wire.buffer_limits = buffer_limits(&self.session);
         self.note_user();
         let owner = if self.store.needs_login() {
-            self.session.user().map_or(Owner::Stranger, Owner::User)
+            self.session.user().map_or(Owner::Anonymous, Owner::User)
         } else {
             Owner::Anybody
         };

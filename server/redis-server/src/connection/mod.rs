@@ -133,12 +133,12 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
                 Ok(Some(request)) => {
                     self.chunk_len_bytes += buffered - self.wire.input.buffer().len();
                     if let Some(next) = self.take(request) {
-                        self.go_on(next).await?;
+                        self.dispatch(next).await?;
                     }
                     if self.is_batch_full() {
                         self.execute_batch().await?;
                     }
-                    if self.has_much() {
+                    if self.should_flush() {
                         self.is_now_fresh = false;
                         self.wire.flush().await?;
                     }
@@ -225,7 +225,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.session.audit(spec.name, database, &[], Some(&unauthenticated()));
             return Some(Next::Refuse(unauthenticated()));
         }
-        if let Some(refusal) = self.only_for_others(spec.name) {
+        if let Some(refusal) = self.refuse_if_subscribed(spec.name) {
             return Some(Next::Refuse(refusal));
         }
         if let Some(moved) = self.moved(database, spec.is_read(), command.first_key()) {
@@ -249,7 +249,9 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.queue(Queued::Data(command));
             return None;
         }
-        if command.may_wait() || !self.pipeline.accepts(&command) || self.may_be_repeated(&command)
+        if command.is_blocking()
+            || !self.pipeline.accepts(&command)
+            || self.may_be_repeated(&command)
         {
             return Some(Next::Separate(command));
         }
@@ -257,14 +259,14 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         None
     }
 
-    async fn go_on(&mut self, next: Next) -> io::Result<()> {
+    async fn dispatch(&mut self, next: Next) -> io::Result<()> {
         self.is_now_fresh = false;
         let command = match next {
             Next::Other(request) => return self.take_other(request).await,
             Next::Refuse(refusal) => return self.refuse(&refusal).await,
             Next::Separate(command) => command,
         };
-        if command.may_wait() {
+        if command.is_blocking() {
             return self.wait(command).await;
         }
         if !self.pipeline.accepts(&command) {
@@ -319,7 +321,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
             self.session.audit(command.name, self.state.database, &[], Some(&refusal));
             return self.refuse_own(&request[0], &refusal).await;
         }
-        if let Some(refusal) = self.only_for_others(command.name) {
+        if let Some(refusal) = self.refuse_if_subscribed(command.name) {
             return self.refuse(&refusal).await;
         }
         self.measure_memory();
@@ -718,13 +720,13 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
         }
     }
 
-    fn has_much(&self) -> bool {
+    fn should_flush(&self) -> bool {
         self.wire.output.len() >= self.wire.buffer_limits.output_len_bytes
     }
 
     /// Sends the output if it is large enough.
     async fn send_much(&mut self) -> io::Result<()> {
-        if self.has_much() { self.wire.flush().await } else { Ok(()) }
+        if self.should_flush() { self.wire.flush().await } else { Ok(()) }
     }
 
     /// Updates the state that other connections see.

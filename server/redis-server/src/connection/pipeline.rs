@@ -64,7 +64,7 @@ impl Pipeline {
 /// Whether the command uses only the keys that it names, and does the same inside a transaction.
 fn is_mergeable(command: &Command) -> bool {
     !matches!(command.spec().group, Group::Script | Group::Leaderboard | Group::Server)
-        && !command.spec().may_wait()
+        && !command.spec().is_blocking()
         && !command.reads_computed_keys()
         && command.other_database().is_none()
         && command.first_key().is_some()

@@ -281,7 +281,7 @@ impl<S: Store, T: AsyncRead + AsyncWrite + Unpin + Send> Connection<S, T> {
 
     /// The error for a command that a subscriber cannot use. In version 2 of the protocol, clients
     /// could not tell replies from messages.
-    pub(super) fn only_for_others(&self, name: &str) -> Option<Reply> {
+    pub(super) fn refuse_if_subscribed(&self, name: &str) -> Option<Reply> {
         const ALLOWED: [&str; 9] = [
             "subscribe",
             "unsubscribe",

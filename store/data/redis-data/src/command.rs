@@ -326,7 +326,7 @@ impl Command {
     #[must_use]
     pub fn has_taken(&self, reply: &Reply) -> bool {
         let has_elements = matches!(reply, Reply::Bulk(_) | Reply::Array(_) | Reply::Table(_));
-        has_elements && self.spec.may_wait() && !self.spec.only_reads()
+        has_elements && self.spec.is_blocking() && !self.spec.only_reads()
     }
 
     /// Whether it moves or copies a key to another database, which may be in another keyspace.

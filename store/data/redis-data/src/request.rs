@@ -11,8 +11,8 @@ use quorate_resp::Reply;
 /// A request of a connection.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Request {
-    /// Independent commands, in order. A command that [may block](Command::may_wait) must be alone,
-    /// so that no response waits for it.
+    /// Independent commands, in order. A command that [may block](Command::is_blocking) must be
+    /// alone, so that no response waits for it.
     Commands(Vec<Command>),
     /// `WATCH`: databases and keys.
     Watch(Vec<(u16, Bytes)>),
@@ -25,8 +25,8 @@ pub enum Request {
         /// `EXEC.STRICT`: if a command fails, nothing is done, and its error is the only reply.
         is_strict: bool,
     },
-    /// Puts back what a [blocking command](Command::may_wait) took, because its client cannot get
-    /// this reply.
+    /// Puts back what a [blocking command](Command::is_blocking) took, because its client cannot
+    /// get this reply.
     Requeue { command: Command, reply: Reply },
 }
 
@@ -82,7 +82,7 @@ impl Request {
     #[inline]
     pub fn waiting(&self) -> Option<&Command> {
         let Request::Commands(commands) = self else { return None };
-        commands.first().filter(|command| commands.len() == 1 && command.may_wait())
+        commands.first().filter(|command| commands.len() == 1 && command.is_blocking())
     }
 
     /// Whether every replica can execute it.

@@ -112,10 +112,15 @@ impl Rights {
         Rights::new([0; 2].map(|_| vec![(Bytes::new(), None)]))
     }
 
-    /// Whether the user may read all keys, and also write them if `writes`.
     #[must_use]
-    pub fn has_all(&self, writes: bool) -> bool {
-        self.read.is_all() && (!writes || self.write.is_all())
+    pub fn can_read_all(&self) -> bool {
+        self.read.is_all()
+    }
+
+    /// Whether the user may read and write all keys.
+    #[must_use]
+    pub fn can_write_all(&self) -> bool {
+        self.read.is_all() && self.write.is_all()
     }
 
     /// Whether the user may access no key and no channel.

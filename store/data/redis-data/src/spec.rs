@@ -194,9 +194,9 @@ impl Spec {
     }
 
     /// Whether it may block. Some options decide that, so see also
-    /// [`Command::may_wait`](crate::Command::may_wait).
+    /// [`Command::is_blocking`](crate::Command::is_blocking).
     #[must_use]
-    pub fn may_wait(&self) -> bool {
+    pub fn is_blocking(&self) -> bool {
         matches!(self.run, Run::Wait(_))
     }
 

@@ -43,7 +43,7 @@ pub struct ValueFile {
     /// The code of the libraries of functions, wanted or not.
     pub libraries: BTreeSet<Bytes>,
     /// By database, what some keyspaces cannot hold: the number of such keys, and the first one.
-    pub misfits: BTreeMap<(u16, Obstacle), (u64, Bytes)>,
+    pub incompatible_keys: BTreeMap<(u16, Obstacle), (u64, Bytes)>,
 }
 
 /// Where the pages of a part are in the file.
@@ -91,7 +91,7 @@ impl ValueFile {
             expired: 0,
             unwanted: 0,
             libraries: BTreeSet::new(),
-            misfits: BTreeMap::new(),
+            incompatible_keys: BTreeMap::new(),
         })
     }
 
@@ -150,7 +150,7 @@ impl ValueFile {
                     .iter()
                     .filter_map(|target| part.obstacle(*target, database, held))
                 {
-                    self.misfits
+                    self.incompatible_keys
                         .entry((database, obstacle))
                         .or_insert_with(|| (0, Bytes::copy_from_slice(held.key)))
                         .0 += 1;

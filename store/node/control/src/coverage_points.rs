@@ -1,7 +1,7 @@
 //! Rare paths that the simulator must reach.
 
 quorate_types::coverage_points! {
-    JOB_TAKEN_OVER, "job: a controller found the attempt of another worker";
+    JOB_TAKEN_OVER, "job: a controller found the attempt of another runner";
     JOB_BEGUN_AGAIN, "job: an attempt was undone";
     JOB_CANCELED, "job: an operator canceled one that had a hidden keyspace";
     KEYSPACE_CONVERTED, "job: a conversion proposed its switch";

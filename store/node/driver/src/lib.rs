@@ -74,7 +74,7 @@ pub use quorate_types::RequestFailure;
 pub use replication::peers::is_exposed;
 pub use requests::activity::{CLIENT_SAMPLED_ONE_IN, counted_if, is_counted, without_client};
 pub use requests::catalog::{ChangeError, Changed};
-pub use requests::jobs::Misfits;
+pub use requests::jobs::IncompatibleKeys;
 pub use requests::keyspace::{Freshness, Keyspace, RequestOptions};
 pub use requests::quota::ConnectionPermits;
 pub use requests::redis::{Backup, Pending, RedisOptions, RedisShard, SessionPosition};

@@ -8,8 +8,8 @@
 //! side.
 //!
 //! **Invariants:** the secret never leaves the node. A proof is valid only for one connection, one
-//! direction, these two nodes and this lane, and inside TLS only for that session. So it cannot be
-//! replayed, reflected or forwarded.
+//! direction, these two nodes and this connection, and inside TLS only for that session. So it
+//! cannot be replayed, reflected or forwarded.
 
 use ring::hmac;
 use std::fmt;

@@ -107,7 +107,7 @@ quorate_types::bugs! {
     EXECUTED_WRITE_REFUSED, "executed-write-refused", "A split refuses requests that were executed, and wait for their response.";
     WAITERS_STAY_AFTER_SPLIT, "waiters-stay-after-split", "Blocked clients keep waiting in a shard that no longer has their keys.";
     OWN_STEP_UNCHECKED, "own-step-unchecked", "A coordinator executes its own step although its range has changed.";
-    // Lanes.
+    // Workers.
     CONFIRMATION_HIDES_TERM, "confirmation-hides-term", "A shared confirmation of reads includes a group that has a newer term.";
     GROUP_NEVER_WAKES, "group-never-wakes", "Quiescent groups do not notice that the heartbeats of a peer have stopped.";
     OLD_CLAIMS_KEPT, "old-claims-kept", "Any heartbeat of a peer keeps its groups quiescent, even after its restart.";

@@ -64,8 +64,8 @@ quorate_types::coverage_points! {
     SHARD_LEFT, "node: a replica deleted its data because other nodes keep it now";
     REFUSED_BY_FENCE, "fence: a leader refused a request";
     FENCE_AHEAD_OF_CATALOG, "fence: a replica had a fence before the catalog that it names";
-    GROUP_QUIESCED, "lane: an idle group stopped its heartbeats";
-    GROUP_WOKEN, "lane: a partner of a quiescent group changed or became silent";
-    CLAIMS_REQUESTED, "lane: a heartbeat had the hash of unknown claims";
-    ROUND_SHARED, "lane: several inputs waited for the same round";
+    GROUP_QUIESCED, "worker: an idle group stopped its heartbeats";
+    GROUP_WOKEN, "worker: a partner of a quiescent group changed or became silent";
+    CLAIMS_REQUESTED, "worker: a heartbeat had the hash of unknown claims";
+    ROUND_SHARED, "worker: several inputs waited for the same round";
 }

@@ -3,10 +3,10 @@
 //! **Problem:** the many components of a node must agree on one order of events, but disks, sockets
 //! and clocks respond in any order.
 //!
-//! **Idea:** two kinds of state machines without I/O. [`Node`] replicates: it contains the Raft
-//! groups and the requests that wait for them. [`Machine`] executes: it owns the data of one group
-//! and its watchers. A driver executes their effects and passes the results back. The two sides
-//! communicate only through it, so neither waits for the other.
+//! **Idea:** two kinds of state machines without I/O. [`ShardWorker`] replicates: it contains the
+//! Raft groups and the requests that wait for them. [`Machine`] executes: it owns the data of one
+//! group and its watchers. A driver executes their effects and passes the results back. The two
+//! sides communicate only through it, so neither waits for the other.
 //!
 //! **Invariant:** whatever order or delay the driver chooses between effects, no acknowledged write
 //! is lost and no read is stale.
@@ -23,11 +23,9 @@ mod forwarded;
 mod forwarder;
 mod group;
 mod input;
-mod lanes;
 pub mod links;
 mod machine;
 mod messages;
-mod node;
 mod overload;
 pub mod plan;
 mod proximity;
@@ -36,11 +34,13 @@ mod replica;
 mod restored;
 mod shard;
 pub mod shard_policy;
+mod shard_worker;
 mod staleness;
 mod stall;
 mod status;
 mod stored_configuration;
 mod wall_clocks;
+mod workers;
 
 pub use coverage_points::COVERAGE_POINTS;
 pub use crash_loop::entry_id::{EntryId, InvalidEntryId};
@@ -68,19 +68,19 @@ pub use machine::redis::{
 pub use machine::snapshot::SnapshotReader;
 pub use machine::tables::{StoredState, TableSpace};
 pub use machine::ticket::{Executed, Ticket, TicketOutcome};
-pub use messages::lane::{Claim, Heartbeat, Lane, LaneMessage, ReadRound, Topic};
 pub use messages::peer::PeerMessage;
 pub use messages::priority::Priority;
 pub use messages::redis_messages::{
     ForwardedRequest, Origin, Quorum, RedisMessage, RedisRequest, RedisResponse, ToGroup, ToMachine,
 };
-pub use node::{Loan, Node};
+pub use messages::worker::{Claim, Heartbeat, ReadRound, Topic, WorkerId, WorkerMessage};
 pub use quorate_consensus::raft::CatchUp;
 pub use quorate_redis_data::PAGE_TABLES;
 pub use replica::status::ReplicaStatus;
 pub use replica::{RecoveredReplica, Replica, ReplicaOptions};
 pub use restored::{RestoredRedis, RestoredRedisError};
 pub use shard::Shard;
+pub use shard_worker::{OffloadedShard, ShardWorker};
 pub use staleness::Staleness;
 pub use stall::StallDetector;
 pub use status::{Damage, RefusalCause, ShardStatus};

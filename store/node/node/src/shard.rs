@@ -4,7 +4,7 @@
 //! connections and clients.
 //!
 //! **Idea:** each protocol is a variant of [`Shard`]. All variants have the same [`Input`]s and
-//! [`Effect`]s, so neither [`crate::Node`] nor a driver needs to know the protocol.
+//! [`Effect`]s, so neither [`crate::ShardWorker`] nor a driver needs to know the protocol.
 //!
 //! Every shard handles these inputs:
 //!

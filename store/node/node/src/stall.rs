@@ -6,9 +6,9 @@
 //!
 //! **Idea:** a thread that runs groups or reads their messages runs at a short interval. If it is
 //! late, it is *stalled*. Then another thread, which does nothing else, sends
-//! [keepalives](crate::Node::keepalives). Afterwards, [`Input::Stalled`](crate::Input::Stalled)
-//! takes the stall out of the timeouts. A node that has crashed sends nothing, so it is replaced as
-//! fast as ever.
+//! [keepalives](crate::ShardWorker::keepalives). Afterwards,
+//! [`Input::Stalled`](crate::Input::Stalled) takes the stall out of the timeouts. A node that has
+//! crashed sends nothing, so it is replaced as fast as ever.
 //!
 //! **Invariant:** the start of each wait counts as time, and so does everything beyond a limit. So
 //! a node that is always late still notices failures, and one that hangs loses its leaderships.

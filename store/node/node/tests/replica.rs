@@ -6,8 +6,8 @@ use quorate_leaderless::{Body, Config, Epoch, Message, Record, Update};
 use quorate_membership::{ClusterMetadata, Member as Listed, MemberCommand};
 use quorate_node::bugs;
 use quorate_node::{
-    Effect, EntryGuard, Input, Node, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest,
-    Replica, ReplicaOptions, Shard, WallClocks,
+    Effect, EntryGuard, Input, Origin, PeerMessage, Quorum, RecoveredReplica, RedisRequest,
+    Replica, ReplicaOptions, Shard, ShardWorker, WallClocks,
 };
 use quorate_redis_data::{Command, ShardRequest, ShardResponse, UnixMs};
 use quorate_resp::Reply;
@@ -714,7 +714,7 @@ fn a_lent_shard_gets_its_inputs_in_their_order() {
             Quorum::default(),
         )
     };
-    let mut node = Node::default();
+    let mut node = ShardWorker::default();
     let mut effects = Vec::new();
     node.add(now, Shard::Leaderless(Box::new(replica)), &mut effects);
     node.begin_lending();

@@ -127,7 +127,7 @@ impl Job {
         let shards = context.shards();
         let (shard, body) = match request {
             Request::Commands(mut commands) => match &commands[..] {
-                [only] if shards.have_leaders && only.may_wait() => {
+                [only] if shards.have_leaders && only.is_blocking() => {
                     return Job::Blocking(Box::new(Blocking::new(commands.remove(0))));
                 }
                 all => match plan::only_shard(shards, all) {

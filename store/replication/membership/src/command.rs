@@ -31,7 +31,7 @@ pub enum MemberCommand {
     },
     /// Changes the catalog. New keyspaces start on the voters that the list has then.
     Keyspaces(Box<CatalogChange>),
-    /// Records what the worker of a job reports. A report about another attempt changes nothing.
+    /// Records what the runner of a job reports. A report about another attempt changes nothing.
     JobProgress { id: JobId, epoch: u32, progress: Progress, advanced_s: u64 },
     /// A report of a node that writes the continuous backup.
     Backup(WriterChange),

@@ -27,8 +27,8 @@ pub struct Job {
     pub phase: Phase,
     /// Counts the attempts.
     pub epoch: u32,
-    /// A random number of the worker that has begun the current attempt. No other one continues it.
-    pub worker: u64,
+    /// A random number of the runner that has begun the current attempt. No other one continues it.
+    pub runner: u64,
     /// The hidden keyspace of the current attempt.
     pub hidden: Option<GroupId>,
     pub progress: Progress,
@@ -87,7 +87,7 @@ pub enum Phase {
     Canceled,
 }
 
-/// What a worker reports. No decision depends on it.
+/// What a runner reports. No decision depends on it.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Progress {
     /// The keys of the source.
@@ -129,7 +129,7 @@ pub enum MemberStep {
 }
 
 layout! {
-    struct Job { task, keyspaces, user, phase, epoch, worker, hidden, progress, started_s, advanced_s }
+    struct Job { task, keyspaces, user, phase, epoch, runner, hidden, progress, started_s, advanced_s }
     struct Progress { keys, loaded, compared, skipped, changes, unchanged_ms, unchanged_revision, pause_ms, note, needs_operator }
     enum MemberStep: "change of the members" {
         1 = Add { member },

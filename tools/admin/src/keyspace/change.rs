@@ -13,7 +13,9 @@ use quorate_command::confirmation::Confirmation;
 use quorate_command::failure::Failure;
 use quorate_command::output::{counted, print_json};
 use quorate_control::jobs::DELETED_KEPT_S;
-use quorate_management::{Conversion, ConvertRequest, KeyspaceInfo, KeyspacePhase, MisfitInfo};
+use quorate_management::{
+    Conversion, ConvertRequest, IncompatibleKeyInfo, KeyspaceInfo, KeyspacePhase,
+};
 use quorate_node::declaration::{
     ChangeRefusal, DATABASES_MAX, DEFAULT_KEYSPACE, Keyspace, Settings,
 };
@@ -189,7 +191,7 @@ impl Alter {
     }
 
     fn confirm(&self, plan: &Conversion, effect: &str, is_risky: bool) -> Result<(), Failure> {
-        let leaves_keys = plan.misfits > Some(0);
+        let leaves_keys = plan.incompatible_keys > Some(0);
         if leaves_keys && !self.changes.leave_keys {
             eprintln!("{effect}");
             return Err(Failure::new(
@@ -225,16 +227,22 @@ fn describe(was: &KeyspaceInfo, plan: &Conversion) -> String {
         text += "\nAfterward, the keyspace refuses or limits:";
         text.extend(plan.limits.iter().map(|limit| format!("\n  - {limit}")));
     }
-    if let Some(misfits @ 1..) = plan.misfits {
-        text += &format!("\nIt cannot hold {}:", counted(misfits as usize, "key", "keys"));
-        let named = |misfit: &MisfitInfo| {
+    if let Some(incompatible_keys @ 1..) = plan.incompatible_keys {
+        text +=
+            &format!("\nIt cannot hold {}:", counted(incompatible_keys as usize, "key", "keys"));
+        let named = |incompatible: &IncompatibleKeyInfo| {
             // Functions are in no database that a client can select.
-            let place = (misfit.database < DATABASES_MAX)
-                .then(|| format!(" in database {}", misfit.database));
-            format!("\n  - {}{}: {}", misfit.key, place.unwrap_or_default(), misfit.reason)
+            let place = (incompatible.database < DATABASES_MAX)
+                .then(|| format!(" in database {}", incompatible.database));
+            format!(
+                "\n  - {}{}: {}",
+                incompatible.key,
+                place.unwrap_or_default(),
+                incompatible.reason
+            )
         };
         text.extend(plan.examples.iter().map(named));
-        let more = misfits - plan.examples.len() as u64;
+        let more = incompatible_keys - plan.examples.len() as u64;
         text.extend((more > 0).then(|| format!("\n  - and {more} more")));
     }
     text

@@ -244,7 +244,8 @@ impl Cluster {
         if used.is_empty() {
             used.extend(self.keyspaces.first());
         }
-        let has_functions = file.misfits.contains_key(&(DATABASES_MAX, Obstacle::Functions));
+        let has_functions =
+            file.incompatible_keys.contains_key(&(DATABASES_MAX, Obstacle::Functions));
         if has_functions && !used.iter().any(|(keyspace, _)| keyspace.level.has_leader()) {
             problems.push(Obstacle::Functions.to_string());
         }
@@ -252,7 +253,7 @@ impl Cluster {
         for (keyspace, databases) in used {
             let len_bytes =
                 databases.iter().map(|database| file.memory_bytes[usize::from(*database)]).sum();
-            problems.extend(misfits(keyspace, databases, file));
+            problems.extend(incompatible_keys(keyspace, databases, file));
             if let Some(limit) = keyspace.quota_bytes.filter(|limit| limit.0 < len_bytes) {
                 let [needed, limit] = [len_bytes, limit.0].map(bytes);
                 problems.push(format!(
@@ -279,11 +280,11 @@ impl Cluster {
 }
 
 /// Describes the keys in these databases that a keyspace cannot hold.
-fn misfits(keyspace: &Keyspace, databases: &[u16], file: &ValueFile) -> Vec<String> {
+fn incompatible_keys(keyspace: &Keyspace, databases: &[u16], file: &ValueFile) -> Vec<String> {
     let target = keyspace.target();
     let mut problems = Vec::new();
     for ((database, obstacle), (keys, key)) in
-        file.misfits.iter().filter(|((database, _), _)| databases.contains(database))
+        file.incompatible_keys.iter().filter(|((database, _), _)| databases.contains(database))
     {
         let is_refused = match obstacle {
             Obstacle::List

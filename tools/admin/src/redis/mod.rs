@@ -255,7 +255,7 @@ impl Session {
     /// The reply to a command, unless it is an error.
     async fn call(&mut self, words: &[Bytes]) -> Result<Reply, Failure> {
         let command = Command::parse(words.to_vec(), 0).ok();
-        let is_blocking = command.as_ref().is_some_and(Command::may_wait);
+        let is_blocking = command.as_ref().is_some_and(Command::is_blocking);
         let timeout = self.timeout.unwrap_or(if is_blocking { Duration::MAX } else { TIMEOUT });
 
         let reason = match tokio::time::timeout(timeout, self.exchange(words)).await {

@@ -49,7 +49,7 @@ pub(crate) fn client_of(operations: &[Operation], request: RequestId) -> u64 {
 
 /// The clients of a run and their pending calls. Each client makes one call at a time.
 pub struct Clients {
-    noise: u64,
+    timing_seed: u64,
     nodes: u64,
     operations: Vec<Operation>,
     processes: BTreeMap<u64, Process>,
@@ -71,7 +71,7 @@ impl Clients {
         let recorders =
             used.into_iter().map(|keyspace| (keyspace, Recorder::new(scenario, keyspace)));
         Clients {
-            noise: scenario.noise,
+            timing_seed: scenario.timing_seed,
             nodes: scenario.nodes,
             operations: scenario.operations.clone(),
             recorders: recorders.collect(),
@@ -161,9 +161,18 @@ impl Clients {
         trace: &'a mut Trace,
         out: &'a mut Vec<ClientRequest>,
     ) -> (Turn<'a>, &'a mut BTreeMap<u64, Process>) {
-        let Clients { noise, nodes, operations, processes, recorders, tally } = self;
+        let Clients { timing_seed, nodes, operations, processes, recorders, tally } = self;
         (
-            Turn { now, trace, out, noise: *noise, nodes: *nodes, operations, recorders, tally },
+            Turn {
+                now,
+                trace,
+                out,
+                timing_seed: *timing_seed,
+                nodes: *nodes,
+                operations,
+                recorders,
+                tally,
+            },
             processes,
         )
     }

@@ -56,7 +56,7 @@ pub(super) struct Turn<'a> {
     pub(super) now: Time,
     pub(super) trace: &'a mut Trace,
     pub(super) out: &'a mut Vec<ClientRequest>,
-    pub(super) noise: u64,
+    pub(super) timing_seed: u64,
     pub(super) nodes: u64,
     pub(super) operations: &'a [Operation],
     pub(super) recorders: &'a mut BTreeMap<Keyspace, Recorder>,
@@ -68,7 +68,7 @@ impl Turn<'_> {
     /// position, so that it stays the same when other operations are removed.
     fn lot(&self, operation: usize) -> u64 {
         let operation = &self.operations[operation];
-        let at = Rng::new(self.noise ^ operation.at_us).next_u64();
+        let at = Rng::new(self.timing_seed ^ operation.at_us).next_u64();
         Rng::new(at ^ operation.client).next_u64()
     }
 

@@ -94,8 +94,8 @@ fn row(protocol: Protocol, nodes: u64) -> Row {
         faulty_max,
         usual: cost(protocol, nodes, leader, &[]),
         with_failures: cost(protocol, nodes, leader, &lost),
-        new_leader_ms: median(|noise| new_leader_ms(protocol, nodes, noise)),
-        slow_start_ms: median(|noise| slow_start_ms(protocol, nodes, noise)),
+        new_leader_ms: median(|timing_seed| new_leader_ms(protocol, nodes, timing_seed)),
+        slow_start_ms: median(|timing_seed| slow_start_ms(protocol, nodes, timing_seed)),
     }
 }
 
@@ -106,7 +106,7 @@ fn median(measure: impl Fn(u64) -> f64) -> f64 {
 }
 
 /// A group with one client, which makes one call.
-fn scenario(protocol: Protocol, nodes: u64, timing: Timing, noise: u64) -> Scenario {
+fn scenario(protocol: Protocol, nodes: u64, timing: Timing, timing_seed: u64) -> Scenario {
     let network =
         NetworkSettings { base_us: 1_000 * timing.one_way_ms, ..NetworkSettings::default() };
     let settings = Settings {
@@ -134,7 +134,7 @@ fn scenario(protocol: Protocol, nodes: u64, timing: Timing, noise: u64) -> Scena
         nodes,
         new_members: 0,
         numbered: Vec::new(),
-        noise,
+        timing_seed,
         faulty_ms: timing.start_ms + 2_000,
         healing_ms: 10 * timing.heartbeat_ms + 60_000,
         core: (1..=nodes).collect(),
@@ -219,8 +219,8 @@ fn ms(time: Time) -> f64 {
     time.0 as f64 / 1e6
 }
 
-fn new_leader_ms(protocol: Protocol, nodes: u64, noise: u64) -> f64 {
-    let mut scenario = scenario(protocol, nodes, USUAL, noise);
+fn new_leader_ms(protocol: Protocol, nodes: u64, timing_seed: u64) -> f64 {
+    let mut scenario = scenario(protocol, nodes, USUAL, timing_seed);
     let leader = leader_at_start(&scenario);
     scenario.core.retain(|node| *node != leader);
     scenario.operations[0].node = leader % nodes + 1;
@@ -234,6 +234,6 @@ fn new_leader_ms(protocol: Protocol, nodes: u64, noise: u64) -> f64 {
     ms(new.expect("there is a new leader").at) - ms(start)
 }
 
-fn slow_start_ms(protocol: Protocol, nodes: u64, noise: u64) -> f64 {
-    call_times(&events(&scenario(protocol, nodes, SLOW, noise)))[0]
+fn slow_start_ms(protocol: Protocol, nodes: u64, timing_seed: u64) -> f64 {
+    call_times(&events(&scenario(protocol, nodes, SLOW, timing_seed)))[0]
 }

@@ -9,16 +9,16 @@ use crate::scenario::Scenario;
 use quorate_types::Rng;
 use std::collections::BTreeSet;
 
-/// 1 of this many seeds has features other than lanes. The rest is cheaper, and has damage that
+/// 1 of this many seeds has features other than workers. The rest is cheaper, and has damage that
 /// never heals.
 const COMBINED_ONE_OF: u64 = 4;
 /// 1 of this many of these seeds has a single one.
 const ALONE_ONE_OF: u64 = 4;
-const LANES_ONE_OF: u64 = 2;
-const LANE_COUNTS: [u64; 4] = [1, 2, 4, 8];
+const WORKERS_ONE_OF: u64 = 2;
+const WORKER_COUNTS: [u64; 4] = [1, 2, 4, 8];
 /// The seeds of this module's random streams.
 const FEATURES: u64 = 0x6665_6174_7572_6573;
-const LANES: u64 = 0x6c61_6e65_7321_2121;
+const WORKERS: u64 = 0x6c61_6e65_7321_2121;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Feature {
@@ -28,8 +28,8 @@ pub enum Feature {
     Healing,
     /// Jobs convert and copy keyspaces, undo changes, and replace members.
     Jobs,
-    /// The nodes have unequal numbers of lanes.
-    Lanes,
+    /// The nodes have unequal numbers of workers.
+    Workers,
     /// Two nodes are lost, and their shards are recovered by force.
     Recover,
     /// A member is silent for so long that its shards move.
@@ -43,7 +43,7 @@ impl Feature {
         Feature::Backup,
         Feature::Healing,
         Feature::Jobs,
-        Feature::Lanes,
+        Feature::Workers,
         Feature::Recover,
         Feature::Repair,
         Feature::Splits,
@@ -56,7 +56,7 @@ impl Feature {
             Feature::Backup => "backup",
             Feature::Healing => "healing",
             Feature::Jobs => "jobs",
-            Feature::Lanes => "lanes",
+            Feature::Workers => "workers",
             Feature::Recover => "recover",
             Feature::Repair => "repair",
             Feature::Splits => "splits",
@@ -91,19 +91,20 @@ pub(super) fn of(seed: u64, options: &DrawOptions) -> BTreeSet<Feature> {
     }
 
     let rng = &mut Rng::new(Rng::new(seed ^ FEATURES).next_u64());
-    let has_lanes = rng.chance(1, LANES_ONE_OF);
+    let has_workers = rng.chance(1, WORKERS_ONE_OF);
     // The other features bring faults and calls that the options may exclude.
     let is_restricted = options.faults.len() < FaultClass::ALL.len()
         || options.workloads.len() < Workload::ALL.len();
 
     let mut features = BTreeSet::new();
     if rng.chance(1, COMBINED_ONE_OF) && !is_restricted {
-        let is_possible =
-            |feature: &Feature| *feature != Feature::Lanes && feature.unmet_need(options).is_none();
+        let is_possible = |feature: &Feature| {
+            *feature != Feature::Workers && feature.unmet_need(options).is_none()
+        };
         let possible: Vec<Feature> = Feature::ALL.into_iter().filter(is_possible).collect();
         features.extend(subset(rng, &possible, ALONE_ONE_OF));
     }
-    features.extend(has_lanes.then_some(Feature::Lanes));
+    features.extend(has_workers.then_some(Feature::Workers));
     features
 }
 
@@ -135,7 +136,7 @@ pub(super) fn draw(seed: u64, mut options: DrawOptions) -> Scenario {
         (Feature::Recover, repair::lose_two),
         (Feature::Healing, healing::add),
         (Feature::Jobs, jobs::add),
-        (Feature::Lanes, add_lanes),
+        (Feature::Workers, add_workers),
     ];
     for (_, add) in additions.into_iter().filter(|(feature, _)| options.has(*feature)) {
         add(seed, &mut scenario);
@@ -149,7 +150,7 @@ pub(super) fn draw(seed: u64, mut options: DrawOptions) -> Scenario {
     scenario
 }
 
-fn add_lanes(seed: u64, scenario: &mut Scenario) {
-    let rng = &mut Rng::new(Rng::new(seed ^ LANES).next_u64());
-    scenario.settings.lanes = (0..scenario.hosts()).map(|_| one(rng, &LANE_COUNTS)).collect();
+fn add_workers(seed: u64, scenario: &mut Scenario) {
+    let rng = &mut Rng::new(Rng::new(seed ^ WORKERS).next_u64());
+    scenario.settings.workers = (0..scenario.hosts()).map(|_| one(rng, &WORKER_COUNTS)).collect();
 }

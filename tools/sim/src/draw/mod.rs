@@ -17,7 +17,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `classes` | fault classes and workloads |
-//! | `features` | which of `healing`, `repair`, `splits`, `jobs`, backups and lanes a run combines |
+//! | `features` | which of `healing`, `repair`, `splits`, `jobs`, backups and workers a run combines |
 //! | `settings` | the cluster |
 //! | `faults`, `partitions`, `timing` | faults, the links that a partition cuts, times and durations |
 //! | `operations` | the calls of clients |
@@ -271,7 +271,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
     let drawn_ms = banded(&mut rng, &FAULTY_MS);
     let nodes = options.nodes.unwrap_or(drawn_nodes);
     let faulty_ms = options.faulty_ms.unwrap_or(drawn_ms);
-    let noise = rng.next_u64() >> 1;
+    let timing_seed = rng.next_u64() >> 1;
     let new_members = new_member_count(seed, options, nodes);
     let hosts = nodes + new_members;
     let mut redis = redis::draw(seed, wants_redis(options), options.sharded, hosts);
@@ -334,7 +334,7 @@ fn draw_product(seed: u64, options: &DrawOptions) -> Scenario {
         nodes,
         new_members,
         numbered,
-        noise,
+        timing_seed,
         faulty_ms,
         healing_ms: HEALING_MS + HEALING_ELECTIONS * longer_ms,
         core,

@@ -16,7 +16,7 @@ use super::watches::Watches;
 use crate::client::RequestId;
 use quorate_consensus::raft::{Entry, LogWrite, Raft, Role};
 use quorate_kv::{Kv, View};
-use quorate_node::{Group, Node, WriteResult};
+use quorate_node::{Group, ShardWorker, WriteResult};
 use quorate_types::{GroupId, LogIndex, NodeId, Term, Time};
 use std::time::Duration;
 
@@ -63,12 +63,12 @@ impl Invariants {
         }
     }
 
-    fn of<'a>(&self, node: &'a Node) -> Option<&'a Group> {
+    fn of<'a>(&self, node: &'a ShardWorker) -> Option<&'a Group> {
         node.groups().find(|group| group.id() == self.group)
     }
 
     /// The group's Raft core on a node.
-    pub(super) fn raft<'a>(&self, node: &'a Node) -> Option<&'a Raft> {
+    pub(super) fn raft<'a>(&self, node: &'a ShardWorker) -> Option<&'a Raft> {
         self.of(node).map(Group::raft)
     }
 
@@ -85,7 +85,7 @@ impl Invariants {
     pub(super) fn on_started(
         &mut self,
         node: NodeId,
-        state: &Node,
+        state: &ShardWorker,
         stored: LogIndex,
         view: &View,
     ) -> Check {
@@ -125,7 +125,7 @@ impl Invariants {
         node: NodeId,
         role: Role,
         term: Term,
-        state: &Node,
+        state: &ShardWorker,
     ) -> Check {
         if role != Role::Leader {
             return Ok(());
@@ -137,7 +137,7 @@ impl Invariants {
         }
     }
 
-    pub(super) fn on_stepped(&mut self, now: Time, node: NodeId, state: &Node) -> Check {
+    pub(super) fn on_stepped(&mut self, now: Time, node: NodeId, state: &ShardWorker) -> Check {
         self.steps += 1;
         if let Some(raft) = self.raft(state) {
             if raft.role() == Role::Leader {
@@ -195,7 +195,7 @@ impl Invariants {
         &mut self,
         now: Time,
         healed: Time,
-        core: &[(NodeId, &Node, &View)],
+        core: &[(NodeId, &ShardWorker, &View)],
     ) -> Check {
         let standing =
             core.iter().filter_map(|(id, node, view)| Some((*id, self.of(node)?, *view)));

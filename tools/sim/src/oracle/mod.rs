@@ -64,7 +64,7 @@ use quorate_kv::{Envelope, Kv, View};
 use quorate_membership::ClusterMetadata;
 use quorate_membership::Stage;
 use quorate_node::declaration::{DATABASES_MAX, Durability, Keyspace};
-use quorate_node::{Node, PeerMessage, RedisResponse, WriteResult};
+use quorate_node::{PeerMessage, RedisResponse, ShardWorker, WriteResult};
 use quorate_redis_data::{Dataset, ShardRequest};
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, StateHash, Term, Time};
 use redis_data::{RedisData, Terms};
@@ -261,7 +261,7 @@ impl Oracle {
         &mut self,
         now: Time,
         node: NodeId,
-        state: &Node,
+        state: &ShardWorker,
         stored: LogIndex,
         view: &View,
     ) {
@@ -312,7 +312,7 @@ impl Oracle {
         &mut self,
         now: Time,
         node: NodeId,
-        state: &Node,
+        state: &ShardWorker,
         to: NodeId,
         message: &PeerMessage,
     ) {
@@ -325,13 +325,20 @@ impl Oracle {
     }
 
     /// The role, the term or the known leader of a node has changed.
-    pub fn on_became(&mut self, now: Time, node: NodeId, role: Role, term: Term, state: &Node) {
+    pub fn on_became(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        role: Role,
+        term: Term,
+        state: &ShardWorker,
+    ) {
         self.run_check(now, |invariants| invariants.on_became(now, node, role, term, state));
     }
 
     /// A node has handled an input. This is called after every step, so expensive checks run only
     /// from time to time.
-    pub fn on_stepped(&mut self, now: Time, node: NodeId, state: &Node) {
+    pub fn on_stepped(&mut self, now: Time, node: NodeId, state: &ShardWorker) {
         self.run_check(now, |invariants| invariants.on_stepped(now, node, state));
     }
 
@@ -457,7 +464,7 @@ impl Oracle {
     /// Checks the final state. All nodes of the core were healed at `healed` and are running, and
     /// all messages have arrived. No request may be overdue, the core must have one leader and one
     /// state, expired leases must be gone, and watchers must have all their events.
-    pub fn on_end(&mut self, now: Time, healed: Time, core: &[(NodeId, &Node, &View)]) {
+    pub fn on_end(&mut self, now: Time, healed: Time, core: &[(NodeId, &ShardWorker, &View)]) {
         self.run_check(now, |invariants| invariants.on_end(now, healed, core));
     }
 }

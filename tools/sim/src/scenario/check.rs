@@ -167,7 +167,7 @@ impl Scenario {
         within("new_members", self.new_members, 0, MAX_NODES - self.nodes)?;
         let clients: BTreeSet<u64> = self.numbered.iter().copied().collect();
         within("numbered", clients.first().copied().unwrap_or(1), 1, u64::MAX)?;
-        within("noise", self.noise, 0, i64::MAX.cast_unsigned())?;
+        within("timing_seed", self.timing_seed, 0, i64::MAX.cast_unsigned())?;
         within("faulty_ms", self.faulty_ms, 0, MAX_RUN_MS)?;
         within("healing_ms", self.healing_ms, 0, MAX_RUN_MS)?;
         let mut core = BTreeSet::new();

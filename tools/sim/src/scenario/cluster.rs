@@ -94,11 +94,11 @@ impl Settings {
         if !network.regions.is_empty() {
             one_for_each("regions", network.regions.len(), nodes)?;
         }
-        if !self.lanes.is_empty() {
-            one_for_each("lanes", self.lanes.len(), nodes)?;
+        if !self.workers.is_empty() {
+            one_for_each("workers", self.workers.len(), nodes)?;
         }
-        self.lanes.iter().try_for_each(|count| {
-            within("lanes", *count, 1, quorate_node::Lane::COUNT_MAX as u64)
+        self.workers.iter().try_for_each(|count| {
+            within("workers", *count, 1, quorate_node::WorkerId::COUNT_MAX as u64)
         })?;
         one_for_each("clocks", self.clocks.len(), nodes)?;
         for clock in &self.clocks {

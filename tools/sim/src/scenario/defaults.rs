@@ -32,7 +32,7 @@ impl Default for Settings {
             detours: false,
             early_messages: false,
             inline_steps: 0,
-            lanes: Vec::new(),
+            workers: Vec::new(),
             backup: false,
             healing: false,
             repair_after_ms: 0,

@@ -6,7 +6,7 @@
 //! ```toml
 //! format = 1
 //! nodes = 3
-//! noise = 7
+//! timing_seed = 7
 //! faulty_ms = 800
 //! healing_ms = 5000
 //! core = [1, 2, 3]
@@ -105,7 +105,7 @@ impl Scenario {
         for (name, number) in [
             ("nodes", self.nodes),
             ("new_members", self.new_members),
-            ("noise", self.noise),
+            ("timing_seed", self.timing_seed),
             ("faulty_ms", self.faulty_ms),
             ("healing_ms", self.healing_ms),
         ]

@@ -2,8 +2,9 @@
 //!
 //! A seed determines a scenario ([`draw`](crate::draw)), and a scenario determines its run
 //! completely. Faults and operations are lists, so omitting some of them minimizes a failing run.
-//! Small random decisions, such as the delay of a message, depend on `noise` and on their subject,
-//! but not on earlier decisions. So a shortened scenario still behaves much like the original.
+//! Small random decisions, such as the delay of a message, depend on `timing_seed` and on their
+//! subject, but not on earlier decisions. So a shortened scenario still behaves much like the
+//! original.
 
 mod catalog;
 mod check;
@@ -41,7 +42,8 @@ pub struct Scenario {
     /// A comment for people, for example the origin.
     #[serde(default)]
     pub note: String,
-    /// The coverage point that a saved scenario is about. With some `noise`, a run must reach it.
+    /// The coverage point that a saved scenario is about. With some `timing_seed`, a run must reach
+    /// it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reaches: Option<String>,
     /// The name of the injected bug. Such a scenario needs a build with bug injection.
@@ -63,7 +65,7 @@ pub struct Scenario {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub numbered: Vec<u64>,
     /// Determines delays, losses and other small random decisions. Below 2^63.
-    pub noise: u64,
+    pub timing_seed: u64,
     /// Phase one, safety: how long faults begin and clients send requests.
     pub faulty_ms: u64,
     /// Phase two, liveness: how long the healed core may take to respond to all requests.
@@ -96,7 +98,7 @@ impl Scenario {
     #[must_use]
     pub fn variant(&self, number: u64) -> Scenario {
         Scenario {
-            noise: self.noise.wrapping_add(number) & i64::MAX.cast_unsigned(),
+            timing_seed: self.timing_seed.wrapping_add(number) & i64::MAX.cast_unsigned(),
             ..self.clone()
         }
     }

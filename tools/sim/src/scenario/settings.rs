@@ -55,10 +55,10 @@ pub struct Settings {
     /// The allowance of connections that execute their own Redis requests, in steps. 0: all
     /// requests take the queue.
     pub inline_steps: u64,
-    /// The number of lanes of each node, in order of node ids. Replicas without a leader get as
-    /// many again. If absent, all shards of a node share one lane.
+    /// The number of workers of each node, in order of node ids. Replicas without a leader get as
+    /// many again. If absent, all shards of a node share one worker.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub lanes: Vec<u64>,
+    pub workers: Vec<u64>,
     /// Whether the cluster has a continuous backup, in a bucket that fails from time to time.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup: bool,

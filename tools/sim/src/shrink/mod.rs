@@ -70,7 +70,7 @@ const PASSES: [(&str, Pass); 10] = [
     ("simplifying calls", calls::simplify),
     ("simplifying settings", settings::simplify),
     ("shortening times", times::shorten),
-    ("trying other random choices", settings::smaller_noise),
+    ("trying other random choices", settings::smaller_timing_seed),
 ];
 
 /// The scenario does not violate the invariant, so there is nothing to minimize.

@@ -22,7 +22,7 @@ enum Reassignment {
 
 /// Random seeds to try for a smaller cluster. Its messages have different delays, so the violation
 /// may need a different seed.
-const NOISES: u64 = 4;
+const TIMING_SEEDS: u64 = 4;
 
 /// Removes nodes, two at a time and then one by one.
 pub(super) fn fewer(search: &mut Search<'_>) {
@@ -63,9 +63,9 @@ fn remove(search: &mut Search<'_>, gone: &[u64]) -> bool {
     {
         return true;
     }
-    (0..NOISES).any(|noise| {
+    (0..TIMING_SEEDS).any(|timing_seed| {
         let candidate = smaller(search.best(), Reassignment::Both);
-        search.attempt(Scenario { noise, ..candidate })
+        search.attempt(Scenario { timing_seed, ..candidate })
     })
 }
 
@@ -96,8 +96,8 @@ fn without(scenario: &Scenario, gone: u64, inheritance: Reassignment) -> Scenari
     if !smaller.settings.network.regions.is_empty() {
         smaller.settings.network.regions.remove(position);
     }
-    if !smaller.settings.lanes.is_empty() {
-        smaller.settings.lanes.remove(position);
+    if !smaller.settings.workers.is_empty() {
+        smaller.settings.workers.remove(position);
     }
     if let Some(redis) = smaller.redis.as_mut().filter(|redis| !redis.skews_ms.is_empty()) {
         redis.skews_ms.remove(position);

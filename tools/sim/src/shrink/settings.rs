@@ -10,8 +10,8 @@ use crate::scenario::{
 use quorate_node::declaration::Level;
 use toml::{Table, Value};
 
-/// Noise below this value is not reduced further.
-const SMALL_NOISE: u64 = 8;
+/// A timing seed below this value is not reduced further.
+const SMALL_TIMING_SEED: u64 = 8;
 /// The timeouts of elections and disk stalls depend on one another, so they are reset together
 /// first.
 const TIMES: [&str; 4] = ["heartbeat_ms", "election_min_ms", "election_max_ms", "disk_stall_ms"];
@@ -77,7 +77,7 @@ pub(super) fn simplify(search: &mut Search<'_>) {
     attempt(search, |scenario| scenario.settings.failure_detector = false);
     attempt(search, |scenario| scenario.settings.detours = false);
     attempt(search, |scenario| scenario.settings.inline_steps = 0);
-    attempt(search, |scenario| scenario.settings.lanes.clear());
+    attempt(search, |scenario| scenario.settings.workers.clear());
     attempt(search, |scenario| scenario.settings.backup = false);
     attempt(search, |scenario| scenario.settings.size_factor = 0);
     attempt(search, |scenario| scenario.settings.repair_after_ms = 0);
@@ -120,10 +120,11 @@ fn simplify_clocks(search: &mut Search<'_>) {
     }
 }
 
-/// Tries the smallest values of the noise.
-pub(super) fn smaller_noise(search: &mut Search<'_>) {
-    if search.best().noise >= SMALL_NOISE {
-        (0..SMALL_NOISE).any(|noise| attempt(search, |scenario| scenario.noise = noise));
+/// Tries the smallest values of the timing seed.
+pub(super) fn smaller_timing_seed(search: &mut Search<'_>) {
+    if search.best().timing_seed >= SMALL_TIMING_SEED {
+        (0..SMALL_TIMING_SEED)
+            .any(|timing_seed| attempt(search, |scenario| scenario.timing_seed = timing_seed));
     }
 }
 

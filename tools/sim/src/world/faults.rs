@@ -4,7 +4,7 @@ use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use crate::world::devices::disk::HostDisk;
 use crate::world::devices::network::Degraded;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::nodes::host::Host;
 use crate::world::nodes::running::Running;
 use crate::world::{Event, MS, World, coverage_points};
@@ -243,7 +243,7 @@ impl World {
     fn damage(&mut self, fault: usize, kind: &FaultKind, id: NodeId, for_ns: u64) {
         self.note_repairs();
         self.crash(id, false);
-        let mut rng = self.env.timeline.noise().of(
+        let mut rng = self.env.timeline.timing_seed().of(
             Topic::Damage,
             id.0,
             self.env.scenario.faults[fault].at_us,
@@ -361,7 +361,7 @@ impl World {
         if self
             .hosts
             .running(id)
-            .is_some_and(|running| running.lanes.groups().any(|group| group.damage().is_some()))
+            .is_some_and(|running| running.workers.groups().any(|group| group.damage().is_some()))
         {
             self.crash(id, false);
         }

@@ -107,8 +107,8 @@ impl World {
     /// Whether the node serves, and has no damaged replica.
     pub(super) fn is_whole(&self, id: NodeId) -> bool {
         self.hosts.running(id).filter(|_| self.hosts[&id].serves()).is_some_and(|running| {
-            running.lanes.groups().all(|group| group.damage().is_none())
-                && running.lanes.replicas().all(|replica| !replica.status().is_damaged)
+            running.workers.groups().all(|group| group.damage().is_none())
+                && running.workers.replicas().all(|replica| !replica.status().is_damaged)
         })
     }
 

@@ -3,7 +3,7 @@
 use crate::client::{RequestId, Response, StreamEvent};
 use crate::world::clients::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due};
 use crate::world::environment::Environment;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::nodes::host::Host;
 use quorate_kv::watch::{StreamId, WatchMessage, WatchRequest};
 use quorate_kv::{Command, Envelope, Refusal};

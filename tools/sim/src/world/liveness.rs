@@ -246,7 +246,7 @@ impl<'a> LivenessCheck<'a> {
                 .hosts
                 .running(id)
                 .into_iter()
-                .flat_map(|running| running.lanes.replicas());
+                .flat_map(|running| running.workers.replicas());
             let own = replicas
                 .flat_map(|replica| replica.core().version().iter())
                 .filter(|(origin, _)| origin.node == id);
@@ -300,7 +300,7 @@ impl<'a> LivenessCheck<'a> {
             return;
         }
         let nodes: Vec<_> =
-            core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.lanes))).collect();
+            core.iter().filter_map(|id| Some((*id, &hosts.running(*id)?.workers))).collect();
         let view = |id, group| {
             hosts.running(id).expect("the node is up").machines()[&group].view().as_ref()
         };
@@ -362,7 +362,7 @@ fn has_moved_away(core: &[NodeId], hosts: &Hosts, env: &Environment) -> bool {
 fn have_quorums_without(lost: NodeId, hosts: &Hosts, env: &Environment) -> bool {
     let others =
         hosts.iter().filter(|host| host.id != lost).filter_map(|host| host.running.as_ref());
-    let groups = others.flat_map(|running| running.lanes.groups());
+    let groups = others.flat_map(|running| running.workers.groups());
     let listed = env.checks.members().configuration(DEFAULT_GROUP);
     let mut all = groups.map(|group| group.raft().configuration()).chain(&listed);
     all.all(|members| !members.is_voter(lost) || members.has_quorum(|id| id != lost))
@@ -427,7 +427,7 @@ fn replica_offsets_ms(
 ) -> impl Iterator<Item = (NodeId, i64)> {
     core.iter().filter_map(|id| {
         let host = &hosts[id];
-        let replica = host.running.as_ref()?.lanes.replicas().next()?;
+        let replica = host.running.as_ref()?.workers.replicas().next()?;
         Some((*id, replica.unix(host.clock.local(env.now())).0 - true_unix_ms(env.now())))
     })
 }
@@ -449,8 +449,10 @@ fn check_clocks(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
 
 /// Checks that groups have noticed the loss of their leaders before a request wakes them.
 fn check_no_dead_leader(core: &[NodeId], hosts: &Hosts, env: &mut Environment) {
-    let groups =
-        core.iter().filter_map(|id| hosts.running(*id)).flat_map(|running| running.lanes.groups());
+    let groups = core
+        .iter()
+        .filter_map(|id| hosts.running(*id))
+        .flat_map(|running| running.workers.groups());
     for group in groups {
         if let Some(leader) =
             group.raft().leader().filter(|leader| !env.scenario.core.contains(&leader.0))

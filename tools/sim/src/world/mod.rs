@@ -13,16 +13,16 @@
 //! **Invariant:** everything that happens follows from the scenario.
 
 mod broken_link;
-pub(crate) mod clients;
+mod clients;
 pub mod coverage_points;
 pub(crate) mod devices;
-mod environment;
+pub(crate) mod environment;
 mod faults;
 mod healing;
 mod kv;
 mod liveness;
-pub(crate) mod nodes;
-pub(crate) mod operations;
+mod nodes;
+mod operations;
 mod redis;
 mod sessions;
 mod tracking;
@@ -36,7 +36,7 @@ use clients::requests::Requests;
 use devices::network::Network;
 use environment::Environment;
 use environment::event::{Event, Local};
-use environment::noise::Topic;
+use environment::timing_seed::Topic;
 use faults::ActiveFaults;
 use kv::KvFrontEnd;
 use liveness::LivenessCheck;
@@ -74,10 +74,10 @@ impl World {
         let env = Environment::new(scenario, Trace::new(keep_events));
         let scenario = &env.scenario;
         let settings = &env.scenario.settings;
-        let noise = env.timeline.noise();
+        let timing_seed = env.timeline.timing_seed();
         let mut world = World {
             hosts: (1..=scenario.hosts()).map(|id| Host::new(NodeId(id), &env)).collect(),
-            network: Network::new(settings.network.clone(), noise),
+            network: Network::new(settings.network.clone(), timing_seed),
             faults: ActiveFaults::default(),
             requests: Requests::new(scenario),
             sessions: Sessions::default(),
@@ -98,8 +98,12 @@ impl World {
             if id.0 <= self.env.scenario.nodes {
                 self.hosts[&id].age(&self.env).expect("a disk without faults");
             }
-            let delay =
-                self.env.timeline.noise().of(Topic::Start, id.0, 0).below(START_SPREAD_MS * MS);
+            let delay = self
+                .env
+                .timeline
+                .timing_seed()
+                .of(Topic::Start, id.0, 0)
+                .below(START_SPREAD_MS * MS);
             self.env.timeline.schedule(delay, Event::Restart { node: id });
         }
         for (fault, planned) in self.env.scenario.faults.iter().enumerate() {

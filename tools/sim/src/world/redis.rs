@@ -12,7 +12,7 @@ use crate::world::clients::requests::{FIRST_PROBE, PROBE_TIMEOUT, Requests, due}
 use crate::world::clients::routers::{Repeated, Routed};
 use crate::world::environment::Environment;
 use crate::world::environment::event::{Local, Timer};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::nodes::hosts::Hosts;
 use crate::world::nodes::running::Running;
 use crate::world::sessions::Sessions;

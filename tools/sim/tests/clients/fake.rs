@@ -100,7 +100,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
     };
     let settings = Settings {
         inline_steps: 0,
-        lanes: Vec::new(),
+        workers: Vec::new(),
         heartbeat_ms: 50,
         election_min_ms: 100,
         election_max_ms: 200,
@@ -142,7 +142,7 @@ pub fn scenario(operations: Vec<Operation>) -> Scenario {
         etcd_clients: Vec::new(),
         catalog: Vec::new(),
         leaderless: Vec::new(),
-        noise: 7,
+        timing_seed: 7,
         faulty_ms: 1000,
         healing_ms: 1000,
         core: vec![1, 2, 3],

@@ -105,7 +105,9 @@ fn every_configuration_is_valid_and_fits_its_network_and_disk() {
             "{first}"
         );
         assert!(
-            scenario.noise < 1 << 63 && scenario.healing_ms >= 6_000 && scenario.faulty_ms >= 1_500
+            scenario.timing_seed < 1 << 63
+                && scenario.healing_ms >= 6_000
+                && scenario.faulty_ms >= 1_500
         );
         *sizes.entry(scenario.nodes).or_insert(0) += 1;
         checkpoints += u64::from(first > 0);

@@ -4,7 +4,7 @@ use super::*;
 
 /// A node that was elected at 1 s as the only member of its group. Its state machine has applied
 /// the same entries as the oracle.
-fn lead(oracle: &mut Oracle) -> (Node, Kv) {
+fn lead(oracle: &mut Oracle) -> (ShardWorker, Kv) {
     let mut node = node_in(ONE, 1, &[], 0, 0);
     let mut kv = empty();
     let mut inputs = vec![Input::Tick { unix: None }];

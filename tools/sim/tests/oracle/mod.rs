@@ -17,7 +17,7 @@ use quorate_kv::watch::{
 };
 use quorate_kv::{Applied, Command, Envelope, KeyRange, Kv, Outcome, PutRequest, SessionWrite};
 use quorate_node::declaration::DEFAULT_GROUP;
-use quorate_node::{Effect, Group, Input, Node, PeerMessage, Shard, WriteResult};
+use quorate_node::{Effect, Group, Input, PeerMessage, Shard, ShardWorker, WriteResult};
 use quorate_sim::Invariant;
 use quorate_sim::oracle::Oracle;
 use quorate_table::MemoryTables;
@@ -52,7 +52,7 @@ fn no_ops(terms: &[u64]) -> Vec<Entry> {
 }
 
 /// A node whose log has entries with these terms.
-fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> Node {
+fn node_in(id: NodeId, voters: u64, terms: &[u64], term: u64, vote: u64) -> ShardWorker {
     node_with_loss(id, voters, terms, (term, vote), Loss::default())
 }
 
@@ -62,7 +62,7 @@ fn node_with_loss(
     terms: &[u64],
     (term, vote): (u64, u64),
     loss: Loss,
-) -> Node {
+) -> ShardWorker {
     let configuration = Configuration::of_voters((1..=voters).map(NodeId).collect());
     let restored = Restored {
         hard_state: HardState { term: Term(term), vote: (vote > 0).then_some(NodeId(vote)) },
@@ -75,18 +75,25 @@ fn node_with_loss(
         compacted_terms: Default::default(),
         committed: LogIndex(0),
     };
-    let mut node = Node::new();
+    let mut node = ShardWorker::new();
     let group = Group::new(DEFAULT_GROUP, Raft::new(Config::new(id), restored, Time(0), id.0));
     node.add(Time(0), Shard::Raft(Box::new(group)), &mut Vec::new());
     node
 }
 
-fn node(id: NodeId, terms: &[u64]) -> Node {
+fn node(id: NodeId, terms: &[u64]) -> ShardWorker {
     node_in(id, 3, terms, terms.last().copied().unwrap_or_default(), 0)
 }
 
 /// The leader, node 3, sends entries after the log index and term in `previous`.
-fn append(node: &mut Node, term: u64, index: u64, previous: u64, terms: &[u64], commit: u64) {
+fn append(
+    node: &mut ShardWorker,
+    term: u64,
+    index: u64,
+    previous: u64,
+    terms: &[u64],
+    commit: u64,
+) {
     let entries =
         (index + 1..).zip(terms.iter().copied()).map(|(index, term)| no_op(index, term)).collect();
     let previous_index = LogIndex(index);
@@ -97,7 +104,7 @@ fn append(node: &mut Node, term: u64, index: u64, previous: u64, terms: &[u64], 
     node.step(Time(0), input, &mut Vec::new());
 }
 
-fn start(oracle: &mut Oracle, id: NodeId, node: &Node) {
+fn start(oracle: &mut Oracle, id: NodeId, node: &ShardWorker) {
     oracle.on_started(Time(0), id, node, LogIndex(0), &empty().view());
 }
 

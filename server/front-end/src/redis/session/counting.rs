@@ -3,7 +3,7 @@
 use super::RedisSession;
 use crate::observe::blame;
 use crate::observe::slow_log::{self, Ended};
-use crate::redis::outline::Label;
+use crate::redis::summary::Label;
 use quorate_driver::{CLIENT_SAMPLED_ONE_IN, Keyspace};
 use quorate_node::RefusalCause;
 use quorate_redis_data::{Request, Response};
@@ -17,7 +17,7 @@ impl RedisSession {
         self.databases.get(database).unwrap_or(&self.store.rules)
     }
 
-    /// Counts a request that has not waited. Most of these need no outline.
+    /// Counts a request that has not waited. Most of these need no summary.
     #[inline]
     pub(super) fn count_inline(
         &mut self,
@@ -41,15 +41,15 @@ impl RedisSession {
             }
             return;
         }
-        self.outline.begin(request);
-        self.outline.took = Some(took);
-        self.outline.executed = took;
+        self.summary.begin(request);
+        self.summary.took = Some(took);
+        self.summary.executed = took;
         self.count(Ok(response));
     }
 
-    /// Counts the request in the outline.
+    /// Counts the request in the summary.
     pub(super) fn count(&mut self, response: Result<&Response, &CommandFailure>) {
-        let labels = &self.outline.labels[..];
+        let labels = &self.summary.labels[..];
         match response {
             Ok(Response::Replies(replies)) => self.count_replies(labels, replies),
             Ok(Response::Watching(_)) => self.count_successes(labels),
@@ -61,12 +61,12 @@ impl RedisSession {
             }
         }
         let is_late = |took: &Duration| *took >= self.store.handle.meters().clients.slow_call();
-        if self.store.slow_log.is_slow(self.outline.executed)
-            || self.outline.took.as_ref().is_some_and(is_late)
+        if self.store.slow_log.is_slow(self.summary.executed)
+            || self.summary.took.as_ref().is_some_and(is_late)
         {
             self.record_slow();
         }
-        self.outline.clear();
+        self.summary.clear();
     }
 
     fn count_replies(&self, labels: &[Label], replies: &[Reply]) {
@@ -77,7 +77,7 @@ impl RedisSession {
             counted = position + 1;
             // A script can return a very long one.
             let error = String::from_utf8_lossy(&error[..error.len().min(1024)]);
-            let (cause, error) = self.outline.blame(*label, &error);
+            let (cause, error) = self.summary.blame(*label, &error);
             self.count_error(*label, cause, error);
         }
         self.count_successes(&labels[counted..replies.len().min(labels.len())]);
@@ -92,7 +92,7 @@ impl RedisSession {
                 same[0].command,
                 same[0].is_read,
                 same.len(),
-                self.outline.took,
+                self.summary.took,
             ) {
                 self.add_sample(keyspace, same.len());
             }
@@ -126,23 +126,23 @@ impl RedisSession {
 
     #[cold]
     fn record_slow(&self) {
-        let outline = &self.outline;
-        let Some((main, label)) = outline.main.zip(outline.labels.first()) else { return };
-        if self.store.slow_log.is_slow(outline.executed) {
+        let summary = &self.summary;
+        let Some((main, label)) = summary.main.zip(summary.labels.first()) else { return };
+        if self.store.slow_log.is_slow(summary.executed) {
             self.store.slow_log.add(
                 self.client,
-                &outline.arguments,
-                outline.argument_count,
-                outline.others,
-                outline.executed,
+                &summary.arguments,
+                summary.argument_count,
+                summary.others,
+                summary.executed,
             );
         }
         let ended = Ended {
             command: main.name,
-            key: outline.key.as_deref(),
-            took: outline.took.unwrap_or_default(),
-            executed: outline.executed,
-            len_bytes: outline.len_bytes,
+            key: summary.key.as_deref(),
+            took: summary.took.unwrap_or_default(),
+            executed: summary.executed,
+            len_bytes: summary.len_bytes,
         };
         let requester =
             self.access.principal.requester(&self.address, self.keyspace(label.database));

@@ -6,10 +6,10 @@ mod users;
 
 use super::Inner;
 use super::databases::Databases;
-use super::outline::Outline;
 use super::own_shards::own_shards;
 use super::rights::Access;
 use super::seen::SeenKeyspaces;
+use super::summary::RequestSummary;
 use crate::access;
 use crate::access::{Identity, Principal, Proof};
 use crate::metadata::session::Seen;
@@ -60,7 +60,7 @@ pub struct RedisSession {
     /// The request that has begun, with the position of its keyspace.
     pending: Option<(usize, quorate_driver::Pending)>,
     address: Option<ClientAddress>,
-    outline: Outline,
+    summary: RequestSummary,
 }
 
 impl RedisSession {
@@ -98,7 +98,7 @@ impl RedisSession {
             lists_only_own_shards: false,
             pending: None,
             address: None,
-            outline: Outline::default(),
+            summary: RequestSummary::default(),
         }
     }
 
@@ -319,7 +319,7 @@ impl RedisSession {
         if let (Some(rights), Request::Commands(commands) | Request::Transaction { commands, .. }) =
             (&rights, &mut request)
         {
-            let is_limited = !rights.has_all(false);
+            let is_limited = !rights.can_read_all();
             for (position, command) in commands.iter_mut().enumerate() {
                 scripts.extend(command.runs_script().then(|| (position, command.clone())));
                 listing.extend((is_limited && command.lists_keys()).then_some(position));
@@ -404,8 +404,9 @@ impl RedisSession {
         };
         let explain = |failure| explain(failure, keyspace, is_read, max_staleness, may_be_ahead);
         let waiting = request.waiting().filter(|_| level.has_leader());
-        let may_wait = waiting.is_some();
-        let (unblocked, _blocked) = may_wait.then(|| self.store.waiting.enter(self.client)).unzip();
+        let is_blocking = waiting.is_some();
+        let (unblocked, _blocked) =
+            is_blocking.then(|| self.store.waiting.enter(self.client)).unzip();
         let Quorum { reads, writes } = self.quorum;
         let mut options = RedisOptions {
             quorum: quorate_node::Quorum { reads, writes },
@@ -417,7 +418,7 @@ impl RedisSession {
                 .filter(|_| !(self.seen.is_resumed() && keyspace.is_sharded())),
             ..self.seen.options(keyspace_index, level)
         };
-        let response = if may_wait {
+        let response = if is_blocking {
             let response = Box::pin(keyspace.execute_redis(request, options));
             Box::pin(until_replaced(&self.store, self.client, keyspace, response)).await
         } else {
@@ -427,9 +428,9 @@ impl RedisSession {
                 Some(pending) => keyspace.finish_redis(pending, request, &mut options).await,
                 None => keyspace.execute_redis_timed(request, &mut options).await,
             };
-            *self.outline.took.get_or_insert_default() += took;
+            *self.summary.took.get_or_insert_default() += took;
             // A replica without a leader does not measure its commands.
-            self.outline.executed += if !level.has_leader() && (is_read || runs_script) {
+            self.summary.executed += if !level.has_leader() && (is_read || runs_script) {
                 took
             } else {
                 options.executed
@@ -441,7 +442,7 @@ impl RedisSession {
         if let Response::Replies(replies) = &mut body {
             for (position, failure) in failures {
                 let failure = explain(failure);
-                self.outline.note_failure(failure);
+                self.summary.note_failure(failure);
                 replies[position] = failure.reply();
             }
         }
@@ -464,7 +465,7 @@ impl RedisSession {
     /// The error reply.
     fn admit(&mut self, command: &Command) -> Result<(), Reply> {
         let Err(failure) = self.check(command) else { return self.check_other_database(command) };
-        self.outline.note_failure(failure);
+        self.summary.note_failure(failure);
         let reply = failure.reply();
         match failure {
             CommandFailure::DiskAlmostFull | CommandFailure::Failed(_) => {}
@@ -551,7 +552,7 @@ impl RedisSession {
                 Ok(_) => unreachable!("commands have replies"),
                 Err(failure) => {
                     // Earlier commands are done, and later ones are not started.
-                    self.outline.note_failure(failure);
+                    self.summary.note_failure(failure);
                     replies.resize(count, failure.reply());
                     break;
                 }
@@ -629,7 +630,7 @@ impl Session for RedisSession {
             return keyspace.declaration().notifications().is_some();
         }
         self.access.homes().contains(keyspace.name())
-            && self.has_rights(keyspace.id(), |rights| rights.has_all(true))
+            && self.has_rights(keyspace.id(), |rights| rights.can_write_all())
     }
 
     async fn set_own_notifications(
@@ -644,7 +645,7 @@ impl Session for RedisSession {
         // The dump is of the keyspace that has the database now.
         let databases = self.store.databases(&self.databases.homes);
         !self.access.is_enabled()
-            || self.access.find_rights(&databases, databases.index(database)).has_all(false)
+            || self.access.find_rights(&databases, databases.index(database)).can_read_all()
     }
 
     fn is_tenant(&self) -> bool {
@@ -884,7 +885,7 @@ impl Session for RedisSession {
     }
 
     async fn execute(&mut self, request: Request) -> Result<Response, CommandFailure> {
-        self.outline.begin(&request);
+        self.summary.begin(&request);
         let response = match &self.pending {
             Some((keyspace_index, _)) => self.send(*keyspace_index, request).await,
             None if request.waiting().is_some() => {

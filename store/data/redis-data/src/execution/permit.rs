@@ -67,13 +67,13 @@ impl Rights {
         let is_permitted = if has_no_keys && is_open {
             !self.is_empty()
         } else if has_no_keys {
-            self.has_all(writes)
+            if writes { self.can_write_all() } else { self.can_read_all() }
         } else if command.runs_script() {
             // Clients that cache its result learn when these keys change.
             command.keys().all(|key| self.may_read(key))
         } else {
             command.keys().all(|key| self.may_read(key) && (!writes || self.may_write(key)))
-                && (!command.reads_computed_keys() || self.has_all(false))
+                && (!command.reads_computed_keys() || self.can_read_all())
                 && self.may_declare(command)
         };
         is_permitted.then_some(()).ok_or(if has_no_keys { Denial::Command } else { Denial::Key })

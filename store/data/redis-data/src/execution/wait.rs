@@ -69,9 +69,9 @@ pub struct Served {
 impl Command {
     /// Whether it blocks if it finds nothing.
     #[must_use]
-    pub fn may_wait(&self) -> bool {
+    pub fn is_blocking(&self) -> bool {
         let is_always = !matches!(self.spec.keys, Keys::Streams);
-        self.spec.may_wait() && (is_always || behind_option(&self.arguments, "block").is_some())
+        self.spec.is_blocking() && (is_always || behind_option(&self.arguments, "block").is_some())
     }
 
     /// The keys whose elements the command takes. For a move, this is only the first one.

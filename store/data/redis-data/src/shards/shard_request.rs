@@ -337,7 +337,7 @@ impl ShardRequest {
     #[inline]
     pub fn waiting(&self) -> Option<&Command> {
         let ShardRequest::Commands(commands) = self else { return None };
-        commands.first().filter(|command| commands.len() == 1 && command.may_wait())
+        commands.first().filter(|command| commands.len() == 1 && command.is_blocking())
     }
 
     /// The commands that it executes for a client. `None` if it only ends earlier work, or belongs

@@ -88,7 +88,7 @@ pub(crate) struct Export {
     /// The state after the last edit of each key with [`Changed::Edits`].
     edited_at: BTreeMap<Key, Position>,
     /// The keys that are left out, and whether they have an expiry.
-    pub misfits: BTreeMap<Key, bool>,
+    pub incompatible_keys: BTreeMap<Key, bool>,
     pub is_sealed: bool,
 }
 
@@ -108,7 +108,7 @@ impl Export {
             changed: BTreeMap::new(),
             changed_bytes: 0,
             edited_at: BTreeMap::new(),
-            misfits: BTreeMap::new(),
+            incompatible_keys: BTreeMap::new(),
             is_sealed: false,
         }
     }

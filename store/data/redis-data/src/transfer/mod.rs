@@ -46,7 +46,7 @@ pub enum TransferRequest {
 pub enum TransferResponse {
     Counts(Counts),
     Inspected {
-        obstacles: Vec<Misfit>,
+        obstacles: Vec<IncompatibleKey>,
         /// `None` at the end.
         next: Option<Cursor>,
     },
@@ -104,7 +104,7 @@ pub struct Page {
     pub token: u64,
     pub values: Values,
     /// The keys that the target cannot hold, when they are first found. They are left out.
-    pub misfits: Vec<Misfit>,
+    pub incompatible_keys: Vec<IncompatibleKey>,
     /// How many keys the page completes.
     pub keys: u64,
     /// The keys of the shard, without those left out. Only the last page of a pass has them.
@@ -143,7 +143,7 @@ pub struct Summary {
 
 /// A key or a library of functions that a [`Target`] cannot hold.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Misfit {
+pub struct IncompatibleKey {
     pub database: u16,
     pub key: Bytes,
     pub obstacle: Obstacle,
@@ -193,11 +193,11 @@ layout! {
         4 = Final,
     }
     struct Read { to, target, pass, page, token }
-    struct Page { token, values, misfits, keys, counts }
+    struct Page { token, values, incompatible_keys, keys, counts }
     struct Values { effects, checks, is_absolute }
     struct Check { database, key, summary }
     struct Summary { len, digest, left_ms }
-    struct Misfit { database, key, obstacle }
+    struct IncompatibleKey { database, key, obstacle }
     struct Cursor { database, position }
     struct Counts { keys, expiring }
 }
@@ -254,11 +254,14 @@ impl TransferRequest {
 
 impl TransferResponse {
     pub(crate) fn len_bytes(&self) -> usize {
-        let of_misfits =
-            |misfits: &[Misfit]| misfits.iter().map(|misfit| misfit.key.len()).sum::<usize>();
+        let of_incompatible_keys = |incompatible_keys: &[IncompatibleKey]| {
+            incompatible_keys.iter().map(|incompatible| incompatible.key.len()).sum::<usize>()
+        };
         match self {
-            TransferResponse::Page(page) => page.values.len_bytes() + of_misfits(&page.misfits),
-            TransferResponse::Inspected { obstacles, .. } => of_misfits(obstacles),
+            TransferResponse::Page(page) => {
+                page.values.len_bytes() + of_incompatible_keys(&page.incompatible_keys)
+            }
+            TransferResponse::Inspected { obstacles, .. } => of_incompatible_keys(obstacles),
             TransferResponse::Different(key) => key.len(),
             TransferResponse::Summarized { checks, .. } => checks_len_bytes(checks),
             TransferResponse::Matched(keys) => {
@@ -269,7 +272,7 @@ impl TransferResponse {
     }
 }
 
-impl Misfit {
+impl IncompatibleKey {
     /// Whether each shard of the keyspace reports it.
     #[must_use]
     pub fn is_in_all_shards(&self) -> bool {

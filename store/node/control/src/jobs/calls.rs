@@ -16,7 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_secs(15);
 
 struct OpenCall {
-    /// Says which part of the worker waits for it.
+    /// Says which part of the runner waits for it.
     tag: usize,
     work: Work,
     begun_at: Time,

@@ -1,8 +1,8 @@
 //! Creates a keyspace that takes a database number from another one.
 
 use super::holders::Holders;
+use super::runner::{Context, Runner};
 use super::stop::Stop;
-use super::worker::{Context, Worker};
 use quorate_membership::{Phase, Task};
 use quorate_node::declaration::{JobStep, Keyspace};
 
@@ -11,7 +11,7 @@ pub(super) struct Create {
     holders: Holders,
 }
 
-impl Worker for Create {
+impl Runner for Create {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let Task::Create { declaration } = &context.job.task else {
             unreachable!("it is this kind of job")

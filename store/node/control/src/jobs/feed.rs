@@ -6,8 +6,8 @@
 
 use super::delivery::Delivery;
 use super::fences::load_quorum;
+use super::runner::{change_of, undoing};
 use super::stop::Stop;
-use super::worker::{change_of, undoing};
 use crate::interface::{Cluster, Work};
 use quorate_kv::{Command, Copied, KeyValue};
 use quorate_membership::{

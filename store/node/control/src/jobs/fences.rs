@@ -1,6 +1,6 @@
 //! Makes the restrictions of a keyspace binding, and counts its keys.
 
-use super::worker::Context;
+use super::runner::Context;
 use crate::interface::Cluster;
 use quorate_membership::{ClusterMetadata, Load};
 use quorate_node::Quorum;

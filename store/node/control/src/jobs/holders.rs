@@ -4,8 +4,8 @@
 //! holder is fenced.
 
 use super::fences::{self, Round};
+use super::runner::Context;
 use super::stop::Stop;
-use super::worker::Context;
 use quorate_membership::Phase;
 use quorate_node::declaration::{Declarations, Keyspace};
 use quorate_types::Time;

@@ -4,8 +4,8 @@
 //! two keyspaces.
 
 use super::loader::{differs, refused};
+use super::runner::Context;
 use super::stop::Stop;
-use super::worker::Context;
 use crate::interface::{Outcome, Work};
 use quorate_kv::{
     Command, Copied, Cost, KeyRange, KeyValue, RangeRequest, ReadError, Refusal, View,

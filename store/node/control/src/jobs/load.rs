@@ -16,12 +16,12 @@ use super::holders::Holders;
 use super::merge::{KeysMerge, check_empty};
 use super::overlap::Overlap;
 use super::replaced::Replaced;
+use super::runner::{Context, Runner};
 use super::stop::Stop;
 use super::transfer::{
     Transfer, check_counts, check_limit, check_members, check_room, size_of_keyspace,
     without_overshoot,
 };
-use super::worker::{Context, Worker};
 use crate::interface::{Cluster, Outcome, Survey, Work};
 use quorate_membership::{JobId, KeyChanges, Load, MergeMode, Phase, Task};
 use quorate_node::declaration::{Data, JobStep, Keyspace};
@@ -34,7 +34,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 const APPROVAL_MAX: Duration = Duration::from_secs(900);
 
 #[derive(Default)]
-pub(super) struct LoadWorker {
+pub(super) struct LoadRunner {
     step: Step,
     holders: Holders,
     round: Round,
@@ -82,7 +82,7 @@ fn load_of<'a>(context: &Context<'a>) -> &'a Load {
     load
 }
 
-impl Worker for LoadWorker {
+impl Runner for LoadRunner {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let wanted = Keyspace::decode(&load_of(context).declaration)?;
         loop {
@@ -103,7 +103,7 @@ impl Worker for LoadWorker {
     }
 }
 
-impl LoadWorker {
+impl LoadRunner {
     /// Returns the next step, or the same one if it must wait.
     fn take_step(
         &mut self,
@@ -115,9 +115,9 @@ impl LoadWorker {
             Step::Begin | Step::Inspect | Step::Survey | Step::Stage
                 if context.job.phase != Phase::Checking =>
             {
-                // An earlier worker may have been faster.
+                // An earlier runner may have been faster.
                 context.attempt.calls = Default::default();
-                *self = LoadWorker::default();
+                *self = LoadRunner::default();
                 Step::Receive { advanced_s: context.job.advanced_s, since: context.now }
             }
             Step::Begin | Step::Inspect | Step::Survey => self.check(context, step, wanted)?,

@@ -5,11 +5,11 @@
 
 use super::fences::{ALL, ONE};
 use super::replaced::Replaced;
+use super::runner::Context;
 use super::stop::Stop;
-use super::worker::Context;
 use quorate_node::declaration::Keyspace;
 use quorate_redis_data::transfer::{
-    Counts, Misfit, Page, Pass, Read, Target, TransferRequest, TransferResponse,
+    Counts, IncompatibleKey, Page, Pass, Read, Target, TransferRequest, TransferResponse,
 };
 use quorate_router::ShardMap;
 use quorate_types::{GroupId, bug};
@@ -183,20 +183,24 @@ impl Loader {
         number: usize,
         page: Page,
     ) -> Result<(), Stop> {
-        let Page { token, mut values, mut misfits, keys, counts } = page;
+        let Page { token, mut values, mut incompatible_keys, keys, counts } = page;
         if let Some(replaced) = &self.replaced {
             values.retain(|database, key| !replaced.contains(database, key));
-            misfits.retain(|misfit| !replaced.contains(misfit.database, &misfit.key));
+            incompatible_keys.retain(|incompatible| {
+                !replaced.contains(incompatible.database, &incompatible.key)
+            });
         }
-        misfits.retain(|misfit| number == 0 || !misfit.is_in_all_shards());
-        if let Some(Misfit { key, obstacle, .. }) = misfits.first().filter(|_| !self.leaves_keys) {
+        incompatible_keys.retain(|incompatible| number == 0 || !incompatible.is_in_all_shards());
+        if let Some(IncompatibleKey { key, obstacle, .. }) =
+            incompatible_keys.first().filter(|_| !self.leaves_keys)
+        {
             return Err(Stop::Fail(format!(
                 "the new keyspace cannot hold {}: {obstacle}. Remove such keys, or leave them behind with --leave-keys",
                 shown(key)
             )));
         }
         let progress = &mut context.attempt.progress;
-        progress.skipped += misfits.len() as u64;
+        progress.skipped += incompatible_keys.len() as u64;
         match self.pass {
             Pass::Copy => progress.loaded += keys,
             Pass::Compare => progress.compared += keys,

@@ -4,14 +4,14 @@
 //! a pass finds no difference. Missing keys get a single pass, because clients keep deleting. Each
 //! of its writes is read back instead.
 //!
-//! **Invariant:** each write can be repeated or late (see `quorate_kv::MergeStep`), so any worker
+//! **Invariant:** each write can be repeated or late (see `quorate_kv::MergeStep`), so any runner
 //! can continue.
 
 use super::keys::read_page;
 use super::loader::shown;
+use super::runner::Context;
 use super::stop::Stop;
 use super::transfer::ANNOUNCE_MAX;
-use super::worker::Context;
 use crate::interface::{Outcome, Work};
 use quorate_kv::{
     Command, Copied, KeyRange, KeyValue, MergeState, MergeStep, RangeRequest, ReadError, Refusal,
@@ -253,7 +253,7 @@ impl KeysMerge {
     /// Checks that the missing keys of the last write existed at its revision.
     fn check_written(&mut self, present: &View, state: &MergeState) -> Result<(), ReadError> {
         let keys = std::mem::take(&mut self.unchecked);
-        // A late write of an earlier worker has come after it, so its revision is not known.
+        // A late write of an earlier runner has come after it, so its revision is not known.
         if keys.last().is_none_or(|last| *last < state.last_key) {
             return Ok(());
         }

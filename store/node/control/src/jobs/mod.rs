@@ -4,9 +4,9 @@
 //! one has taken over.
 //!
 //! **Idea:** a job is a [record](quorate_membership::Job) in the metadata. The controller of the
-//! leader runs a *worker* for it. A worker builds its result in a hidden keyspace, and publishes it
-//! with one compare-and-set. No worker continues the attempt of another one: it undoes it, and
-//! begins again under a new keyspace id. So whatever an old worker still sends goes to a keyspace
+//! leader runs a *runner* for it. A runner builds its result in a hidden keyspace, and publishes it
+//! with one compare-and-set. No runner continues the attempt of another one: it undoes it, and
+//! begins again under a new keyspace id. So whatever an old runner still sends goes to a keyspace
 //! that nobody will see.
 //!
 //! **Invariant:** until its commit point, one compare-and-set undoes a job. After it, a job only
@@ -15,7 +15,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `orders` | starts and cancels jobs, on any node |
-//! | `worker`, `calls`, `stop` | what all workers share |
+//! | `runner`, `calls`, `stop` | what all runners share |
 //! | `create`, `transfer`, `load`, `replace`, `recover` | the steps of each kind of job |
 //! | `fences`, `loader`, `keys` | fence a keyspace, and fill one with Redis data or etcd keys |
 //! | `holders` | checks that a new keyspace hides no keys |
@@ -37,9 +37,9 @@ mod overlap;
 mod recover;
 mod replace;
 mod replaced;
+mod runner;
 mod stop;
 mod transfer;
-mod worker;
 
 pub use delivery::Delivery;
 pub use feed::{Feed, FeedPlan, FeedRequest, plan_feed};
@@ -56,12 +56,12 @@ use quorate_types::{RequestFailure, Rng, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use worker::{Attempt, Context, Worker};
+use runner::{Attempt, Context, Runner};
 
 /// Each further attempt waits this much longer before it begins.
 const BACKOFF: Duration = Duration::from_millis(100);
 
-/// The workers of one controller.
+/// The runners of one controller.
 pub(crate) struct Jobs {
     running: BTreeMap<JobId, Running>,
     last_call: CallId,
@@ -71,7 +71,7 @@ pub(crate) struct Jobs {
 
 struct Running {
     attempt: Attempt,
-    worker: Box<dyn Worker>,
+    runner: Box<dyn Runner>,
     /// Why the attempt must be undone.
     stop: Option<Stop>,
     begins_at: Time,
@@ -92,7 +92,7 @@ impl Jobs {
     }
 
     pub fn on_done(&mut self, now: Time, call: CallId, outcome: Result<Outcome, RequestFailure>) {
-        // The calls of an attempt that has ended belong to no worker.
+        // The calls of an attempt that has ended belong to no runner.
         if let Some(running) =
             self.running.values_mut().find(|running| running.attempt.calls.contains(call))
         {
@@ -100,7 +100,7 @@ impl Jobs {
         }
     }
 
-    /// Lets each worker take the steps that are possible now.
+    /// Lets each runner take the steps that are possible now.
     pub fn advance(&mut self, now: Time, cluster: &Cluster<'_>, out: &mut Vec<Effect>) {
         let mut before = std::mem::take(&mut self.running);
         for (id, job) in cluster.metadata.running_jobs().filter(|_| cluster.leads) {
@@ -109,15 +109,15 @@ impl Jobs {
             let attempt = &mut running.attempt;
             let mut context =
                 Context { now, cluster, id, job, attempt, last_call: &mut self.last_call, out };
-            let is_foreign = job.hidden.is_some() && job.worker != context.attempt.worker;
-            if is_foreign && running.stop.is_none() && !running.worker.can_take_over(&context) {
+            let is_foreign = job.hidden.is_some() && job.runner != context.attempt.runner;
+            if is_foreign && running.stop.is_none() && !running.runner.can_take_over(&context) {
                 bug!(ATTEMPT_NEVER_TAKEN_OVER, continue);
                 coverage_points::JOB_TAKEN_OVER.reach();
                 running.stop = Some(Stop::Again("another node has taken over".to_owned()));
             }
             if running.stop.is_none() && now >= running.begins_at {
                 running.stop =
-                    context.poll_calls().and_then(|()| running.worker.advance(&mut context)).err();
+                    context.poll_calls().and_then(|()| running.runner.advance(&mut context)).err();
             }
             match &running.stop {
                 Some(stop) => context.undo(stop),
@@ -129,10 +129,10 @@ impl Jobs {
     }
 
     fn begin(&mut self, now: Time, job: &Job) -> Running {
-        let worker: Box<dyn Worker> = match &job.task {
+        let runner: Box<dyn Runner> = match &job.task {
             Task::Create { .. } => Box::new(create::Create::default()),
             Task::Copy { .. } | Task::Convert { .. } => Box::new(transfer::Transfer::default()),
-            Task::Load(_) => Box::new(load::LoadWorker::default()),
+            Task::Load(_) => Box::new(load::LoadRunner::default()),
             Task::Replace { .. } => Box::new(replace::Replace::default()),
             Task::Recover { .. } => Box::new(recover::Recover::new(now, self.index_gap)),
         };
@@ -140,7 +140,7 @@ impl Jobs {
             if job.phase == Phase::Checking { BACKOFF * job.epoch } else { Duration::ZERO };
         Running {
             attempt: Attempt::new(now, job, self.rng.next_u64()),
-            worker,
+            runner,
             stop: None,
             begins_at: now + backoff,
         }

@@ -1,8 +1,8 @@
 //! Starts and cancels jobs. Any node can plan that, because the result is a compare-and-set.
 
 use super::load::receiving;
+use super::runner::change_of;
 use super::transfer::check_members;
-use super::worker::change_of;
 use crate::coverage_points;
 use crate::interface::Cluster;
 use crate::removal::{Removal, RemovalRefusal};
@@ -64,7 +64,7 @@ pub fn start(cluster: &Cluster<'_>, task: Task, user: &str) -> Result<Started, J
         user: user.to_owned(),
         phase: Phase::Checking,
         epoch: 0,
-        worker: 0,
+        runner: 0,
         hidden: None,
         progress: Progress::default(),
         started_s: cluster.unix_s(),

@@ -4,7 +4,7 @@
 
 use super::fences::{ALL, ONE};
 use super::replaced::{Replaced, selects};
-use super::worker::Context;
+use super::runner::Context;
 use quorate_membership::{KeyChanges, Merge, MergeMode};
 use quorate_node::declaration::{DATABASES_MAX, Keyspace};
 use quorate_redis_data::transfer::{Check, Cursor, TransferRequest, TransferResponse, Values};

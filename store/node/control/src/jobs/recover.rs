@@ -2,8 +2,8 @@
 //! which is its commit point. [`Recovery::plan`] derives each further step from the reports of the
 //! survivors.
 
+use super::runner::{Context, Runner};
 use super::stop::Stop;
-use super::worker::{Context, Worker};
 use crate::interface::{Cluster, Effect, Outcome, Work};
 use quorate_membership::{Phase, Task};
 use quorate_node::forced_recovery::{Obstacle, Plan, Recovery, Verdict};
@@ -96,7 +96,7 @@ impl Recover {
     }
 }
 
-impl Worker for Recover {
+impl Runner for Recover {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let Task::Recover { lost, allows_empty } = &context.job.task else {
             unreachable!("it is this kind of job")

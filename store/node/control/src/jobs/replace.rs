@@ -5,8 +5,8 @@
 //! has its vote first. Only if the cluster has all the voters that it wants, the new member gets
 //! the vote of the old one afterwards.
 
+use super::runner::{Context, Runner};
 use super::stop::Stop;
-use super::worker::{Context, Worker};
 use crate::interface::{Outcome, Survey, Work};
 use crate::removal::{Removal, RemovalRefusal};
 use quorate_membership::{MemberStep, Phase, Task};
@@ -28,7 +28,7 @@ enum Wait {
     Operator(String),
 }
 
-impl Worker for Replace {
+impl Runner for Replace {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let &Task::Replace { old, new, .. } = &context.job.task else {
             unreachable!("it is this kind of job")

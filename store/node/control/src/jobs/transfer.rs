@@ -12,8 +12,8 @@ use super::fences::{self, Round};
 use super::keys::KeysLoader;
 use super::loader::Loader;
 use super::replaced::Replaced;
+use super::runner::{Context, Runner};
 use super::stop::Stop;
-use super::worker::{Context, Worker};
 use crate::coverage_points;
 use crate::interface::{Cluster, Outcome, Survey, Work};
 use quorate_membership::{MergeMode, Phase, Task};
@@ -26,7 +26,7 @@ use std::time::Duration;
 pub const DELETED_KEPT_S: u64 = 24 * 3600;
 /// The attempt is undone if requests have waited for this long. It is shorter than their timeout.
 const FENCE_MAX: Duration = Duration::from_secs(3);
-/// How long the worker waits until the members that respond know of the job. Their requests fail at
+/// How long the runner waits until the members that respond know of the job. Their requests fail at
 /// a fence otherwise.
 pub(super) const ANNOUNCE_MAX: Duration = Duration::from_secs(2);
 /// The fence follows a pass in which one page had all changes of each shard, or this many passes.
@@ -199,7 +199,7 @@ fn shown_size(len_bytes: u64) -> String {
     }
 }
 
-impl Worker for Transfer {
+impl Runner for Transfer {
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop> {
         let (source, wanted) = match self.ends.take() {
             Some(ends) => ends,

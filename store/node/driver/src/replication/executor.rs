@@ -27,8 +27,8 @@ use quorate_membership::MemberCommand;
 use quorate_membership::failure_detector::MemberState;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{
-    Effect, Input, Lane, MachineInput, Node, PeerMessage, Quorum, ReadRequest, RedisRequest, Shard,
-    WriteRequest,
+    Effect, Input, MachineInput, PeerMessage, Quorum, ReadRequest, RedisRequest, Shard,
+    ShardWorker, WorkerId, WriteRequest,
 };
 use quorate_os::run_queue_delay;
 use quorate_recovery::LogChange;
@@ -46,7 +46,7 @@ const SYNCHRONIZE: &str = "synchronize the clocks of all machines, for example w
 
 /// The threads that do the slow work of executors.
 #[derive(Clone)]
-pub struct Workers {
+pub struct SharedThreads {
     pub log: LogSender,
     pub maintenance: MaintenanceSender,
     pub pool: Arc<Pool>,
@@ -56,7 +56,7 @@ pub struct Executor {
     /// The number of this executor. The first one also does the node-wide work.
     position: usize,
     /// Decides for the shards of this executor.
-    core: Node,
+    core: ShardWorker,
     /// The nodes that they need. `None`: any node.
     needed: Option<BTreeSet<NodeId>>,
     loans: Loans,
@@ -66,7 +66,7 @@ pub struct Executor {
     node: Arc<HandleInner>,
     /// The connections to the peers.
     peers: Peers,
-    workers: Workers,
+    shared_threads: SharedThreads,
     /// When the monitor needs a tick. Only the executor of the default keyspace runs it, because it
     /// gets its messages.
     monitor_at: Option<Time>,
@@ -94,22 +94,22 @@ impl Executor {
     /// Must be called on the executor's own thread, inside a `LocalSet`.
     pub fn new(
         position: usize,
-        lane: Lane,
+        worker: WorkerId,
         default: Keyspace,
         peers: Peers,
         inbox: InboxReceiver,
-        workers: Workers,
+        shared_threads: SharedThreads,
     ) -> Executor {
         let node = default.node.clone();
         let now = node.clock.now();
         let mut executor = Executor {
             position,
-            core: Node::of_lane(lane),
+            core: ShardWorker::with_id(worker),
             needed: None,
             loans: Loans::default(),
             shards: BTreeMap::new(),
             peers,
-            workers,
+            shared_threads,
             monitor_at: None,
             advice: Advice::default(),
             stalls: None,
@@ -289,11 +289,11 @@ impl Executor {
                     self.node.opening.hold().remove(&shard.id()).expect("it was put there before");
                 let group = shard.id();
                 let durable = *handle.group.applied.borrow();
-                self.workers.log.send(LogJob::Open {
+                self.shared_threads.log.send(LogJob::Open {
                     group,
                     exit: (handle.inbox.clone(), self.peers.senders()),
                 });
-                self.workers
+                self.shared_threads
                     .maintenance
                     .send(MaintenanceJob::Open { shard: handle.clone(), durable });
                 if !handle.group.has_leader
@@ -315,7 +315,9 @@ impl Executor {
                 self.recall(group, effects);
                 self.core.remove(group);
                 self.shards.remove(&group);
-                self.workers.maintenance.send(MaintenanceJob::Close { group, done: done.clone() });
+                self.shared_threads
+                    .maintenance
+                    .send(MaintenanceJob::Close { group, done: done.clone() });
                 self.barriers.push((Some(group), done));
             }
         }
@@ -397,9 +399,9 @@ impl Executor {
         for effect in round.effects.drain(..) {
             self.execute(now, effect, &mut round.completions);
         }
-        self.barriers
-            .drain(..)
-            .for_each(|(closed, done)| self.workers.log.send(LogJob::Barrier { closed, done }));
+        self.barriers.drain(..).for_each(|(closed, done)| {
+            self.shared_threads.log.send(LogJob::Barrier { closed, done })
+        });
         self.node.shared.waiters.complete_all(std::mem::take(&mut round.completions));
         if self.monitor_at.is_some_and(|at| at <= now) {
             self.step_monitor(|monitor, out| monitor.tick(now, out));
@@ -411,12 +413,12 @@ impl Executor {
         }
         for loan in self.core.lend() {
             let inbox = self.shards[&loan.shard().id()].inbox.clone();
-            self.loans.start(loan, &self.workers.pool, inbox, self.node.clock);
+            self.loans.start(loan, &self.shared_threads.pool, inbox, self.node.clock);
         }
     }
 
     fn execute(&mut self, now: Time, effect: Effect, completions: &mut Vec<(u64, Completion)>) {
-        let Workers { log: to_log, maintenance, .. } = &self.workers;
+        let SharedThreads { log: to_log, maintenance, .. } = &self.shared_threads;
         match effect {
             Effect::Append { group, is_acknowledged, write, log, then } => {
                 let traced =
@@ -648,7 +650,7 @@ impl Executor {
         self.node.shared.set_leaving(self.node.peer_directory.known(|known| known.is_leaving()));
     }
 
-    /// Updates what follows from the state of the shards. An idle lane skips this.
+    /// Updates what follows from the state of the shards. An idle worker skips this.
     fn publish_shards(&mut self) {
         let needs = self.core.needs();
         self.needed.clone_from(&needs.members);

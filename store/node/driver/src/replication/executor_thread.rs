@@ -1,6 +1,6 @@
 //! An executor before it starts. Its inbox already takes events.
 
-use crate::replication::executor::{Executor, Workers};
+use crate::replication::executor::{Executor, SharedThreads};
 use crate::replication::keepalive::{Monitors, StallMonitor};
 use crate::replication::peers::{PeerSenders, Peers, introduction, receive_from_peers};
 use crate::replication::shared_executor::SharedExecutor;
@@ -9,9 +9,9 @@ use crate::runtime::actors;
 use crate::runtime::inbox::{InboxReceiver, inbox};
 use crate::runtime::threads::Threads;
 use crate::start_error::StartError;
-use crate::transport::lanes::{LaneHandle, LaneKind, Lanes};
+use crate::transport::workers::{WorkerHandle, WorkerKind, Workers};
 use crate::transport::{Hello, PeerSecurity};
-use quorate_node::{Lane, Priority};
+use quorate_node::{Priority, WorkerId};
 use quorate_types::Lock;
 use std::net::TcpListener;
 use std::pin::Pin;
@@ -25,9 +25,9 @@ const SOCKET_POLL_INTERVAL: u32 = 13;
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 pub struct ExecutorThread {
-    pub kind: LaneKind,
-    lane: Lane,
-    lanes: Arc<Lanes>,
+    pub kind: WorkerKind,
+    worker: WorkerId,
+    workers: Arc<Workers>,
     runtime: Arc<SetOnce<Handle>>,
     receiver: InboxReceiver,
     executor: Arc<SharedExecutor>,
@@ -40,14 +40,18 @@ pub struct ExecutorThread {
 }
 
 impl ExecutorThread {
-    pub fn new(kind: LaneKind, lane: Lane, lanes: Arc<Lanes>) -> (ExecutorThread, LaneHandle) {
+    pub fn new(
+        kind: WorkerKind,
+        worker: WorkerId,
+        workers: Arc<Workers>,
+    ) -> (ExecutorThread, WorkerHandle) {
         let executor = Arc::<SharedExecutor>::default();
         let (inbox, receiver) = inbox(executor.clone());
-        let handle = LaneHandle { lane, inbox, runtime: Arc::default() };
+        let handle = WorkerHandle { worker, inbox, runtime: Arc::default() };
         let thread = ExecutorThread {
             kind,
-            lane,
-            lanes,
+            worker,
+            workers,
             runtime: handle.runtime.clone(),
             receiver,
             executor,
@@ -74,13 +78,13 @@ impl ExecutorThread {
         position: usize,
         default_keyspace: Keyspace,
         security: PeerSecurity,
-        workers: Workers,
+        shared_threads: SharedThreads,
         threads: &mut Threads,
     ) -> Result<(), StartError> {
         let ExecutorThread {
             kind,
-            lane,
-            lanes,
+            worker,
+            workers,
             receiver,
             executor,
             senders,
@@ -100,18 +104,24 @@ impl ExecutorThread {
             let local = tokio::task::LocalSet::new();
             local.block_on(&runtime, async move {
                 let hello = Hello {
-                    lane: kind.connection(lane, Priority::Urgent),
+                    worker: kind.connection(worker, Priority::Urgent),
                     ..introduction(&default_keyspace.node)
                 };
-                let runs_commands = kind == LaneKind::Leaderless;
+                let runs_commands = kind == WorkerKind::Leaderless;
                 for task in tasks {
                     tokio::task::spawn_local(task);
                 }
-                receive_from_peers(ports, &lanes, &default_keyspace, &security);
+                receive_from_peers(ports, &workers, &default_keyspace, &security);
                 let clock = default_keyspace.node.clock;
                 let peers = Peers::new(default_keyspace.node.clone(), hello, security, senders);
-                let running =
-                    Executor::new(position, lane, default_keyspace, peers, receiver, workers);
+                let running = Executor::new(
+                    position,
+                    worker,
+                    default_keyspace,
+                    peers,
+                    receiver,
+                    shared_threads,
+                );
                 executor.run(running.with_stall_monitor(stalls), clock, runs_commands).await;
             });
         })?;

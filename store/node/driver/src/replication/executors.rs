@@ -1,6 +1,6 @@
-//! The executors of a node. Each one runs a [`Lane`].
+//! The executors of a node. Each one runs a [`WorkerId`].
 
-use crate::replication::executor::Workers;
+use crate::replication::executor::SharedThreads;
 use crate::replication::executor_thread::{ExecutorThread, Task};
 use crate::replication::keepalive::{Monitors, StallMonitor};
 use crate::runtime::handle::{Handle, HandleInner};
@@ -9,24 +9,24 @@ use crate::runtime::membership::MembersChanged;
 use crate::runtime::threads::Threads;
 use crate::start_error::StartError;
 use crate::transport::PeerSecurity;
-use crate::transport::lanes::{LaneKind, Lanes};
+use crate::transport::workers::{WorkerKind, Workers};
 use quorate_node::declaration::Keyspace;
-use quorate_node::{Lane, StallDetector};
+use quorate_node::{StallDetector, WorkerId};
 use quorate_types::GroupId;
 use std::net::TcpListener;
 use std::sync::Arc;
 
-/// A lane keeps about this many cores busy: the others serve its clients, and run its machines.
-const CORES_PER_LANE: usize = 2;
+/// A worker keeps about this many cores busy: the others serve its clients, and run its machines.
+const CORES_PER_WORKER: usize = 2;
 
 pub struct Executors {
     node: Arc<HandleInner>,
     security: PeerSecurity,
-    workers: Workers,
+    shared_threads: SharedThreads,
     members_changed: MembersChanged,
     /// `None` on a node without peers.
     monitors: Option<Monitors>,
-    lanes: Arc<Lanes>,
+    workers: Arc<Workers>,
     /// Each one until it has its thread.
     all: Vec<Option<ExecutorThread>>,
     threads: Threads,
@@ -39,27 +39,27 @@ impl Executors {
         node: &Arc<HandleInner>,
         ports: Vec<TcpListener>,
         security: PeerSecurity,
-        workers: Workers,
+        shared_threads: SharedThreads,
         members_changed: MembersChanged,
     ) -> Executors {
         let mut executors = Executors {
             node: node.clone(),
             security,
-            workers,
+            shared_threads,
             members_changed,
             monitors: (!ports.is_empty()).then(Monitors::default),
-            lanes: Arc::default(),
+            workers: Arc::default(),
             all: Vec::new(),
             threads: Threads::new(&node.config.name, &node.shared),
         };
-        executors.add(LaneKind::Raft);
+        executors.add(WorkerKind::Raft);
         executors.all[0].as_mut().expect("it has not started").ports = ports;
         executors
     }
 
     /// The inbox of the first executor.
     pub fn first(&self) -> &Inbox {
-        &self.lanes.of(LaneKind::Raft)[0].inbox
+        &self.workers.of(WorkerKind::Raft)[0].inbox
     }
 
     pub fn monitors(&self) -> Option<Monitors> {
@@ -74,31 +74,32 @@ impl Executors {
     /// Adds the executors that these keyspaces need, so that they can connect before their first
     /// message.
     pub fn reserve<'a>(&mut self, mut keyspaces: impl Iterator<Item = &'a Keyspace>) {
-        if self.lanes.of(LaneKind::Leaderless).is_empty()
+        if self.workers.of(WorkerKind::Leaderless).is_empty()
             && keyspaces.any(|keyspace| !keyspace.level.has_leader())
         {
-            self.add(LaneKind::Leaderless);
+            self.add(WorkerKind::Leaderless);
         }
     }
 
-    fn add(&mut self, kind: LaneKind) {
+    fn add(&mut self, kind: WorkerKind) {
         let mut handles = Vec::new();
-        for lane in Lane::all(quorate_os::cores() / CORES_PER_LANE) {
-            let (executor, handle) = ExecutorThread::new(kind, lane, self.lanes.clone());
+        for worker in WorkerId::all(quorate_os::cores() / CORES_PER_WORKER) {
+            let (executor, handle) = ExecutorThread::new(kind, worker, self.workers.clone());
             self.members_changed.add_executor(handle.inbox.clone());
             self.all.push(Some(executor));
             handles.push(handle);
         }
-        self.lanes.set(kind, handles);
+        self.workers.set(kind, handles);
     }
 
     /// The executor for a shard of a [reserved](Executors::reserve) keyspace.
     pub fn place(&self, keyspace: &Keyspace, shard: GroupId) -> Inbox {
-        let kind = if keyspace.level.has_leader() { LaneKind::Raft } else { LaneKind::Leaderless };
-        self.lanes
+        let kind =
+            if keyspace.level.has_leader() { WorkerKind::Raft } else { WorkerKind::Leaderless };
+        self.workers
             .of(kind)
             .iter()
-            .find(|handle| handle.lane.has(shard))
+            .find(|handle| handle.worker.has(shard))
             .expect("it was reserved")
             .inbox
             .clone()
@@ -114,7 +115,7 @@ impl Executors {
         for (position, slot) in self.all.iter_mut().enumerate() {
             let Some(mut executor) = slot.take() else { continue };
             if let Some(monitors) =
-                self.monitors.as_ref().filter(|_| executor.kind == LaneKind::Raft)
+                self.monitors.as_ref().filter(|_| executor.kind == WorkerKind::Raft)
             {
                 let detector = StallDetector::new(timing.heartbeat, timing.election_max);
                 executor
@@ -124,7 +125,7 @@ impl Executors {
                 position,
                 default.clone(),
                 self.security.clone(),
-                self.workers.clone(),
+                self.shared_threads.clone(),
                 &mut self.threads,
             )?;
         }
@@ -133,9 +134,10 @@ impl Executors {
 
     /// Stops all executors, and waits for their threads.
     pub fn stop(&mut self) {
-        let lanes =
-            [LaneKind::Raft, LaneKind::Leaderless].into_iter().flat_map(|kind| self.lanes.of(kind));
-        lanes.for_each(|lane| lane.inbox.complete_while_busy(Event::Stop));
+        let workers = [WorkerKind::Raft, WorkerKind::Leaderless]
+            .into_iter()
+            .flat_map(|kind| self.workers.of(kind));
+        workers.for_each(|worker| worker.inbox.complete_while_busy(Event::Stop));
         self.threads.join();
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::clock::Clock;
 use crate::replication::peers::PeerSenders;
-use quorate_node::{Node, PeerMessage, StallDetector};
+use quorate_node::{PeerMessage, ShardWorker, StallDetector};
 use quorate_types::{GroupId, Lock, NodeId, Time};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -57,7 +57,7 @@ impl StallMonitor {
     }
 
     /// Keeps the keepalives of the executor's groups for the next stall.
-    pub fn set_keepalives(&self, core: &Node) {
+    pub fn set_keepalives(&self, core: &ShardWorker) {
         let mut keepalives = Keepalives::new();
         core.keepalives().for_each(|(to, group, message)| {
             keepalives.entry(to).or_default().push((group, message))

@@ -196,8 +196,8 @@ fn checked<T>(writer: &mut Option<LogWriter>, done: Result<T, WalError>) -> Opti
 }
 
 impl Actor for SharedLog {
-    fn try_run(&self, may_wait: bool) -> bool {
-        if !may_wait || self.has_only_delayed() {
+    fn try_run(&self, may_block_on_disk: bool) -> bool {
+        if !may_block_on_disk || self.has_only_delayed() {
             return false;
         }
         let Ok(mut locked) = self.writer.try_lock() else { return false };

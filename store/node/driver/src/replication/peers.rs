@@ -6,7 +6,7 @@ use crate::runtime::handle::HandleInner;
 use crate::runtime::membership::MembersChanged;
 use crate::runtime::peer_directory::REDIS_SCHEME;
 use crate::start_error::StartError;
-use crate::transport::lanes::Lanes;
+use crate::transport::workers::Workers;
 use crate::transport::{
     Accepted, Hello, Outgoing, PROTOCOL_VERSION, PeerSecurity, PeerSender, accept_peers,
     put_message, register_with_all,
@@ -68,7 +68,7 @@ pub fn introduction(node: &HandleInner) -> Hello {
         to: node.me,
         bootstrap_id: 0,
         cluster_version: ClusterVersion(0),
-        lane: 0,
+        worker: 0,
         runs: node.peer_directory.own_runs.clone(),
         peer_address: own.peer_address().to_owned(),
         client_urls: me.client_urls.into_iter().chain(redis_url).collect::<Vec<_>>().join(","),
@@ -253,7 +253,7 @@ impl Peers {
     }
 
     fn dial(&self, to: NodeId, addresses: &[String], priority: Priority) -> Outgoing {
-        let hello = Hello { to, lane: self.hello.lane | priority as u8, ..self.hello.clone() };
+        let hello = Hello { to, worker: self.hello.worker | priority as u8, ..self.hello.clone() };
         let peer_directory = self.node.peer_directory.clone();
         let traffic = self.node.shared.meters.traffic.with(to);
         Outgoing::start(
@@ -341,10 +341,10 @@ fn connection<'a>(
         .map(|[urgent, bulk]| if message.priority() == Priority::Urgent { urgent } else { bulk })
 }
 
-/// Accepts the connections of peers on these ports, and passes them to the `lanes`.
+/// Accepts the connections of peers on these ports, and passes them to the `workers`.
 pub fn receive_from_peers(
     ports: Vec<TcpListener>,
-    lanes: &Arc<Lanes>,
+    workers: &Arc<Workers>,
     default_keyspace: &Keyspace,
     security: &PeerSecurity,
 ) {
@@ -358,7 +358,7 @@ pub fn receive_from_peers(
             peer_directory: peer_directory.clone(),
             default_keyspace: default_keyspace.clone(),
             traffic: shared.meters.traffic.clone(),
-            lanes: lanes.clone(),
+            workers: workers.clone(),
         };
         match tokio::net::TcpListener::from_std(port) {
             Ok(listener) => {

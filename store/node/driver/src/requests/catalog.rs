@@ -266,10 +266,11 @@ impl Handle {
                 .keyspace(&keyspace.name)
                 .filter(|was| keyspace.is_sharded() && !was.is_sharded())
             && keyspace.replacing(&was.declaration()).is_ok()
-            && let Some(misfit) = was.misfits(keyspace.target()).await?.examples.first()
+            && let Some(incompatible) =
+                was.incompatible_keys(keyspace.target()).await?.examples.first()
         {
-            let name = misfit.key.escape_ascii().to_string();
-            return Err(ChangeError::BreaksLeaderboard { name, number: misfit.database });
+            let name = incompatible.key.escape_ascii().to_string();
+            return Err(ChangeError::BreaksLeaderboard { name, number: incompatible.database });
         }
         let plan = |cluster: &Cluster<'_>| {
             let declarations =

@@ -11,22 +11,24 @@ use quorate_kv::{Command, Envelope};
 use quorate_membership::{Job, JobId, Task};
 use quorate_node::Quorum;
 use quorate_node::declaration::Data;
-use quorate_redis_data::transfer::{Cursor, Misfit, Target, TransferRequest, TransferResponse};
+use quorate_redis_data::transfer::{
+    Cursor, IncompatibleKey, Target, TransferRequest, TransferResponse,
+};
 use quorate_types::RequestFailure;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The pause before a fence is sent again to a leader that does not know its catalog yet.
 const FENCE_PAUSE: Duration = Duration::from_millis(5);
-/// How many keys a [`Misfits`] names.
-const MISFITS_SHOWN: usize = 20;
+/// How many keys a [`IncompatibleKeys`] names.
+const INCOMPATIBLE_KEYS_SHOWN: usize = 20;
 
 /// The keys of a keyspace that another kind of keyspace cannot hold.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Misfits {
+pub struct IncompatibleKeys {
     pub count: u64,
     /// The first ones.
-    pub examples: Vec<Misfit>,
+    pub examples: Vec<IncompatibleKey>,
 }
 
 impl Handle {
@@ -159,8 +161,11 @@ impl Keyspace {
     ///
     /// # Errors
     /// [`RequestFailure`]. Nothing was changed.
-    pub async fn misfits(&self, target: Target) -> Result<Misfits, RequestFailure> {
-        let mut found = Misfits::default();
+    pub async fn incompatible_keys(
+        &self,
+        target: Target,
+    ) -> Result<IncompatibleKeys, RequestFailure> {
+        let mut found = IncompatibleKeys::default();
         // A keyspace with a leader and without shards holds everything.
         if target.has_leader && !target.is_sharded {
             return Ok(found);
@@ -176,11 +181,12 @@ impl Keyspace {
                     return Err(RequestFailure::NotApplied);
                 };
                 next = rest;
-                obstacles.retain(|misfit| shard.number() == 0 || !misfit.is_in_all_shards());
+                obstacles
+                    .retain(|incompatible| shard.number() == 0 || !incompatible.is_in_all_shards());
                 found.count += obstacles.len() as u64;
-                found
-                    .examples
-                    .extend(obstacles.into_iter().take(MISFITS_SHOWN - found.examples.len()));
+                found.examples.extend(
+                    obstacles.into_iter().take(INCOMPATIBLE_KEYS_SHOWN - found.examples.len()),
+                );
             }
         }
         Ok(found)

@@ -26,9 +26,9 @@ const UNTIMED_RUNS: usize = 6;
 /// An actor of a node, with a queue of its own.
 pub trait Actor: Send + Sync {
     /// Does the waiting work as far as that is short, unless another thread runs this actor. It
-    /// uses the disk only if the thread `may_wait`. Returns false if the actor needs its own
-    /// thread.
-    fn try_run(&self, may_wait: bool) -> bool;
+    /// uses the disk only if the thread `may_block_on_disk`. Returns false if the actor needs its
+    /// own thread.
+    fn try_run(&self, may_block_on_disk: bool) -> bool;
 
     /// Wakes the actor's own thread.
     fn wake(&self);
@@ -110,7 +110,7 @@ pub fn run_notified() {
     run(false);
 }
 
-fn run(may_wait: bool) {
+fn run(may_block_on_disk: bool) {
     let mut begun_at = None;
     let mut runs = 0;
     while let Some((actor, is_last)) = next() {
@@ -119,7 +119,7 @@ fn run(may_wait: bool) {
             runs <= UNTIMED_RUNS || begun_at.get_or_insert_with(Instant::now).elapsed() < DELAY_MAX;
         let _guard = WakeOnPanic(&*actor);
         // No other actor may wait behind the disk.
-        if !has_time || !actor.try_run(may_wait && is_last) {
+        if !has_time || !actor.try_run(may_block_on_disk && is_last) {
             actor.wake();
         }
     }
@@ -184,8 +184,8 @@ mod tests {
     }
 
     impl Actor for RecordingActor {
-        fn try_run(&self, may_wait: bool) -> bool {
-            self.events.lock().unwrap().push(if may_wait {
+        fn try_run(&self, may_block_on_disk: bool) -> bool {
+            self.events.lock().unwrap().push(if may_block_on_disk {
                 "runs"
             } else {
                 "runs without the log"

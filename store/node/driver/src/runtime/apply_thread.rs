@@ -255,7 +255,7 @@ impl Task for SharedMachine {
 }
 
 impl Actor for SharedMachine {
-    fn try_run(&self, may_wait: bool) -> bool {
+    fn try_run(&self, may_block_on_disk: bool) -> bool {
         let Some(mut applier) = self.lock_inline() else { return false };
         let Some(applier) = applier.as_mut() else { return false };
         for taken in 0.. {
@@ -264,7 +264,7 @@ impl Actor for SharedMachine {
                 Some(job)
                     if taken < INLINE_JOBS_MAX
                         && !must_not_be_overtaken(&job.input)
-                        && applier.can_step_inline(&job.input, may_wait) =>
+                        && applier.can_step_inline(&job.input, may_block_on_disk) =>
                 {
                     applier.run(job, Some(INLINE_STEPS));
                 }
@@ -360,10 +360,10 @@ fn replaces_tables(input: &MachineInput) -> bool {
 }
 
 impl Applier {
-    fn can_step_inline(&self, input: &MachineInput, may_wait: bool) -> bool {
+    fn can_step_inline(&self, input: &MachineInput, may_block_on_disk: bool) -> bool {
         let Some(HostedMachine { machine, guard, .. }) = &self.hosted else { return false };
         let is_guarded = matches!(input, MachineInput::Apply { .. }) && guard.is_active();
-        !is_guarded && machine.can_step_inline(input, INLINE_STEPS, may_wait)
+        !is_guarded && machine.can_step_inline(input, INLINE_STEPS, may_block_on_disk)
     }
 
     /// Also returns whether the machine needs a step at the end of this thread's turn.

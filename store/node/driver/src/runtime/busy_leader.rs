@@ -125,7 +125,9 @@ impl BusyLeader {
             }
             let response = match WhileBusy::of(&request.body) {
                 // A blocking command times out. If it is from another member, that renews it.
-                WhileBusy::Wait if request.may_wait() && request.deadline <= self.clock.now() => {
+                WhileBusy::Wait
+                    if request.is_blocking() && request.deadline <= self.clock.now() =>
+                {
                     ShardResponse::Replies(vec![Reply::NullArray])
                 }
                 WhileBusy::Refuse(response) if is_busy => response,

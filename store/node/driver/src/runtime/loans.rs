@@ -5,7 +5,7 @@ use crate::clock::Clock;
 use crate::runtime::actors;
 use crate::runtime::inbox::{Event, Inbox};
 use crate::runtime::pool::{Pool, Task};
-use quorate_node::Loan;
+use quorate_node::OffloadedShard;
 use quorate_types::{GroupId, Lock, Time};
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -17,11 +17,11 @@ const TURN: Duration = Duration::from_millis(5);
 
 /// The loans of an executor, and when each one began.
 #[derive(Default)]
-pub struct Loans(BTreeMap<GroupId, (Time, Receiver<Loan>)>);
+pub struct Loans(BTreeMap<GroupId, (Time, Receiver<OffloadedShard>)>);
 
 struct Running {
-    loan: Mutex<Option<Loan>>,
-    ended: SyncSender<Loan>,
+    loan: Mutex<Option<OffloadedShard>>,
+    ended: SyncSender<OffloadedShard>,
     inbox: Inbox,
     clock: Clock,
 }
@@ -46,20 +46,20 @@ impl Task for Running {
 
 impl Loans {
     /// `inbox` gets [`Event::LoanEnded`].
-    pub fn start(&mut self, loan: Loan, pool: &Arc<Pool>, inbox: Inbox, clock: Clock) {
+    pub fn start(&mut self, loan: OffloadedShard, pool: &Arc<Pool>, inbox: Inbox, clock: Clock) {
         let (ended, receiver) = sync_channel(1);
         self.0.insert(loan.shard().id(), (clock.now(), receiver));
         pool.push(Arc::new(Running { loan: Mutex::new(Some(loan)), ended, inbox, clock }));
     }
 
     /// The loan of a shard if it has ended, and when it began.
-    pub fn take_ended(&mut self, group: GroupId) -> Option<(Time, Loan)> {
+    pub fn take_ended(&mut self, group: GroupId) -> Option<(Time, OffloadedShard)> {
         let loan = self.0.get(&group)?.1.try_recv().ok()?;
         Some((self.0.remove(&group)?.0, loan))
     }
 
     /// Waits for the loan of a shard, if it is lent.
-    pub fn recall(&mut self, group: GroupId) -> Option<Loan> {
+    pub fn recall(&mut self, group: GroupId) -> Option<OffloadedShard> {
         self.0.remove(&group)?.1.recv().ok()
     }
 }

@@ -28,7 +28,7 @@ pub trait Task: Send + Sync {
 
 pub struct Pool {
     clock: Clock,
-    workers: Mutex<Workers>,
+    state: Mutex<PoolState>,
     /// `None` once the pool has stopped.
     timers: Mutex<Option<Timers>>,
     timers_changed: Condvar,
@@ -36,7 +36,7 @@ pub struct Pool {
 
 type Timers = BTreeMap<(Time, GroupId), Weak<dyn Task>>;
 
-struct Workers {
+struct PoolState {
     ready: VecDeque<Arc<dyn Task>>,
     /// The one that has worked last is at the end. It gets the next task, so that the others can
     /// end.
@@ -52,19 +52,19 @@ impl Pool {
     /// # Errors
     /// The system starts no thread.
     pub fn start(clock: Clock, threads: Threads) -> std::io::Result<Arc<Pool>> {
-        let workers = Mutex::new(Workers {
+        let state = Mutex::new(PoolState {
             ready: VecDeque::new(),
             idle: Vec::new(),
             is_calling: true,
             threads: None,
         });
         let timers = Mutex::new(Some(Timers::new()));
-        let pool = Arc::new(Pool { clock, workers, timers, timers_changed: Condvar::new() });
+        let pool = Arc::new(Pool { clock, state, timers, timers_changed: Condvar::new() });
         let of_timers = pool.clone();
         let of_work = pool.clone();
         let started = {
-            let mut workers = pool.workers.hold();
-            let threads = workers.threads.insert(threads);
+            let mut state = pool.state.hold();
+            let threads = state.threads.insert(threads);
             threads
                 .spawn("timers", move || of_timers.run_timers())
                 .and_then(|()| threads.spawn("apply", move || of_work.work()))
@@ -74,22 +74,22 @@ impl Pool {
 
     /// Runs `task` on a thread of its own.
     pub fn push(self: &Arc<Self>, task: Arc<dyn Task>) {
-        let mut workers = self.workers.hold();
-        if workers.threads.is_some() {
-            workers.ready.push_back(task);
-            self.call_worker(workers);
+        let mut state = self.state.hold();
+        if state.threads.is_some() {
+            state.ready.push_back(task);
+            self.call_thread(state);
         }
     }
 
-    fn call_worker(self: &Arc<Self>, mut workers: MutexGuard<'_, Workers>) {
-        let Workers { ready, idle, is_calling, threads: Some(threads) } = &mut *workers else {
+    fn call_thread(self: &Arc<Self>, mut state: MutexGuard<'_, PoolState>) {
+        let PoolState { ready, idle, is_calling, threads: Some(threads) } = &mut *state else {
             return;
         };
         if ready.is_empty() || std::mem::replace(is_calling, true) {
             return;
         }
         if let Some(thread) = idle.pop() {
-            drop(workers);
+            drop(state);
             return thread.unpark();
         }
         let pool = self.clone();
@@ -114,15 +114,15 @@ impl Pool {
     pub fn stop(&self) {
         *self.timers.hold() = None;
         self.timers_changed.notify_one();
-        let mut workers = self.workers.hold();
-        let threads = workers.threads.take();
-        workers.idle.drain(..).for_each(|thread| thread.unpark());
-        drop(workers);
+        let mut state = self.state.hold();
+        let threads = state.threads.take();
+        state.idle.drain(..).for_each(|thread| thread.unpark());
+        drop(state);
         threads.into_iter().for_each(|mut threads| threads.join());
     }
 
     fn work(self: &Arc<Self>) {
-        self.workers.hold().is_calling = false;
+        self.state.hold().is_calling = false;
         while let Some(task) = self.next_task() {
             task.run();
         }
@@ -133,32 +133,32 @@ impl Pool {
         let me = thread::current();
         let mut idle_since = None;
         loop {
-            let mut workers = self.workers.hold();
+            let mut state = self.state.hold();
             let place = idle_since
-                .and_then(|_| workers.idle.iter().rposition(|thread| thread.id() == me.id()));
+                .and_then(|_| state.idle.iter().rposition(|thread| thread.id() == me.id()));
             // This thread was called if it is no longer listed as idle.
-            workers.is_calling &= idle_since.is_none() || place.is_some();
+            state.is_calling &= idle_since.is_none() || place.is_some();
             match place {
                 // No task was pushed for this thread.
                 Some(place)
-                    if workers.idle.len() > 1
+                    if state.idle.len() > 1
                         && idle_since.is_some_and(|at: Instant| at.elapsed() >= IDLE_MAX) =>
                 {
-                    workers.idle.remove(place);
+                    state.idle.remove(place);
                     return None;
                 }
                 Some(_) => {}
-                None if workers.threads.is_none() || !workers.ready.is_empty() => {
-                    let task = workers.ready.pop_front();
-                    self.call_worker(workers);
+                None if state.threads.is_none() || !state.ready.is_empty() => {
+                    let task = state.ready.pop_front();
+                    self.call_thread(state);
                     return task;
                 }
                 None => {
-                    workers.idle.push(me.clone());
+                    state.idle.push(me.clone());
                     idle_since = Some(Instant::now());
                 }
             }
-            drop(workers);
+            drop(state);
             thread::park_timeout(IDLE_MAX);
         }
     }

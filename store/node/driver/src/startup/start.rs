@@ -10,7 +10,7 @@ use crate::maintenance::members_file;
 use crate::maintenance::scrub::Scrubber;
 use crate::observe::disk_space::{CHECK_INTERVAL, release_ballast};
 use crate::observe::integrity::ScrubReport;
-use crate::replication::executor::Workers;
+use crate::replication::executor::SharedThreads;
 use crate::replication::executors::Executors;
 use crate::replication::host::Host;
 use crate::replication::keepalive::send_keepalives;
@@ -53,7 +53,7 @@ pub struct Running {
     peer_address: Option<SocketAddr>,
     /// `None` tells the thread of the catalog to end.
     host: Arc<Mutex<Option<(Host, CatalogFollower)>>>,
-    disk: Workers,
+    disk: SharedThreads,
     /// Stop the threads that work at intervals.
     stops: Vec<mpsc::Sender<()>>,
     stop_backup: CancellationToken,
@@ -294,8 +294,11 @@ impl Running {
         let shared_log = Arc::<SharedLog>::default();
         let (maintenance, maintenance_jobs) = maintenance_job::channel();
         let pool = Pool::start(node.clock, threads())?;
-        let disk =
-            Workers { pool: pool.clone(), log: LogSender::new(shared_log.clone()), maintenance };
+        let disk = SharedThreads {
+            pool: pool.clone(),
+            log: LogSender::new(shared_log.clone()),
+            maintenance,
+        };
         let peer_address = listeners.first().and_then(|listener| listener.local_addr().ok());
         let (wake_catalog, changes) = mpsc::sync_channel(1);
         let peer_directory = node.peer_directory.clone();

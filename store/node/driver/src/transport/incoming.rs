@@ -1,7 +1,7 @@
 //! Accepts connections of peers and decodes their frames.
 
 use super::frame;
-use super::handshake::{HandshakeError, Hello, Host, MOVED_LANE, Refused, accept_handshake};
+use super::handshake::{HandshakeError, Hello, Host, MOVED_WORKER, Refused, accept_handshake};
 use super::security::PeerSecurity;
 use super::socket::HANDSHAKE_TIMEOUT;
 use crate::observe::meters::{PeerTraffic, Traffic};
@@ -10,7 +10,7 @@ use crate::peer_auth::Proof;
 use crate::requests::keyspace::{Freshness, Keyspace, RequestOptions};
 use crate::runtime::inbox::Event;
 use crate::runtime::peer_directory::{AdvertisedAddresses, PeerDirectory};
-use crate::transport::lanes::{LaneKind, Lanes};
+use crate::transport::workers::{WorkerKind, Workers};
 use quorate_control::Admission;
 use quorate_membership::{Access, AccessRefusal, ClusterMetadata, Member};
 use quorate_node::declaration::DEFAULT_GROUP;
@@ -37,7 +37,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for confirming the list of members for a joining node. It needs two round trips
 /// between members.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum number of open connections for each member: two per lane, and some for reconnects.
+/// Maximum number of open connections for each member: two per worker, and some for reconnects.
 const CONNECTIONS_PER_MEMBER: usize = 256;
 /// A connection that is silent for this long is probed, because the other node may have lost power
 /// or abandoned it.
@@ -63,7 +63,7 @@ pub struct Accepted {
     pub default_keyspace: Keyspace,
     /// Counts the received data.
     pub traffic: Arc<Traffic>,
-    pub lanes: Arc<Lanes>,
+    pub workers: Arc<Workers>,
 }
 
 /// Accepts connections until the task is dropped. Beyond `handshakes_max` handshakes at a time, a
@@ -152,7 +152,7 @@ impl Host for ConnectionCheck<'_> {
         match node.with_cluster(metadata.clone(), |cluster| {
             Admission::of(cluster, &hello.peer_address, hello.from, new)
         }) {
-            _ if hello.lane == MOVED_LANE => {}
+            _ if hello.worker == MOVED_WORKER => {}
             Admission::Listed(_) | Admission::NotListed => {}
             Admission::InUse => return Err(Refused::SecondProcess),
             Admission::After(command) => {
@@ -273,7 +273,7 @@ async fn serve(
         else {
             return Ok(());
         };
-        return listen_on_lane(stream, |stream| stream, accepted, hello, permits).await;
+        return listen_on_worker(stream, |stream| stream, accepted, hello, permits).await;
     };
     let handshake = async {
         let mut stream = tls.acceptor.accept(stream, HANDSHAKE_TIMEOUT).await?.stream;
@@ -284,7 +284,7 @@ async fn serve(
     };
     match handshakes.run(handshake).await.ok_or(ServeError::Evicted)?? {
         (stream, Some(hello)) => {
-            listen_on_lane(stream, |stream| stream.get_mut().0, accepted, hello, permits).await
+            listen_on_worker(stream, |stream| stream.get_mut().0, accepted, hello, permits).await
         }
         _ => Ok(()),
     }
@@ -351,8 +351,8 @@ where
         .map_err(std::io::Error::from)?
 }
 
-/// Lets the thread of a lane [`listen`]. `socket_of` finds the socket below TLS.
-async fn listen_on_lane<S>(
+/// Lets the thread of a worker [`listen`]. `socket_of` finds the socket below TLS.
+async fn listen_on_worker<S>(
     mut stream: S,
     socket_of: fn(&mut S) -> &mut TcpStream,
     accepted: &Arc<Accepted>,
@@ -363,7 +363,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let _permit = permit(permits, &accepted.peer_directory)?;
-    let reader = accepted.lanes.reader(hello.lane).await;
+    let reader = accepted.workers.reader(hello.worker).await;
     let accepted = accepted.clone();
     let task = reader.spawn(async move {
         // A socket wakes the event loop that has registered it.
@@ -471,9 +471,12 @@ impl Accepted {
         let input = |message| Input::Peer { from, group, message, sent_at };
         match message {
             PeerMessage::PubSub(message) => node.shared.pubsub.receive(from, message),
-            PeerMessage::Lane { lane, .. } => {
-                for own in
-                    self.lanes.of(LaneKind::Raft).iter().filter(|local| local.lane.overlaps(lane))
+            PeerMessage::WorkerId { worker, .. } => {
+                for own in self
+                    .workers
+                    .of(WorkerKind::Raft)
+                    .iter()
+                    .filter(|local| local.worker.overlaps(worker))
                 {
                     own.inbox.message(Event::Input(input(message.clone()))).await;
                 }

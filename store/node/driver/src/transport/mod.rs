@@ -1,6 +1,6 @@
 //! Messages between nodes over TCP.
 //!
-//! Each lane connects twice to every other node, with one connection per
+//! Each worker connects twice to every other node, with one connection per
 //! [`Priority`](quorate_node::Priority). It sends only on the connections that it opened. So a
 //! heartbeat never waits behind a megabyte of log entries. A connection starts with a handshake
 //! that contains the protocol version, the cluster, the sender and the receiver. So nodes of
@@ -31,12 +31,12 @@ mod frame;
 pub mod fuzzing;
 mod handshake;
 mod incoming;
-pub(crate) mod lanes;
 mod link;
 mod outgoing;
 mod registration;
 mod security;
 mod socket;
+pub(crate) mod workers;
 
 pub use discovery::{Discovery, DiscoveryError, discover, overhear};
 pub use frame::put_message;

@@ -175,8 +175,8 @@ async fn peers_communicate_over_mutual_tls() {
     for n in 0..50 {
         put(other, format!("small/{n}"), "v".to_owned()).await;
     }
-    // More data than a session or a socket can buffer, so that the tasks of the lanes must write a
-    // part.
+    // More data than a session or a socket can buffer, so that the tasks of the workers must write
+    // a part.
     for n in 0..LARGE_COUNT {
         put(other, format!("large/{n}"), "v".repeat(LARGE_LEN_BYTES)).await;
     }

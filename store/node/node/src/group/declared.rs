@@ -3,7 +3,7 @@
 use crate::declaration::{Data, Durability, Keyspace, Level};
 use crate::group::Group;
 use crate::group::unsynced::Unsynced;
-use crate::messages::lane::ROUND_MAX;
+use crate::messages::worker::ROUND_MAX;
 use quorate_consensus::raft::{Config, Role};
 use quorate_membership::{HandoverTurns, PreferredLeader};
 use quorate_types::Time;

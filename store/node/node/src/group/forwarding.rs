@@ -194,7 +194,7 @@ impl Forwarding {
         let Context { now, group, term, .. } = context;
         let prepare = |request: RedisRequest| {
             let left = request.deadline.since(now);
-            let (timeout, until) = if request.may_wait() {
+            let (timeout, until) = if request.is_blocking() {
                 let wait = left.min(WAIT_MAX);
                 (wait, now + wait + LATE_EMPTY_RESPONSE)
             } else {
@@ -255,7 +255,7 @@ impl Forwarding {
             }
             return;
         };
-        let still_waits = request.deadline > context.now && request.may_wait();
+        let still_waits = request.deadline > context.now && request.is_blocking();
         if still_waits && response.as_ref().is_ok_and(|response| response.body.is_end_of_wait()) {
             coverage_points::WAIT_RENEWED.reach();
             self.waiting.push(request);
@@ -338,7 +338,7 @@ impl Forwarding {
     fn repeat(&mut self, group: GroupId, mut request: RedisRequest, out: &mut Vec<Effect>) {
         // A blocking command can lose many leaders while it waits. Reads are mostly executed by
         // this node.
-        if request.is_repeated && !request.may_wait() && !request.body.is_read() {
+        if request.is_repeated && !request.is_blocking() && !request.body.is_read() {
             return fail(group, request.origin, RequestFailure::TimedOut, out);
         }
         request.is_repeated = true;

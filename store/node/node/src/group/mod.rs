@@ -32,8 +32,8 @@ use crate::group::unsynced::Unsynced;
 use crate::input::{
     ChunkRequest, Effect, Input, LogRequest, ReadRequest, SnapshotChunk, WriteRequest,
 };
-use crate::messages::lane::Topic;
 use crate::messages::peer::PeerMessage;
+use crate::messages::worker::Topic;
 use crate::status::ShardStatus;
 use quorate_consensus::raft::{self, Proposal, ProposalId, Raft, Rejection, Retention, Role};
 use quorate_kv::{Command, Envelope};

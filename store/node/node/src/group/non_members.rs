@@ -4,14 +4,14 @@
 //! cannot learn its leader from the log, nor the outcomes of requests to a lost leader. **Idea:**
 //! the leader notifies them, at once and then every second. They forward requests to it, as
 //! followers do. They also respond, so that the leader knows whether their clients still wait. Once
-//! all agree, the [heartbeats of their lanes](crate::lanes::heartbeats) replace these messages.
+//! all agree, the [heartbeats of their workers](crate::workers::heartbeats) replace these messages.
 
 use super::Group;
 use crate::forwarded::send;
 use crate::group::invalid_messages::TERM_STEP_MAX;
 use crate::input::Effect;
-use crate::messages::lane::Claim;
 use crate::messages::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
+use crate::messages::worker::Claim;
 use quorate_consensus::raft::{self, Configuration, Role};
 use quorate_membership::ClusterMetadata;
 use quorate_types::codec::Codec;

@@ -1,5 +1,5 @@
 //! When a group can leave its periodic messages to the [heartbeats of its
-//! lane](crate::lanes::heartbeats).
+//! worker](crate::workers::heartbeats).
 //!
 //! **Invariant:** before a group takes a step that depends on when it has heard its partners, it
 //! gets those times.
@@ -7,10 +7,10 @@
 use super::Group;
 use crate::coverage_points;
 use crate::input::Input;
-use crate::lanes::heartbeats::{Heard, Heartbeats};
-use crate::messages::lane::{Claim, ReadRound, Topic};
 use crate::messages::peer::PeerMessage;
 use crate::messages::redis_messages::ToGroup;
+use crate::messages::worker::{Claim, ReadRound, Topic};
+use crate::workers::heartbeats::{Heard, Heartbeats};
 use quorate_consensus::raft::{Body, Entry, Message, Payload, Role};
 use quorate_types::{NodeId, Time, bug, reach};
 
@@ -47,7 +47,7 @@ impl Quiescence {
 }
 
 impl Group {
-    /// Whether its lane sends the periodic messages of this topic for it.
+    /// Whether its worker sends the periodic messages of this topic for it.
     #[must_use]
     pub fn is_quiescent(&self, topic: Topic) -> bool {
         self.quiescence.topics[topic as usize].is_quiescent
@@ -218,7 +218,7 @@ impl Group {
     pub(crate) fn confirm(&mut self, now: Time, from: NodeId, round: ReadRound) -> bool {
         let mut confirms =
             self.raft.only_confirms(from, round.term, round.commit) && !self.lost.contains(&from);
-        reach!("lane: a former leader asked to confirm a read", if round.term < self.raft.term());
+        reach!("worker: a former leader asked to confirm a read", if round.term < self.raft.term());
         bug!(CONFIRMATION_HIDES_TERM, confirms |= round.term < self.raft.term());
         if confirms {
             self.raft.on_heard(now, from, round.term, now);

@@ -154,9 +154,9 @@ impl KeysMachine {
     }
 
     /// The work of most commands is known only afterwards, and cannot be undone.
-    pub(crate) fn can_step_inline(&self, input: &MachineInput, may_wait: bool) -> bool {
+    pub(crate) fn can_step_inline(&self, input: &MachineInput, may_block_on_disk: bool) -> bool {
         match input {
-            MachineInput::Apply { entries } if may_wait => {
+            MachineInput::Apply { entries } if may_block_on_disk => {
                 let [Entry { payload: Payload::Command(command), .. }] = &entries[..] else {
                     return false;
                 };

@@ -126,11 +126,16 @@ impl Machine {
     }
 
     /// Whether a thread with other work can process this input within an allowance. Only if it
-    /// `may_wait` does that include a write to the tables.
+    /// `may_block_on_disk` does that include a write to the tables.
     #[must_use]
-    pub fn can_step_inline(&self, input: &MachineInput, allowance: u64, may_wait: bool) -> bool {
+    pub fn can_step_inline(
+        &self,
+        input: &MachineInput,
+        allowance: u64,
+        may_block_on_disk: bool,
+    ) -> bool {
         match self {
-            Machine::Keys(machine) => machine.can_step_inline(input, may_wait),
+            Machine::Keys(machine) => machine.can_step_inline(input, may_block_on_disk),
             Machine::Redis(machine) => machine.can_step_inline(input, allowance),
         }
     }

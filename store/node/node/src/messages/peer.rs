@@ -1,10 +1,10 @@
 //! The messages between nodes, and their encoding. Each one follows the id of its group.
 
 use crate::messages::envelope::Envelope;
-use crate::messages::lane::{Lane, LaneMessage};
 use crate::messages::link_report::Report;
 use crate::messages::priority::Priority;
 use crate::messages::redis_messages::RedisMessage;
+use crate::messages::worker::{WorkerId, WorkerMessage};
 use quorate_consensus::raft;
 use quorate_leaderless as leaderless;
 use quorate_membership::ClusterVersion;
@@ -61,8 +61,8 @@ pub enum PeerMessage {
     Introduction { client_urls: String },
     /// Another message, which takes a detour or is repeated. No shard handles it.
     Envelope(Envelope),
-    /// From this lane of the sender, about several groups.
-    Lane { lane: Lane, message: LaneMessage },
+    /// From this worker of the sender, about several groups.
+    WorkerId { worker: WorkerId, message: WorkerMessage },
 }
 
 impl PeerMessage {
@@ -78,7 +78,7 @@ impl PeerMessage {
             },
             PeerMessage::Checkpoint { .. }
             | PeerMessage::Probe(_)
-            | PeerMessage::Lane { .. }
+            | PeerMessage::WorkerId { .. }
             | PeerMessage::LowDisk { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
@@ -187,7 +187,7 @@ impl PeerMessage {
             | PeerMessage::WallClock { .. }
             | PeerMessage::Links(_)
             | PeerMessage::Introduction { .. }
-            | PeerMessage::Lane { .. }
+            | PeerMessage::WorkerId { .. }
             | PeerMessage::Envelope(_)
             | PeerMessage::Monitoring { .. } => false,
         }
@@ -234,7 +234,7 @@ layout! {
         10 = Links(report),
         11 = Envelope(envelope),
         12 = Introduction { client_urls },
-        13 = Lane { lane, message },
+        13 = WorkerId { worker, message },
     }
 }
 

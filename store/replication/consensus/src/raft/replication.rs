@@ -212,8 +212,8 @@ impl Raft {
         let Some(leadership) = &mut self.leadership else { return };
         let delay = self.config.batching_delay;
         // A new configuration can end this leadership.
-        let may_wait = !delay.is_zero() && self.log.configuration_index() < self.commit;
-        let is_delayed = may_wait
+        let may_delay = !delay.is_zero() && self.log.configuration_index() < self.commit;
+        let is_delayed = may_delay
             && leadership.delay_commit_notice(self.commit, next_multiple(self.now + delay, delay));
         self.send_commit_notices(!is_delayed, out);
     }

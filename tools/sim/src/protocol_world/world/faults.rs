@@ -6,7 +6,7 @@ use crate::protocols::Core;
 use crate::scenario::{FaultKind, Link, Target, Wiped};
 use crate::trace::{Actor, EventKind};
 use crate::world::devices::network::Degraded;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use quorate_types::{NodeId, Time};
 use std::collections::BTreeMap;
 
@@ -98,7 +98,7 @@ impl<C: Core> World<'_, C> {
     /// Stops a member and damages its disk. Afterwards it refuses to start.
     fn damage(&mut self, id: NodeId, everything: bool, place: u64, end: Time) {
         self.crash(id, true);
-        let mut rng = self.noise.of(Topic::Damage, id.0, place);
+        let mut rng = self.timing_seed.of(Topic::Damage, id.0, place);
         self.host(id).disk.damage(everything, &mut rng);
         self.queue.put(end, Event::Start { node: id });
     }

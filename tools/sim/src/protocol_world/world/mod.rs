@@ -17,7 +17,7 @@ use crate::violation::{Invariant, Violation};
 use crate::world::devices::clock::HostClock;
 use crate::world::devices::network::Network;
 use crate::world::environment::event::EventQueue;
-use crate::world::environment::noise::{Noise, Topic};
+use crate::world::environment::timing_seed::{TimingSeed, Topic};
 use faults::ActiveFaults;
 use host::Host;
 use quorate_consensus::raft::Role;
@@ -112,7 +112,7 @@ pub struct World<'a, C: Core> {
     scenario: &'a Scenario,
     words: &'static Words,
     bug: Option<Bug>,
-    noise: Noise,
+    timing_seed: TimingSeed,
     now: Time,
     queue: EventQueue<Event<C::Message>>,
     hosts: Vec<Host<C>>,
@@ -129,7 +129,7 @@ pub struct World<'a, C: Core> {
 impl<'a, C: Core> World<'a, C> {
     #[must_use]
     pub fn new(scenario: &'a Scenario, protocol: Protocol, trace: Trace) -> Self {
-        let noise = Noise(scenario.noise);
+        let timing_seed = TimingSeed(scenario.timing_seed);
         let settings = &scenario.settings;
         let clocks = (1..=scenario.nodes).zip(&settings.clocks);
         let mut queue = EventQueue::default();
@@ -139,13 +139,13 @@ impl<'a, C: Core> World<'a, C> {
         let mut world = World {
             words: protocol.words(),
             bug: scenario.protocol_bug(),
-            noise,
+            timing_seed,
             now: Time(0),
             queue,
             hosts: clocks
                 .map(|(id, clock)| Host::new(NodeId(id), HostClock::new(*clock)))
                 .collect(),
-            network: Network::new(settings.network.clone(), noise),
+            network: Network::new(settings.network.clone(), timing_seed),
             faults: ActiveFaults::default(),
             connections: Connections::default(),
             clients: Clients::new(scenario, replies_needed(scenario)),
@@ -297,7 +297,7 @@ impl<'a, C: Core> World<'a, C> {
         let local = host.clock.local(now);
         let records = host.disk.records();
         let description = format!("{} records on its disk", records.len());
-        let seed = self.noise.of(Topic::Start, id.0, incarnation).next_u64();
+        let seed = self.timing_seed.of(Topic::Start, id.0, incarnation).next_u64();
         self.host(id).core = Some(C::start(config, records, local, seed));
         self.counts.starts += 1;
         self.happened(Actor::Node(id), EventKind::Started { description });
@@ -307,7 +307,7 @@ impl<'a, C: Core> World<'a, C> {
     fn crash(&mut self, id: NodeId, power: bool) {
         let incarnation = self.host(id).incarnation;
         if self.host(id).core.is_some() {
-            let mut rng = self.noise.of(Topic::Survivors, id.0, incarnation);
+            let mut rng = self.timing_seed.of(Topic::Survivors, id.0, incarnation);
             self.host(id).stop(power, &mut rng);
             let how = if power { "power failure" } else { "process killed" };
             self.happened(Actor::Node(id), EventKind::Crashed { how });
@@ -385,7 +385,7 @@ impl<'a, C: Core> World<'a, C> {
         let steps = self.counts.steps;
         let usual_us = self.scenario.settings.disk.sync_max_us;
         let slow_us: u64 = self.host(id).disk.slow_us.values().sum();
-        let us = slow_us + self.noise.of(Topic::LogBatch, id.0, steps).below(usual_us + 1);
+        let us = slow_us + self.timing_seed.of(Topic::LogBatch, id.0, steps).below(usual_us + 1);
         self.queue.put(Time(self.now.0 + 1000 * us), Event::Synced { node: id, incarnation });
     }
 

@@ -71,7 +71,7 @@ fn full() -> Scenario {
         etcd_clients: Vec::new(),
         catalog: Vec::new(),
         leaderless: Vec::new(),
-        noise: i64::MAX.cast_unsigned(),
+        timing_seed: i64::MAX.cast_unsigned(),
         faulty_ms: 100,
         healing_ms: 5000,
         core: vec![1, 3],
@@ -85,7 +85,7 @@ fn full() -> Scenario {
 fn small() -> Scenario {
     let put = ApiCall::Put { key: 1, value: 1 };
     let mut scenario =
-        Scenario { note: String::new(), reaches: None, bug: None, noise: 0, ..full() };
+        Scenario { note: String::new(), reaches: None, bug: None, timing_seed: 0, ..full() };
     scenario.settings = Settings::plain(3);
     scenario.faults.truncate(2);
     scenario.operations = vec![Operation { at_us: 10, client: 1, node: 2, call: put }];
@@ -159,7 +159,7 @@ fn the_file_is_short() {
     let expect = "\
 format = 1
 nodes = 3
-noise = 0
+timing_seed = 0
 faulty_ms = 100
 healing_ms = 5000
 core = [1, 3]
@@ -278,7 +278,7 @@ fn errors_name_the_line_and_the_mistake() {
 #[test]
 fn settings_are_optional() {
     let text =
-        "format = 1\nnodes = 5\nnoise = 0\nfaulty_ms = 1\nhealing_ms = 1\ncore = [1, 2, 3]\n";
+        "format = 1\nnodes = 5\ntiming_seed = 0\nfaulty_ms = 1\nhealing_ms = 1\ncore = [1, 2, 3]\n";
     let scenario = Scenario::from_toml(text).unwrap();
     assert_eq!(scenario.settings, Settings::plain(5));
     let bad = Scenario::from_toml(&text.replace("[1, 2, 3]", "[1, 2]")).unwrap_err();

@@ -13,7 +13,7 @@ use crate::scenario::{Keyspace, Scenario};
 use crate::violation::Invariant;
 use crate::world::MS;
 use crate::world::environment::Environment;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use quorate_node::{Origin, RedisRequest, RedisResponse};
 use quorate_redis_data::pubsub::{
     Broker, CachingClient, FeedMessage, Message, Notifications, PeerMessage, SILENCE,

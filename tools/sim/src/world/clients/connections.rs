@@ -3,8 +3,8 @@
 
 use crate::world::MS;
 use crate::world::environment::event::{Incarnation, Local};
-use crate::world::environment::noise::Topic;
 use crate::world::environment::timeline::Timeline;
+use crate::world::environment::timing_seed::Topic;
 use quorate_kv::watch::{StreamId, WatchMessage};
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_node::{Input, ReadRequest, WriteRequest};

@@ -4,7 +4,7 @@
 //! one ends.
 
 use crate::scenario::{Link, NetworkSettings};
-use crate::world::environment::noise::{Noise, Topic};
+use crate::world::environment::timing_seed::{TimingSeed, Topic};
 use std::collections::BTreeMap;
 
 /// What happens to a message.
@@ -30,7 +30,7 @@ pub struct Degraded {
 /// The network. `E` is what arrives.
 pub struct Network<E> {
     settings: NetworkSettings,
-    noise: Noise,
+    timing_seed: TimingSeed,
     blocked: BTreeMap<Link, u64>,
     clogs: BTreeMap<Link, u64>,
     degraded: BTreeMap<usize, Degraded>,
@@ -42,10 +42,10 @@ pub struct Network<E> {
 impl<E> Network<E> {
     /// A network without faults.
     #[must_use]
-    pub fn new(settings: NetworkSettings, noise: Noise) -> Self {
+    pub fn new(settings: NetworkSettings, timing_seed: TimingSeed) -> Self {
         Network {
             settings,
-            noise,
+            timing_seed,
             blocked: BTreeMap::new(),
             clogs: BTreeMap::new(),
             degraded: BTreeMap::new(),
@@ -132,7 +132,7 @@ impl<E> Network<E> {
         if self.blocked.contains_key(&link) {
             return Fate::Lost("partition");
         }
-        let mut rng = self.noise.of(Topic::Message, link.0 << 8 | link.1, *count);
+        let mut rng = self.timing_seed.of(Topic::Message, link.0 << 8 | link.1, *count);
         let worse = self.degraded.values();
         let loss: u64 =
             self.settings.loss_per_mille + worse.clone().map(|by| by.loss_per_mille).sum::<u64>();
@@ -180,7 +180,7 @@ fn release(held: &mut BTreeMap<Link, u64>, link: Link) {
 mod tests {
     use super::{Degraded, Fate, Network};
     use crate::scenario::NetworkSettings;
-    use crate::world::environment::noise::Noise;
+    use crate::world::environment::timing_seed::TimingSeed;
 
     fn network() -> Network<()> {
         let settings = NetworkSettings {
@@ -193,7 +193,7 @@ mod tests {
             regions: vec![0, 2],
             region_us: 1000,
         };
-        Network::new(settings, Noise(7))
+        Network::new(settings, TimingSeed(7))
     }
 
     fn delays(network: &mut Network<()>, link: (u64, u64)) -> Vec<u64> {

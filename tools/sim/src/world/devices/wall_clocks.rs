@@ -6,7 +6,7 @@
 
 use crate::world::MS;
 use crate::world::environment::Environment;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use quorate_redis_data::UnixMs;
 use quorate_types::{NodeId, Time};
 
@@ -75,7 +75,7 @@ fn skew_ms(id: NodeId, env: &Environment) -> i64 {
     if !env.checks.has_shards() {
         return 0;
     }
-    let mut rng = env.timeline.noise().of(Topic::WallClock, id.0, 0);
+    let mut rng = env.timeline.timing_seed().of(Topic::WallClock, id.0, 0);
     let skew_ms = rng.below(SKEW_MAX_MS) as i64;
     if !has_wrong_clock(id, env) {
         return skew_ms;
@@ -87,7 +87,7 @@ fn skew_ms(id: NodeId, env: &Environment) -> i64 {
 /// Whether the clock of `id` is among the wrong ones: up to a minority of the initial members.
 fn has_wrong_clock(id: NodeId, env: &Environment) -> bool {
     let nodes = env.scenario.nodes;
-    let mut rng = env.timeline.noise().of(Topic::WallClock, 0, 0);
+    let mut rng = env.timeline.timing_seed().of(Topic::WallClock, 0, 0);
     let first = rng.below(nodes);
     let count = rng.below(nodes.div_ceil(2));
     id.0 <= nodes && (id.0 + nodes - 1 - first) % nodes < count

@@ -9,12 +9,12 @@ use crate::scenario::{Keyspace, Scenario};
 use crate::violation::{Invariant, Violation};
 use crate::world::coverage_points;
 use crate::world::environment::keyspaces::Keyspaces;
-use crate::world::environment::lanes::Lanes;
+use crate::world::environment::workers::Workers;
 use quorate_consensus::raft::{Configuration, LogWrite, SnapshotMeta};
 use quorate_kv::{Kv, View};
 use quorate_membership::ClusterMetadata;
 use quorate_node::declaration::{self, DEFAULT_GROUP};
-use quorate_node::{Effect, Input, Node, Origin, PeerMessage, RedisMessage, RedisResponse};
+use quorate_node::{Effect, Input, Origin, PeerMessage, RedisMessage, RedisResponse, ShardWorker};
 use quorate_table::MemoryTables;
 use quorate_types::{GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
 use std::collections::BTreeMap;
@@ -247,10 +247,12 @@ impl Checks {
     }
 
     /// A node is about to handle an input, at `local` by its own clock.
-    pub fn on_input(&mut self, local: Time, lanes: &Lanes, input: &Input) {
+    pub fn on_input(&mut self, local: Time, workers: &Workers, input: &Input) {
         let Some(group) = input.group() else { return };
         let Some(oracle) = self.shards.get_mut(&group) else { return };
-        let Some(replica) = lanes.replicas().find(|replica| replica.id() == group) else { return };
+        let Some(replica) = workers.replicas().find(|replica| replica.id() == group) else {
+            return;
+        };
         match input {
             Input::Peer {
                 message: PeerMessage::Redis(RedisMessage::Requests(_)), sent_at, ..
@@ -273,15 +275,15 @@ impl Checks {
         &mut self,
         now: Time,
         id: NodeId,
-        lanes: &Lanes,
+        workers: &Workers,
         stepped: Option<GroupId>,
         effects: &[Effect],
     ) {
         let is_stepped = |group: GroupId| stepped.is_none_or(|stepped| stepped == group);
         for (group, oracle) in self.groups.iter_mut().filter(|(group, _)| is_stepped(**group)) {
-            oracle.on_stepped(now, id, lanes.of_group(*group));
+            oracle.on_stepped(now, id, workers.of_group(*group));
         }
-        for replica in lanes.replicas().filter(|replica| is_stepped(replica.id())) {
+        for replica in workers.replicas().filter(|replica| is_stepped(replica.id())) {
             if let Some(oracle) = self.shards.get_mut(&replica.id()) {
                 oracle.on_stepped(now, id, replica, effects);
             }
@@ -346,18 +348,18 @@ impl Checks {
         &mut self,
         now: Time,
         healed_at: Time,
-        running: &[(NodeId, &'a Lanes)],
+        running: &[(NodeId, &'a Workers)],
         view: impl Fn(NodeId, GroupId) -> &'a View,
     ) {
         for (group, oracle) in
             self.groups.iter_mut().filter(|(group, _)| !self.catalog.is_purged(**group))
         {
-            let keeps = |node: &Node| {
+            let keeps = |node: &ShardWorker| {
                 node.groups()
                     .find(|kept| kept.id() == *group)
                     .is_some_and(|group| !group.is_elsewhere())
             };
-            let nodes = running.iter().map(|(id, lanes)| (*id, lanes.of_group(*group)));
+            let nodes = running.iter().map(|(id, workers)| (*id, workers.of_group(*group)));
             let nodes = nodes
                 .filter(|(_, node)| keeps(node))
                 .map(|(id, node)| (id, node, view(id, *group)));
@@ -365,8 +367,8 @@ impl Checks {
         }
         let members = self.members().clone();
         for (shard, oracle) in &mut self.shards {
-            let replicas = running.iter().filter_map(|(id, lanes)| {
-                Some((*id, lanes.replicas().find(|replica| replica.id() == *shard)?))
+            let replicas = running.iter().filter_map(|(id, workers)| {
+                Some((*id, workers.replicas().find(|replica| replica.id() == *shard)?))
             });
             if let Some(placement) = members.replicas.get(shard) {
                 oracle.on_end(now, placement, &replicas.collect::<Vec<_>>());

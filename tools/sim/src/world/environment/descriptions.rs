@@ -3,7 +3,7 @@
 use quorate_consensus::raft::{Body, Message};
 use quorate_leaderless as leaderless;
 use quorate_node::links::Envelope;
-use quorate_node::{LaneMessage, PeerMessage, RedisMessage};
+use quorate_node::{PeerMessage, RedisMessage, WorkerMessage};
 use quorate_types::codec::decode_whole;
 use quorate_types::{GroupId, Term};
 
@@ -21,11 +21,13 @@ pub fn kind(message: &PeerMessage) -> (&'static str, Term) {
         PeerMessage::Redis(RedisMessage::Present { .. }) => return ("Present", Term(0)),
         PeerMessage::Redis(RedisMessage::Outcomes { term, .. }) => return ("Outcomes", *term),
         PeerMessage::Probe(_) => return ("Probe", Term(0)),
-        PeerMessage::Lane { message: LaneMessage::Confirm(_), .. } => return ("Confirm", Term(0)),
-        PeerMessage::Lane { message: LaneMessage::Confirmed(_), .. } => {
+        PeerMessage::WorkerId { message: WorkerMessage::Confirm(_), .. } => {
+            return ("Confirm", Term(0));
+        }
+        PeerMessage::WorkerId { message: WorkerMessage::Confirmed(_), .. } => {
             return ("Confirmed", Term(0));
         }
-        PeerMessage::Lane { .. } => return ("Heartbeat", Term(0)),
+        PeerMessage::WorkerId { .. } => return ("Heartbeat", Term(0)),
         PeerMessage::PubSub(_) => return ("PubSub", Term(0)),
         PeerMessage::Links(_) => return ("Links", Term(0)),
         PeerMessage::Introduction { .. } => return ("Introduction", Term(0)),
@@ -77,7 +79,7 @@ pub fn message(message: &PeerMessage) -> String {
         PeerMessage::Raft(Message { body, .. }) => body,
         PeerMessage::Checkpoint { index, .. } => return format!("at {index}"),
         PeerMessage::Redis(message) => return about_redis(message),
-        PeerMessage::Lane { message, .. } => return about_lane(message),
+        PeerMessage::WorkerId { message, .. } => return about_worker(message),
         PeerMessage::Leaderless(message) => return about_replicas(message),
         PeerMessage::Probe(message) => return format!("{:?}", message.kind),
         PeerMessage::PubSub(message) => return format!("{message:?}"),
@@ -185,14 +187,14 @@ fn about_redis(message: &RedisMessage) -> String {
     }
 }
 
-fn about_lane(message: &LaneMessage) -> String {
+fn about_worker(message: &WorkerMessage) -> String {
     match message {
-        LaneMessage::Keepalive => "of a stalled node".to_owned(),
-        LaneMessage::Heartbeat(heartbeat) => match &heartbeat.claims {
+        WorkerMessage::Keepalive => "of a stalled node".to_owned(),
+        WorkerMessage::Heartbeat(heartbeat) => match &heartbeat.claims {
             Some(claims) => format!("of {} idle groups ({:?})", claims.len(), heartbeat.topic),
             None => format!("of the same idle groups ({:?})", heartbeat.topic),
         },
-        LaneMessage::Confirm(rounds) | LaneMessage::Confirmed(rounds) => {
+        WorkerMessage::Confirm(rounds) | WorkerMessage::Confirmed(rounds) => {
             let rounds = rounds.iter().map(|read| {
                 format!("round {} of group {} in term {}", read.round, read.group, read.term)
             });

@@ -8,9 +8,9 @@ pub(crate) mod copies;
 pub(crate) mod descriptions;
 pub(crate) mod event;
 pub(crate) mod keyspaces;
-pub(crate) mod lanes;
-pub(crate) mod noise;
 pub(crate) mod timeline;
+pub(crate) mod timing_seed;
+pub(crate) mod workers;
 
 use crate::oracle::Oracle;
 use crate::scenario::Scenario;
@@ -18,8 +18,8 @@ use crate::trace::{Actor, EventKind, Trace};
 use crate::violation::Invariant;
 use crate::world::environment::checks::Checks;
 use crate::world::environment::keyspaces::Keyspaces;
-use crate::world::environment::noise::Noise;
 use crate::world::environment::timeline::Timeline;
+use crate::world::environment::timing_seed::TimingSeed;
 use quorate_consensus::raft::Entry;
 use quorate_node::declaration::DEFAULT_GROUP;
 use quorate_types::{GroupId, NodeId, Time};
@@ -39,7 +39,7 @@ impl Environment {
     #[must_use]
     pub fn new(scenario: Scenario, trace: Trace) -> Environment {
         let keyspaces = Keyspaces::of(&scenario);
-        let timeline = Timeline::new(Noise(scenario.noise), scenario.hosts(), trace);
+        let timeline = Timeline::new(TimingSeed(scenario.timing_seed), scenario.hosts(), trace);
         Environment {
             checks: Checks::new(&scenario, &keyspaces),
             scenario,

@@ -5,13 +5,13 @@
 
 use crate::trace::{Actor, Event as Happened, EventKind, Trace};
 use crate::world::environment::event::{Event, EventQueue, Incarnation, Local};
-use crate::world::environment::noise::{Noise, TOPICS, Topic};
+use crate::world::environment::timing_seed::{TOPICS, TimingSeed, Topic};
 use quorate_types::{NodeId, Rng, Time};
 
 pub struct Timeline {
     now: Time,
     queue: EventQueue<Event>,
-    noise: Noise,
+    timing_seed: TimingSeed,
     /// Number of random decisions so far, by host and topic.
     decisions: Vec<[u64; TOPICS]>,
     trace: Trace,
@@ -19,9 +19,9 @@ pub struct Timeline {
 
 impl Timeline {
     #[must_use]
-    pub fn new(noise: Noise, hosts: u64, trace: Trace) -> Timeline {
+    pub fn new(timing_seed: TimingSeed, hosts: u64, trace: Trace) -> Timeline {
         let decisions = vec![[0; TOPICS]; hosts as usize];
-        Timeline { now: Time(0), queue: EventQueue::default(), noise, decisions, trace }
+        Timeline { now: Time(0), queue: EventQueue::default(), timing_seed, decisions, trace }
     }
 
     #[must_use]
@@ -68,13 +68,13 @@ impl Timeline {
     pub fn decide(&mut self, topic: Topic, id: NodeId) -> Rng {
         let count = &mut self.decisions[id.0 as usize - 1][topic as usize];
         *count += 1;
-        self.noise.of(topic, id.0, *count)
+        self.timing_seed.of(topic, id.0, *count)
     }
 
     /// For decisions that do not depend on earlier ones.
     #[must_use]
-    pub fn noise(&self) -> Noise {
-        self.noise
+    pub fn timing_seed(&self) -> TimingSeed {
+        self.timing_seed
     }
 
     pub fn record(&mut self, actor: Actor, what: EventKind) {
@@ -104,11 +104,11 @@ impl Timeline {
 
 #[cfg(test)]
 mod tests {
-    use super::{Event, NodeId, Noise, Time, Timeline, Topic, Trace};
+    use super::{Event, NodeId, Time, Timeline, TimingSeed, Topic, Trace};
 
     #[test]
     fn events_happen_in_order_of_time_and_then_of_scheduling() {
-        let mut timeline = Timeline::new(Noise(1), 1, Trace::new(false));
+        let mut timeline = Timeline::new(TimingSeed(1), 1, Trace::new(false));
         for (fault, delay_ns) in [7, 3, 7, 20].into_iter().enumerate() {
             timeline.schedule(delay_ns, Event::BeginFault { fault });
         }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn decisions_are_counted_by_host_and_topic() {
-        let mut timeline = Timeline::new(Noise(1), 2, Trace::new(false));
+        let mut timeline = Timeline::new(TimingSeed(1), 2, Trace::new(false));
         for (topic, id, number) in [
             (Topic::Tick, 1, 1),
             (Topic::Tick, 2, 1),
@@ -131,7 +131,7 @@ mod tests {
         ] {
             assert_eq!(
                 timeline.decide(topic, NodeId(id)).next_u64(),
-                Noise(1).of(topic, id, number).next_u64()
+                TimingSeed(1).of(topic, id, number).next_u64()
             );
         }
     }

@@ -7,8 +7,8 @@ use crate::world::clients::requests::Requests;
 use crate::world::devices::network::Fate;
 use crate::world::environment::descriptions;
 use crate::world::environment::event::LogJob;
-use crate::world::environment::noise::Topic;
-use crate::world::nodes::machine_worker::installs_snapshot;
+use crate::world::environment::timing_seed::Topic;
+use crate::world::nodes::apply_thread::installs_snapshot;
 use crate::world::operations::control::FIRST_CALL;
 use crate::world::operations::restores::FIRST_CONFIRMATION;
 use crate::world::{Event, Local, MS, World, coverage_points};
@@ -16,7 +16,9 @@ use quorate_consensus::raft::Role;
 use quorate_control::Outcome;
 use quorate_control::monitor::Monitor;
 use quorate_membership::Access;
-use quorate_node::{Effect, Input, MachineEffect, MachineInput, Node, PeerMessage, RedisResponse};
+use quorate_node::{
+    Effect, Input, MachineEffect, MachineInput, PeerMessage, RedisResponse, ShardWorker,
+};
 use quorate_recovery::{Durable, LogChange};
 use quorate_types::codec::{Codec, decode_whole};
 use quorate_types::{Bytes, GroupId, LogIndex, NodeId, RequestFailure, Term, Time};
@@ -136,15 +138,16 @@ impl World {
         self.sessions.on_input(&input);
         let host = &mut self.hosts[&id];
         let local = host.clock.local(self.env.now());
-        let lanes = &mut host.up().lanes;
-        self.env.checks.on_input(local, lanes, &input);
+        let workers = &mut host.up().workers;
+        self.env.checks.on_input(local, workers, &input);
         let stepped = input.group();
         let mut effects = Vec::new();
-        lanes.step(local, input, &mut effects);
+        workers.step(local, input, &mut effects);
         // Sometimes more inputs join the batch, until the tick that is due then.
-        let has_flushed = !self.counts.steps.is_multiple_of(4) && lanes.flush(local, &mut effects);
+        let has_flushed =
+            !self.counts.steps.is_multiple_of(4) && workers.flush(local, &mut effects);
         let stepped = stepped.filter(|_| !has_flushed);
-        lanes.iter().for_each(|node| node.check_invariants(stepped));
+        workers.iter().for_each(|node| node.check_invariants(stepped));
         self.count_step();
         self.on_stepped(id, stepped, effects);
     }
@@ -158,8 +161,8 @@ impl World {
     ) {
         let now = self.env.now();
         let incarnation = self.hosts[&id].starts();
-        let lanes = &self.hosts.running(id).expect("the node has just handled an input").lanes;
-        self.env.checks.on_stepped(now, id, lanes, stepped, &effects);
+        let workers = &self.hosts.running(id).expect("the node has just handled an input").workers;
+        self.env.checks.on_stepped(now, id, workers, stepped, &effects);
         self.begin_waiting_faults(id, &effects);
         if !self.hosts[&id].is_running_as(incarnation) {
             return;
@@ -264,7 +267,7 @@ impl World {
         }
         env.record_in(group, id, EventKind::Became { role, term, leader });
         let now = env.now();
-        env.oracle(group).on_became(now, id, role, term, host.up().lanes.of_group(group));
+        env.oracle(group).on_became(now, id, role, term, host.up().workers.of_group(group));
         host.queue_machine(group, MachineInput::Role { term, leads: role == Role::Leader }, env);
     }
 
@@ -381,7 +384,7 @@ impl World {
             oracle.on_sent(
                 self.env.timeline.now(),
                 from,
-                sender.lanes.of_group(group),
+                sender.workers.of_group(group),
                 to,
                 message,
             );
@@ -533,7 +536,7 @@ impl World {
     pub(crate) fn send_keepalives(&mut self, id: NodeId) {
         if self.hosts[&id].schedule_keepalives(&mut self.env) {
             let keepalives: Vec<_> =
-                self.host(id).up().lanes.iter().flat_map(Node::keepalives).collect();
+                self.host(id).up().workers.iter().flat_map(ShardWorker::keepalives).collect();
             for (to, group, message) in keepalives {
                 self.send(id, to, group, &message);
             }

@@ -7,7 +7,7 @@ use crate::world::devices::disk::{DATA_DIR, HostDisk};
 use crate::world::devices::wall_clocks::WallClock;
 use crate::world::environment::Environment;
 use crate::world::environment::event::{Event, Incarnation, Local, LogJob};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::nodes::running::Running;
 use crate::world::{MS, coverage_points};
 use quorate_consensus::raft::{Configuration, Entry, HardState, LogWrite, Payload, SnapshotMeta};
@@ -75,7 +75,9 @@ impl Host {
             id,
             clock: HostClock::new(env.scenario.settings.clocks[id.0 as usize - 1]),
             wall_clock: WallClock::new(id, env),
-            disk: HostDisk::new(env.timeline.noise().of(Topic::Survivors, id.0, 0).next_u64()),
+            disk: HostDisk::new(
+                env.timeline.timing_seed().of(Topic::Survivors, id.0, 0).next_u64(),
+            ),
             running: None,
             incarnation: 0,
             held: None,

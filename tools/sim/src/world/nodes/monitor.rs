@@ -1,6 +1,6 @@
 //! Gives the [`Monitor`] of each node its times and connections, and sends its messages.
 
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::{Local, World, coverage_points};
 use quorate_control::monitor::{Effect, Monitor, Options, Protocols};
 use quorate_node::declaration::DEFAULT_GROUP;

@@ -7,12 +7,12 @@ use crate::world::devices::clock::HostClock;
 use crate::world::devices::disk::HostDisk;
 use crate::world::environment::Environment;
 use crate::world::environment::event::{Incarnation, Local, Timer};
-use crate::world::environment::lanes::Lanes;
-use crate::world::environment::noise::Topic;
 use crate::world::environment::timeline::Timeline;
+use crate::world::environment::timing_seed::Topic;
+use crate::world::environment::workers::Workers;
+use crate::world::nodes::apply_thread::ApplyThread;
 use crate::world::nodes::links::Links;
-use crate::world::nodes::log_worker::LogWorker;
-use crate::world::nodes::machine_worker::MachineWorker;
+use crate::world::nodes::log_thread::LogThread;
 use crate::world::operations::control::Control;
 use crate::world::operations::restores::NodeBackup;
 use crate::world::{MS, coverage_points};
@@ -32,10 +32,10 @@ const LATE_TICK_MAX_NS: u64 = 20 * MS;
 const PERSIST_MAX_NS: u64 = 30 * MS;
 
 pub struct Running {
-    pub lanes: Lanes,
+    pub workers: Workers,
     pub early_messages: EarlyMessages,
     /// The log of all shards.
-    pub log: LogWorker,
+    pub log: LogThread,
     /// The members that the node knows.
     pub known: KnownMembers,
     /// The last list that the shards got.
@@ -60,7 +60,7 @@ pub struct Running {
     pub backup: Option<NodeBackup>,
     owner: Incarnation,
     /// The state machine of each Raft group.
-    machines: BTreeMap<GroupId, MachineWorker>,
+    machines: BTreeMap<GroupId, ApplyThread>,
     /// The tables of the leaderless replicas.
     replica_tables: BTreeMap<GroupId, Arc<dyn Persist>>,
     /// Whether the tables of a leaderless replica have failed.
@@ -83,7 +83,9 @@ impl Running {
     ) -> Running {
         Running {
             owner,
-            lanes: Lanes::new(env.scenario.settings.lanes.get(owner.node.0 as usize - 1).copied()),
+            workers: Workers::new(
+                env.scenario.settings.workers.get(owner.node.0 as usize - 1).copied(),
+            ),
             early_messages: EarlyMessages::default(),
             machines: BTreeMap::new(),
             replica_tables: BTreeMap::new(),
@@ -96,7 +98,7 @@ impl Running {
             control: None,
             links: None,
             announced: None,
-            log: LogWorker::new(
+            log: LogThread::new(
                 owner,
                 log,
                 env.scenario.settings.bounds.log_retention_kib,
@@ -120,15 +122,15 @@ impl Running {
         group: GroupId,
         machine: Machine,
         env: &Environment,
-    ) -> &MachineWorker {
-        let mut worker = MachineWorker::new(self.owner, group, machine, env);
-        self.caches.iter().for_each(|caches| worker.set_interest(caches.interest()));
-        self.machines.entry(group).or_insert(worker)
+    ) -> &ApplyThread {
+        let mut thread = ApplyThread::new(self.owner, group, machine, env);
+        self.caches.iter().for_each(|caches| thread.set_interest(caches.interest()));
+        self.machines.entry(group).or_insert(thread)
     }
 
     pub fn add_replica(&mut self, local: Time, replica: Replica, out: &mut Vec<Effect>) {
         self.replica_tables.insert(replica.id(), replica.persist_handle());
-        self.lanes.add(local, Shard::Leaderless(Box::new(replica)), out);
+        self.workers.add(local, Shard::Leaderless(Box::new(replica)), out);
     }
 
     /// Removes the messages that have waited for shards that are open now.
@@ -140,7 +142,7 @@ impl Running {
 
     /// Stops a shard. Its requests get no response.
     pub fn close(&mut self, shard: GroupId) {
-        self.lanes.remove(shard);
+        self.workers.remove(shard);
         self.machines.remove(&shard);
         self.replica_tables.remove(&shard);
     }
@@ -153,16 +155,16 @@ impl Running {
 
     #[must_use]
     pub fn group(&self, id: GroupId) -> Option<&Group> {
-        self.lanes.groups().find(|group| group.id() == id)
+        self.workers.groups().find(|group| group.id() == id)
     }
 
     #[must_use]
     pub fn replica(&self, id: GroupId) -> Option<&Replica> {
-        self.lanes.replicas().find(|replica| replica.id() == id)
+        self.workers.replicas().find(|replica| replica.id() == id)
     }
 
     #[must_use]
-    pub fn machines(&self) -> &BTreeMap<GroupId, MachineWorker> {
+    pub fn machines(&self) -> &BTreeMap<GroupId, ApplyThread> {
         &self.machines
     }
 
@@ -170,7 +172,7 @@ impl Running {
     ///
     /// # Panics
     /// If the node does not have this group.
-    pub fn machine(&mut self, group: GroupId) -> &mut MachineWorker {
+    pub fn machine(&mut self, group: GroupId) -> &mut ApplyThread {
         self.machines.get_mut(&group).expect("the group is open")
     }
 
@@ -179,7 +181,7 @@ impl Running {
     pub fn has_failed(&self) -> bool {
         self.log.has_failed()
             || self.has_failed_replica
-            || self.machines.values().any(MachineWorker::has_failed)
+            || self.machines.values().any(ApplyThread::has_failed)
     }
 
     /// Sets the timers of the node and its state machines to their next deadlines.
@@ -192,11 +194,11 @@ impl Running {
             let at = Time(clock.when(deadline?).max(now).0 + late);
             timer.set(at).then_some(at)
         };
-        if let Some(at) = due(self.lanes.next_deadline(), &mut self.timer) {
+        if let Some(at) = due(self.workers.next_deadline(), &mut self.timer) {
             timeline.schedule_local_at(self.owner, at, Local::Tick { at });
         }
-        for (group, worker) in &mut self.machines {
-            if let Some(at) = due(worker.next_deadline(), &mut worker.timer) {
+        for (group, thread) in &mut self.machines {
+            if let Some(at) = due(thread.next_deadline(), &mut thread.timer) {
                 timeline.schedule_local_at(
                     self.owner,
                     at,
@@ -209,7 +211,7 @@ impl Running {
     /// Sets all timers again after a change of the clock.
     pub fn reschedule_ticks(&mut self, clock: &HostClock, timeline: &mut Timeline) {
         self.timer = Timer::default();
-        self.machines.values_mut().for_each(|worker| worker.timer = Timer::default());
+        self.machines.values_mut().for_each(|thread| thread.timer = Timer::default());
         self.schedule_ticks(clock, timeline);
     }
 
@@ -223,7 +225,7 @@ impl Running {
         timeline: &mut Timeline,
     ) -> bool {
         let deadline = match group {
-            None if self.timer.expire(at) => self.lanes.next_deadline(),
+            None if self.timer.expire(at) => self.workers.next_deadline(),
             Some(group) if self.machine(group).timer.expire(at) => {
                 self.machine(group).next_deadline()
             }

@@ -6,7 +6,7 @@
 use crate::scenario::Bounds;
 use crate::violation::Invariant;
 use crate::world::environment::event::{Event, Local};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::operations::restores::{FIRST_CONFIRMATION, NodeBackup, policy};
 use crate::world::{MS, World};
 use quorate_archive::{Archiver, Branch, Confirmed, Effect, Input, Job, JobId, Outcome, Round};
@@ -45,7 +45,7 @@ impl World {
 
     fn led_by(&mut self, id: NodeId) -> BTreeMap<GroupId, Term> {
         let led =
-            self.host(id).up().lanes.groups().filter(|group| group.raft().role() == Role::Leader);
+            self.host(id).up().workers.groups().filter(|group| group.raft().role() == Role::Leader);
         led.map(|group| (group.id(), group.raft().term())).collect()
     }
 
@@ -168,8 +168,10 @@ impl World {
         let timeline = &mut self.env.timeline;
         let is_remote = !matches!(job, Job::ReadLog { .. });
         let mut rng = timeline.decide(Topic::Backup, id);
-        let is_gone =
-            timeline.noise().of(Topic::Backup, 0, timeline.now().0 / MS / PERIOD_MS).chance(1, 4);
+        let is_gone = timeline
+            .timing_seed()
+            .of(Topic::Backup, 0, timeline.now().0 / MS / PERIOD_MS)
+            .chance(1, 4);
         let fails =
             is_remote && self.healed_at.is_none() && (is_gone || rng.chance(1, FAILS_ONE_OF));
         let delay = rng.below(REQUEST_MAX_MS * MS);

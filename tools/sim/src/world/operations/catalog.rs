@@ -5,10 +5,10 @@
 
 use crate::violation::Invariant;
 use crate::world::environment::event::LogJob;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::{Local, MS, World, coverage_points};
 use quorate_node::declaration::{DEFAULT_GROUP, Keyspace, KeyspaceState};
-use quorate_node::{MachineInput, Node, Shard};
+use quorate_node::{MachineInput, Shard, ShardWorker};
 use quorate_recovery::{CatalogUpdate, OpenError, OpenedGroup, OpenedReplica};
 use quorate_types::{GroupId, NodeId, Time};
 use std::sync::Arc;
@@ -122,7 +122,7 @@ impl World {
         }
         let local = host.clock.local(env.now());
         let mut effects = Vec::new();
-        host.up().lanes.declare(local, keyspace, &mut effects);
+        host.up().workers.declare(local, keyspace, &mut effects);
         self.requests.routers.declare(id, keyspace);
         self.on_stepped(id, None, effects);
     }
@@ -184,14 +184,14 @@ impl World {
         let mut effects = Vec::new();
         for OpenedGroup { group, machine, .. } in groups {
             let group_id = group.id();
-            let worker = running.add_machine(group_id, machine, env);
+            let thread = running.add_machine(group_id, machine, env);
             // The oracle must see the group before its first input, which it gets when it joins a
             // running node.
-            let mut alone = Node::new();
+            let mut alone = ShardWorker::new();
             alone.add(local, Shard::Raft(Box::new(group)), &mut effects);
-            env.oracle(group_id).on_started(now, id, &alone, worker.stored_index(), worker.view());
-            worker.schedule_persist(env);
-            running.lanes.add(
+            env.oracle(group_id).on_started(now, id, &alone, thread.stored_index(), thread.view());
+            thread.schedule_persist(env);
+            running.workers.add(
                 local,
                 alone.remove(group_id).expect("it was just added"),
                 &mut effects,

@@ -1,11 +1,11 @@
 //! Runs the [`Controller`] of each node, as the driver does.
 //!
 //! Each effect is carried out after a delay of its own, so they overtake each other. Some are late
-//! by seconds: such a worker has stalled, and continues after another one has taken over.
+//! by seconds: such a runner has stalled, and continues after another one has taken over.
 
 use crate::violation::Invariant;
 use crate::world::environment::event::{Local, Timer};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::{MS, World, coverage_points};
 use quorate_control::{
     CallId, Cluster, Controller, Effect, Input, Options, Outcome, Report, Survey, Work,
@@ -224,7 +224,7 @@ impl World {
             let running =
                 self.hosts.running(other).filter(|running| responds && !running.has_failed())?;
             let groups = running
-                .lanes
+                .workers
                 .groups()
                 .filter_map(|group| Some((group.id(), group.status().recovery?)));
             let is_full = self.env.scenario.settings.full_nodes.contains(&other.0);

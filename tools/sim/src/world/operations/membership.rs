@@ -6,7 +6,7 @@
 
 use crate::client::member;
 use crate::world::environment::keyspaces::region_name;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::{Event, MS, World, coverage_points};
 use quorate_control::monitor::POLL_INTERVAL;
 use quorate_membership::{AccessRefusal, ClusterMetadata, ClusterVersion, KnownMembers, Member};
@@ -41,10 +41,11 @@ impl World {
     /// When `id` is upgraded from the previous release. `None` if it starts with the current one.
     fn upgraded_at(&self, id: NodeId) -> Option<Time> {
         let is_upgraded =
-            self.env.timeline.noise().of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
+            self.env.timeline.timing_seed().of(Topic::Upgrade, 0, 0).chance(1, UPGRADED_ONE_OF);
         let faulty_ns = self.env.scenario.faulty_ms * MS;
-        is_upgraded
-            .then(|| Time(self.env.timeline.noise().of(Topic::Upgrade, id.0, 0).below(faulty_ns)))
+        is_upgraded.then(|| {
+            Time(self.env.timeline.timing_seed().of(Topic::Upgrade, id.0, 0).below(faulty_ns))
+        })
     }
 
     fn version_at_start(&self, id: NodeId) -> ClusterVersion {
@@ -104,8 +105,8 @@ impl World {
     /// Updates what the groups of `id` need.
     pub(crate) fn refresh_needs(&mut self, id: NodeId) {
         let running = self.host(id).up();
-        for (position, lane) in running.lanes.iter().enumerate() {
-            let _ = running.known.set_needs(position, lane.needs());
+        for (position, worker) in running.workers.iter().enumerate() {
+            let _ = running.known.set_needs(position, worker.needs());
         }
     }
 

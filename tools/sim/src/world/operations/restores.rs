@@ -6,7 +6,7 @@ use crate::violation::Invariant;
 use crate::world::devices::wall_clocks::true_unix_ms;
 use crate::world::environment::Environment;
 use crate::world::environment::event::Event;
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use quorate_archive::{
     ArchivedKeyspace, Archiver, Confirmed, Manifest, ObjectError, Policy, ReadError, Reader,
     Restored, Source, Window,
@@ -48,12 +48,12 @@ pub struct Backups {
 
 /// In half of the runs, moments expire.
 pub fn policy(env: &Environment) -> Policy {
-    let keep_ms = if env.scenario.noise.is_multiple_of(2) { 4_000 } else { 60_000 };
+    let keep_ms = if env.scenario.timing_seed.is_multiple_of(2) { 4_000 } else { 60_000 };
     Policy {
         keep_ms,
         interval_ms: keep_ms,
         requested_ms: 0,
-        object_len_bytes: 1 << (12 + env.scenario.noise % 5),
+        object_len_bytes: 1 << (12 + env.scenario.timing_seed % 5),
     }
 }
 
@@ -121,7 +121,7 @@ impl Backups {
     pub fn check(&mut self, env: &mut Environment) {
         env.timeline.schedule(CHECK_INTERVAL.as_nanos() as u64, Event::CheckBackup);
         let manifest = self.manifest();
-        let mut rng = env.timeline.noise().of(Topic::Backup, 0, env.now().0);
+        let mut rng = env.timeline.timing_seed().of(Topic::Backup, 0, env.now().0);
         let checked = self.check_progress(&manifest, env).and_then(|()| {
             manifest.keyspaces().try_for_each(|keyspace| {
                 let checked = self.check_keyspace(&manifest, &keyspace, env, &mut rng);

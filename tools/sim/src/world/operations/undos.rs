@@ -5,7 +5,7 @@
 //! after the command has given the attempt up.
 
 use crate::oracle::undos::{LEASED, RESTORED, backup_of};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::{Event, MS, World};
 use quorate_control::jobs::{Delivery, Feed, FeedPlan, FeedRequest, Stop, plan_feed};
 use quorate_control::{CallId, Effect, Input};

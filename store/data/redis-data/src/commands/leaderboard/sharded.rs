@@ -55,7 +55,7 @@ pub(super) fn refusal(rules: &Rules) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::{Bytes, Rules, Spread, refusal};
-    use crate::databases::slot;
+    use crate::databases::slot::slot;
     use quorate_resp::Reply;
     use std::collections::BTreeSet;
 

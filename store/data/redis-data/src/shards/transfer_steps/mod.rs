@@ -1,8 +1,8 @@
 //! How a dataset executes the [requests of jobs](crate::transfer).
 
+mod incompatible_keys;
 mod load;
 mod local;
-mod misfits;
 mod pieces;
 mod read;
 #[cfg(test)]

@@ -7,7 +7,7 @@ use crate::dataset::Dataset;
 use crate::inspect::Held;
 use crate::transfer::export::{Changed, Export, Key, PARTIAL_LEN_MIN, Progress};
 use crate::transfer::{
-    Check, Counts, Cursor, ITEM_LEN_BYTES, Misfit, Page, Pass, Read, TransferResponse,
+    Check, Counts, Cursor, ITEM_LEN_BYTES, IncompatibleKey, Page, Pass, Read, TransferResponse,
     effect_len_bytes,
 };
 use bytes::Bytes;
@@ -121,17 +121,18 @@ impl Export {
         if *database == dataset.script_database() && !self.target.has_leader {
             return true;
         }
-        let was_misfit = self.misfits.remove(key).is_some();
+        let was_incompatible = self.incompatible_keys.remove(key).is_some();
         let mut held = dataset.get(*database, name);
         if let Some(found) = held
             && let Some(obstacle) = dataset.obstacle(self.target, *database, found)
         {
-            self.misfits.insert(key.clone(), found.expires_at_ms.is_some());
-            let misfit = Misfit { database: *database, key: name.clone(), obstacle };
-            self.next.misfits.extend((!was_misfit).then_some(misfit));
+            self.incompatible_keys.insert(key.clone(), found.expires_at_ms.is_some());
+            let incompatible = IncompatibleKey { database: *database, key: name.clone(), obstacle };
+            self.next.incompatible_keys.extend((!was_incompatible).then_some(incompatible));
             held = None;
         }
-        let names = held.filter(|_| !was_misfit).and_then(|held| self.only_elements(held, changed));
+        let names =
+            held.filter(|_| !was_incompatible).and_then(|held| self.only_elements(held, changed));
         let mut changes = Vec::new();
         if let Changed::Edits { edits, .. } = changed
             && names.is_some()
@@ -185,7 +186,8 @@ impl Export {
         if !is_compared {
             return;
         }
-        let held = dataset.get(key.0, &key.1).filter(|_| !self.misfits.contains_key(&key));
+        let held =
+            dataset.get(key.0, &key.1).filter(|_| !self.incompatible_keys.contains_key(&key));
         let summary = held.map(|held| pieces::summary(held, now, has_digest));
         let digested = summary.filter(|_| has_digest).map_or(0, |summary| summary.len as usize);
         self.spent_bytes += ITEM_LEN_BYTES + key.1.len() + digested / DIGEST_LEN_BYTES;
@@ -194,7 +196,9 @@ impl Export {
 
     fn counts(&self, dataset: &Dataset) -> Counts {
         let mut counts = dataset.counts();
-        for ((database, _), expires) in self.misfits.range(..(dataset.databases(), Bytes::new())) {
+        for ((database, _), expires) in
+            self.incompatible_keys.range(..(dataset.databases(), Bytes::new()))
+        {
             let keys = &mut counts.keys[usize::from(*database)];
             *keys = keys.saturating_sub(1);
             let expiring = &mut counts.expiring[usize::from(*database)];

@@ -354,11 +354,11 @@ fn what_a_target_cannot_hold_is_listed_and_left_out() {
     else {
         panic!("one step is enough")
     };
-    assert_eq!(pair.pass(Pass::Copy, |_| {})[0].misfits, obstacles);
+    assert_eq!(pair.pass(Pass::Copy, |_| {})[0].incompatible_keys, obstacles);
     assert_eq!(obstacles[0].obstacle, Obstacle::List);
     run(&mut pair.source, SOURCE_NOW, "HPEXPIRE h 1000 FIELDS 1 f");
     let last = pair.pass(Pass::Final, |_| {}).remove(0);
-    assert_eq!(last.misfits[0].obstacle, Obstacle::FieldExpiry);
+    assert_eq!(last.incompatible_keys[0].obstacle, Obstacle::FieldExpiry);
     assert_eq!(last.counts, Some(pair.destination.counts()));
     assert_eq!(pair.destination.counts().total(), 1);
 }

@@ -46,7 +46,7 @@ pub struct RedisOptions<'a> {
     pub updates: Option<&'a mut SeenUpdates>,
     /// The quorum that the client requires, in a keyspace without a leader.
     pub quorum: Quorum,
-    /// Unblocks a [blocking command](quorate_redis_data::Spec::may_wait). Then its response is
+    /// Unblocks a [blocking command](quorate_redis_data::Spec::is_blocking). Then its response is
     /// empty, unless it was served at that moment.
     pub unblocked: Option<oneshot::Receiver<()>>,
     /// Restricts `DBSIZE`, `KEYS`, `SCAN` and `RANDOMKEY` to these shards.
@@ -101,8 +101,8 @@ impl Backup<'_> {
 
 impl Keyspace {
     /// Executes a request on whichever node leads, and waits for the response. A [blocking
-    /// command](quorate_redis_data::Spec::may_wait) waits as long as it says, any other request as
-    /// long as the node's request timeout. To disconnect a waiting client, drop the future: what
+    /// command](quorate_redis_data::Spec::is_blocking) waits as long as it says, any other request
+    /// as long as the node's request timeout. To disconnect a waiting client, drop the future: what
     /// was taken for it is put back.
     ///
     /// # Errors
@@ -156,7 +156,7 @@ impl Keyspace {
         options: &mut RedisOptions<'_>,
     ) -> Result<RoutedResponse, RequestFailure> {
         let writes = request.commands().iter().any(|command| !command.only_reads());
-        let may_wait = request.waiting().is_some();
+        let is_blocking = request.waiting().is_some();
         if writes && self.shard().group.declaration.load().read_only {
             // The shards refuse it, too. But a pipeline would have reached several of them.
             return Err(RequestFailure::ReadOnly);
@@ -165,7 +165,7 @@ impl Keyspace {
         if writes && self.is_retired() && !self.is_fenced() {
             // The keyspace was deleted meanwhile, and no client can read the write.
             let is_empty = matches!(&response.body, Response::Replies(all) if matches!(all[..], [Reply::Null | Reply::NullArray]));
-            return Err(if may_wait && is_empty {
+            return Err(if is_blocking && is_empty {
                 RequestFailure::NoKeyspace
             } else {
                 RequestFailure::TimedOut

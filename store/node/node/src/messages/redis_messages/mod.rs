@@ -85,7 +85,7 @@ impl RedisRequest {
 
     /// Whether it is a blocking command, such as `BLPOP`.
     #[must_use]
-    pub fn may_wait(&self) -> bool {
+    pub fn is_blocking(&self) -> bool {
         self.body.waiting().is_some()
     }
 

@@ -5,12 +5,12 @@ use super::execution::Batch;
 use super::held_responses::{Condition, HeldResponse};
 use super::tickets::Wait;
 use crate::coverage_points;
-use crate::lanes::pace::Pace;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
 use crate::messages::redis_messages::{RedisRequest, RedisResponse, ToGroup};
+use crate::workers::pace::Pace;
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
@@ -185,7 +185,7 @@ impl SpeculativeReplica {
             read_ahead -= 1;
             len_bytes += 1 + request.body.len_bytes();
             batch.taken += 1;
-            if request.deadline <= now && (!request.may_wait() || request.is_canceled()) {
+            if request.deadline <= now && (!request.is_blocking() || request.is_canceled()) {
                 coverage_points::EXPIRED_UNSENT.reach();
                 self.respond(request.origin, Err(RequestFailure::NotApplied), out);
             } else if let Some(request) = self.pass_fence(now, request, out)
@@ -480,7 +480,7 @@ impl SpeculativeReplica {
     fn sweep(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         if self.timers.sweep_at.is_some_and(|at| at <= now) {
             let is_late = |request: &RedisRequest| {
-                let last_check = if request.may_wait() { LAST_CHECK } else { Duration::ZERO };
+                let last_check = if request.is_blocking() { LAST_CHECK } else { Duration::ZERO };
                 // Elements that were popped for a disconnected client must be put back, however
                 // long that takes.
                 !request.is_canceled()

@@ -79,8 +79,8 @@ impl Execution<'_> {
             ShardRequest::Commands(commands) => {
                 // A blocking command is alone in its request, so that no other response waits for
                 // it.
-                let may_wait = request.may_wait() && request.deadline > now;
-                self.run_all(commands, may_wait, &mut reply_limit)?
+                let may_block = request.is_blocking() && request.deadline > now;
+                self.run_all(commands, may_block, &mut reply_limit)?
             }
             ShardRequest::Watch(keys) => self.watch(keys),
             ShardRequest::Transaction { watched, commands } => {
@@ -126,7 +126,7 @@ impl Execution<'_> {
     fn run_all(
         &mut self,
         commands: &[Command],
-        may_wait: bool,
+        may_block: bool,
         reply_limit: &mut ReplyLimit,
     ) -> Option<ShardResponse> {
         let mut replies = Vec::with_capacity(commands.len());
@@ -140,7 +140,7 @@ impl Execution<'_> {
             if at > 0 && at % TOGETHER == 0 {
                 self.dataset.read_ahead(commands[at..].iter().take(TOGETHER));
             }
-            match self.run(command, may_wait, reply_limit) {
+            match self.run(command, may_block, reply_limit) {
                 Ok(reply) => replies.push(reply),
                 Err(Unfinished::Blocks) => return None,
                 // The router continues the script, and the next commands must follow it.
@@ -155,7 +155,7 @@ impl Execution<'_> {
     fn run(
         &mut self,
         command: &Command,
-        may_wait: bool,
+        may_block: bool,
         reply_limit: &mut ReplyLimit,
     ) -> Result<Reply, Unfinished> {
         let at = self.batch.at;
@@ -167,7 +167,7 @@ impl Execution<'_> {
         if command.spec().may_take_memory() && self.dataset.is_full() {
             return Ok(ResourceLimit::Memory.refusal());
         }
-        if command.spec().may_wait() && !may_wait {
+        if command.spec().is_blocking() && !may_block {
             // Commands of a transaction never block, so this one becomes a transaction.
             let replies =
                 self.run_transaction(None, &[], std::slice::from_ref(command), reply_limit);

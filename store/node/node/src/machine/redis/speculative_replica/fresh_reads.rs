@@ -144,7 +144,7 @@ impl SpeculativeReplica {
         }
         let may_read = has_copy && self.in_flight.is_empty();
         forwarded.extend(if may_read { self.execute_here(now, confirmed, out) } else { confirmed });
-        let may_wait =
+        let may_queue =
             has_copy && !self.fresh_reads.is_behind && self.fresh_reads.len() < WAITING_MAX;
         let mut ready = Vec::new();
         let mut waiting = Vec::new();
@@ -160,7 +160,7 @@ impl SpeculativeReplica {
             } else if matches!(request.origin, Origin::Member(..)) {
                 // The member that forwarded it will find the new leader.
                 self.decline(request, out);
-            } else if is_read && may_wait {
+            } else if is_read && may_queue {
                 waiting.push(request);
             } else {
                 forwarded.push(request);
@@ -313,8 +313,8 @@ impl SpeculativeReplica {
         let round = needs_round.then(|| self.fresh_reads.rounds.next());
         let wait = (needs_round || entry > self.in_flight.committed())
             .then_some(Wait::For { entry, round });
-        let may_wait = self.tickets.has_capacity() && !self.queue.must_be_alone();
-        if wait.is_some() && !may_wait || self.needs_leader(read, at) {
+        let has_ticket = self.tickets.has_capacity() && !self.queue.must_be_alone();
+        if wait.is_some() && !has_ticket || self.needs_leader(read, at) {
             return None;
         }
         let body = self.read(at, read)?;

@@ -60,7 +60,7 @@ pub(super) struct OpenEntry {
     steps: u64,
     /// Whether it stays open while another entry is in flight. On a long link, it would wait for a
     /// round trip.
-    may_wait: bool,
+    stays_open: bool,
 }
 
 impl OpenEntry {
@@ -164,7 +164,7 @@ impl SpeculativeReplica {
         let is_admitted = self.fence.refusal(&request.body).is_none() && self.has_range_of(request);
         if !is_next
             || !is_admitted
-            || request.may_wait()
+            || request.is_blocking()
             || !self.may_try_inline(now, &request.body)
         {
             return None;
@@ -195,8 +195,8 @@ impl SpeculativeReplica {
         let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
         self.dataset.begin_entry();
         // The only voter commits when its log has synced, and the log takes no entry before that.
-        let may_wait = self.leadership.is_sole_in(term) || self.timers.pace.is_quick(now);
-        Some(Box::new(OpenEntry { batch, len_bytes: 0, steps: 0, may_wait }))
+        let stays_open = self.leadership.is_sole_in(term) || self.timers.pace.is_quick(now);
+        Some(Box::new(OpenEntry { batch, len_bytes: 0, steps: 0, stays_open }))
     }
 
     fn execute_in(
@@ -309,7 +309,7 @@ impl SpeculativeReplica {
         let is_due = |open: &OpenEntry| {
             // The entry in flight must commit first, and the requests until then can share the next
             // one. The sweep closes it if that stalls.
-            let waits = open.may_wait && !self.in_flight.is_empty();
+            let waits = open.stays_open && !self.in_flight.is_empty();
             !waits || self.timers.sweep_at.is_none()
         };
         self.fresh_reads.needs_round || self.inline.open.as_deref().is_some_and(is_due)

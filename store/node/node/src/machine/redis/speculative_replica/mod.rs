@@ -266,7 +266,7 @@ impl SpeculativeReplica {
                 let is_of_lost = |request: &RedisRequest| matches!(request.origin, Origin::Member(from, _) if from == id);
                 let locked = self.participant.take_waiting().into_iter();
                 let (lost, others): (Vec<_>, Vec<_>) =
-                    locked.partition(|request| is_of_lost(request) && request.may_wait());
+                    locked.partition(|request| is_of_lost(request) && request.is_blocking());
                 self.queue.put_first(others);
                 let lost = self.waiters.take_of(id).into_iter().chain(lost);
                 lost.for_each(|request| self.decline(request, out));

@@ -1,4 +1,4 @@
-//! What all workers share: their attempt, and the only way to change the metadata.
+//! What all runners share: their attempt, and the only way to change the metadata.
 
 use super::calls::Calls;
 use super::stop::Stop;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A job fails when this many attempts were undone.
 const ATTEMPTS_MAX: u32 = 8;
-/// How often a worker checks its timers.
+/// How often a runner checks its timers.
 const TICK: Duration = Duration::from_millis(50);
 /// A proposal that has had no effect is repeated after this time.
 const PROPOSAL_PAUSE: Duration = Duration::from_millis(250);
@@ -22,14 +22,14 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 const NOTE_LEN_MAX_CHARS: usize = 1_000;
 
 /// The steps of one kind of job.
-pub(super) trait Worker: Send {
+pub(super) trait Runner: Send {
     /// Takes all steps that are possible now. It is called again after each input.
     ///
     /// # Errors
     /// [`Stop`]. Then it is not called again.
     fn advance(&mut self, context: &mut Context<'_>) -> Result<(), Stop>;
 
-    /// Whether it can continue the attempt of another worker, because nothing that this one still
+    /// Whether it can continue the attempt of another runner, because nothing that this one still
     /// sends does harm.
     fn can_take_over(&self, _: &Context<'_>) -> bool {
         false
@@ -39,8 +39,8 @@ pub(super) trait Worker: Send {
 /// What a controller knows about the current attempt of a job, beside its record.
 pub(super) struct Attempt {
     pub epoch: u32,
-    /// As [`Job::worker`].
-    pub worker: u64,
+    /// As [`Job::runner`].
+    pub runner: u64,
     pub calls: Calls,
     pub progress: Progress,
     /// The version of the catalog that the last proposal has named, and its time.
@@ -50,10 +50,10 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub fn new(now: Time, job: &Job, worker: u64) -> Attempt {
+    pub fn new(now: Time, job: &Job, runner: u64) -> Attempt {
         Attempt {
             epoch: job.epoch,
-            worker,
+            runner,
             calls: Calls::default(),
             progress: job.progress.clone(),
             proposed: None,
@@ -71,7 +71,7 @@ impl Attempt {
     }
 }
 
-/// What a worker can use during one step.
+/// What a runner can use during one step.
 pub(super) struct Context<'a> {
     pub now: Time,
     pub cluster: &'a Cluster<'a>,
@@ -183,7 +183,7 @@ impl Context<'_> {
     pub fn take_response(&mut self) -> Option<(usize, TransferResponse)> {
         match self.attempt.calls.take()? {
             (tag, Outcome::Transfer(response)) => Some((tag, response)),
-            _ => unreachable!("a worker waits for one kind of call at a time"),
+            _ => unreachable!("a runner waits for one kind of call at a time"),
         }
     }
 
@@ -204,7 +204,7 @@ impl Context<'_> {
         true
     }
 
-    /// Proposes that the job enters `phase` with this step. The worker calls it until the record
+    /// Proposes that the job enters `phase` with this step. The runner calls it until the record
     /// shows the phase.
     ///
     /// # Errors
@@ -227,7 +227,7 @@ impl Context<'_> {
         if phase == Phase::Done {
             progress.note.clear();
         }
-        let job = Job { phase, worker: self.attempt.worker, progress, ..self.job.clone() };
+        let job = Job { phase, runner: self.attempt.runner, progress, ..self.job.clone() };
         self.propose(CatalogChange { members, ..change_of(self.cluster, self.id, job, step)? });
         Ok(())
     }

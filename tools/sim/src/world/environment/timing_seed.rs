@@ -3,13 +3,13 @@
 //!
 //! With a single random generator, each decision would depend on all earlier ones, and removing one
 //! fault would change the whole run. So each decision has its own generator, derived from the
-//! scenario's noise and the subject of the decision. A minimized run then behaves much like the
-//! original.
+//! scenario's timing seed and the subject of the decision. A minimized run then behaves much like
+//! the original.
 
 use quorate_types::Rng;
 
 #[derive(Clone, Copy, Debug)]
-pub struct Noise(pub u64);
+pub struct TimingSeed(pub u64);
 
 pub const TOPICS: usize = Topic::Inline as usize + 1;
 
@@ -67,7 +67,7 @@ pub enum Topic {
     Inline,
 }
 
-impl Noise {
+impl TimingSeed {
     /// The random generator for one decision of `node`.
     #[must_use]
     pub fn of(self, topic: Topic, node: u64, number: u64) -> Rng {
@@ -78,11 +78,13 @@ impl Noise {
 
 #[cfg(test)]
 mod tests {
-    use super::{Noise, Topic};
+    use super::{TimingSeed, Topic};
 
     #[test]
     fn a_decision_depends_only_on_its_subject() {
-        let first = |noise, topic, node, number| Noise(noise).of(topic, node, number).next_u64();
+        let first = |timing_seed, topic, node, number| {
+            TimingSeed(timing_seed).of(topic, node, number).next_u64()
+        };
         let base = first(1, Topic::Message, 2, 3);
         assert_eq!(base, first(1, Topic::Message, 2, 3));
         let others = [

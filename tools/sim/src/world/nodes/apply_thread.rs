@@ -6,7 +6,7 @@ use crate::violation::Invariant;
 use crate::world::devices::disk::HostDisk;
 use crate::world::environment::Environment;
 use crate::world::environment::event::{Incarnation, Local, Timer};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::nodes::inline::InlineThreads;
 use crate::world::{MS, coverage_points};
 use quorate_archive::ShardState;
@@ -35,12 +35,12 @@ const BACKLOG_LEN: usize = 8;
 const FORGET_CHANCE: u64 = 8;
 
 /// The state machine of a group, with its job queue.
-pub struct MachineWorker {
+pub struct ApplyThread {
     owner: Incarnation,
     group: GroupId,
     /// `None` after it has failed.
     machine: Option<Machine>,
-    /// The deadline of `machine` since its last change. The host asks all its workers after each
+    /// The deadline of `machine` since its last change. The host asks all its threads after each
     /// step of any.
     deadline: OnceCell<Option<Time>>,
     view: Arc<View>,
@@ -62,7 +62,7 @@ pub struct MachineWorker {
     pub inline: InlineThreads,
 }
 
-impl MachineWorker {
+impl ApplyThread {
     #[must_use]
     pub fn new(owner: Incarnation, group: GroupId, machine: Machine, env: &Environment) -> Self {
         let stored = machine.stored();
@@ -70,7 +70,7 @@ impl MachineWorker {
             Machine::Keys(machine) => machine.view(),
             Machine::Redis(_) => Kv::open(Box::new(MemoryTables::new())).expect("memory").view(),
         };
-        MachineWorker {
+        ApplyThread {
             owner,
             group,
             machine: Some(machine),

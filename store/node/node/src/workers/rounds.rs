@@ -1,4 +1,4 @@
-//! Lets the groups of a lane replicate together.
+//! Lets the groups of a worker replicate together.
 //!
 //! **Problem:** a sync or a packet costs far more than its content. If each shard proposes whenever
 //! it has work, more shards mean more of both.
@@ -13,9 +13,9 @@
 
 use crate::coverage_points;
 use crate::input::Input;
-use crate::lanes::pace::Pace;
-use crate::messages::lane::ROUND_MAX;
 use crate::messages::redis_messages::ToGroup;
+use crate::messages::worker::ROUND_MAX;
+use crate::workers::pace::Pace;
 use quorate_consensus::raft::{Raft, Role};
 use quorate_types::Time;
 

@@ -1,9 +1,9 @@
-//! One heartbeat between two lanes stands for those of all their idle groups.
+//! One heartbeat between two workers stands for those of all their idle groups.
 //!
 //! **Problem:** a group that stops its heartbeats must still notice that a member has died, has
 //! restarted, or needs something. Any message that says so can be lost.
 //!
-//! **Idea:** each lane repeats a hash of its [`Claim`]s about the groups that it shares with a
+//! **Idea:** each worker repeats a hash of its [`Claim`]s about the groups that it shares with a
 //! peer. The claims themselves follow when they change, or when the peer has others. A group is
 //! *quiescent* while its partners are heard, and claim the same as it does. So a group wakes by the
 //! absence of a message, and never needs one for that.
@@ -15,24 +15,24 @@
 use crate::coverage_points;
 use crate::declaration::DEFAULT_GROUP;
 use crate::input::Effect;
-use crate::messages::lane::{Claim, Heartbeat, Lane, LaneMessage, Topic};
 use crate::messages::peer::PeerMessage;
+use crate::messages::worker::{Claim, Heartbeat, Topic, WorkerId, WorkerMessage};
 use quorate_types::codec::Codec;
 use quorate_types::{GroupId, NodeId, StateHash, Time, bug};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The heartbeats of one lane about one topic.
+/// The heartbeats of one worker about one topic.
 pub(crate) struct Heartbeats {
-    lane: Lane,
+    worker: WorkerId,
     topic: Topic,
     interval: Duration,
-    /// After this time without a heartbeat, a lane is silent.
+    /// After this time without a heartbeat, a worker is silent.
     timeout: Duration,
     /// Those for which either side has claims.
     peers: BTreeMap<NodeId, Peer>,
     send_at: Time,
-    /// No lane becomes silent before this time.
+    /// No worker becomes silent before this time.
     check_at: Time,
 }
 
@@ -42,7 +42,7 @@ struct Peer {
     /// The hash in the last heartbeat.
     sent: StateHash,
     /// No two of them overlap.
-    lanes: Vec<RemoteLane>,
+    workers: Vec<RemoteWorker>,
 }
 
 #[derive(Default)]
@@ -51,8 +51,8 @@ struct Claims {
     hash: StateHash,
 }
 
-struct RemoteLane {
-    lane: Lane,
+struct RemoteWorker {
+    worker: WorkerId,
     claims: Claims,
     heard_at: Time,
     is_silent: bool,
@@ -66,7 +66,7 @@ pub(crate) struct Heard {
     pub is_silent: bool,
 }
 
-impl RemoteLane {
+impl RemoteWorker {
     fn heard(&self, group: GroupId) -> Heard {
         Heard {
             claim: self.claims.by_group.get(&group).copied(),
@@ -78,7 +78,7 @@ impl RemoteLane {
 
 impl Peer {
     fn heard(&self, group: GroupId) -> Option<Heard> {
-        Some(self.lanes.iter().find(|remote| remote.lane.has(group))?.heard(group))
+        Some(self.workers.iter().find(|remote| remote.worker.has(group))?.heard(group))
     }
 
     fn heartbeat(&mut self, topic: Topic, with_claims: bool) -> Heartbeat {
@@ -89,36 +89,41 @@ impl Peer {
 
     fn has_claims(&self) -> bool {
         let is_claiming =
-            |remote: &RemoteLane| !remote.is_silent && !remote.claims.by_group.is_empty();
-        !self.own.by_group.is_empty() || self.lanes.iter().any(is_claiming)
+            |remote: &RemoteWorker| !remote.is_silent && !remote.claims.by_group.is_empty();
+        !self.own.by_group.is_empty() || self.workers.iter().any(is_claiming)
     }
 
-    /// Takes the claims of a lane. Returns the groups for which they are news, with what was heard
-    /// before.
-    fn replace(&mut self, new: RemoteLane) -> Vec<(GroupId, Option<Heard>)> {
+    /// Takes the claims of a worker. Returns the groups for which they are news, with what was
+    /// heard before.
+    fn replace(&mut self, new: RemoteWorker) -> Vec<(GroupId, Option<Heard>)> {
         let mut changed = Vec::new();
         for group in self.own.by_group.keys().copied() {
-            let old = self.lanes.iter().find(|old| old.lane.has(group));
+            let old = self.workers.iter().find(|old| old.worker.has(group));
             let is_news = match old {
-                Some(old) if old.lane == new.lane => {
+                Some(old) if old.worker == new.worker => {
                     old.is_silent || old.heard(group).claim != new.heard(group).claim
                 }
-                // The peer has restarted with another number of lanes.
-                Some(old) => old.lane.overlaps(new.lane),
-                None => new.lane.has(group),
+                // The peer has restarted with another number of workers.
+                Some(old) => old.worker.overlaps(new.worker),
+                None => new.worker.has(group),
             };
             changed.extend(is_news.then(|| (group, old.map(|old| old.heard(group)))));
         }
-        self.lanes.retain(|old| !old.lane.overlaps(new.lane));
-        self.lanes.push(new);
+        self.workers.retain(|old| !old.worker.overlaps(new.worker));
+        self.workers.push(new);
         changed
     }
 }
 
 impl Heartbeats {
-    pub fn new(lane: Lane, topic: Topic, interval: Duration, timeout: Duration) -> Heartbeats {
+    pub fn new(
+        worker: WorkerId,
+        topic: Topic,
+        interval: Duration,
+        timeout: Duration,
+    ) -> Heartbeats {
         Heartbeats {
-            lane,
+            worker,
             topic,
             interval,
             timeout,
@@ -128,7 +133,7 @@ impl Heartbeats {
         }
     }
 
-    /// Sets or withdraws what this lane claims about a group toward a peer.
+    /// Sets or withdraws what this worker claims about a group toward a peer.
     pub fn set(&mut self, to: NodeId, group: GroupId, claim: Option<Claim>) {
         let own = &mut self.peers.entry(to).or_default().own;
         if let Some(old) = own.by_group.remove(&group) {
@@ -140,7 +145,7 @@ impl Heartbeats {
         }
     }
 
-    /// `None` if no heartbeat has come from the lane of that group.
+    /// `None` if no heartbeat has come from the worker of that group.
     pub fn heard(&self, from: NodeId, group: GroupId) -> Option<Heard> {
         self.peers.get(&from)?.heard(group)
     }
@@ -160,12 +165,12 @@ impl Heartbeats {
             return affected;
         }
         self.check_at = now + self.timeout;
-        for Peer { own, lanes, .. } in self.peers.values_mut() {
-            for remote in lanes.iter_mut().filter(|remote| !remote.is_silent) {
+        for Peer { own, workers, .. } in self.peers.values_mut() {
+            for remote in workers.iter_mut().filter(|remote| !remote.is_silent) {
                 let silent_at = remote.heard_at + self.timeout;
                 remote.is_silent = silent_at <= now;
                 if remote.is_silent {
-                    affected.extend(own.by_group.keys().filter(|group| remote.lane.has(**group)));
+                    affected.extend(own.by_group.keys().filter(|group| remote.worker.has(**group)));
                 } else {
                     self.check_at = self.check_at.min(silent_at);
                 }
@@ -181,9 +186,9 @@ impl Heartbeats {
                 .filter(|(_, peer)| peer.has_claims() || peer.sent != peer.own.hash)
             {
                 send(
-                    self.lane,
+                    self.worker,
                     *to,
-                    LaneMessage::Heartbeat(peer.heartbeat(self.topic, false)),
+                    WorkerMessage::Heartbeat(peer.heartbeat(self.topic, false)),
                     out,
                 );
             }
@@ -198,30 +203,30 @@ impl Heartbeats {
         &mut self,
         now: Time,
         from: NodeId,
-        lane: Lane,
+        worker: WorkerId,
         heartbeat: Heartbeat,
         out: &mut Vec<Effect>,
     ) -> Vec<(GroupId, Option<Heard>)> {
         let Heartbeat { hash, claims, wants_claims, .. } = heartbeat;
         let peer = self.peers.entry(from).or_default();
-        let is_same = |remote: &&mut RemoteLane| {
+        let is_same = |remote: &&mut RemoteWorker| {
             bug!(
                 OLD_CLAIMS_KEPT,
-                return remote.lane == lane
+                return remote.worker == worker
                     && !remote.is_silent
                     && !remote.claims.by_group.is_empty()
             );
-            remote.lane == lane && !remote.is_silent && remote.claims.hash == hash
+            remote.worker == worker && !remote.is_silent && remote.claims.hash == hash
         };
         let mut changed = Vec::new();
         let mut lacks_claims = false;
-        if let Some(remote) = peer.lanes.iter_mut().find(is_same) {
+        if let Some(remote) = peer.workers.iter_mut().find(is_same) {
             remote.heard_at = now;
         } else if let Some(by_group) =
             claims.or_else(|| (hash == StateHash::default()).then(BTreeMap::new))
         {
-            changed = peer.replace(RemoteLane {
-                lane,
+            changed = peer.replace(RemoteWorker {
+                worker,
                 claims: Claims { by_group, hash },
                 heard_at: now,
                 is_silent: false,
@@ -234,22 +239,22 @@ impl Heartbeats {
         if wants_claims || lacks_claims {
             let response =
                 Heartbeat { wants_claims: lacks_claims, ..peer.heartbeat(self.topic, true) };
-            send(self.lane, from, LaneMessage::Heartbeat(response), out);
+            send(self.worker, from, WorkerMessage::Heartbeat(response), out);
         }
         changed
     }
 
-    pub fn on_keepalive(&mut self, now: Time, from: NodeId, lane: Lane) {
-        let lanes = self.peers.get_mut(&from).into_iter().flat_map(|peer| &mut peer.lanes);
-        lanes.filter(|remote| remote.lane == lane).for_each(|remote| remote.heard_at = now);
+    pub fn on_keepalive(&mut self, now: Time, from: NodeId, worker: WorkerId) {
+        let workers = self.peers.get_mut(&from).into_iter().flat_map(|peer| &mut peer.workers);
+        workers.filter(|remote| remote.worker == worker).for_each(|remote| remote.heard_at = now);
     }
 
-    /// This lane has not read its messages for this long.
+    /// This worker has not read its messages for this long.
     pub fn on_stalled(&mut self, now: Time, duration: Duration) {
         for remote in self
             .peers
             .values_mut()
-            .flat_map(|peer| &mut peer.lanes)
+            .flat_map(|peer| &mut peer.workers)
             .filter(|remote| !remote.is_silent)
         {
             remote.heard_at = now.min(remote.heard_at + duration);
@@ -257,11 +262,11 @@ impl Heartbeats {
     }
 }
 
-/// Sends a message of `lane`.
-pub(crate) fn send(lane: Lane, to: NodeId, message: LaneMessage, out: &mut Vec<Effect>) {
+/// Sends a message of `worker`.
+pub(crate) fn send(worker: WorkerId, to: NodeId, message: WorkerMessage, out: &mut Vec<Effect>) {
     out.push(Effect::Send {
         to,
         group: DEFAULT_GROUP,
-        message: PeerMessage::Lane { lane, message },
+        message: PeerMessage::WorkerId { worker, message },
     });
 }

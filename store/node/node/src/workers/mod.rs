@@ -1,4 +1,4 @@
-//! What the groups of one lane do together (ADR 58).
+//! What the groups of one worker do together (ADR 58).
 
 pub(crate) mod elections;
 pub(crate) mod heartbeats;

@@ -4,14 +4,14 @@ use crate::commands::leaderboard::{RULES_FIELD, needs_one_shard, rules_merge};
 use crate::databases::slot::{can_be_tag, has_tag};
 use crate::dataset::Dataset;
 use crate::inspect::Held;
-use crate::transfer::{Counts, Cursor, Misfit, Obstacle, Target, TransferResponse};
+use crate::transfer::{Counts, Cursor, IncompatibleKey, Obstacle, Target, TransferResponse};
 use crate::value::Value;
 use bytes::Bytes;
 
 /// How many keys one step of a search reads.
 const INSPECTED_KEYS: usize = 8_192;
 /// A step also ends when the names that it has found have this size.
-const MISFITS_LEN_BYTES: usize = 256 << 10;
+const INCOMPATIBLE_KEYS_LEN_BYTES: usize = 256 << 10;
 
 impl Target {
     fn obstacle(self, held: Held<'_>) -> Option<Obstacle> {
@@ -79,11 +79,13 @@ impl Dataset {
         let mut len_bytes = 0;
         let mut next = Some(from);
         for _ in 0..INSPECTED_KEYS / STEP {
-            let Some(from) = next.filter(|_| len_bytes < MISFITS_LEN_BYTES) else { break };
+            let Some(from) = next.filter(|_| len_bytes < INCOMPATIBLE_KEYS_LEN_BYTES) else {
+                break;
+            };
             next = self.walk_all(from, STEP, |database, held| {
                 if let Some(obstacle) = self.obstacle(target, database, held) {
                     len_bytes += held.key.len();
-                    obstacles.push(Misfit {
+                    obstacles.push(IncompatibleKey {
                         database,
                         key: Bytes::copy_from_slice(held.key),
                         obstacle,

@@ -1,8 +1,8 @@
-//! Lanes, and the messages that the groups of a lane share (ADR 58).
+//! Workers, and the messages that the groups of a worker share (ADR 58).
 //!
-//! A *lane* is a part of a node's shards, with one thread and its own connections. The id of a
-//! shard determines its lane. So on equal machines, a lane talks only to the same lane of each
-//! peer.
+//! A *worker* is a part of a node's shards, with one thread and its own connections. The id of a
+//! shard determines its worker. So on equal machines, a worker talks only to the same worker of
+//! each peer.
 
 use quorate_types::{GroupId, LogIndex, StateHash, Term, layout};
 use std::collections::BTreeMap;
@@ -12,22 +12,22 @@ use std::time::Duration;
 /// is not awaited.
 pub(crate) const ROUND_MAX: Duration = Duration::from_millis(5);
 
-/// One of the lanes of a node. Their number is a power of two, and can differ between nodes.
+/// One of the workers of a node. Their number is a power of two, and can differ between nodes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Debug)]
-pub struct Lane {
+pub struct WorkerId {
     index: u8,
-    /// The number of lanes, minus 1.
+    /// The number of workers, minus 1.
     mask: u8,
 }
 
-impl Lane {
-    /// The maximum number of lanes of one kind.
+impl WorkerId {
+    /// The maximum number of workers of one kind.
     pub const COUNT_MAX: usize = 8;
 
-    /// All lanes of a node that can use up to this many threads for them.
-    pub fn all(threads: usize) -> impl ExactSizeIterator<Item = Lane> {
-        let count = 1 << threads.clamp(1, Lane::COUNT_MAX).ilog2();
-        (0..count).map(move |index| Lane { index, mask: count - 1 })
+    /// All workers of a node that can use up to this many threads for them.
+    pub fn all(threads: usize) -> impl ExactSizeIterator<Item = WorkerId> {
+        let count = 1 << threads.clamp(1, WorkerId::COUNT_MAX).ilog2();
+        (0..count).map(move |index| WorkerId { index, mask: count - 1 })
     }
 
     #[must_use]
@@ -35,7 +35,7 @@ impl Lane {
         self.index
     }
 
-    /// Whether this lane runs the shard.
+    /// Whether this worker runs the shard.
     #[must_use]
     pub fn has(self, group: GroupId) -> bool {
         // A shard is named after its first bucket, so the shards of a keyspace differ in their
@@ -46,9 +46,9 @@ impl Lane {
         shard.wrapping_add(keyspace) & self.mask == self.index
     }
 
-    /// Whether a shard can be in both lanes.
+    /// Whether a shard can be in both workers.
     #[must_use]
-    pub fn overlaps(self, other: Lane) -> bool {
+    pub fn overlaps(self, other: WorkerId) -> bool {
         (self.index ^ other.index) & self.mask & other.mask == 0
     }
 }
@@ -83,9 +83,9 @@ pub struct ReadRound {
     pub round: u64,
 }
 
-/// A message for all lanes of the receiver that overlap with the sender's.
+/// A message for all workers of the receiver that overlap with the sender's.
 #[derive(Clone, PartialEq, Debug)]
-pub enum LaneMessage {
+pub enum WorkerMessage {
     Heartbeat(Heartbeat),
     /// The sender is stalled. Its last claims still count.
     Keepalive,
@@ -108,7 +108,7 @@ pub struct Heartbeat {
 }
 
 layout! {
-    struct Lane { index if is_small, mask if is_small }
+    struct WorkerId { index if is_small, mask if is_small }
     struct Claim { term, state }
     struct ReadRound { group, term, commit, round }
     struct Heartbeat { topic, hash, claims, wants_claims }
@@ -116,7 +116,7 @@ layout! {
         1 = Replication,
         2 = Leaders,
     }
-    enum LaneMessage: "lane message kind" {
+    enum WorkerMessage: "worker message kind" {
         1 = Heartbeat(heartbeat),
         2 = Keepalive,
         3 = Confirm(rounds),
@@ -125,32 +125,33 @@ layout! {
 }
 
 fn is_small(number: &u8) -> bool {
-    usize::from(*number) < Lane::COUNT_MAX
+    usize::from(*number) < WorkerId::COUNT_MAX
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{GroupId, Lane};
+    use super::{GroupId, WorkerId};
     use crate::declaration::DEFAULT_GROUP;
 
     #[test]
     fn shards_and_keyspaces_spread_evenly() {
         let shards: Vec<GroupId> = (0..16).map(|shard| GroupId(512).shard(16 * shard)).collect();
         let keyspaces: Vec<GroupId> = (1..=16).map(|keyspace| GroupId(256 * keyspace)).collect();
-        for lane in Lane::all(64) {
+        for worker in WorkerId::all(64) {
             assert_eq!(
                 [&shards, &keyspaces]
-                    .map(|groups| groups.iter().filter(|group| lane.has(**group)).count()),
+                    .map(|groups| groups.iter().filter(|group| worker.has(**group)).count()),
                 [2, 2]
             );
-            assert_eq!(lane.has(DEFAULT_GROUP), lane.index() == 0);
+            assert_eq!(worker.has(DEFAULT_GROUP), worker.index() == 0);
         }
     }
 
     #[test]
-    fn lanes_overlap_if_they_share_a_shard() {
-        let lanes = || [0, 3, 4, 8].into_iter().flat_map(Lane::all);
-        for (one, other) in lanes().flat_map(|lane| lanes().map(move |other| (lane, other))) {
+    fn workers_overlap_if_they_share_a_shard() {
+        let workers = || [0, 3, 4, 8].into_iter().flat_map(WorkerId::all);
+        for (one, other) in workers().flat_map(|worker| workers().map(move |other| (worker, other)))
+        {
             assert_eq!(
                 one.overlaps(other),
                 (256..512).map(GroupId).any(|group| one.has(group) && other.has(group))

@@ -1,4 +1,4 @@
-//! Limits the elections that a lane runs at a time.
+//! Limits the elections that a worker runs at a time.
 //!
 //! **Problem:** if thousands of groups campaign at once, their votes wait in queues for longer than
 //! an election timeout. All of them begin again, and none ever wins.

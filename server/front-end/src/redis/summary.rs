@@ -21,7 +21,7 @@ pub(super) struct Label {
 }
 
 #[derive(Default)]
-pub(super) struct Outline {
+pub(super) struct RequestSummary {
     /// One for each reply.
     pub labels: Vec<Label>,
     /// The command that most likely needs the most time, with its first arguments, and the number
@@ -52,7 +52,7 @@ impl Label {
     }
 }
 
-impl Outline {
+impl RequestSummary {
     pub fn begin(&mut self, request: &Request) {
         self.clear();
         let commands = request.commands();

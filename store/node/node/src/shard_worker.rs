@@ -4,30 +4,30 @@ use crate::declaration::{DEFAULT_GROUP, Keyspace};
 use crate::forwarded::fail;
 use crate::group::{Group, non_members};
 use crate::input::{Effect, Input};
-use crate::lanes::elections::Elections;
-use crate::lanes::heartbeats::{self, Heartbeats};
-use crate::lanes::rounds::{Rounds, Share, Work};
-use crate::messages::lane::{Lane, LaneMessage, ReadRound, Topic};
 use crate::messages::peer::PeerMessage;
+use crate::messages::worker::{ReadRound, Topic, WorkerId, WorkerMessage};
 use crate::overload::Overload;
 use crate::replica::Replica;
 use crate::shard::Shard;
+use crate::workers::elections::Elections;
+use crate::workers::heartbeats::{self, Heartbeats};
+use crate::workers::rounds::{Rounds, Share, Work};
 use quorate_consensus::raft::{Body, Message};
 use quorate_membership::GroupNeeds;
 use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::discriminant;
 
-/// The replication side of a [`Lane`]. Call [`Node::flush`] after each batch of inputs.
+/// The replication side of a [`WorkerId`]. Call [`ShardWorker::flush`] after each batch of inputs.
 #[derive(Default)]
-pub struct Node {
-    lane: Lane,
+pub struct ShardWorker {
+    worker: WorkerId,
     shards: BTreeMap<GroupId, Hosted>,
     shared: Shared,
     /// The newest input of each kind that describes a lasting state of the node. Later shards get
     /// these first.
     lasting: Vec<Input>,
-    /// Whether inputs wait until their shard is [lent](Node::lend).
+    /// Whether inputs wait until their shard is [lent](ShardWorker::lend).
     lends: bool,
     /// Those inputs with their times, by shard. No queue is empty.
     waiting: BTreeMap<GroupId, Inputs>,
@@ -35,7 +35,7 @@ pub struct Node {
     lent: BTreeMap<GroupId, Vec<NodeId>>,
 }
 
-/// What the shards of a lane have in common.
+/// What the shards of a worker have in common.
 #[derive(Default)]
 struct Shared {
     /// For each [`Topic`], from the first Raft group on.
@@ -46,7 +46,7 @@ struct Shared {
     /// No shard needs a tick before this time. It is exact after a tick, so other steps need not
     /// look at all shards.
     earliest: Option<Time>,
-    /// Whether a shard has taken a step since [`Node::changed_shards`].
+    /// Whether a shard has taken a step since [`ShardWorker::changed_shards`].
     has_changed: bool,
 }
 
@@ -70,13 +70,13 @@ const WAITING_MAX: usize = 16_384;
 
 /// A shard with its inputs, for another thread. It gets the same inputs in the same order as
 /// without a loan.
-pub struct Loan {
+pub struct OffloadedShard {
     hosted: Hosted,
     inputs: Inputs,
     effects: Vec<Effect>,
 }
 
-impl Loan {
+impl OffloadedShard {
     #[must_use]
     pub fn shard(&self) -> &Shard {
         &self.hosted.shard
@@ -113,7 +113,7 @@ struct Hosted {
     shard: Shard,
     /// [`Shard::next_deadline`] changes only with a step. Drivers need it after each round.
     deadline: Option<Time>,
-    /// Whether it has taken a step since the last call of [`Node::changed_shards`].
+    /// Whether it has taken a step since the last call of [`ShardWorker::changed_shards`].
     has_changed: bool,
     overload: Overload,
     /// For each kind of [`Work`].
@@ -191,17 +191,17 @@ impl Hosted {
     }
 }
 
-impl Node {
-    /// The only lane of a node, without shards.
+impl ShardWorker {
+    /// The only worker of a node, without shards.
     #[must_use]
     pub fn new() -> Self {
-        Node::default()
+        ShardWorker::default()
     }
 
-    /// One of several lanes, without shards.
+    /// One of several workers, without shards.
     #[must_use]
-    pub fn of_lane(lane: Lane) -> Self {
-        Node { lane, ..Node::default() }
+    pub fn with_id(worker: WorkerId) -> Self {
+        ShardWorker { worker, ..ShardWorker::default() }
     }
 
     /// Adds a shard, at any time. A replica without a leader then needs an [`Input::Tick`] before
@@ -211,20 +211,20 @@ impl Node {
     /// If the node already has this shard.
     pub fn add(&mut self, now: Time, shard: Shard, out: &mut Vec<Effect>) {
         let id = shard.id();
-        assert!(self.lane.has(id), "shard {id} belongs to another lane");
+        assert!(self.worker.has(id), "shard {id} belongs to another worker");
         if let Some(config) = shard.raft_group().map(|group| group.raft().config()) {
             self.shared.heartbeats.get_or_insert_with(|| {
                 [
                     // Followers wake before their election timers can expire, so that they replace
                     // a leader as fast as busy ones.
                     Heartbeats::new(
-                        self.lane,
+                        self.worker,
                         Topic::Replication,
                         config.heartbeat_interval,
                         config.election_timeout_min,
                     ),
                     Heartbeats::new(
-                        self.lane,
+                        self.worker,
                         Topic::Leaders,
                         non_members::INTERVAL,
                         non_members::TIMEOUT,
@@ -296,13 +296,16 @@ impl Node {
                         });
                         hosted.step(now, input, &mut self.shared, out);
                         if is_read {
-                            share_confirmations(self.lane, first, out);
+                            share_confirmations(self.worker, first, out);
                         }
                     }
                 }
             }
-            (None, Input::Peer { from, message: PeerMessage::Lane { lane, message }, .. }) => {
-                self.on_lane_message(now, from, lane, message, out);
+            (
+                None,
+                Input::Peer { from, message: PeerMessage::WorkerId { worker, message }, .. },
+            ) => {
+                self.on_worker_message(now, from, worker, message, out);
             }
             (None, input) => self.step_all(now, &input, out),
         }
@@ -365,7 +368,7 @@ impl Node {
                 );
             }
             if work == Work::Reads {
-                share_confirmations(self.lane, first, out);
+                share_confirmations(self.worker, first, out);
             }
             has_stepped = true;
         }
@@ -416,12 +419,12 @@ impl Node {
         hosted.on_changed(&mut self.shared);
     }
 
-    fn on_lane_message(
+    fn on_worker_message(
         &mut self,
         now: Time,
         from: NodeId,
-        lane: Lane,
-        message: LaneMessage,
+        worker: WorkerId,
+        message: WorkerMessage,
         out: &mut Vec<Effect>,
     ) {
         let Some(heartbeats) = &mut self.shared.heartbeats else { return };
@@ -432,13 +435,13 @@ impl Node {
             sent_at: now,
         };
         match message {
-            LaneMessage::Keepalive => {
-                heartbeats[Topic::Replication as usize].on_keepalive(now, from, lane)
+            WorkerMessage::Keepalive => {
+                heartbeats[Topic::Replication as usize].on_keepalive(now, from, worker)
             }
-            LaneMessage::Heartbeat(heartbeat) => {
+            WorkerMessage::Heartbeat(heartbeat) => {
                 let topic = heartbeat.topic;
                 for (id, before) in
-                    heartbeats[topic as usize].on_heartbeat(now, from, lane, heartbeat, out)
+                    heartbeats[topic as usize].on_heartbeat(now, from, worker, heartbeat, out)
                 {
                     self.group_mut(id)
                         .into_iter()
@@ -446,7 +449,7 @@ impl Node {
                     self.review(now, id, topic);
                 }
             }
-            LaneMessage::Confirm(mut rounds) => {
+            WorkerMessage::Confirm(mut rounds) => {
                 rounds.retain(|read| {
                     let is_confirmed = self
                         .group_mut(read.group)
@@ -464,10 +467,10 @@ impl Node {
                     is_confirmed
                 });
                 if !rounds.is_empty() {
-                    heartbeats::send(self.lane, from, LaneMessage::Confirmed(rounds), out);
+                    heartbeats::send(self.worker, from, WorkerMessage::Confirmed(rounds), out);
                 }
             }
-            LaneMessage::Confirmed(rounds) => {
+            WorkerMessage::Confirmed(rounds) => {
                 for read in rounds {
                     self.step(now, of_group(read, Body::HeartbeatReply { round: read.round }), out);
                 }
@@ -487,15 +490,15 @@ impl Node {
         }
     }
 
-    /// From now on, shards take steps only in a [`Loan`]. A replica without a leader executes
-    /// commands itself, which must not delay other keyspaces.
+    /// From now on, shards take steps only in a [`OffloadedShard`]. A replica without a leader
+    /// executes commands itself, which must not delay other keyspaces.
     pub fn begin_lending(&mut self) {
         self.lends = true;
     }
 
-    /// Lends the shards for which inputs wait. [Return](Node::take_back) each before it is declared
-    /// or removed.
-    pub fn lend(&mut self) -> Vec<Loan> {
+    /// Lends the shards for which inputs wait. [Return](ShardWorker::take_back) each before it is
+    /// declared or removed.
+    pub fn lend(&mut self) -> Vec<OffloadedShard> {
         let ready: Vec<_> =
             self.waiting.keys().copied().filter(|group| self.shards.contains_key(group)).collect();
         let lend = |group| {
@@ -505,14 +508,14 @@ impl Node {
                 group,
                 hosted.shard.replica().into_iter().flat_map(moving_members).collect(),
             );
-            Loan { hosted, inputs, effects: Vec::new() }
+            OffloadedShard { hosted, inputs, effects: Vec::new() }
         };
         ready.into_iter().map(lend).collect()
     }
 
     /// Ends a loan, and appends its effects to `out`. The inputs that are left stay the next ones.
-    pub fn take_back(&mut self, loan: Loan, out: &mut Vec<Effect>) {
-        let Loan { mut hosted, mut inputs, effects } = loan;
+    pub fn take_back(&mut self, loan: OffloadedShard, out: &mut Vec<Effect>) {
+        let OffloadedShard { mut hosted, mut inputs, effects } = loan;
         hosted.on_changed(&mut self.shared);
         let group = hosted.shard.id();
         assert!(self.lent.remove(&group).is_some(), "shard {group} was lent");
@@ -533,7 +536,8 @@ impl Node {
             .fold(self.shared.earliest, earlier)
     }
 
-    /// Whether a shard was added or removed, or has taken a step, since [`Node::changed_shards`].
+    /// Whether a shard was added or removed, or has taken a step, since
+    /// [`ShardWorker::changed_shards`].
     #[must_use]
     pub fn has_changed(&self) -> bool {
         self.shared.has_changed
@@ -586,7 +590,7 @@ impl Node {
             (
                 to,
                 DEFAULT_GROUP,
-                PeerMessage::Lane { lane: self.lane, message: LaneMessage::Keepalive },
+                PeerMessage::WorkerId { worker: self.worker, message: WorkerMessage::Keepalive },
             )
         }))
     }
@@ -611,7 +615,7 @@ impl Node {
 fn add_needs(group: &Group, needs: &mut GroupNeeds) {
     if group.is_elsewhere() {
         reach!(
-            "node: a lane needed the members of a shard that it does not keep",
+            "node: a worker needed the members of a shard that it does not keep",
             if group.needed_elsewhere().into_iter().next().is_some()
         );
         bug!(UNNEEDED_ELSEWHERE, return);
@@ -634,7 +638,7 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
 }
 
 /// Replaces the heartbeats among the effects from `first` on by one message for each peer.
-fn share_confirmations(lane: Lane, first: usize, out: &mut Vec<Effect>) {
+fn share_confirmations(worker: WorkerId, first: usize, out: &mut Vec<Effect>) {
     let mut by_peer: BTreeMap<NodeId, Vec<ReadRound>> = BTreeMap::new();
     let take = |effect: &mut Effect| {
         let Effect::Send {
@@ -655,5 +659,5 @@ fn share_confirmations(lane: Lane, first: usize, out: &mut Vec<Effect>) {
     out.extract_if(first.., take).for_each(drop);
     by_peer
         .into_iter()
-        .for_each(|(to, rounds)| heartbeats::send(lane, to, LaneMessage::Confirm(rounds), out));
+        .for_each(|(to, rounds)| heartbeats::send(worker, to, WorkerMessage::Confirm(rounds), out));
 }

@@ -1,6 +1,6 @@
 //! Tells short links from long ones, by how long work takes.
 
-use crate::messages::lane::ROUND_MAX;
+use crate::messages::worker::ROUND_MAX;
 use quorate_types::Time;
 
 /// Measures whether the work of one group is quick enough to wait for.

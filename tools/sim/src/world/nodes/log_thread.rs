@@ -6,7 +6,7 @@ use crate::violation::Invariant;
 use crate::world::devices::disk::HostDisk;
 use crate::world::environment::Environment;
 use crate::world::environment::event::{Incarnation, Local, LogJob};
-use crate::world::environment::noise::Topic;
+use crate::world::environment::timing_seed::Topic;
 use crate::world::{MS, coverage_points};
 use quorate_archive::LogRead;
 use quorate_consensus::raft::LogWrite;
@@ -73,7 +73,7 @@ fn position(log: &Log) -> (u64, u64) {
 }
 
 /// The log of a node, with its job queue.
-pub struct LogWorker {
+pub struct LogThread {
     owner: Incarnation,
     /// `None` after it has failed.
     log: Option<Log>,
@@ -91,7 +91,7 @@ pub struct LogWorker {
     snapshots: BTreeMap<(GroupId, NodeId), LogIndex>,
 }
 
-impl LogWorker {
+impl LogThread {
     #[must_use]
     pub fn new(
         owner: Incarnation,
@@ -99,13 +99,13 @@ impl LogWorker {
         retention_kib: u64,
         last_batch: Option<u64>,
         now: Time,
-    ) -> LogWorker {
+    ) -> LogThread {
         let limits = RetentionLimits {
             progressing_bytes: retention_kib << 10,
             stalled_bytes: retention_kib << 9,
         };
         log.wal().into_iter().for_each(|wal| wal.set_retention_limits(limits));
-        LogWorker {
+        LogThread {
             owner,
             reader: log.wal().map(|wal| wal.reader()),
             snapshots: BTreeMap::new(),
@@ -367,7 +367,7 @@ impl LogWorker {
     }
 }
 
-impl LogWorker {
+impl LogThread {
     /// [`quorate_storage::Wal::next_batch`].
     #[must_use]
     pub fn next_batch(&self) -> u64 {
@@ -377,33 +377,33 @@ impl LogWorker {
 
 #[cfg(test)]
 mod tests {
-    use super::{Incarnation, LogJob, LogWorker};
+    use super::{Incarnation, LogJob, LogThread};
     use quorate_recovery::Log;
     use quorate_types::{GroupId, LogIndex, NodeId, Time};
 
     #[test]
     fn one_batch_is_written_at_a_time_and_reports_stay_in_order() {
-        let mut worker = LogWorker::new(
+        let mut thread = LogThread::new(
             Incarnation { node: NodeId(1), incarnation: 1 },
             Log::Memory,
             0,
             None,
             Time(5),
         );
-        worker.jobs.extend((1..=3).map(|upto| {
+        thread.jobs.extend((1..=3).map(|upto| {
             LogJob::Change(super::LogChange::Compact {
                 group: GroupId(1),
                 upto: LogIndex(upto),
                 retention: Default::default(),
             })
         }));
-        assert_eq!(worker.ready(), 3);
-        worker.writing = 2;
-        assert_eq!(worker.ready(), 0);
-        assert!(worker.finish().is_some_and(|batch| batch.error.is_none()));
-        assert_eq!(worker.ready(), 1);
-        assert_eq!([3, 7, 6].map(|at| worker.report_at(Time(at))), [5, 7, 7].map(Time));
-        assert_eq!(worker.fail(), Time(7));
-        assert!(worker.has_failed() && worker.ready() == 0 && worker.finish().is_none());
+        assert_eq!(thread.ready(), 3);
+        thread.writing = 2;
+        assert_eq!(thread.ready(), 0);
+        assert!(thread.finish().is_some_and(|batch| batch.error.is_none()));
+        assert_eq!(thread.ready(), 1);
+        assert_eq!([3, 7, 6].map(|at| thread.report_at(Time(at))), [5, 7, 7].map(Time));
+        assert_eq!(thread.fail(), Time(7));
+        assert!(thread.has_failed() && thread.ready() == 0 && thread.finish().is_none());
     }
 }
