@@ -12,7 +12,7 @@ from typing import Callable
 
 import redis
 from cluster import MEMBERS
-from machine import DISK_BYTES, run
+from machine import DISK_BYTES, Failed, run
 from procedures import remove_lost_member
 
 CONDITIONS = {}
@@ -25,7 +25,7 @@ NODE, CLUSTER, CLIENT = "node", "cluster", "client"
 class Condition:
     apply: Callable
     subject: str = NODE
-    # The kinds of warnings of which health must show one, as a regular expression.
+    # The warning that health must show: a regular expression for the start of "kind: problem".
     finding: str | None = None
     # The user whose own mistake this is. Its requests may fail, but health must then say so.
     culprit: str | None = None
@@ -293,6 +293,21 @@ def stale_password(cluster, machine):
     cluster.operate("quorate user passwd lists:a-password-that-the-application-lacks")
     yield
     cluster.passwords["lists"] = "a-password-that-the-application-lacks"
+
+
+@condition(CLIENT, seconds=40, finding="requests-fail: .*quota", once=True)
+def over_quota(cluster, machine):
+    """A client keeps writing etcd keys that exceed the quota of their keyspace."""
+    cluster.operate("quorate keyspace create small --quota-bytes 64kb")
+
+    def write():
+        with contextlib.suppress(Failed):
+            cluster.operate("head -c 100000 /dev/zero | quorate kv put large --keyspace small")
+        time.sleep(0.2)
+
+    with repeating(write):
+        yield
+    cluster.operate("quorate keyspace delete small --keep 0s --yes")
 
 
 @condition(CLIENT, seconds=40, culprit="lists", finding=".")

@@ -149,7 +149,8 @@ def nightly_snapshot(cluster):
 def rolling_restart(cluster):
     """Restarts each node in turn."""
     check_status(cluster)
-    for machine in cluster.machines:
+    # A restart of the degraded node would end its condition.
+    for machine in cluster.serving():
         machine.stop()
         machine.start()
         machine.wait_until_ready()
@@ -159,7 +160,8 @@ def rolling_restart(cluster):
 def replace_disks(cluster):
     """Gives each node an empty disk in turn."""
     check_status(cluster)
-    for machine in cluster.machines:
+    machines = cluster.serving()
+    for machine in machines:
         machine.stop()
         machine.wipe_disk()
         machine.start()
@@ -167,7 +169,7 @@ def replace_disks(cluster):
         remove_lost_member(cluster, machine)
         until("`quorate status` shows no problem", lambda: "Everything works" in cluster.operate("quorate status || true"))
 
-    for machine in cluster.machines:
+    for machine in machines:
         machine.wait_until_ready()
 
 

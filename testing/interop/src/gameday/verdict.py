@@ -56,7 +56,7 @@ class Run:
         # Errors before this time are no outage.
         self.counts_from = 0
         self.tried_advice = set()
-        # The kinds of all warnings during the condition, and since when each present one lasts.
+        # All warnings during the condition as "kind: problem", and since when each present kind lasts.
         self.warnings = set()
         self.warned_since = {}
         self.lock = threading.Lock()
@@ -174,9 +174,10 @@ class Run:
         """Rule 5: health names the condition."""
         expected = self.condition.finding
         try:
-            until("health names it", lambda: not expected or any(re.match(expected, kind) for kind in set(self.warnings)), 30)
+            until("health names it", lambda: not expected or any(re.match(expected, text) for text in set(self.warnings)), 30)
         except Failed:
-            self.report("health", f"has no warning like `{expected}`, but", " ".join(sorted(self.warnings)) or "at most notes")
+            one_of_each_kind = {text.partition(":")[0]: text for text in sorted(self.warnings)}
+            self.report("health", f"has no warning like `{expected}`, but", " ".join(one_of_each_kind.values()) or "at most notes")
 
     def run_procedure(self):
         """Rule 4: a procedure ends, or refuses as its table expects, before it has changed anything."""
@@ -206,6 +207,7 @@ class Run:
 
     def observe(self):
         time.sleep(2)
+        self.check_deaths()
         if self.load.is_paused:
             return
         self.check_service()
@@ -218,7 +220,9 @@ class Run:
             if self.cluster.serving() == serving and time.monotonic() > self.counts_from and not self.load.is_paused:
                 self.report("health", "does not respond:", str(error))
             return
-        self.check_warnings({each["kind"]: each["problem"] for each in findings if each["severity"] != "note"})
+        warnings = [finding for finding in findings if finding["severity"] != "note"]
+        self.warnings.update(f"{warning['kind']}: {warning['problem']}" for warning in warnings)
+        self.check_warnings({warning["kind"]: warning["problem"] for warning in warnings})
         for finding in findings:
             self.follow_advice(finding)
 
@@ -244,7 +248,6 @@ class Run:
 
     def check_warnings(self, problems):
         """Rule 5: health warns while an application fails, and does not without a reason."""
-        self.warnings.update(problems)
         self.warned_since = {kind: self.warned_since.get(kind, time.monotonic()) for kind in problems}
 
         # A finding may take some time longer than the outage.
