@@ -72,6 +72,9 @@ pub const RARE: [&str; 20] = [
 #[must_use]
 pub fn needed_feature(name: &str) -> Option<Feature> {
     match name.split_once(": ")?.0 {
+        "backup" => Some(Feature::Backup),
+        "recover" => Some(Feature::Recover),
+        "repair" => Some(Feature::Repair),
         "split" => Some(Feature::Splits),
         "healing" => Some(Feature::Healing),
         "job" | "fence" => Some(Feature::Jobs),

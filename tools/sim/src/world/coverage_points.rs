@@ -38,4 +38,7 @@ quorate_types::coverage_points! {
     REJOINED, "healing: a node got a new member id";
     OLDER_DISK_REFUSED, "healing: a peer refused a disk that was rolled back";
     CLONE_REFUSED, "healing: a peer refused a clone";
+    MOMENT_RESTORED, "backup: a moment was restored and compared with the logs";
+    MAJORITY_RECOVERED, "recover: the job ended after a shard had lost its majority";
+    MARKED_DEAD, "repair: a controller marked a silent member as dead";
 }

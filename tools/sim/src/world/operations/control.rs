@@ -168,6 +168,7 @@ impl World {
                 if matches!(command, MemberCommand::Confirm { .. }) {
                     coverage_points::CATALOG_CONFIRMED.reach();
                 } else if let MemberCommand::Mark { id: member, is_dead } = command {
+                    coverage_points::MARKED_DEAD.reach_if(|| is_dead);
                     let state = if is_dead { "dead" } else { "alive" };
                     self.env.timeline.note(id, || format!("it marks node {} as {state}", member.0));
                 } else if let Some(notice) = notice {

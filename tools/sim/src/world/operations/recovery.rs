@@ -5,7 +5,7 @@
 //! a right recovery loses nothing, and all checks stay in force.
 
 use crate::world::environment::event::Event;
-use crate::world::{MS, World};
+use crate::world::{MS, World, coverage_points};
 use quorate_consensus::raft::Raft;
 use quorate_control::jobs;
 use quorate_membership::Task;
@@ -21,6 +21,8 @@ pub struct Progress {
     off: BTreeSet<NodeId>,
     /// Whether the nodes were lost.
     pub has_begun: bool,
+    /// Whether a shard has lost its majority with them.
+    has_lost_majority: bool,
     rounds: u64,
 }
 
@@ -42,6 +44,10 @@ impl World {
             if !self.healing.has_harm()
                 && self.env.checks.groups().all(|group| self.survives(group, &lost))
             {
+                let has_lost_majority =
+                    self.env.checks.groups().any(|group| self.needs_any_of(group, &lost));
+                self.recovery.has_lost_majority = has_lost_majority;
+
                 lost.iter().for_each(|id| self.crash(*id, true));
                 self.recovery.off = lost;
                 self.recovery.has_begun = true;
@@ -55,6 +61,8 @@ impl World {
         let task = Task::Recover { lost, allows_empty };
         let job = self.env.checks.members().jobs.values().find(|job| job.task == task);
         if job.is_some_and(|job| job.phase.has_ended()) {
+            coverage_points::MAJORITY_RECOVERED.reach_if(|| self.recovery.has_lost_majority);
+
             // Somebody starts one of the lost nodes by mistake.
             return self.recovery.off.pop_first().into_iter().for_each(|id| self.restart(id));
         }
@@ -74,6 +82,15 @@ impl World {
     pub(crate) fn is_recovering(&self) -> bool {
         let lost = &self.env.scenario.settings.lost_nodes;
         self.recovery.has_begun && !lost.iter().all(|id| self.is_replaced(NodeId(*id)))
+    }
+
+    /// Whether a group has a leader, and no quorum without these nodes.
+    fn needs_any_of(&self, group: GroupId, nodes: &BTreeSet<NodeId>) -> bool {
+        let leader =
+            self.hosts.leader_of(group).and_then(|id| self.hosts.running(id)?.group(group));
+        leader.is_some_and(|leader| {
+            !leader.raft().configuration().has_quorum(|id| !nodes.contains(&id))
+        })
     }
 
     /// Whether a node that is not lost has all committed entries of a group on disk.

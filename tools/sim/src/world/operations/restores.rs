@@ -3,6 +3,7 @@
 
 use crate::scenario::{Bounds, FaultKind};
 use crate::violation::Invariant;
+use crate::world::coverage_points::MOMENT_RESTORED;
 use crate::world::devices::wall_clocks::true_unix_ms;
 use crate::world::environment::Environment;
 use crate::world::environment::event::Event;
@@ -201,7 +202,10 @@ impl Backups {
                     .any(|window| (0..=error_ms).contains(&(at_ms - window.from_ms)))
             };
             match reader.shards_at(at_ms).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
-                Ok(shards) => check_moment(at_ms, error_ms, shards, &logs),
+                Ok(shards) => {
+                    MOMENT_RESTORED.reach();
+                    check_moment(at_ms, error_ms, shards, &logs)
+                }
                 Err(ReadError::TooEarly) if error_ms.is_none_or(is_at_start) => Ok(()),
                 Err(error) => Err(format!("fails: {error}")),
             }
