@@ -127,7 +127,7 @@ impl Hosted {
             group.step(now, input, out);
             group.finish_step(now, heartbeats);
             if group.raft.leader().is_some() {
-                shared.elections.on_ended(group.id);
+                shared.elections.on_ended(group.id());
             }
             for work in Work::ALL {
                 shared.rounds[work as usize].on_progress(
@@ -155,13 +155,13 @@ impl Hosted {
         let (Shard::Raft(group), Some(heartbeats)) = (&mut self.shard, &shared.heartbeats) else {
             return;
         };
-        if group.id == DEFAULT_GROUP || !group.raft.is_election_due(now) {
+        if group.id() == DEFAULT_GROUP || !group.raft.is_election_due(now) {
             return;
         }
         group.hear_partners(now, Topic::Replication, heartbeats);
         let until = now + group.raft.config().election_timeout_max;
         if group.raft.is_election_due(now)
-            && !shared.elections.admit(now, group.id, group.raft.term(), until)
+            && !shared.elections.admit(now, group.id(), group.raft.term(), until)
         {
             group.raft.skip_election(now);
         }
@@ -626,8 +626,9 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
     let leader = group.raft.leader();
     let members = group.raft.possible_members();
     let has_contact =
-        if group.id == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
-    *has_contact |= leader.is_some_and(|leader| leader != group.me || members != [group.me]);
+        if group.id() == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
+    *has_contact |=
+        leader.is_some_and(|leader| leader != group.raft.id() || members != [group.raft.id()]);
     match (leader, &mut needs.members) {
         (Some(leader), Some(all)) if !members.is_empty() => {
             all.extend(members.into_iter().chain([leader]))

@@ -27,7 +27,7 @@ use crate::coverage_points;
 use crate::forwarded::{fail, respond, send};
 use crate::forwarder::{Forwarder, REQUESTS_MAX, Route, forwarded};
 use crate::input::Effect;
-use crate::machine::redis::SoleLeader;
+
 use crate::messages::redis_messages::{
     Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };
@@ -54,7 +54,7 @@ const SCRIPT_OUTCOME_MAX: Duration = Duration::from_secs(2);
 /// its request.
 const CANCELED_MAX: usize = 256;
 /// How often requests are checked while there is no leader, or a response is overdue.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A forwarded request.
 struct Sent {
@@ -98,22 +98,12 @@ pub(crate) struct Forwarding {
     /// Until when clients of other members may wait at this leader.
     waiting_members: BTreeMap<NodeId, Time>,
     /// When requests are checked next.
-    pub check_at: Option<Time>,
-    /// The leader that the machine knows.
-    pub known_leader: Option<NodeId>,
-    /// The entry that is being proposed.
-    pub proposing: Option<u64>,
-    /// The number of the machine's last entry that the core has accepted.
-    pub appended: u64,
-    /// The newest round that the core has not confirmed.
-    pub unconfirmed: Option<u64>,
-    /// Shared with the machine.
-    pub sole_leader: SoleLeader,
+    check_at: Option<Time>,
 }
 
 impl Forwarding {
     /// `seed` differs from start to start.
-    pub fn new(seed: u64, sole_leader: SoleLeader) -> Forwarding {
+    pub fn new(seed: u64) -> Forwarding {
         Forwarding {
             forwarder: Forwarder::new(seed),
             last_in_snapshot: 0,
@@ -122,11 +112,6 @@ impl Forwarding {
             canceled: VecDeque::new(),
             waiting_members: BTreeMap::new(),
             check_at: None,
-            known_leader: None,
-            proposing: None,
-            appended: 0,
-            unconfirmed: None,
-            sole_leader,
         }
     }
 
@@ -143,6 +128,20 @@ impl Forwarding {
     /// Whether [`Forwarding::check`] has nothing to do.
     pub fn is_idle(&self) -> bool {
         self.len() == 0 && self.waiting_members.is_empty()
+    }
+
+    pub fn next_deadline(&self) -> Option<Time> {
+        self.check_at
+    }
+
+    /// Schedules a check, unless one is scheduled.
+    pub fn schedule_check(&mut self, now: Time) {
+        self.check_at.get_or_insert(now + CHECK_INTERVAL);
+    }
+
+    /// The scheduled check is done. Schedules the next one, if requests are left.
+    pub fn end_check(&mut self, now: Time) {
+        self.check_at = (!self.is_idle()).then(|| now + CHECK_INTERVAL);
     }
 
     /// Takes requests that this node's machine does not execute.
@@ -461,7 +460,7 @@ mod tests {
             term: Term(1),
             leader: Some(me),
         };
-        let mut forwarding = Forwarding::new(1, SoleLeader::default());
+        let mut forwarding = Forwarding::new(1);
         forwarding.on_cancel(context.group, other, 7, &mut Vec::new());
         let body = command(&["BLPOP", "queue", "0"]);
         let request =
@@ -519,13 +518,7 @@ mod tests {
         let batch =
             RequestBatch { term: Term(1), forward, first: 1, quorum, requests: vec![request] };
         let mut effects = Vec::new();
-        Forwarding::new(1, SoleLeader::default()).on_requests(
-            context,
-            other,
-            now,
-            batch,
-            &mut effects,
-        );
+        Forwarding::new(1).on_requests(context, other, now, batch, &mut effects);
         let [Effect::Redis { message: ToMachine::Execute { requests }, .. }] = &effects[..] else {
             panic!("{effects:?}");
         };
@@ -552,7 +545,7 @@ mod tests {
                 term: Term(term),
                 leader: Some(NodeId(term + 1)),
             };
-            let mut forwarding = Forwarding::new(1, SoleLeader::default());
+            let mut forwarding = Forwarding::new(1);
             let mut out = Vec::new();
             let origin = Origin::Here(1);
             let deadline = Time::from_millis(5_000);
@@ -596,7 +589,7 @@ mod tests {
     fn a_former_leader_returns_requests_that_it_has_not_accepted() {
         let me = NodeId(1);
         let other = NodeId(2);
-        let mut forwarding = Forwarding::new(1, SoleLeader::default());
+        let mut forwarding = Forwarding::new(1);
         let elected =
             Context { now: Time(1), me, group: GroupId(1), term: Term(2), leader: Some(me) };
         forwarding.on_outcomes(
@@ -655,7 +648,7 @@ mod tests {
             term: Term(term),
             leader: Some(NodeId(term + 1)),
         };
-        let mut forwarding = Forwarding::new(1, SoleLeader::default());
+        let mut forwarding = Forwarding::new(1);
         let mut out = Vec::new();
         let request = |client| {
             RedisRequest::new(Origin::Here(client), command(&["INCR", "a"]), Time(u64::MAX))
@@ -691,7 +684,7 @@ mod tests {
             term: Term(1),
             leader: Some(me),
         };
-        let mut forwarding = Forwarding::new(1, SoleLeader::default());
+        let mut forwarding = Forwarding::new(1);
         let send = |forwarding: &mut Forwarding, number, args: &[&'static str]| {
             let request = ForwardedRequest {
                 range_end: None,
@@ -725,7 +718,7 @@ mod tests {
     #[test]
     fn a_script_gets_more_time_only_while_its_leader_runs_it() {
         let check = |confirmed_ms: &[u64], other_leads_at_ms: Option<u64>, ends_at_ms: u64| {
-            let mut forwarding = Forwarding::new(1, SoleLeader::default());
+            let mut forwarding = Forwarding::new(1);
             let mut out = Vec::new();
             let request = RedisRequest {
                 range_end: None,
@@ -787,7 +780,7 @@ mod tests {
                 term: Term(term),
                 leader: Some(NodeId(leader)),
             };
-            let mut forwarding = Forwarding::new(1, SoleLeader::default());
+            let mut forwarding = Forwarding::new(1);
             let first = forwarding.forwarder.last_number() + 1;
             let request = |client| RedisRequest {
                 range_end: None,

@@ -8,10 +8,8 @@
 //! applies to forwarded commands that were delayed for longer than a client waits, because they
 //! would overwrite newer data.
 
-use crate::coverage_points;
-use crate::group::Group;
-use crate::input::{Effect, InvalidMessage};
-use quorate_consensus::raft::{self, Contradiction, Proposal, Role};
+use crate::input::InvalidMessage;
+use quorate_consensus::raft::{self, Proposal, Raft, Role};
 use quorate_kv::Envelope;
 use quorate_types::{NodeId, Time};
 use std::time::Duration;
@@ -22,59 +20,26 @@ pub(super) const TERM_STEP_MAX: u64 = 1 << 32;
 /// About as long as a client waits. Older forwarded commands are dropped.
 const FORWARD_AGE_MAX: Duration = Duration::from_secs(5);
 
-impl Group {
-    /// Processes a message from the Raft core of another member.
-    pub(crate) fn on_raft_message(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        sent_at: Time,
-        mut message: raft::Message,
-        out: &mut Vec<Effect>,
-    ) {
-        if let Some(what) = self.find_impossible(from, &message) {
-            out.push(Effect::Ignored { group: self.id, from, what });
-            return;
-        }
-        let is_forward = matches!(message.body, raft::Body::Forward { .. });
-        if is_forward && now.since(sent_at) >= FORWARD_AGE_MAX {
-            coverage_points::REQUEST_LATE.reach();
-            return;
-        }
-        self.stamp_forwarded(now, &mut message);
-        self.raft_step(now, raft::Input::Message { from, message }, out);
+/// What makes a message impossible for a correct member, if anything.
+pub(super) fn find_impossible(
+    raft: &Raft,
+    is_redis: bool,
+    from: NodeId,
+    message: &raft::Message,
+) -> Option<InvalidMessage> {
+    if message.term.0.saturating_sub(raft.term().0) > TERM_STEP_MAX {
+        return Some(InvalidMessage::Term(message.term));
     }
+    let raft::Body::Forward { proposals, .. } = &message.body else { return None };
+    let enters_log = raft.role() == Role::Leader;
+    // The entries of Redis data are always proposed by the leader it
+    let is_good = |proposal| !is_redis && is_of(from, proposal);
+    (enters_log && !proposals.iter().all(is_good)).then_some(InvalidMessage::Command)
+}
 
-    /// Members have lost writes or votes. If this replica has what its leader lacks, their data
-    /// differs, and only this one may be complete.
-    pub(crate) fn on_contradiction(
-        &mut self,
-        from: NodeId,
-        what: Contradiction,
-        out: &mut Vec<Effect>,
-    ) {
-        let group = self.id;
-        let differs_at = match what {
-            Contradiction::Committed(_) if !self.checkpoints.diverge() => return,
-            Contradiction::Committed(index) => Some(index),
-            Contradiction::Acknowledged(_) | Contradiction::Leader(_) => None,
-        };
-        out.push(Effect::Ignored { group, from, what: InvalidMessage::Contradiction(what) });
-        if let Some(index) = differs_at {
-            out.push(Effect::Diverged { group, index });
-        }
-    }
-
-    fn find_impossible(&self, from: NodeId, message: &raft::Message) -> Option<InvalidMessage> {
-        if message.term.0.saturating_sub(self.raft.term().0) > TERM_STEP_MAX {
-            return Some(InvalidMessage::Term(message.term));
-        }
-        let raft::Body::Forward { proposals, .. } = &message.body else { return None };
-        let enters_log = self.raft.role() == Role::Leader;
-        // The entries of Redis data are always proposed by the leader itself.
-        let is_good = |proposal| self.forwarding.is_none() && is_of(from, proposal);
-        (enters_log && !proposals.iter().all(is_good)).then_some(InvalidMessage::Command)
-    }
+/// Whether a message has forwarded commands for which no client waits any more.
+pub(super) fn is_late(now: Time, sent_at: Time, message: &raft::Message) -> bool {
+    matches!(message.body, raft::Body::Forward { .. }) && now.since(sent_at) >= FORWARD_AGE_MAX
 }
 
 /// Whether `from` created this proposal for one of its own requests.

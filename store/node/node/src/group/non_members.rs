@@ -5,17 +5,19 @@
 //! the leader notifies them, at once and then every second. They forward requests to it, as
 //! followers do. They also respond, so that the leader knows whether their clients still wait. Once
 //! all agree, the [heartbeats of their workers](crate::workers::heartbeats) replace these messages.
+//!
+//! **Invariant:** a voter trusts only its own core. Any other node follows the announcement with
+//! the highest term, until that times out.
 
-use super::Group;
+use super::invalid_messages::TERM_STEP_MAX;
 use crate::forwarded::send;
-use crate::group::invalid_messages::TERM_STEP_MAX;
 use crate::input::Effect;
-use crate::messages::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage, ToMachine};
+use crate::messages::redis_messages::{Outcomes, OutcomesOfOthers, RedisMessage};
 use crate::messages::worker::Claim;
-use quorate_consensus::raft::{self, Configuration, Role};
+use quorate_consensus::raft::{self, Configuration, Raft, Role};
 use quorate_membership::ClusterMetadata;
 use quorate_types::codec::Codec;
-use quorate_types::{LogIndex, NodeId, StateHash, Term, Time, bug, reach};
+use quorate_types::{GroupId, LogIndex, NodeId, StateHash, Term, Time, bug, reach};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +29,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A node's view of the other nodes, if a group is not on all of them.
 #[derive(Default)]
-pub(crate) struct NonMembers {
+pub(super) struct NonMembers {
+    group: GroupId,
     /// The cluster, unless all its nodes keep the group.
     list: Option<Arc<ClusterMetadata>>,
     /// On a leader: the time of the last response of each non-member.
@@ -64,96 +67,82 @@ fn hash(members: &Configuration) -> u64 {
 }
 
 impl NonMembers {
-    pub(crate) fn next_deadline(&self) -> Option<Time> {
+    pub fn new(group: GroupId) -> NonMembers {
+        NonMembers { group, ..NonMembers::default() }
+    }
+
+    pub fn next_deadline(&self) -> Option<Time> {
         let forgets_at = self.hint.as_ref().map(|hint| hint.at + TIMEOUT);
         self.announce_at.into_iter().chain(forgets_at).min()
     }
 
-    pub(super) fn placed_on(&self) -> Option<&Configuration> {
+    pub fn placed_on(&self) -> Option<&Configuration> {
         self.placed_on.as_ref()
     }
 
     /// Whether a node without a copy still responds to this leader.
-    pub(crate) fn is_active(&self, now: Time, id: NodeId) -> bool {
+    pub fn is_active(&self, now: Time, id: NodeId) -> bool {
         self.responded_at.get(&id).is_some_and(|at| now < *at + TIMEOUT)
     }
 
-    pub(super) fn announced_leader(&self) -> Option<NodeId> {
+    pub fn announced_leader(&self) -> Option<NodeId> {
         self.hint.as_ref().map(|hint| hint.leader)
     }
 
-    pub(super) fn take_announced(&mut self) -> bool {
+    pub fn take_announced(&mut self) -> bool {
         std::mem::take(&mut self.has_announced)
     }
 
     /// A heartbeat has stood for an announcement in this term, or for its response.
-    pub(super) fn on_heard(&mut self, from: NodeId, term: Term, at: Time) {
+    pub fn on_heard(&mut self, from: NodeId, term: Term, at: Time) {
         match self.hint.as_mut().filter(|hint| (hint.leader, hint.term) == (from, term)) {
             Some(hint) => hint.at = hint.at.max(at),
             None => self.on_response(from, at),
         }
     }
 
-    fn on_response(&mut self, from: NodeId, at: Time) {
+    /// A node without a copy has responded to an announcement.
+    pub fn on_response(&mut self, from: NodeId, at: Time) {
         if self.list.as_ref().is_some_and(|list| list.present.contains_key(&from)) {
             let responded_at = self.responded_at.entry(from).or_default();
             *responded_at = at.max(*responded_at);
         }
     }
-}
 
-impl Group {
-    pub(super) fn set_non_members(&mut self, now: Time, list: &Arc<ClusterMetadata>) {
-        let placement = list.placement(self.id);
-        self.non_members.list = placement.map(|_| list.clone());
-        self.non_members.responded_at.retain(|id, _| list.present.contains_key(id));
-        self.non_members.placed_on = placement
+    pub fn set_members(&mut self, now: Time, raft: &Raft, list: &Arc<ClusterMetadata>) {
+        let placement = list.placement(self.group);
+        self.list = placement.map(|_| list.clone());
+        self.responded_at.retain(|id, _| list.present.contains_key(id));
+        self.placed_on = placement
             .map(|placement| Configuration::of_voters(placement.nodes.iter().copied().collect()));
-        self.non_members.is_one = placement.is_some_and(|placement| !placement.contains(self.me));
-        self.non_members.announce_at = placement.map(|_| now);
+        self.is_one = placement.is_some_and(|placement| !placement.contains(raft.id()));
+        self.announce_at = placement.map(|_| now);
     }
 
     /// Whether this node neither has a copy nor should have one.
-    #[must_use]
-    pub fn is_elsewhere(&self) -> bool {
-        self.non_members.is_one && !self.raft.possible_members().contains(&self.me)
+    pub fn is_elsewhere(&self, raft: &Raft) -> bool {
+        self.is_one && !raft.possible_members().contains(&raft.id())
     }
 
     /// The nodes that this one must reach although it has no copy: the members that the leader has
     /// announced. Without a leader, any removed node may still keep the group.
-    pub(crate) fn needed_elsewhere(&self) -> Vec<NodeId> {
-        match &self.non_members.hint {
+    pub fn needed_elsewhere(&self) -> Vec<NodeId> {
+        match &self.hint {
             Some(hint) => hint.members.members().chain([hint.leader]).collect(),
-            None => {
-                self.non_members.list.iter().flat_map(|list| list.removed.keys().copied()).collect()
-            }
-        }
-    }
-
-    /// Deletes the copy of this node if other nodes keep the group now, and no quorum needs this
-    /// one.
-    pub(super) fn delete_data(&mut self, now: Time, out: &mut Vec<Effect>) {
-        let raft = &self.raft;
-        let has_applied_all = raft.applied() == raft.commit() && raft.commit() > LogIndex(0);
-        if self.is_elsewhere() && has_applied_all && !raft.lacks_data() && !raft.is_installing() {
-            self.raft_step(now, raft::Input::DataDeleted, out);
-            let appended = self.forwarding.as_ref().map_or(0, |forwarding| forwarding.appended);
-            out.push(Effect::Redis { group: self.id, message: ToMachine::DeleteData { appended } });
+            None => self.list.iter().flat_map(|list| list.removed.keys().copied()).collect(),
         }
     }
 
     /// The newest known term, and its leader. The term of a core that is not a member says nothing
     /// about the group.
-    #[must_use]
-    pub fn leader(&self) -> (Term, Option<NodeId>) {
-        let term = self.raft.term();
-        let leader = self.raft.leader();
+    pub fn leader(&self, raft: &Raft) -> (Term, Option<NodeId>) {
+        let term = raft.term();
+        let leader = raft.leader();
         let is_newer = |hint: &LeaderHint| leader.is_none() || hint.term > term;
         match self
-            .non_members
             .hint
             .as_ref()
-            .filter(|hint| !self.is_voter(self.me) && is_newer(hint))
+            .filter(|hint| !raft.configuration().is_voter(raft.id()) && is_newer(hint))
         {
             Some(hint) => (hint.term, Some(hint.leader)),
             None => (term, leader),
@@ -162,41 +151,40 @@ impl Group {
 
     /// The newest members that this node knows; none if it has no copy, and no leader has announced
     /// them.
-    pub(super) fn members(&self) -> Configuration {
-        let own = self.raft.configuration();
-        match &self.non_members.hint {
-            _ if self.non_members.list.is_none() || own.contains(self.me) => own.clone(),
+    pub fn members(&self, raft: &Raft) -> Configuration {
+        let own = raft.configuration();
+        match &self.hint {
+            _ if self.list.is_none() || own.contains(raft.id()) => own.clone(),
             Some(hint) => hint.members.clone(),
             None => Configuration::default(),
         }
     }
 
-    fn is_voter(&self, id: NodeId) -> bool {
-        self.raft.configuration().is_voter(id)
-    }
-
     /// The next step of this leader towards these members. While a shard moves, the old members
     /// stay until the new ones have caught up. A leader that is to leave stays a voter until it has
     /// tried to hand over. During its own removal, it accepts no writes.
-    pub(super) fn step_towards(&mut self, target: Configuration) -> raft::Input {
-        let present = self.raft.configuration();
-        let has_caught_up = |id: &NodeId| self.raft.has_caught_up(*id);
-        if self.non_members.list.is_none() {
+    pub fn step_towards(&mut self, raft: &Raft, target: Configuration) -> raft::Input {
+        let present = raft.configuration();
+        let has_caught_up = |id: &NodeId| raft.has_caught_up(*id);
+        if self.list.is_none() {
             return raft::Input::ChangeMembers { target };
         }
         let mut successors =
             target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
-        let term = Some(self.raft.term());
-        let mut must_hand_over =
-            !target.voters().contains(&self.me) && self.non_members.handed_over != term;
+        let term = Some(raft.term());
+        let mut must_hand_over = !target.voters().contains(&raft.id()) && self.handed_over != term;
         if must_hand_over && let Some(to) = successors.next().copied() {
-            self.non_members.handed_over = term;
+            self.handed_over = term;
             return raft::Input::TransferLeadership { to };
         }
         bug!(LEADER_REMOVES_ITSELF, must_hand_over = false);
         if target.voters().iter().all(|id| present.is_voter(*id) || has_caught_up(id)) {
-            let voters =
-                target.voters().iter().copied().chain(must_hand_over.then_some(self.me)).collect();
+            let voters = target
+                .voters()
+                .iter()
+                .copied()
+                .chain(must_hand_over.then_some(raft.id()))
+                .collect();
             let target = Configuration::new(voters, Vec::new(), target.learners().to_vec());
             return raft::Input::ChangeMembers { target };
         }
@@ -205,129 +193,114 @@ impl Group {
         raft::Input::ChangeMembers { target: Configuration::new(voters, Vec::new(), next) }
     }
 
-    /// Learners are among them: they may not have the end of the log yet.
-    pub(super) fn non_members(&self) -> Vec<NodeId> {
-        let nodes = self.non_members.list.iter().flat_map(|list| list.present.keys().copied());
+    /// The nodes that get announcements. Learners are among them: they may not have the end of the
+    /// log yet.
+    pub fn receivers(&self, raft: &Raft) -> Vec<NodeId> {
+        let nodes = self.list.iter().flat_map(|list| list.present.keys().copied());
         // A leader that has left the group is not a non-member yet.
-        nodes.filter(|id| *id != self.me && !self.is_voter(*id)).collect()
+        nodes.filter(|id| *id != raft.id() && !raft.configuration().is_voter(*id)).collect()
     }
 
     /// What this leader has announced, or what this node has accepted. `None` if the next
     /// announcement has an effect.
-    pub(super) fn claim_about_leader(&self) -> Option<Claim> {
-        self.non_members.list.as_ref()?;
-        if self.raft.role() == Role::Leader {
-            let is_announced = *self.raft.configuration() == self.non_members.announced;
-            return is_announced
-                .then(|| Claim { term: self.raft.term(), state: self.non_members.announced_hash });
+    pub fn claim(&self, raft: &Raft) -> Option<Claim> {
+        self.list.as_ref()?;
+        if raft.role() == Role::Leader {
+            let is_announced = *raft.configuration() == self.announced;
+            return is_announced.then(|| Claim { term: raft.term(), state: self.announced_hash });
         }
-        let hint = self.non_members.hint.as_ref()?;
+        let hint = self.hint.as_ref()?;
         let is_uninformed =
-            !hint.members.contains(self.me) && self.raft.possible_members().contains(&self.me);
+            !hint.members.contains(raft.id()) && raft.possible_members().contains(&raft.id());
         (!is_uninformed).then_some(Claim { term: hint.term, state: hint.members_hash })
     }
 
     /// This node leads now, or time has passed.
-    pub(super) fn announce_leader(&mut self, now: Time, out: &mut Vec<Effect>) {
-        self.non_members.hint.take_if(|hint| now >= hint.at + TIMEOUT);
-        if self.non_members.announce_at.is_none_or(|at| now < at) {
+    pub fn announce_leader(&mut self, now: Time, raft: &Raft, out: &mut Vec<Effect>) {
+        self.hint.take_if(|hint| now >= hint.at + TIMEOUT);
+        if self.announce_at.is_none_or(|at| now < at) {
             return;
         }
-        let leads = self.raft.role() == Role::Leader;
-        self.non_members.announce_at = leads.then(|| now + INTERVAL);
+        let leads = raft.role() == Role::Leader;
+        self.announce_at = leads.then(|| now + INTERVAL);
         if leads {
-            let term = self.raft.term();
-            let members = self.raft.configuration().clone();
-            self.non_members.announced = members.clone();
-            self.non_members.announced_hash = hash(&members);
-            self.non_members.has_announced = true;
+            let term = raft.term();
+            let members = raft.configuration().clone();
+            self.announced = members.clone();
+            self.announced_hash = hash(&members);
+            self.has_announced = true;
             let message = RedisMessage::Leads { term, members };
-            self.non_members().into_iter().for_each(|to| send(self.id, to, message.clone(), out));
+            self.receivers(raft)
+                .into_iter()
+                .for_each(|to| send(self.group, to, message.clone(), out));
         }
     }
 
     /// Another node became the leader, or this one.
-    pub(super) fn on_new_leader(&mut self, now: Time, out: &mut Vec<Effect>) {
-        if self.non_members.list.is_some() {
-            self.non_members.announce_at = Some(now);
-            self.announce_leader(now, out);
+    pub fn on_new_leader(&mut self, now: Time, raft: &Raft, out: &mut Vec<Effect>) {
+        if self.list.is_some() {
+            self.announce_at = Some(now);
+            self.announce_leader(now, raft, out);
         }
     }
 
     /// A member that has just left gets no more heartbeats. Its clients must not wait for the next
     /// announcement.
-    pub(super) fn announce_members(&mut self, now: Time, out: &mut Vec<Effect>) {
+    pub fn announce_members(&mut self, now: Time, raft: &Raft, out: &mut Vec<Effect>) {
         reach!(
             "node: a leader announced its members because one has left",
-            if self.raft.role() == Role::Leader
-                && self.non_members.announced.members().any(|id| !self.raft.configuration().contains(id))
+            if raft.role() == Role::Leader
+                && self.announced.members().any(|id| !raft.configuration().contains(id))
         );
         bug!(LEAVER_UNINFORMED, return);
-        if self.raft.role() == Role::Leader
-            && self.raft.configuration() != &self.non_members.announced
-        {
-            self.on_new_leader(now, out);
+        if raft.role() == Role::Leader && raft.configuration() != &self.announced {
+            self.on_new_leader(now, raft, out);
         }
     }
 
-    /// `from` announces that it leads.
-    pub(super) fn on_leads(
+    /// `from` announces that it leads. Responds, and returns whether the announcement counts.
+    pub fn on_leads(
         &mut self,
         now: Time,
+        raft: &Raft,
         from: NodeId,
         term: Term,
         members: Configuration,
         out: &mut Vec<Effect>,
-    ) {
-        let hint = self.non_members.hint.as_ref().map_or(Term(0), |hint| hint.term);
-        if term.0.saturating_sub(hint.max(self.raft.term()).0) > TERM_STEP_MAX {
-            return;
+    ) -> bool {
+        let known_term = self.hint.as_ref().map_or(Term(0), |hint| hint.term);
+        if term.0.saturating_sub(known_term.max(raft.term()).0) > TERM_STEP_MAX {
+            return false;
         }
-        let before = self.leader();
-        let is_uninformed = self.raft.possible_members().contains(&self.me);
-        send(self.id, from, RedisMessage::Present { is_uninformed }, out);
-        if term < hint {
-            return;
-        }
-        self.non_members.hint =
-            Some(LeaderHint { term, leader: from, members_hash: hash(&members), members, at: now });
-        if self.leader() != before {
-            self.check_forwarded(now, out);
-        }
-        self.delete_data(now, out);
-    }
 
-    /// A node without a copy has responded. If it still believes that it is a member, it gets the
-    /// entry without it.
-    pub(super) fn on_present(
-        &mut self,
-        now: Time,
-        from: NodeId,
-        is_uninformed: bool,
-        out: &mut Vec<Effect>,
-    ) {
-        self.non_members.on_response(from, now);
-        if is_uninformed {
-            self.raft_step(now, raft::Input::InformRemoved { id: from }, out);
+        let is_uninformed = raft.possible_members().contains(&raft.id());
+        send(self.group, from, RedisMessage::Present { is_uninformed }, out);
+        if term < known_term {
+            return false;
         }
+
+        let members_hash = hash(&members);
+        self.hint = Some(LeaderHint { term, leader: from, members, members_hash, at: now });
+        true
     }
 
     /// Sends the nodes without a copy the outcomes of their requests to earlier leaders. They do
     /// not learn them from any other member. If the message is lost, they report an unknown
     /// outcome.
-    pub(super) fn send_outcomes(
+    pub fn send_outcomes(
         &self,
+        raft: &Raft,
         seen: LogIndex,
         term: Term,
         OutcomesOfOthers { since, mut outcomes }: OutcomesOfOthers,
         out: &mut Vec<Effect>,
     ) {
-        if self.raft.role() != Role::Leader || self.raft.term() != term {
+        if raft.role() != Role::Leader || raft.term() != term {
             return;
         }
-        for to in self.non_members() {
+        for to in self.receivers(raft) {
             let outcomes: Outcomes = outcomes.remove(&to).unwrap_or_default();
-            send(self.id, to, RedisMessage::Outcomes { term, since, seen, outcomes }, out);
+            send(self.group, to, RedisMessage::Outcomes { term, since, seen, outcomes }, out);
         }
     }
 }

@@ -5,12 +5,11 @@
 //! there are such reads, it is renewed in time.
 
 use crate::coverage_points;
-use crate::group::{Group, RETRY_INTERVAL};
-use crate::input::{Effect, ReadRequest};
+use crate::input::ReadRequest;
 use crate::read_rounds::ReadRounds;
 use crate::staleness::Staleness;
-use quorate_consensus::raft::{ReadId, Rejection};
-use quorate_types::{RequestFailure, Time};
+use quorate_consensus::raft::ReadId;
+use quorate_types::Time;
 
 /// Maximum number of waiting reads per node and group.
 pub const MAX_PENDING_READS: usize = 50_000;
@@ -100,42 +99,6 @@ impl Reads {
         self.waiting.retain(&mut keep);
         self.rounds.retain(keep);
         expired
-    }
-}
-
-impl Group {
-    /// The newest view is recent enough for these reads.
-    pub(super) fn serve_reads(&self, sequences: Vec<u64>, out: &mut Vec<Effect>) {
-        out.push(Effect::ReadReady {
-            group: self.id,
-            sequences,
-            staleness: self.reads.staleness(),
-        });
-    }
-
-    pub(super) fn on_read_rejected(
-        &mut self,
-        now: Time,
-        id: ReadId,
-        reason: Rejection,
-        out: &mut Vec<Effect>,
-    ) {
-        if self.on_round_rejected(now, id, reason) {
-            return;
-        }
-        match reason {
-            Rejection::NotLeader { .. } | Rejection::Transferring | Rejection::DiskFailed => {
-                coverage_points::READ_RETRIED.reach();
-                self.reads.wait_again(id);
-                self.retry_at = Some(now + RETRY_INTERVAL);
-            }
-            Rejection::Overloaded => {
-                coverage_points::REFUSED_OVERLOADED.reach();
-                for sequence in self.reads.refuse(id) {
-                    out.push(Effect::Fail { sequence, failure: RequestFailure::Overloaded });
-                }
-            }
-        }
     }
 }
 

@@ -5,11 +5,11 @@ use super::nearby_reads::{may_be_stale, received};
 use crate::coverage_points;
 use crate::forwarded;
 use crate::group::Group;
-use crate::group::forwarding::{CHECK_INTERVAL, Context, Forwarding};
+use crate::group::forwarding::{Context, Forwarding};
 use crate::input::Effect;
 use crate::machine::redis::SoleLeader;
 use crate::messages::redis_messages::{Origin, RedisMessage, RedisRequest, ToGroup, ToMachine};
-use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection, Role};
+use quorate_consensus::raft::{self, Proposal, ProposalId, ReadId, Rejection};
 use quorate_types::{NO_WAITER, NodeId, RequestFailure, Term, Time};
 
 /// This bit distinguishes the ids of the machine's reads from those of clients' reads.
@@ -19,33 +19,20 @@ impl Group {
     /// The group serves Redis clients, and its machine has the same `sole_leader` and `range_end`.
     /// `seed` differs from start to start.
     pub fn serve_redis(&mut self, seed: u64, sole_leader: SoleLeader, range_end: crate::RangeEnd) {
-        self.splits.range_end = range_end;
-        self.forwarding = Some(Forwarding::new(seed, sole_leader));
-    }
-
-    /// Call this after each step of the core, before its effects let other nodes vote. From then
-    /// on, the machine must know that this node is not the only voter any more.
-    pub(crate) fn update_sole_leader(&self) {
-        if let Some(forwarding) = &self.forwarding {
-            forwarding.sole_leader.set(self.raft.leads_alone().then(|| self.raft.term()));
-        }
+        self.splits.share_range_end(range_end);
+        self.machine.share_sole_leader(sole_leader);
+        self.forwarding = Some(Forwarding::new(seed));
     }
 
     fn forwarding_context(&self, now: Time) -> Context {
         let (term, leader) = self.leader();
         Context {
             now,
-            me: self.me,
+            me: self.raft.id(),
             group: self.id,
             term,
             leader: leader.filter(|_| !self.is_cut_off()),
         }
-    }
-
-    pub(super) fn leads_in(&self, term: Term) -> bool {
-        self.raft.role() == Role::Leader
-            && self.raft.term() == term
-            && !self.checkpoints.has_diverged()
     }
 
     /// Requests that this node's machine does not execute, because another node leads.
@@ -63,8 +50,9 @@ impl Group {
         let reads_nearby = requests.iter().any(is_stale) && self.is_elsewhere();
         let Some(forwarding) = &mut self.forwarding else { return };
         if reads_nearby
-            && let Some(to) =
-                forwarding.nearby.nearest(now, context.leader, |id| !self.unreachable.contains(&id))
+            && let Some(to) = forwarding
+                .nearby
+                .nearest(now, context.leader, |id| self.reachability.is_reached(id))
         {
             for read in requests.extract_if(.., |request| is_stale(request)) {
                 forwarding.read_nearby(context, to, read, out);
@@ -74,7 +62,7 @@ impl Group {
         self.schedule_forwarding_check(now);
     }
 
-    pub(crate) fn on_machine_message(
+    pub(super) fn on_machine_message(
         &mut self,
         now: Time,
         message: ToGroup,
@@ -109,20 +97,17 @@ impl Group {
             ToGroup::Cancel { origin } => forwarding.cancel(context, origin, out),
             ToGroup::Outcomes { term, seen, outcomes, of_others } => {
                 forwarding.on_outcomes(context, Term(0), term, seen, outcomes, out);
-                of_others
-                    .into_iter()
-                    .for_each(|outcomes| self.send_outcomes(seen, term, outcomes, out));
+                if let Some(outcomes) = of_others {
+                    self.non_members.send_outcomes(&self.raft, seen, term, outcomes, out);
+                }
                 self.schedule_forwarding_check(now);
             }
             ToGroup::Propose { entry, number, .. } => {
-                forwarding.proposing = Some(number);
-                let id = ProposalId { origin: self.me, sequence: NO_WAITER };
+                self.machine.begin_proposal(number);
+                let id = ProposalId { origin: self.raft.id(), sequence: NO_WAITER };
                 let proposals = vec![Proposal { id, command: entry }];
                 self.raft_step(now, raft::Input::Propose { proposals }, out);
-                if let Some(forwarding) = &mut self.forwarding {
-                    forwarding.appended =
-                        forwarding.proposing.take().unwrap_or(forwarding.appended);
-                }
+                self.machine.end_proposal();
             }
             ToGroup::ConfirmRead { round, .. } => {
                 self.raft_step(now, raft::Input::Read { id: ReadId(ROUND | round) }, out);
@@ -130,7 +115,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn on_redis_message(
+    pub(super) fn on_redis_message(
         &mut self,
         now: Time,
         from: NodeId,
@@ -176,16 +161,14 @@ impl Group {
 
     /// The core rejected an entry that has no request number. If the machine proposed it, it must
     /// know.
-    pub(crate) fn on_internal_rejected(&mut self, out: &mut Vec<Effect>) {
-        if let Some(number) =
-            self.forwarding.as_mut().and_then(|forwarding| forwarding.proposing.take())
-        {
+    pub(super) fn on_internal_rejected(&mut self, out: &mut Vec<Effect>) {
+        if let Some(number) = self.machine.reject_proposal() {
             out.push(Effect::Redis { group: self.id, message: ToMachine::Rejected { number } });
         }
     }
 
     /// Returns whether the read belongs to the machine, which is then informed.
-    pub(crate) fn on_round_ready(&mut self, id: ReadId, out: &mut Vec<Effect>) -> bool {
+    pub(super) fn on_round_ready(&mut self, id: ReadId, out: &mut Vec<Effect>) -> bool {
         if id.0 & ROUND == 0 {
             return false;
         }
@@ -196,14 +179,12 @@ impl Group {
 
     /// Returns whether the read belongs to the machine. The newest round is repeated, and counts
     /// for the earlier ones.
-    pub(crate) fn on_round_rejected(&mut self, now: Time, id: ReadId, reason: Rejection) -> bool {
+    pub(super) fn on_round_rejected(&mut self, now: Time, id: ReadId, reason: Rejection) -> bool {
         if id.0 & ROUND == 0 {
             return false;
         }
-        if reason != Rejection::DiskFailed
-            && let Some(forwarding) = &mut self.forwarding
-        {
-            forwarding.unconfirmed = forwarding.unconfirmed.max(Some(id.0));
+        if reason != Rejection::DiskFailed {
+            self.machine.on_round_rejected(id);
             self.schedule_forwarding_check(now);
         }
         true
@@ -211,17 +192,18 @@ impl Group {
 
     fn schedule_forwarding_check(&mut self, now: Time) {
         if let Some(forwarding) = &mut self.forwarding {
-            forwarding.check_at.get_or_insert(now + CHECK_INTERVAL);
+            forwarding.schedule_check(now);
         }
     }
 
-    /// Checks forwarded requests. To be called at `check_at`, and when another leader is known.
-    pub(crate) fn check_forwarded(&mut self, now: Time, out: &mut Vec<Effect>) {
+    /// Checks forwarded requests. To be called at their deadline, and when another leader is known.
+    pub(super) fn check_forwarded(&mut self, now: Time, out: &mut Vec<Effect>) {
         let context = self.forwarding_context(now);
         let is_cut_off = self.is_cut_off();
         let Some(forwarding) = &mut self.forwarding else { return };
-        if context.leader.is_some() && forwarding.known_leader != context.leader {
-            forwarding.known_leader = context.leader;
+        if let Some(leader) = context.leader
+            && self.machine.set_leader(leader)
+        {
             let message = ToMachine::LeaderChanged { term: context.term };
             out.push(Effect::Redis { group: self.id, message });
         }
@@ -234,9 +216,9 @@ impl Group {
         if is_cut_off {
             forwarding.refuse_waiting(self.id, out);
         }
-        forwarding.check_at = (!forwarding.is_idle()).then(|| now + CHECK_INTERVAL);
-        if let Some(id) = forwarding.unconfirmed.take() {
-            self.raft_step(now, raft::Input::Read { id: ReadId(id) }, out);
+        forwarding.end_check(now);
+        if let Some(id) = self.machine.take_rejected_round() {
+            self.raft_step(now, raft::Input::Read { id }, out);
         }
     }
 }
