@@ -4,15 +4,15 @@
 //! Only the leader evicts keys, but each replica must have memory for them. So a replica that is
 //! short of memory reports its share (see [`quorate_redis_data::CacheBudget`]), and the leader uses
 //! the lowest recent one.
+//!
+//! **Invariant:** the limit of the data is never above the declared one.
 
-use super::SpeculativeReplica;
 use super::execution::Batch;
 use crate::coverage_points;
-use crate::input::Input;
-use crate::machine::input::MachineEffect;
-use crate::messages::redis_messages::{Origin, Quorum, RedisRequest};
-use quorate_redis_data::{CacheShare, CacheUsage, Eviction, ShardRequest};
-use quorate_types::{NO_WAITER, Time};
+
+use crate::messages::redis_messages::{Origin, RedisRequest};
+use quorate_redis_data::{CacheShare, CacheUsage, Dataset, Eviction, ShardRequest};
+use quorate_types::{NO_WAITER, Rng, Time};
 use std::time::Duration;
 
 /// How many keys one entry evicts.
@@ -24,7 +24,15 @@ const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A report counts for this long.
 const REPORT_LIFETIME: Duration = Duration::from_secs(2);
 
+#[derive(Default)]
 pub(super) struct CacheLimit {
+    /// `None` if the keyspace never evicts.
+    cache: Option<Cache>,
+    /// How many keys this node has evicted.
+    evicted: u64,
+}
+
+struct Cache {
     declared: Eviction,
     /// The lowest recent report, and when it arrived.
     reported: (CacheShare, Time),
@@ -33,78 +41,77 @@ pub(super) struct CacheLimit {
     admitted_at_bytes: u64,
 }
 
-impl CacheLimit {
-    /// `None` if the keyspace never evicts.
-    pub(super) fn new(declared: Option<Eviction>) -> Option<CacheLimit> {
-        let declared = declared.filter(|declared| declared.policy.evicts())?;
-        let reported = (CacheShare::FULL, Time(0));
-        Some(CacheLimit { declared, reported, checked_at: Time(0), admitted_at_bytes: u64::MAX })
-    }
-
+impl Cache {
     fn reported(&self, now: Time) -> CacheShare {
         let (share, at) = self.reported;
         if now.since(at) < REPORT_LIFETIME { share } else { CacheShare::FULL }
     }
 }
 
-impl SpeculativeReplica {
+impl CacheLimit {
+    /// Sets the share of this shard in the declared limit. All reports are forgotten.
+    pub fn declare(&mut self, declared: Option<Eviction>) {
+        self.cache = declared.filter(|declared| declared.policy.evicts()).map(|declared| Cache {
+            declared,
+            reported: (CacheShare::FULL, Time(0)),
+            checked_at: Time(0),
+            admitted_at_bytes: u64::MAX,
+        });
+    }
+
+    pub fn evicted(&self) -> u64 {
+        self.evicted
+    }
+
     /// Another replica is short of memory.
-    pub(super) fn on_shrink(&mut self, now: Time, share: CacheShare) {
+    pub fn on_shrink(&mut self, now: Time, share: CacheShare) {
         if let Some(cache) = self.cache.as_mut().filter(|cache| share <= cache.reported(now)) {
             cache.reported = (share, now);
         }
     }
 
-    /// Sets the current limit. A follower reports its share if that is due.
-    pub(super) fn limit_cache(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        let may_report = !self.leads() && self.has_copy();
-        let Some(cache) = &mut self.cache else { return };
-        let own = self.dataset.memory_meter().map_or(CacheShare::FULL, |meter| meter.cache_share());
+    /// Sets the current limit. Returns the report of this node's share, if that is due.
+    pub fn update(&mut self, now: Time, dataset: &mut Dataset) -> Option<RedisRequest> {
+        let cache = self.cache.as_mut()?;
+        let own = dataset.memory_meter().map_or(CacheShare::FULL, |meter| meter.cache_share());
         let max_memory_bytes = own.min(cache.reported(now)).of(cache.declared.max_memory_bytes);
-        self.dataset.set_eviction(Some(Eviction { max_memory_bytes, ..cache.declared }));
+        dataset.set_eviction(Some(Eviction { max_memory_bytes, ..cache.declared }));
         if now.since(cache.checked_at) < REPORT_INTERVAL {
-            return;
+            return None;
         }
         cache.checked_at = now;
-        if may_report && own < CacheShare::FULL {
-            let report = RedisRequest::new(
-                Origin::Here(NO_WAITER),
-                ShardRequest::Shrink(own),
-                now + IDLE_INTERVAL,
-            );
-            let group = self.group;
-            let quorum = Quorum::default();
-            out.push(MachineEffect::ToNode(Input::Redis { group, requests: vec![report], quorum }));
-        }
+        let body = ShardRequest::Shrink(own);
+        (own < CacheShare::FULL)
+            .then(|| RedisRequest::new(Origin::Here(NO_WAITER), body, now + IDLE_INTERVAL))
     }
 
-    /// When [`SpeculativeReplica::limit_cache`] is due without an input.
-    pub(super) fn cache_deadline(&self) -> Option<Time> {
-        let may_shrink = self.dataset.memory_meter().is_some() && self.dataset.can_evict();
+    /// When [`CacheLimit::update`] is due without an input.
+    pub fn next_deadline(&self, dataset: &Dataset) -> Option<Time> {
+        let may_shrink = dataset.memory_meter().is_some() && dataset.can_evict();
         self.cache.as_ref().filter(|_| may_shrink).map(|cache| cache.checked_at + IDLE_INTERVAL)
     }
 
-    pub(super) fn cache_usage(&self) -> Option<CacheUsage> {
-        let max_bytes = self.cache.as_ref().filter(|_| self.has_copy())?.declared.max_memory_bytes;
-        Some(CacheUsage { max_bytes, can_evict: self.dataset.can_evict() })
+    pub fn usage(&self, dataset: &Dataset) -> Option<CacheUsage> {
+        let max_bytes = self.cache.as_ref()?.declared.max_memory_bytes;
+        Some(CacheUsage { max_bytes, can_evict: dataset.can_evict() })
     }
 
     /// Evicts keys if the data is too large. The requests of one entry can exceed the limit.
     /// Returns whether this entry may execute requests: they wait until what earlier ones added is
     /// evicted.
-    pub(super) fn evict(&mut self, batch: &mut Batch) -> bool {
+    pub fn evict(&mut self, dataset: &mut Dataset, rng: &mut Rng, batch: &mut Batch) -> bool {
         let Some(cache) = &mut self.cache else { return true };
-        if self.dataset.must_evict() {
-            let evicted = self.dataset.evict(batch.at, self.rng.next_u64(), EVICTED_PER_ENTRY_MAX);
+        if dataset.must_evict() {
+            let evicted = dataset.evict(batch.at, rng.next_u64(), EVICTED_PER_ENTRY_MAX);
             coverage_points::KEYS_EVICTED.reach();
-            self.counted.evicted += evicted.len() as u64;
-            let has_more = evicted.len() >= EVICTED_PER_ENTRY_MAX && self.dataset.must_evict();
+            self.evicted += evicted.len() as u64;
+            let has_more = evicted.len() >= EVICTED_PER_ENTRY_MAX && dataset.must_evict();
             batch.effects.extend(evicted);
-            if has_more && self.dataset.memory_bytes() >= cache.admitted_at_bytes {
+            if has_more && dataset.memory_bytes() >= cache.admitted_at_bytes {
                 return false;
             }
         }
-        cache.admitted_at_bytes = self.dataset.memory_bytes();
+        cache.admitted_at_bytes = dataset.memory_bytes();
         true
     }
 }

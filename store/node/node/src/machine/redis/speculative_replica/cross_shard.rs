@@ -135,7 +135,7 @@ impl SpeculativeReplica {
                 ShardResponse::Vote(replies.map_or_else(Vote::Rejected, Vote::Prepared))
             }
             ShardRequest::Finish { id, commits, cause } => {
-                self.causes.on_message(id.coordinator, *cause);
+                self.entries.on_message(id.coordinator, *cause);
                 let effects = self.dataset.finish(*id, *commits);
                 bug!(
                     FINISH_UNCONFIRMED,
@@ -189,7 +189,7 @@ impl SpeculativeReplica {
         batch: &mut Batch,
     ) -> Result<Vec<Reply>, Refusal> {
         let has_scripts = step.commands.iter().any(|command| command.spec().group == Group::Script);
-        let supervisor = self.supervisor.as_ref().filter(|_| has_scripts).cloned();
+        let supervisor = if has_scripts { self.supervision.supervisor() } else { None };
         let before = Point::of(&self.dataset, batch);
         supervisor.iter().for_each(|supervisor| supervisor.begin_step(time_max));
         let replies = self.execution(batch).run_transaction(
@@ -245,6 +245,19 @@ impl SpeculativeReplica {
         })
     }
 
+    /// The request is the own step of a transaction that this shard coordinates, and is refused.
+    /// Aborts the steps of the other shards.
+    pub(super) fn abort_own_step(
+        &mut self,
+        now: Time,
+        request: &RedisRequest,
+        out: &mut Vec<MachineEffect>,
+    ) {
+        let mut actions = Vec::new();
+        let _ = self.coordinator.decide(now, request, Err(Refusal::Changed), &mut actions);
+        self.act(actions, out);
+    }
+
     /// Another shard has responded.
     pub(super) fn on_shard_response(
         &mut self,
@@ -255,7 +268,7 @@ impl SpeculativeReplica {
     ) {
         let cause = response.as_ref().map(|response| response.seen).unwrap_or_default();
         if let Some(shard) = self.coordinator.receiver_of(number) {
-            self.causes.on_message(shard, cause);
+            self.entries.on_message(shard, cause);
         }
         match response.map(|response| response.body) {
             Ok(ShardResponse::Decision { decision: Decision::Undecided, .. }) => {}
@@ -314,7 +327,7 @@ impl SpeculativeReplica {
             match action {
                 Action::Send { shard, number, mut body, deadline } => {
                     if let ShardRequest::Finish { cause, .. } = &mut body {
-                        *cause = self.causes.synced;
+                        *cause = self.entries.synced();
                     }
                     let group = self.group.keyspace().shard(shard);
                     let range_end = self.coordinator.range_end_of(number);

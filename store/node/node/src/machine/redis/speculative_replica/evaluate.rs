@@ -1,30 +1,23 @@
 //! Executes commands on the leader, ahead of the log.
 
 use super::SpeculativeReplica;
-use super::execution::Batch;
+use super::execution::{Batch, EFFECTS_PER_ENTRY, REQUESTS_PER_ENTRY_LEN_BYTES, STEPS_PER_TURN};
 use super::held_responses::{Condition, HeldResponse};
-use super::tickets::Wait;
+
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
 use crate::messages::redis_messages::{RedisRequest, RedisResponse, ToGroup};
-use crate::workers::pace::Pace;
+
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
 use quorate_resp::Reply;
-use quorate_types::{Bytes, RequestFailure, Term, Time};
+use quorate_types::{LogIndex, RequestFailure, Term, Time, bug};
 use std::time::Duration;
 
-/// An entry is closed after this many effects.
-pub(super) const EFFECTS_PER_ENTRY: usize = 8_192;
-/// An entry is also closed after this many bytes of requests.
-pub(super) const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
-/// After this much work for one entry, the replica first handles its other inputs: about ten
-/// milliseconds.
-pub(super) const STEPS_PER_TURN: u64 = 1_000_000;
 /// The work to apply an effect that no request has charged.
 const EFFECT_STEPS: u64 = 30;
 /// How many expired keys one entry removes.
@@ -37,17 +30,6 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 /// When a blocking command times out, the leader checks a last time whether there are elements.
 /// This is how long that may take.
 const LAST_CHECK: Duration = Duration::from_secs(1);
-
-/// The deadlines of periodic work.
-#[derive(Default)]
-pub(super) struct Timers {
-    /// When this node last proposed an entry. Each entry contains the time.
-    proposed_at: Time,
-    /// How long its entries take to commit.
-    pub pace: Pace,
-    /// When deadlines are checked next.
-    pub sweep_at: Option<Time>,
-}
 
 impl SpeculativeReplica {
     /// Does all work that is possible now. Call this after every input.
@@ -66,22 +48,27 @@ impl SpeculativeReplica {
         }
         // Blocking commands that time out are executed a last time, without blocking.
         self.queue.extend(self.waiters.take_late(now));
-        if self.splitting.next_deadline().is_some_and(|until| until <= now) {
+        if self.range.next_deadline().is_some_and(|until| until <= now) {
             self.end_split_attempt();
         }
-        self.limit_cache(now, out);
+        if let Some(report) = self.cache.update(now, &mut self.dataset)
+            && !self.leads()
+            && self.has_copy()
+        {
+            out.push(self.to_leader(vec![report]));
+        }
         if !self.leads() {
             self.follow(now, out);
         } else if let Some(term) = self.leadership.evaluating() {
             self.take_lead(now, term);
-            self.take_proof(now);
+            self.fresh_reads.take_proof(now);
             self.serve_postponed_reads(now, out);
             self.try_split(now, term, out);
             // This is decided once, so that all requests that have waited together also commit
             // together.
             let awaits_rows = self.awaits_rows(now);
             while !awaits_rows && self.may_evaluate(now) {
-                if self.inline.is_exhausted
+                if self.allowance.is_exhausted()
                     || self.is_inline() && !self.queue.is_empty() && !self.is_next_inline(now)
                 {
                     self.postpone();
@@ -90,7 +77,7 @@ impl SpeculativeReplica {
                 self.evaluate(now, term, out);
                 self.try_split(now, term, out);
                 // The allowance does not count expiry and eviction, but each entry limits them.
-                self.inline.is_exhausted = self.inline.is_active;
+                self.allowance.exhaust();
             }
         }
         self.release(out);
@@ -105,13 +92,14 @@ impl SpeculativeReplica {
 
     /// When there is work even if no input arrives.
     pub fn next_deadline(&self) -> Option<Time> {
-        if self.inline.has_postponed || self.has_open_work() {
+        if self.has_postponed() || self.has_open_work() {
             return Some(Time(0));
         }
         let expiry = self.leadership.evaluating().and_then(|_| self.dataset.next_removal());
-        let expiry = expiry.filter(|_| self.held.has_capacity() && !self.fence.is_closed());
+        let expiry = expiry.filter(|_| self.responses.can_hold() && !self.fence.is_closed());
         let expiry = expiry.map(|at| {
-            let due_at = self.clock.when_after(at).min(self.timers.proposed_at + TIME_INTERVAL);
+            let due_at =
+                self.clock.when_after(at).min(self.in_flight.proposed_at() + TIME_INTERVAL);
             due_at.max(self.queue.paused_until().unwrap_or_default())
         });
         // While entries are in flight, the next commit triggers this work.
@@ -120,21 +108,28 @@ impl SpeculativeReplica {
         let waiting = [
             self.waiters.next_deadline(),
             self.fresh_reads.next_deadline(),
-            self.splitting.next_deadline(),
+            self.range.next_deadline(),
         ];
         let used = self.fresh_reads.next_report().filter(|_| !self.leads());
-        [expiry, rows, used, self.cache_deadline(), self.queue.paused_until(), self.timers.sweep_at]
-            .into_iter()
-            .chain(waiting)
-            .flatten()
-            .min()
+        [
+            expiry,
+            rows,
+            used,
+            self.cache.next_deadline(&self.dataset),
+            self.queue.paused_until(),
+            self.sweep_at,
+        ]
+        .into_iter()
+        .chain(waiting)
+        .flatten()
+        .min()
     }
 
     pub(super) fn can_begin_entry(&self) -> bool {
         self.queue.paused_until().is_none()
             && self.in_flight.has_capacity()
             && !self.is_split_in_flight()
-            && self.held.has_capacity()
+            && self.responses.can_hold()
             && (self.may_stage() || !self.has_long_rows())
             && (!self.queue.must_be_alone() || self.is_alone())
     }
@@ -150,7 +145,8 @@ impl SpeculativeReplica {
     }
 
     fn is_time_due(&self, now: Time) -> bool {
-        now.since(self.timers.proposed_at) >= TIME_INTERVAL && self.dataset.next_expiry().is_some()
+        now.since(self.in_flight.proposed_at()) >= TIME_INTERVAL
+            && self.dataset.next_expiry().is_some()
     }
 
     pub(super) fn is_expiry_due(&self, now: Time) -> bool {
@@ -209,6 +205,71 @@ impl SpeculativeReplica {
             && self.queue.iter().next().is_some_and(|next| self.may_try_inline(now, &next.body))
     }
 
+    /// Returns the request if the catalog allows it. Otherwise it fails, and nothing is done.
+    fn pass_fence(
+        &mut self,
+        now: Time,
+        request: RedisRequest,
+        out: &mut Vec<MachineEffect>,
+    ) -> Option<RedisRequest> {
+        let Some(failure) = self.fence.refusal(&request.body) else { return Some(request) };
+        if matches!(request.body, ShardRequest::Requeue { .. }) && self.dataset.is_exporting() {
+            // The element still reaches the destination. A refusal would lose it.
+            return Some(request);
+        }
+        coverage_points::REFUSED_BY_FENCE.reach();
+        if self.coordinator.own_step(&request).is_some() {
+            self.abort_own_step(now, &request, out);
+        }
+        self.respond(request.origin, Err(failure), out);
+        None
+    }
+
+    /// Returns the request if this leader can execute it now. Otherwise it is refused, or waits for
+    /// a split.
+    fn pass_range(
+        &mut self,
+        now: Time,
+        request: RedisRequest,
+        out: &mut Vec<MachineEffect>,
+    ) -> Option<RedisRequest> {
+        bug!(RANGE_UNCHECKED, return Some(request));
+        if self.has_range_of(&request) {
+            return self.range.pass(request);
+        }
+        if self.coordinator.own_step(&request).is_some() {
+            bug!(OWN_STEP_UNCHECKED, return Some(request));
+            self.abort_own_step(now, &request, out);
+        }
+        self.refuse_moved(request, out);
+        None
+    }
+
+    /// The response needs no confirmation: it shows no data, and a split is never undone.
+    pub(super) fn refuse_moved(&mut self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
+        let body = request.body.moved(self.range_end());
+        self.respond(request.origin, Ok(RedisResponse::new(body, LogIndex(0))), out);
+    }
+
+    /// Proposes the split, if one is wanted and no key that moves is locked.
+    fn try_split(&mut self, now: Time, term: Term, out: &mut Vec<MachineEffect>) {
+        let Some(at) = self.range.wanted_split() else { return };
+        // A backup may have paused the shard.
+        if self.queue.paused_until().is_some() || self.rows.has_undone() {
+            return;
+        }
+        let mut is_locked = self.dataset.has_locks_from(at);
+        bug!(SPLIT_WHILE_LOCKED, is_locked = false);
+        if is_locked {
+            return coverage_points::SPLIT_WAITED_FOR_LOCKS.reach();
+        }
+        self.dataset.begin_entry();
+        let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
+        self.end_entry(now, term, Batch { kind: EntryKind::Split(at), ..batch }, 0, out);
+        self.range.on_proposed(now, self.in_flight.newest());
+        self.end_split_attempt();
+    }
+
     /// Removes expired keys, and evicts keys. Returns whether requests may be executed in this
     /// batch.
     pub(super) fn remove_due(&mut self, now: Time, batch: &mut Batch) -> bool {
@@ -221,7 +282,8 @@ impl SpeculativeReplica {
             }
             batch.has_expired_keys = self.is_expiry_due(now);
         }
-        let admits = self.fence.is_closed() || self.evict(batch);
+        let admits =
+            self.fence.is_closed() || self.cache.evict(&mut self.dataset, &mut self.rng, batch);
         if batch.effects.len() > first {
             self.dataset.notify(None, &batch.effects[first..]);
         }
@@ -238,7 +300,7 @@ impl SpeculativeReplica {
             batch.kind == EntryKind::Plain && !is_of_job && !self.dataset.has_large_to_forget();
         let steps =
             if is_charged { steps + EFFECT_STEPS * batch.effect_count() as u64 } else { u64::MAX };
-        entry::EntryStamp { ahead_ms, causes: self.causes.heard.clone(), steps }
+        entry::EntryStamp { ahead_ms, causes: self.entries.heard_causes().clone(), steps }
     }
 
     /// Proposes the effects of a batch that has needed these steps, and holds its responses.
@@ -281,15 +343,21 @@ impl SpeculativeReplica {
                 return self.divide(batch, out);
             }
             self.note_effects(count);
-            self.timers.proposed_at = now;
-            self.propose(term, &batch, entry, out);
-            self.timers.pace.on_begun(now, self.in_flight.newest());
-            self.coordinator.on_proposed(self.in_flight.newest());
+            let number = self.in_flight.propose(
+                now,
+                term,
+                entry.len(),
+                batch.before,
+                &batch.effects,
+                &self.dataset,
+            );
+            out.push(self.to_group(ToGroup::Propose { entry, number, term }));
+            self.coordinator.on_proposed(number);
             self.pause_after(now, batch.kind, out);
             None
         } else if self.leadership.is_sole_in(term) {
             None
-        } else if self.tickets.await_open_entry() {
+        } else if self.responses.await_open_entry() {
             Some(self.prove_leadership(now, term, out))
         } else if batch.responses.is_empty() {
             None
@@ -297,9 +365,7 @@ impl SpeculativeReplica {
             self.confirm_responses(now, term, &batch.responses, out)
         };
         let until = Condition { after: self.in_flight.newest(), round };
-        self.tickets.on_closed(Wait::For { entry: until.after, round });
-        self.held.hold(batch.responses, self.dataset.take_published(), until, Some(term));
-        self.held.note_steps(steps);
+        self.responses.hold(batch.responses, self.dataset.take_published(), until, term, steps);
     }
 
     /// Prefetches the data that `first` and the requests behind it need, as many as belong
@@ -331,28 +397,13 @@ impl SpeculativeReplica {
         due
     }
 
-    /// Starts a new round of confirmation, and returns its number. See [`ToGroup::ConfirmRead`].
-    pub(super) fn confirm_read(&mut self, term: Option<Term>, out: &mut Vec<MachineEffect>) -> u64 {
-        let round = self.fresh_reads.rounds.start();
-        out.push(self.to_group(ToGroup::ConfirmRead { round, term }));
-        round
-    }
-
-    /// Proposes the entry with the effects of `batch`.
-    fn propose(&mut self, term: Term, batch: &Batch, entry: Bytes, out: &mut Vec<MachineEffect>) {
-        let hash = self.dataset.state_hash();
-        let number = self.in_flight.push(term, entry.len(), batch.before, hash);
-        self.written.note(number, &batch.effects, self.dataset.databases());
-        out.push(self.to_group(ToGroup::Propose { entry, number, term }));
-    }
-
     /// The effects of a batch are too large for one entry. Undoes them, and gives each request an
     /// entry of its own. A request that is too large by itself is rejected. Blocking commands that
     /// the batch served wait again.
     fn divide(&mut self, batch: Batch, out: &mut Vec<MachineEffect>) {
         coverage_points::ENTRY_TOO_LONG.reach();
         self.dataset.retract(batch.before);
-        self.tickets.on_undone(self.in_flight.next_number());
+        self.responses.on_unproposed(self.in_flight.next_number());
         self.coordinator.on_too_long(batch.taken == 1);
         let mut responses = batch.responses;
         if batch.taken == 1
@@ -402,8 +453,9 @@ impl SpeculativeReplica {
                 return false;
             }
             ShardRequest::Transfer(step) => {
-                let response = ShardResponse::Transfer(self.execute_transfer(step, batch));
-                batch.responses.push((request, response));
+                let response =
+                    self.fence.execute_transfer(step, &mut self.dataset, &mut self.rng, batch);
+                batch.responses.push((request, ShardResponse::Transfer(response)));
                 // A fence is the last request of its entry, and other steps have used up the turn.
                 return false;
             }
@@ -453,13 +505,13 @@ impl SpeculativeReplica {
     /// Sends the responses that show only committed data.
     pub fn release(&mut self, out: &mut Vec<MachineEffect>) {
         let committed = self.in_flight.committed();
-        let confirmed = self.fresh_reads.rounds.confirmed();
-        while let Some(messages) = self.held.take_messages(committed, confirmed) {
+        let confirmed = self.fresh_reads.confirmed();
+        while let Some(messages) = self.responses.take_messages(committed, confirmed) {
             out.push(MachineEffect::PublishMessages { messages });
         }
         self.end_tickets(out);
         while let Some(HeldResponse { request, response, term, .. }) =
-            self.held.take_response(committed, confirmed)
+            self.responses.take_response(committed, confirmed)
         {
             // After a change of leader, the receiver may know the response from the log already,
             // and have put it back.
@@ -478,7 +530,7 @@ impl SpeculativeReplica {
 
     /// Ends requests whose clients have stopped waiting.
     fn sweep(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        if self.timers.sweep_at.is_some_and(|at| at <= now) {
+        if self.sweep_at.is_some_and(|at| at <= now) {
             let is_late = |request: &RedisRequest| {
                 let last_check = if request.is_blocking() { LAST_CHECK } else { Duration::ZERO };
                 // Elements that were popped for a disconnected client must be put back, however
@@ -487,7 +539,7 @@ impl SpeculativeReplica {
                     && request.deadline.0 != u64::MAX
                     && request.deadline + last_check <= now
             };
-            self.tickets.give_up(now);
+            self.responses.give_up_tickets(now);
             self.end_tickets(out);
             let mut late = Vec::new();
             self.queue.retain(|request| {
@@ -496,7 +548,7 @@ impl SpeculativeReplica {
                 );
                 !is_late(request)
             });
-            self.held.retain(|request| {
+            self.responses.retain_held(|request| {
                 let is_undone = request.body.can_repeat();
                 let failure =
                     if is_undone { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
@@ -510,7 +562,7 @@ impl SpeculativeReplica {
                 !is_late(request)
             });
             self.queue.put_first(others);
-            self.fresh_reads.rounds.retain(|request| {
+            self.fresh_reads.retain(|request| {
                 late.extend(
                     is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
                 );
@@ -518,12 +570,13 @@ impl SpeculativeReplica {
             });
             late.into_iter().for_each(|(origin, failure)| self.respond(origin, Err(failure), out));
             self.check_transactions(now, out);
-            self.timers.sweep_at = None;
+            self.sweep_at = None;
         }
-        let is_idle = self.queue.is_empty() && self.held.is_empty() && self.fresh_reads.len() == 0;
-        let is_idle = is_idle && self.tickets.len() == 0 && !self.has_transactions();
-        if self.timers.sweep_at.is_none() && !is_idle {
-            self.timers.sweep_at = Some(now + SWEEP_INTERVAL);
+        let is_idle =
+            self.queue.is_empty() && self.responses.is_empty() && self.fresh_reads.len() == 0;
+        let is_idle = is_idle && !self.has_transactions();
+        if self.sweep_at.is_none() && !is_idle {
+            self.sweep_at = Some(now + SWEEP_INTERVAL);
         }
     }
 }
@@ -532,7 +585,7 @@ impl SpeculativeReplica {
 mod tests {
     use super::{MachineEffect, RedisRequest, SpeculativeReplica, TIME_INTERVAL, ToGroup};
     use crate::input::Input;
-    use crate::machine::redis::speculative_replica::CacheLimit;
+
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::messages::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};
@@ -577,7 +630,7 @@ mod tests {
 
         fn of_cache(policy: EvictionPolicy, max_memory_bytes: u64) -> Leader {
             let mut leader = Leader::new();
-            leader.replica.cache = CacheLimit::new(Some(Eviction { policy, max_memory_bytes }));
+            leader.replica.cache.declare(Some(Eviction { policy, max_memory_bytes }));
             leader
         }
 
@@ -1130,7 +1183,8 @@ mod tests {
             leader.send_keys(now, 0..1_000);
             leader.work(now);
             leader.replica.dataset.set_memory_meter(Some(Arc::new(Half)));
-            let due_at = leader.replica.cache_deadline().expect("no request is needed");
+            let due_at = leader.replica.cache.next_deadline(&leader.replica.dataset);
+            let due_at = due_at.expect("no request is needed");
             leader.work(due_at);
             assert!(
                 (49_000..=50_000).contains(&leader.replica.status().memory_bytes),

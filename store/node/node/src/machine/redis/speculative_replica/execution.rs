@@ -12,6 +12,13 @@ use quorate_redis_data::{
 use quorate_resp::Reply;
 use quorate_types::{Bytes, Rng, Time, bug};
 
+/// An entry is closed after this many effects.
+pub(super) const EFFECTS_PER_ENTRY: usize = 8_192;
+/// An entry is also closed after this many bytes of requests.
+pub(super) const REQUESTS_PER_ENTRY_LEN_BYTES: usize = 1 << 20;
+/// After this much work for one entry, the replica first handles its other inputs: about ten
+/// milliseconds.
+pub(super) const STEPS_PER_TURN: u64 = 1_000_000;
 /// The maximum size of the changes of a dry run, and of its replies.
 const DRY_RUN_LEN_MAX_BYTES: usize = 32 << 20;
 

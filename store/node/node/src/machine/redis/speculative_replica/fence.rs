@@ -3,27 +3,36 @@
 //! **Invariant:** no request of a client is executed with a declaration that is older than a fence
 //! in the log.
 
-use super::SpeculativeReplica;
 use super::execution::Batch;
 use crate::coverage_points;
 use crate::declaration::{Admission, Keyspace};
-use crate::machine::input::MachineEffect;
+
 use crate::machine::redis::entry::EntryKind;
-use crate::messages::redis_messages::RedisRequest;
+
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
-use quorate_redis_data::{Refusal, ShardRequest};
-use quorate_types::{RequestFailure, Time, bug};
+use quorate_redis_data::{Dataset, ShardRequest};
+use quorate_types::{RequestFailure, Rng, bug};
 
 pub(super) struct Fence {
     admission: Admission,
     /// The highest version of the catalog that a fence names. It includes fences in flight, and
     /// never decreases: to refuse too much is safe.
-    pub version: u64,
+    version: u64,
 }
 
 impl Fence {
     pub fn new(keyspace: &Keyspace, version: u64) -> Fence {
         Fence { admission: keyspace.admission(), version }
+    }
+
+    /// Follows another declaration. Returns whether it admits other requests.
+    pub fn declare(&mut self, keyspace: &Keyspace) -> bool {
+        let admission = keyspace.admission();
+        std::mem::replace(&mut self.admission, admission) != admission
+    }
+
+    pub fn version(&self) -> u64 {
+        self.version
     }
 
     pub fn raise(&mut self, version: u64) {
@@ -57,63 +66,31 @@ impl Fence {
         let is_partial = self.admission.gate.is_loaded && self.version == 0;
         !is_partial && self.refusal(read).is_none()
     }
-}
 
-impl SpeculativeReplica {
-    pub(super) fn follow_gate(&mut self, keyspace: &Keyspace) {
-        let admission = keyspace.admission();
-        if std::mem::replace(&mut self.fence.admission, admission) != admission {
-            self.dataset.keep_export_to(admission.gate.stage.destination());
-            // Blocking commands may have to continue in another keyspace.
-            self.queue.put_first(self.participant.take_waiting());
-            self.queue.put_first(self.waiters.take_all());
-        }
-    }
-
-    /// Returns the request if the catalog allows it. Otherwise it fails, and nothing is done.
-    pub(super) fn pass_fence(
-        &mut self,
-        now: Time,
-        request: RedisRequest,
-        out: &mut Vec<MachineEffect>,
-    ) -> Option<RedisRequest> {
-        let Some(failure) = self.fence.refusal(&request.body) else { return Some(request) };
-        if matches!(request.body, ShardRequest::Requeue { .. }) && self.dataset.is_exporting() {
-            // The element still reaches the destination. A refusal would lose it.
-            return Some(request);
-        }
-        coverage_points::REFUSED_BY_FENCE.reach();
-        if self.coordinator.own_step(&request).is_some() {
-            // This aborts the steps of the other shards.
-            let mut actions = Vec::new();
-            let _ = self.coordinator.decide(now, &request, Err(Refusal::Changed), &mut actions);
-            self.act(actions, out);
-        }
-        self.respond(request.origin, Err(failure), out);
-        None
-    }
-
-    pub(super) fn execute_transfer(
+    /// Executes the request of a job.
+    pub fn execute_transfer(
         &mut self,
         request: &TransferRequest,
+        dataset: &mut Dataset,
+        rng: &mut Rng,
         batch: &mut Batch,
     ) -> TransferResponse {
-        if !self.fence.admission.allows(request) {
+        if !self.admission.allows(request) {
             return TransferResponse::NotYet;
         }
         match request {
             TransferRequest::Fence { version } => {
-                self.fence.raise(*version);
+                self.raise(*version);
                 batch.kind = EntryKind::Fence(*version);
-                TransferResponse::Counts(self.dataset.counts())
+                TransferResponse::Counts(dataset.counts())
             }
-            TransferRequest::Count => TransferResponse::Counts(self.dataset.counts()),
-            TransferRequest::Inspect { target, from } => self.dataset.inspect(*target, *from),
-            TransferRequest::Summarize(from) => self.dataset.summarize(*from),
-            TransferRequest::Match(checks) => self.dataset.match_checks(checks),
-            TransferRequest::Read(read) => self.dataset.export(batch.at, self.rng.next_u64(), read),
+            TransferRequest::Count => TransferResponse::Counts(dataset.counts()),
+            TransferRequest::Inspect { target, from } => dataset.inspect(*target, *from),
+            TransferRequest::Summarize(from) => dataset.summarize(*from),
+            TransferRequest::Match(checks) => dataset.match_checks(checks),
+            TransferRequest::Read(read) => dataset.export(batch.at, rng.next_u64(), read),
             TransferRequest::Load(values) => {
-                self.dataset.load_values(batch.at, values, &mut batch.effects)
+                dataset.load_values(batch.at, values, &mut batch.effects)
             }
         }
     }

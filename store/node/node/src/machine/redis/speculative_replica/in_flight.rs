@@ -1,11 +1,13 @@
 //! The entries that this leader has proposed and that are not known to be committed.
 //!
 //! **Invariant:** they are committed in the order in which they were proposed. If one is lost, all
-//! later ones are lost too.
+//! later ones are lost too. The keys that they change are known until they are committed.
 
+use super::written_keys::WrittenKeys;
 use crate::machine::redis::entry::EntrySequence;
-use quorate_redis_data::Savepoint;
-use quorate_types::{StateHash, Term};
+use crate::workers::pace::Pace;
+use quorate_redis_data::{Command, Dataset, Effect, HashSeed, Savepoint};
+use quorate_types::{StateHash, Term, Time};
 use std::collections::VecDeque;
 
 /// Maximum number of entries in flight.
@@ -50,6 +52,12 @@ pub(super) struct InFlight {
     last_proposed: u64,
     /// The number of the last committed entry of this node.
     committed: u64,
+    /// The keys that these entries and the open one change.
+    written: WrittenKeys,
+    /// When this node last proposed an entry. Each entry contains the time.
+    proposed_at: Time,
+    /// How long its entries take to commit.
+    pace: Pace,
 }
 
 impl InFlight {
@@ -63,6 +71,9 @@ impl InFlight {
             proposed: EntrySequence::default(),
             last_proposed: 0,
             committed: 0,
+            written: WrittenKeys::default(),
+            proposed_at: Time::default(),
+            pace: Pace::default(),
         }
     }
 
@@ -105,7 +116,7 @@ impl InFlight {
     }
 
     /// The last entry up to this number that was not lost.
-    pub fn last_upto(&self, number: u64) -> u64 {
+    fn last_upto(&self, number: u64) -> u64 {
         self.entries
             .iter()
             .map(|entry| entry.number)
@@ -114,7 +125,8 @@ impl InFlight {
     }
 
     /// This node begins to lead, and has applied all earlier entries.
-    pub fn begin_leadership(&mut self) {
+    pub fn begin_leadership(&mut self, seed: HashSeed) {
+        self.written = WrittenKeys::new(seed);
         self.proposed = EntrySequence { epoch: self.last.epoch + 1, number: 0 };
     }
 
@@ -123,14 +135,52 @@ impl InFlight {
         EntrySequence { epoch: self.proposed.epoch, number: self.proposed.number + 1 }
     }
 
-    /// Adds an entry with [`InFlight::next_sequence`]. Returns its number.
-    pub fn push(
+    /// Adds an entry with [`InFlight::next_sequence`], and returns its number. `dataset` contains
+    /// its `effects`, and `before` is the data without them.
+    pub fn propose(
         &mut self,
+        now: Time,
         term: Term,
         len_bytes: usize,
         before: Savepoint,
-        hash: StateHash,
+        effects: &[Effect],
+        dataset: &Dataset,
     ) -> u64 {
+        self.note_writes(effects, dataset.databases());
+        let number = self.push(term, len_bytes, before, dataset.state_hash());
+        self.proposed_at = now;
+        self.pace.on_begun(now, number);
+        number
+    }
+
+    /// These effects belong to the next entry. Clients have the databases below `databases`.
+    pub fn note_writes(&mut self, effects: &[Effect], databases: u16) {
+        self.written.note(self.next_number(), effects, databases);
+    }
+
+    /// The last entry that can have changed the keys of these commands. That can be the next one,
+    /// if it is open and has effects.
+    pub fn last_write(&mut self, commands: &[Command], has_open: bool) -> u64 {
+        if !has_open && self.is_empty() {
+            return self.committed;
+        }
+
+        let keys = commands.iter().flat_map(Command::keys);
+        let last = keys.map(|key| self.written.last_entry(key)).max().unwrap_or(0);
+        if has_open && last == self.next_number() { last } else { self.last_upto(last) }
+    }
+
+    /// When this node last proposed an entry.
+    pub fn proposed_at(&self) -> Time {
+        self.proposed_at
+    }
+
+    /// Whether entries commit so quickly that the next one can wait for them.
+    pub fn is_quick(&self, now: Time) -> bool {
+        self.pace.is_quick(now)
+    }
+
+    fn push(&mut self, term: Term, len_bytes: usize, before: Savepoint, hash: StateHash) -> u64 {
         self.last_proposed += 1;
         self.proposed = self.next_sequence();
         self.len_bytes += len_bytes;
@@ -142,7 +192,16 @@ impl InFlight {
     }
 
     /// An entry with this position is committed.
-    pub fn commit(&mut self, sequence: EntrySequence) -> Committed {
+    pub fn on_committed(&mut self, now: Time, sequence: EntrySequence) -> Committed {
+        let committed = self.commit(sequence);
+        if matches!(committed, Committed::Own) {
+            self.pace.on_done(now, self.committed);
+            self.written.forget(self.committed);
+        }
+        committed
+    }
+
+    fn commit(&mut self, sequence: EntrySequence) -> Committed {
         let is_own = self.entries.front().is_some_and(|entry| entry.sequence == sequence);
         if !sequence.follows(self.last) {
             assert!(!is_own, "an entry after a lost one is no longer in flight");
@@ -210,14 +269,14 @@ impl InFlight {
 #[cfg(test)]
 mod tests {
     use super::{COUNT_MAX, Committed, EntrySequence, InFlight, LEN_MAX_BYTES};
-    use quorate_redis_data::Dataset;
+    use quorate_redis_data::{Dataset, HashSeed};
     use quorate_types::{StateHash, Term};
 
     /// A leader of term 2 whose log ends with the given entry.
     fn leader(last: (u64, u64)) -> InFlight {
         let mut in_flight =
             InFlight::new(EntrySequence { epoch: last.0, number: last.1 }, StateHash::default());
-        in_flight.begin_leadership();
+        in_flight.begin_leadership(HashSeed::default());
         in_flight
     }
 

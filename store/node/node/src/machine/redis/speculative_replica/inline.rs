@@ -14,10 +14,11 @@
 //! Source: ADR 54.
 
 use super::SpeculativeReplica;
-use super::evaluate::{EFFECTS_PER_ENTRY, REQUESTS_PER_ENTRY_LEN_BYTES, STEPS_PER_TURN};
-use super::execution::Batch;
-use super::fresh_reads::is_read;
+
+use super::execution::{Batch, EFFECTS_PER_ENTRY};
 use super::long_scripts::Point;
+use super::open_entry::OpenEntry;
+use super::reads::is_read;
 use super::tickets::Wait;
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
@@ -27,7 +28,6 @@ use crate::messages::redis_messages::{RedisRequest, RedisResponse};
 use quorate_consensus::raft::{Entry, Payload};
 use quorate_redis_data::{Group, Lookups, Refusal, ShardRequest, ShardResponse, TOGETHER};
 use quorate_types::{Term, Time};
-use std::time::Duration;
 
 /// The allowance of a thread with other work: about a millisecond.
 pub const INLINE_STEPS: u64 = 100_000;
@@ -35,50 +35,13 @@ pub const INLINE_STEPS: u64 = 100_000;
 const INLINE_LEN_MAX_BYTES: usize = 256 << 10;
 /// A request with more scripts would probably be undone.
 const INLINE_SCRIPTS_MAX: usize = 32;
-/// After scripts have taken this long in one step, no further one begins.
-const SCRIPTS_TIME_MAX: Duration = Duration::from_millis(1);
-/// After a script was stopped, none runs inline for this long: its work so far is lost.
-const SCRIPTS_PAUSE: Duration = Duration::from_millis(20);
-
-#[derive(Default)]
-pub(super) struct Inline {
-    /// Whether the current thread has an allowance.
-    pub is_active: bool,
-    /// Whether work waits for a step without one.
-    pub has_postponed: bool,
-    /// Whether a request was postponed since the allowance began.
-    pub is_exhausted: bool,
-    pub open: Option<Box<OpenEntry>>,
-    scripts_time: Duration,
-    scripts_paused_until: Time,
-}
-
-pub(super) struct OpenEntry {
-    pub batch: Batch,
-    /// The size and the work of its requests.
-    len_bytes: usize,
-    steps: u64,
-    /// Whether it stays open while another entry is in flight. On a long link, it would wait for a
-    /// round trip.
-    stays_open: bool,
-}
-
-impl OpenEntry {
-    fn is_full(&self) -> bool {
-        self.batch.effect_count() >= EFFECTS_PER_ENTRY
-            || self.len_bytes >= REQUESTS_PER_ENTRY_LEN_BYTES
-            || self.steps >= STEPS_PER_TURN
-    }
-}
 
 impl SpeculativeReplica {
     /// Limits all work from now on to this number of steps. `None`: the thread has no other work.
     pub fn set_allowance(&mut self, steps: Option<u64>) {
         self.dataset.set_allowance(steps);
-        self.inline.is_active = steps.is_some();
-        self.inline.has_postponed &= steps.is_some();
-        self.inline.is_exhausted = false;
-        self.inline.scripts_time = Duration::ZERO;
+        self.allowance.begin(steps.is_some());
+        self.supervision.begin_step();
     }
 
     #[inline]
@@ -87,16 +50,16 @@ impl SpeculativeReplica {
     }
 
     pub fn is_inline(&self) -> bool {
-        self.inline.is_active
+        self.allowance.is_active()
     }
 
     /// Requests a step without an allowance, at once.
     pub fn postpone(&mut self) {
-        self.inline.has_postponed = true;
+        self.allowance.postpone();
     }
 
     pub fn has_postponed(&self) -> bool {
-        self.inline.has_postponed
+        self.allowance.has_postponed()
     }
 
     /// A request has exceeded the allowance. It gets no second attempt with one, and its lookups
@@ -136,7 +99,7 @@ impl SpeculativeReplica {
         if request.deadline <= now {
             return None;
         }
-        self.tracking.require_heard(std::slice::from_mut(request));
+        self.entries.require_heard(std::slice::from_mut(request));
         let steps = self.dataset.steps();
         let (body, wait) = match self.leadership.evaluating() {
             Some(term) if is_read(request) => self.read_as_leader(now, term, request)?,
@@ -146,7 +109,9 @@ impl SpeculativeReplica {
         Some(match wait {
             Some(wait) => Executed::Held(
                 body,
-                self.tickets.issue(wait, request.deadline, self.dataset.steps() - steps).ticket,
+                self.responses
+                    .issue_ticket(wait, request.deadline, self.dataset.steps() - steps)
+                    .ticket,
             ),
             None => Executed::Ready(RedisResponse::new(body, self.applied().0)),
         })
@@ -160,7 +125,7 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) -> Option<ShardResponse> {
         // The queue has the rules for everything that makes a request wait or fail.
-        let is_next = self.queue.is_empty() && self.tickets.has_capacity();
+        let is_next = self.queue.is_empty() && self.responses.can_issue_ticket();
         let is_admitted = self.fence.refusal(&request.body).is_none() && self.has_range_of(request);
         if !is_next
             || !is_admitted
@@ -169,25 +134,20 @@ impl SpeculativeReplica {
         {
             return None;
         }
-        if self.inline.open.as_ref().is_some_and(|open| open.is_full()) {
+        if self.open_entry.as_ref().is_some_and(|open| open.is_full()) {
             self.close_open_work(now, out);
         }
-        let mut open = self.inline.open.take().or_else(|| self.open_entry(now, term))?;
+        let mut open = self.open_entry.take().or_else(|| self.begin_entry(now, term))?;
         let steps = self.dataset.steps();
-        let response = self.execute_in(now, request, &mut open.batch);
-        self.written.note(
-            self.in_flight.next_number(),
-            &open.batch.effects,
-            self.dataset.databases(),
-        );
-        open.batch.encoded.append(&mut open.batch.effects);
-        open.len_bytes += request.body.len_bytes();
-        open.steps += self.dataset.steps() - steps;
-        self.inline.open = Some(open);
+        let batch = open.begin_request();
+        let response = self.execute_in(now, request, batch);
+        self.in_flight.note_writes(&batch.effects, self.dataset.databases());
+        open.end_request(request.body.len_bytes(), self.dataset.steps() - steps);
+        self.open_entry = Some(open);
         response
     }
 
-    fn open_entry(&mut self, now: Time, term: Term) -> Option<Box<OpenEntry>> {
+    fn begin_entry(&mut self, now: Time, term: Term) -> Option<Box<OpenEntry>> {
         if !self.can_begin_entry() || self.awaits_rows(now) {
             return None;
         }
@@ -195,8 +155,8 @@ impl SpeculativeReplica {
         let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
         self.dataset.begin_entry();
         // The only voter commits when its log has synced, and the log takes no entry before that.
-        let stays_open = self.leadership.is_sole_in(term) || self.timers.pace.is_quick(now);
-        Some(Box::new(OpenEntry { batch, len_bytes: 0, steps: 0, stays_open }))
+        let stays_open = self.leadership.is_sole_in(term) || self.in_flight.is_quick(now);
+        Some(Box::new(OpenEntry::new(batch, stays_open)))
     }
 
     fn execute_in(
@@ -257,7 +217,7 @@ impl SpeculativeReplica {
         let served = before.undo(&mut self.dataset, batch);
         self.queue.push_first(request);
         self.requeue_served(served);
-        self.inline.is_exhausted = true;
+        self.allowance.exhaust();
         false
     }
 
@@ -271,8 +231,7 @@ impl SpeculativeReplica {
         };
         let scripts =
             commands.iter().filter(|command| command.spec().group == Group::Script).count();
-        let runs_scripts =
-            self.inline.scripts_paused_until <= now && self.inline.scripts_time < SCRIPTS_TIME_MAX;
+        let runs_scripts = self.supervision.admits_inline(now);
         let is_short = body.len_bytes() <= INLINE_LEN_MAX_BYTES && watched <= EFFECTS_PER_ENTRY;
         is_short && (scripts == 0 || runs_scripts && scripts <= INLINE_SCRIPTS_MAX)
     }
@@ -284,19 +243,12 @@ impl SpeculativeReplica {
         request: &RedisRequest,
         batch: &mut Batch,
     ) -> (Option<ShardResponse>, bool) {
-        let supervisor = self.supervisor.as_ref().filter(|_| request.body.runs_scripts());
-        let is_supervised =
-            supervisor.map(|supervisor| supervisor.begin_inline(request.origin)).is_some();
+        let is_supervised = self.supervision.begin_inline(request);
         let lookups = self.dataset.lookups();
         let response = self.execution(batch).respond_to(now, request);
         let mut is_complete = !self.dataset.is_over_allowance();
-        if let Some(supervisor) = self.supervisor.as_ref().filter(|_| is_supervised) {
-            let ended = supervisor.end();
-            self.inline.scripts_time += ended.took;
-            is_complete &= !ended.is_postponed;
-            if !is_complete {
-                self.inline.scripts_paused_until = now + SCRIPTS_PAUSE;
-            }
+        if is_supervised {
+            is_complete = self.supervision.end_inline(now, is_complete);
         }
         if !is_complete {
             self.give_up_inline(lookups);
@@ -309,19 +261,19 @@ impl SpeculativeReplica {
         let is_due = |open: &OpenEntry| {
             // The entry in flight must commit first, and the requests until then can share the next
             // one. The sweep closes it if that stalls.
-            let waits = open.stays_open && !self.in_flight.is_empty();
-            !waits || self.timers.sweep_at.is_none()
+            let waits = open.stays_open() && !self.in_flight.is_empty();
+            !waits || self.sweep_at.is_none()
         };
-        self.fresh_reads.needs_round || self.inline.open.as_deref().is_some_and(is_due)
+        self.fresh_reads.needs_round() || self.open_entry.as_deref().is_some_and(is_due)
     }
 
     /// Proposes the open entry, and starts the round that reads wait for.
     pub fn close_open_work(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
-        if let Some(open) = self.inline.open.take() {
-            let OpenEntry { batch, steps, .. } = *open;
+        if let Some(open) = self.open_entry.take() {
+            let (batch, steps) = open.close();
             self.end_entry(now, Term(batch.epoch), batch, steps, out);
         }
-        if self.fresh_reads.needs_round {
+        if self.fresh_reads.needs_round() {
             let term = self.leadership.evaluating().expect("the role changes only in a step");
             self.prove_leadership(now, term, out);
         }
@@ -330,9 +282,9 @@ impl SpeculativeReplica {
     /// Ends the tickets whose responses can leave, or never will.
     pub(super) fn end_tickets(&mut self, out: &mut Vec<MachineEffect>) {
         let committed = self.in_flight.committed();
-        let confirmed = self.fresh_reads.rounds.confirmed();
+        let confirmed = self.fresh_reads.confirmed();
         while let Some((issued, outcome)) =
-            self.tickets.take_ended(committed, confirmed, self.applied().0)
+            self.responses.take_ticket(committed, confirmed, self.applied().0)
         {
             out.push(MachineEffect::EndTicket { ticket: issued.ticket, outcome });
             for (read, body) in issued.reads {

@@ -22,7 +22,7 @@ impl SpeculativeReplica {
     /// Sets the supervisor of scripts.
     pub fn set_supervisor(&mut self, supervisor: Arc<dyn ScriptSupervisor>) {
         self.dataset.set_supervisor(Some(supervisor.clone()));
-        self.supervisor = Some(supervisor);
+        self.supervision.set_supervisor(supervisor);
     }
 
     /// Executes a request, and keeps its duration for its response.
@@ -36,19 +36,15 @@ impl SpeculativeReplica {
         if request.origin == Origin::Here(NO_WAITER) {
             return execute(self);
         }
-        let now = |replica: &Self| {
-            replica.supervisor.as_ref().map_or(Time(0), |supervisor| supervisor.now())
-        };
-        let begun_at = now(self);
+        let begun_at = self.supervision.now();
         let result = execute(self);
-        let took = now(self).since(begun_at);
-        self.execution_times.add(request.origin, took);
+        self.supervision.on_executed(request.origin, begun_at);
         result
     }
 
     /// Whether a long-running script can run now: all earlier responses are sent.
     pub(super) fn is_alone(&self) -> bool {
-        self.in_flight.is_empty() && self.held.is_empty() && self.tickets.len() == 0
+        self.in_flight.is_empty() && self.responses.is_empty()
     }
 
     /// Executes a request with scripts. Returns whether others can join the batch.
@@ -61,7 +57,7 @@ impl SpeculativeReplica {
     ) -> bool {
         let runs_alone = self.queue.take_alone() && batch.responses.is_empty();
         let before = Point::of(&self.dataset, batch);
-        let Some(supervisor) = self.supervisor.clone() else {
+        let Some(supervisor) = self.supervision.supervisor() else {
             self.execute(now, request, batch, out);
             self.undo_if_locked(&before, batch, out);
             return true;

@@ -11,26 +11,41 @@
 //! **Invariant:** no response shows uncommitted data. When no entry is in flight, the data is the
 //! result of the log (ADR 0012).
 //!
+//! [`SpeculativeReplica`] has the control flow. This file applies entries, and these have the other
+//! paths:
+//!
 //! | module | what it does |
 //! |---|---|
 //! | `evaluate` | executes commands on the leader, and proposes their effects |
-//! | `fresh_reads`, `written_keys` | execute reads on other replicas, and reads of committed keys on the leader |
-//! | `inline`, `tickets` | execute requests on the thread of their client, which keeps the responses |
+//! | `reads` | executes reads on other replicas, and reads of committed keys on the leader |
+//! | `inline` | executes requests on the thread of their client, which keeps the responses |
 //! | `long_scripts` | runs long-running scripts |
 //! | `cross_shard` | executes the steps of cross-shard transactions |
-//! | `range` | checks the range of requests, and proposes splits |
-//! | `fence` | refuses what the catalog forbids, and executes the requests of jobs |
 //! | `barrier` | finds one moment for a backup of all shards |
-//! | `request_queue`, `execution`, `in_flight`, `held_responses` | a request waits, is executed, its effects are in flight, and its response is held |
-//! | `senders` | responds to the senders of requests |
-//! | `tracking` | reports changed keys to clients that cache them |
-//! | `storage` | writes rows, and deletes a copy that this node should not keep |
-//! | `leadership` | says whether this node can execute commands |
+//! | `storage` | writes rows, splits the data, and deletes a copy that this node should not keep |
+//!
+//! The parts own the state, and each one keeps an invariant:
+//!
+//! | part | what it owns |
+//! |---|---|
+//! | `request_queue` | the requests that wait for their `execution` |
+//! | `allowance`, `open_entry` | the limit of an inline step, and the effects of its requests |
+//! | `in_flight` | the entries that are not committed yet, and their `written_keys` |
+//! | `responses` | the `held_responses` and `tickets` that wait for these entries |
+//! | `fresh_reads` | the rounds that confirm reads |
+//! | `leadership` | the role and the applied position, which say whether commands can be executed |
+//! | `applied_entries` | the causes, outcomes and changed keys (`tracking`) of applied entries |
+//! | `range` | the buckets of the shard, and the attempt to split them |
+//! | `fence` | what the catalog forbids, and the requests of jobs |
+//! | `cache_limit` | the memory limit of a cache |
+//! | `supervision` | the time that requests and scripts take |
 //!
 //! An entry in flight is lost if the core rejects it, or if an entry of a later term is applied
 //! before it. In this case, no replica will ever apply it. So this replica undoes its effects and
 //! executes its requests again.
 
+mod allowance;
+mod applied_entries;
 mod barrier;
 mod cache_limit;
 mod cross_shard;
@@ -44,34 +59,39 @@ mod in_flight;
 mod inline;
 mod leadership;
 mod long_scripts;
+mod open_entry;
 mod range;
+mod reads;
 mod request_queue;
-mod senders;
+mod responses;
 mod storage;
+mod supervision;
 mod tickets;
 mod tracking;
 mod written_keys;
 
 use super::RedisOptions;
-use super::causes::CauseTracker;
 use super::entry::{self, EntryKind, RedisEntry};
-use super::outcomes::KeptResponses;
 use super::replicated_clock::ReplicatedClock;
 use super::rows::{Position, Rows};
-use super::script_supervisor::ScriptSupervisor;
 use super::status::RedisStatus;
 use super::transactions::{Coordinator, Participant};
 use super::waiters::Waiters;
 use crate::coverage_points;
 use crate::declaration::Durability;
+use crate::input::Input;
 use crate::machine::input::MachineEffect;
-use crate::messages::redis_messages::{Origin, RedisRequest, RedisResponse, ToGroup, ToMachine};
+use crate::messages::redis_messages::{
+    Origin, Quorum, RedisRequest, RedisResponse, ToGroup, ToMachine,
+};
+use allowance::Allowance;
+use applied_entries::AppliedEntries;
 use cache_limit::CacheLimit;
-use evaluate::Timers;
+use fence::Fence;
 use fresh_reads::FreshReads;
-use held_responses::HeldResponses;
 use in_flight::{Committed, InFlight};
 use leadership::{Evaluation, Leadership};
+use open_entry::OpenEntry;
 use quorate_redis_data::pubsub::SubscriberInterest;
 use quorate_redis_data::{
     BarrierRequest, DatabaseSize, Dataset, MemoryMeter, Savepoint, ShardRequest, ShardResponse,
@@ -80,42 +100,45 @@ use quorate_redis_data::{
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
 use quorate_types::{Bytes, GroupId, LogIndex, RequestFailure, Rng, StateHash, Term, Time, bug};
+use range::ShardRange;
 use request_queue::RequestQueue;
+use responses::Responses;
 use std::sync::Arc;
-use tracking::Tracking;
+use supervision::Supervision;
 
 pub use inline::INLINE_STEPS;
 
 pub(crate) struct SpeculativeReplica {
     group: GroupId,
-    fresh_reads: FreshReads,
+    durability: Durability,
+    /// The result of the log, the entries in flight, and the open entry.
     dataset: Dataset,
-    cache: Option<CacheLimit>,
-    leadership: Leadership,
+    rng: Rng,
     clock: ReplicatedClock,
-    timers: Timers,
-    queue: RequestQueue,
+    rows: Rows,
+
+    // The log.
+    leadership: Leadership,
+    entries: AppliedEntries,
     in_flight: InFlight,
-    held: HeldResponses,
-    inline: inline::Inline,
-    tickets: tickets::Tickets,
-    written: written_keys::WrittenKeys,
+    open_entry: Option<Box<OpenEntry>>,
+
+    // The places where requests wait.
+    queue: RequestQueue,
     waiters: Waiters,
     coordinator: Coordinator,
     participant: Participant,
-    causes: CauseTracker,
-    declared: range::Declared,
-    splitting: range::Splitting,
-    fence: fence::Fence,
-    durability: Durability,
-    kept_responses: KeptResponses,
-    rng: Rng,
-    supervisor: Option<Arc<dyn ScriptSupervisor>>,
-    execution_times: execution_times::ExecutionTimes,
-    rows: Rows,
-    tracking: Tracking,
-    /// Only the fields that [`SpeculativeReplica::status`] does not set are up to date.
-    counted: RedisStatus,
+    fresh_reads: FreshReads,
+    responses: Responses,
+    /// When their deadlines are checked next.
+    sweep_at: Option<Time>,
+
+    // The limits of execution.
+    range: ShardRange,
+    fence: Fence,
+    cache: CacheLimit,
+    allowance: Allowance,
+    supervision: Supervision,
 }
 
 impl SpeculativeReplica {
@@ -137,33 +160,27 @@ impl SpeculativeReplica {
             fresh_reads: FreshReads::new(super::LocalReads::new(&keyspace), keyspace.eviction()),
             in_flight: InFlight::new(last, dataset.state_hash()),
             dataset,
-            cache: None,
+            cache: CacheLimit::default(),
             leadership: Leadership::new(at.index, at.term, sole_leader),
             clock: ReplicatedClock::new(me, moment),
-            timers: Timers::default(),
+            sweep_at: None,
             queue: RequestQueue::default(),
-            held: HeldResponses::default(),
-            inline: inline::Inline::default(),
-            tickets: tickets::Tickets::default(),
-            written: written_keys::WrittenKeys::new(hash_seed),
+            responses: Responses::default(),
+            allowance: Allowance::default(),
+            open_entry: None,
             waiters: Waiters::new(),
             coordinator: Coordinator::new(group.number()),
             participant: Participant::default(),
-            causes: CauseTracker::new(causes, at.index),
-            declared: range::Declared::new(&keyspace, group),
-            splitting: range::Splitting::default(),
-            fence: fence::Fence::new(&keyspace, fence),
+            entries: AppliedEntries::new(me, &keyspace, causes, at.index),
+            range: ShardRange::new(group, &keyspace, range_end, splits),
+            fence: Fence::new(&keyspace, fence),
             durability: keyspace.durability,
-            kept_responses: KeptResponses::new(me, keyspace.is_placeable()),
+
             rng,
-            supervisor: None,
-            execution_times: Default::default(),
+            supervision: Supervision::default(),
             rows: Rows::new(is_deleted),
-            tracking: Tracking::default(),
-            counted: RedisStatus::default(),
         };
-        replica.splitting.range_end = range_end;
-        replica.splitting.done = splits;
+
         replica.follow_range();
         Ok(replica)
     }
@@ -171,17 +188,50 @@ impl SpeculativeReplica {
     /// The keyspace has another declaration.
     pub fn declare(&mut self, keyspace: &crate::declaration::Keyspace) {
         let range_end = self.range_end();
-        self.declared = range::Declared::new(keyspace, self.group);
+        self.range.declare(keyspace);
         self.follow_range();
         if self.range_end() != range_end {
             self.requeue_waiting();
         }
-        if keyspace.is_placeable() {
-            self.kept_responses.keep_all();
+        if self.fence.declare(keyspace) {
+            self.dataset.keep_export_to(keyspace.admission().gate.stage.destination());
+            // Blocking commands may have to continue in another keyspace.
+            self.queue.put_first(self.participant.take_waiting());
+            self.queue.put_first(self.waiters.take_all());
         }
-        self.follow_gate(keyspace);
+        self.entries.declare(keyspace);
         self.fresh_reads.declare(keyspace);
         self.durability = keyspace.durability;
+    }
+
+    /// Sets what follows from the range.
+    fn follow_range(&mut self) {
+        let eviction = self.range.configure(&mut self.dataset);
+        self.cache.declare(eviction);
+    }
+
+    /// Lets all requests that wait for keys try again, because the range has changed.
+    fn requeue_waiting(&mut self) {
+        self.queue.put_first(self.participant.take_waiting());
+        bug!(WAITERS_STAY_AFTER_SPLIT, return);
+        self.queue.put_first(self.waiters.take_all());
+    }
+
+    /// As [`quorate_router::ShardMap::range_end`].
+    pub fn range_end(&self) -> u16 {
+        self.range.end(&self.dataset)
+    }
+
+    fn has_range_of(&self, request: &RedisRequest) -> bool {
+        self.range.fits(request, &self.dataset)
+    }
+
+    fn is_split_in_flight(&self) -> bool {
+        self.range.is_split_in_flight(&self.in_flight)
+    }
+
+    fn end_split_attempt(&mut self) {
+        self.queue.put_first(self.range.end_attempt());
     }
 
     /// Sets the receivers of published messages, and the memory meter for large data.
@@ -190,9 +240,12 @@ impl SpeculativeReplica {
         interest: Arc<dyn SubscriberInterest>,
         meter: Option<Arc<dyn MemoryMeter>>,
     ) {
-        self.tracking = Tracking::new(self.group, interest.clone());
-        let (index, term) = self.applied();
-        self.tracking.on_loaded(index, term, self.is_deleted());
+        self.entries.begin_tracking(
+            self.group,
+            interest.clone(),
+            self.applied(),
+            self.is_deleted(),
+        );
         self.dataset.set_interest(Some(interest));
         self.dataset.set_memory_meter(meter);
     }
@@ -224,7 +277,7 @@ impl SpeculativeReplica {
     pub fn on_message(&mut self, now: Time, message: ToMachine, out: &mut Vec<MachineEffect>) {
         match message {
             ToMachine::Execute { mut requests } => {
-                self.tracking.require_heard(&mut requests);
+                self.entries.require_heard(&mut requests);
                 for request in self.serve_reads(now, requests, out) {
                     if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. }))
                     {
@@ -233,7 +286,7 @@ impl SpeculativeReplica {
                     } else if self.queue.is_at_barrier() && barrier::begins(&request) {
                         self.refuse_barrier(request.origin, out);
                     } else if let ShardRequest::Shrink(share) = request.body {
-                        self.on_shrink(now, share);
+                        self.cache.on_shrink(now, share);
                         let body = ShardResponse::Done;
                         self.respond(
                             request.origin,
@@ -251,13 +304,19 @@ impl SpeculativeReplica {
             }
             ToMachine::Rejected { number } => self.on_rejected(now, number),
             ToMachine::LeaderChanged { term } => self.clock.on_leader(term),
-            ToMachine::ReadConfirmed { round } => self.fresh_reads.rounds.confirm(round),
+            ToMachine::ReadConfirmed { round } => self.fresh_reads.on_confirmed(round),
             ToMachine::Cancel { origin } => {
                 if !self.cancel(origin, out) {
                     out.push(self.to_group(ToGroup::Cancel { origin }));
                 }
             }
-            ToMachine::Split { at } => self.request_split(now, at),
+            ToMachine::Split { at } => {
+                let is_possible =
+                    self.leadership.evaluating().is_some() && u16::from(at) < self.range_end();
+                if is_possible && !self.is_split_in_flight() {
+                    self.range.begin_attempt(now, at);
+                }
+            }
             ToMachine::DeleteData { .. } | ToMachine::AcceptOffer | ToMachine::Recover(_) => {
                 unreachable!("the machine does this")
             }
@@ -278,7 +337,7 @@ impl SpeculativeReplica {
     /// nevertheless, so that the receiver can put back what was taken. Returns false if there is no
     /// request of this client.
     fn cancel(&mut self, origin: Origin, out: &mut Vec<MachineEffect>) -> bool {
-        if self.held.cancel(origin) {
+        if self.responses.cancel(origin) {
             return true;
         }
         let count = |replica: &SpeculativeReplica| {
@@ -288,7 +347,7 @@ impl SpeculativeReplica {
         self.queue.retain(|request| request.origin != origin);
         let others = self.participant.drop_unless(|request| request.origin != origin);
         self.queue.put_first(others);
-        self.fresh_reads.rounds.retain(|request| request.origin != origin);
+        self.fresh_reads.retain(|request| request.origin != origin);
         let has_waited = self.waiters.cancel(origin) || count(self) < before;
         if has_waited {
             self.respond(origin, Err(RequestFailure::NotApplied), out);
@@ -302,13 +361,12 @@ impl SpeculativeReplica {
             return;
         }
         self.begin();
-        self.report_role();
+        self.entries.on_role(&self.leadership);
         self.end_split_attempt();
         self.dataset.keep_export_to(None);
         // It can no longer be confirmed that this node was the leader when it executed these
         // requests. They have changed nothing. Blocking commands cannot wait here either.
-        self.tickets.on_leadership_ended();
-        let unconfirmed = self.held.take_unconfirmed();
+        let unconfirmed = self.responses.on_leadership_ended();
         let waiting = self.waiters.take_all().chain(self.fresh_reads.take_all());
         let cross_shard = self.participant.clear().into_iter().chain(self.coordinator.clear());
         self.return_requests(unconfirmed.chain(waiting).chain(cross_shard), out);
@@ -317,8 +375,8 @@ impl SpeculativeReplica {
     /// An entry without Redis effects was applied.
     pub fn on_other(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
         self.enter(index, term, out);
-        self.causes.synced = index;
-        self.report_applied(None);
+        self.entries.on_other(index);
+        self.entries.leave(None, &self.leadership, &self.dataset);
     }
 
     /// An entry with Redis effects was committed. Returns its kind, unless it is void.
@@ -336,7 +394,8 @@ impl SpeculativeReplica {
     ) -> Result<Option<EntryKind>, DecodeError> {
         self.enter(index, term, out);
         let kind = self.apply(now, &command);
-        self.report_applied(matches!(kind, Ok(Some(_))).then_some(command));
+        let applied = matches!(kind, Ok(Some(_))).then_some(command);
+        self.entries.leave(applied, &self.leadership, &self.dataset);
         kind
     }
 
@@ -344,10 +403,7 @@ impl SpeculativeReplica {
     fn apply(&mut self, now: Time, command: &Bytes) -> Result<Option<EntryKind>, DecodeError> {
         let (index, term) = self.applied();
         let (kind, RedisEntry { at, sequence, stamp, .. }) = entry::peek(command)?;
-        self.causes.on_entry(&stamp.causes);
-        if kind != EntryKind::Plain {
-            self.causes.synced = index;
-        }
+        self.entries.on_command(index, kind, &stamp.causes);
         if let EntryKind::Fence(version) = kind {
             self.fence.raise(version);
         }
@@ -356,22 +412,15 @@ impl SpeculativeReplica {
         {
             let parent = self.group.number();
             let at_ms = at.0.saturating_add(stamp.ahead_ms);
-            self.splitting.done.push(super::Split {
-                parent,
-                child: child.into(),
-                index,
-                term,
-                at_ms,
-            });
+            self.range.on_split(super::Split { parent, child: child.into(), index, term, at_ms });
         }
-        match self.in_flight.commit(sequence) {
+        match self.in_flight.on_committed(now, sequence) {
             Committed::Own => {
-                self.kept_responses.note_own();
-                self.timers.pace.on_done(now, self.in_flight.committed());
+                self.entries.on_own();
                 let kept =
                     self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
-                self.written.forget(self.in_flight.committed());
+
                 self.rows.on_entry(index, kind);
                 return Ok(Some(kind));
             }
@@ -382,7 +431,7 @@ impl SpeculativeReplica {
             Committed::Other => {}
         }
         let mut entry = RedisEntry::decode(command.clone())?;
-        self.kept_responses.take(self.dataset.library_database(), &mut entry.effects);
+        self.entries.take_responses(&self.dataset, &mut entry.effects);
         self.clock.follow(now, entry.at, term);
         self.note_effects(entry.effects.len());
         self.dataset.apply_all(entry.at, &entry.effects);
@@ -395,7 +444,9 @@ impl SpeculativeReplica {
     /// committed yet never will be.
     fn enter(&mut self, index: LogIndex, term: Term, out: &mut Vec<MachineEffect>) {
         self.leadership.apply(index, term);
-        self.report_outcomes(out);
+        if let Some(outcomes) = self.entries.enter(index, term) {
+            out.push(self.to_group(outcomes));
+        }
         if let Some((first, savepoint)) = self.in_flight.take_lost(term) {
             coverage_points::IN_FLIGHT_LOST.reach();
             let lost = self.undo(first, savepoint);
@@ -408,8 +459,7 @@ impl SpeculativeReplica {
     fn begin(&mut self) {
         match self.leadership.poll() {
             Evaluation::Begins => {
-                self.in_flight.begin_leadership();
-                self.written = written_keys::WrittenKeys::new(self.dataset.hash_seed());
+                self.in_flight.begin_leadership(self.dataset.hash_seed());
                 self.dataset.record();
             }
             Evaluation::None if self.in_flight.is_empty() => self.dataset.stop_recording(),
@@ -457,9 +507,9 @@ impl SpeculativeReplica {
         number: u64,
         before: Savepoint,
     ) -> impl Iterator<Item = RedisRequest> + use<> {
-        self.tickets.on_undone(number);
+        let lost = self.responses.on_undone(number);
         self.rows.on_undone(number);
-        bug!(LOST_EFFECTS_KEPT, return self.held.take_from(number));
+        bug!(LOST_EFFECTS_KEPT, return lost);
         self.dataset.retract(before);
         self.coordinator.undo_from(number);
         // A barrier is the newest entry, and its request must not wait for its own pause.
@@ -468,16 +518,7 @@ impl SpeculativeReplica {
         }
         // The lock that they wait for may be gone.
         self.queue.put_first(self.participant.take_waiting());
-        self.held.take_from(number)
-    }
-
-    /// Reports the outcomes of requests to earlier leaders to the group, once an entry of a later
-    /// term is applied.
-    fn report_outcomes(&mut self, out: &mut Vec<MachineEffect>) {
-        if let Some((outcomes, of_others)) = self.kept_responses.enter(self.applied().1) {
-            let (seen, term) = self.applied();
-            out.push(self.to_group(ToGroup::Outcomes { term, seen, outcomes, of_others }));
-        }
+        lost
     }
 
     /// Other tables have replaced the old ones. `dataset` is their data, if that is in memory.
@@ -503,26 +544,23 @@ impl SpeculativeReplica {
         self.dataset =
             dataset.map_or_else(|| Dataset::load_with_seed(tables, databases, hash_seed), Ok)?;
         self.dataset.set_supervisor(
-            self.supervisor.clone().map(|supervisor| supervisor as Arc<dyn Supervisor>),
+            self.supervision.supervisor().map(|supervisor| supervisor as Arc<dyn Supervisor>),
         );
         self.dataset.set_interest(interest);
         self.follow_range();
         self.dataset.set_memory_meter(meter);
-        self.tracking.on_loaded(at.index, at.term, is_deleted);
+
         self.clock.follow(now, moment.at, moment.term);
         self.leadership.apply(at.index, at.term);
         self.rows = Rows::new(is_deleted);
-        self.splitting.done = splits;
+        self.range.on_snapshot(splits);
         self.fence.raise(fence);
-        self.causes = CauseTracker::new(causes, at.index);
-        self.kept_responses.skip_entries();
-        self.report_outcomes(out);
-        // The snapshot also contains entries of the current term, whose requests have no outcome
-        // yet.
-        self.kept_responses.skip_entries();
+        if let Some(outcomes) = self.entries.on_snapshot(at.index, at.term, causes, is_deleted) {
+            out.push(self.to_group(outcomes));
+        }
         self.in_flight.replace(last, self.dataset.state_hash());
-        self.tickets.give_up(Time(u64::MAX));
-        for request in self.held.take_all() {
+        self.responses.give_up_tickets(Time(u64::MAX));
+        for request in self.responses.take_held() {
             // The snapshot may contain its effects.
             if request.body.can_repeat() {
                 self.queue.extend([request]);
@@ -534,29 +572,103 @@ impl SpeculativeReplica {
         Ok(())
     }
 
+    /// Responds to a client of this node, to another member, or to another shard of the keyspace.
+    pub fn respond(
+        &mut self,
+        origin: Origin,
+        mut response: Result<RedisResponse, RequestFailure>,
+        out: &mut Vec<MachineEffect>,
+    ) {
+        let executed = self.supervision.take_time(origin);
+        response.iter_mut().for_each(|response| response.executed_us = executed.as_micros() as u64);
+        if let Ok(RedisResponse { body, seen, .. }) = &mut response
+            && matches!(
+                body,
+                ShardResponse::Vote(_) | ShardResponse::Decision { .. } | ShardResponse::Done
+            )
+        {
+            // Another shard logs this index as a cause, so no power failure may lose its entry.
+            *seen = self.entries.synced().min(*seen);
+        }
+        out.push(match origin {
+            Origin::Here(sequence) => MachineEffect::Respond { sequence, response },
+            Origin::Shard(group, number) => {
+                let message = ToGroup::Responded { number, response };
+                MachineEffect::ToNode(Input::FromMachine { group, message })
+            }
+            Origin::Member(to, number) => self.to_group(ToGroup::Respond { to, number, response }),
+        });
+    }
+
+    fn to_group(&self, message: ToGroup) -> MachineEffect {
+        MachineEffect::ToNode(Input::FromMachine { group: self.group, message })
+    }
+
+    /// Passes requests to the group, which forwards them to the leader.
+    fn to_leader(&self, requests: Vec<RedisRequest>) -> MachineEffect {
+        MachineEffect::ToNode(Input::Redis {
+            group: self.group,
+            requests,
+            quorum: Quorum::default(),
+        })
+    }
+
+    /// Returns requests that were not executed, because this leadership is over. Requests of this
+    /// node's clients go to the front of the queue. Other members send theirs to the next leader.
+    fn return_requests(
+        &mut self,
+        requests: impl Iterator<Item = RedisRequest>,
+        out: &mut Vec<MachineEffect>,
+    ) {
+        let mut again = Vec::new();
+        for request in requests {
+            match request.origin {
+                Origin::Here(_) | Origin::Shard(..) => again.push(request),
+                Origin::Member(..) => self.decline(request, out),
+            }
+        }
+        self.queue.put_first(again);
+    }
+
+    /// Returns a request to another member without executing it. If it would have put something
+    /// back, that member must do it.
+    fn decline(&mut self, request: RedisRequest, out: &mut Vec<MachineEffect>) {
+        let response = match request.body {
+            ShardRequest::Requeue { reply, .. } => {
+                Ok(RedisResponse::new(ShardResponse::Replies(vec![reply]), self.applied().0))
+            }
+            _ => Err(RequestFailure::NoLeader),
+        };
+        self.respond(request.origin, response, out);
+    }
+
     /// The status for operators.
     pub fn status(&self) -> RedisStatus {
         RedisStatus {
             queued: self.queue.len() + self.participant.len(),
-            held: self.held.len() + self.tickets.len() + self.fresh_reads.len(),
+            held: self.responses.len() + self.fresh_reads.len(),
             waiting: self.waiters.len(),
             locked_out: self.participant.len(),
             up_to_date_at: self.fresh_reads.up_to_date_at(),
             lookups: self.dataset.lookups(),
             memory_bytes: self.dataset.memory_bytes(),
             shares_pages: self.shares_pages(),
-            cache: self.cache_usage(),
+            cache: self.cache.usage(&self.dataset).filter(|_| self.has_copy()),
             unshardable: self.dataset.unshardable(),
             transactions: self.coordinator.commits(),
             conflicts: self.coordinator.conflicts(),
-            ..self.counted
+            effects: self.entries.effects(),
+            local_reads: self.fresh_reads.executed(),
+            passed_on: self.fresh_reads.forwarded(),
+            evicted: self.cache.evicted(),
+            split_needs_bytes: self.range.split_needs_bytes(),
         }
     }
 
     /// Checks the invariants in O(n), for tests and the simulator.
     pub fn check_invariants(&self) {
         self.dataset.check_invariants();
-        let mut is_committed = self.in_flight.is_empty() && self.inline.open.is_none();
+        let mut is_committed = self.in_flight.is_empty() && self.open_entry.is_none();
         bug!(LOST_EFFECTS_KEPT, is_committed = false);
         if is_committed {
             assert_eq!(
@@ -565,7 +677,7 @@ impl SpeculativeReplica {
                 "when no entry is in flight, the data is the result of the log"
             );
         }
-        self.held.check_invariants();
+        self.responses.check_invariants();
         assert!(
             self.leads() || self.waiters.is_empty(),
             "blocking commands wait only on the leader"
@@ -598,11 +710,14 @@ impl SpeculativeReplica {
 
 #[cfg(test)]
 mod tests {
-    use super::{EntryKind, Position, SpeculativeReplica, ToMachine, UnixMs, entry};
-    use crate::machine::redis::EntrySequence;
+    use super::{
+        AppliedEntries, EntryKind, Position, SpeculativeReplica, ToMachine, UnixMs, entry,
+    };
+    use crate::declaration::{Data, Keyspace};
+    use crate::machine::redis::{Causes, EntrySequence};
     use quorate_consensus::raft::Configuration;
     use quorate_table::{MemoryTables, Tables};
-    use quorate_types::{LogIndex, Term, Time};
+    use quorate_types::{LogIndex, NodeId, Term, Time};
 
     const HOUR_MS: u64 = 3_600_000;
     /// The wall clock when the node stopped.
@@ -661,10 +776,16 @@ mod tests {
         let mut position = Position::read(&tables).unwrap();
         position.at.index = LogIndex(4);
         position.at.term = Term(2);
-        replica.kept_responses = super::KeptResponses::new(quorate_types::NodeId(1), true);
-        replica.kept_responses.enter(Term(1));
+        let placeable = Keyspace::plain("a", Data::Redis);
+        replica.entries =
+            AppliedEntries::new(NodeId(1), &placeable, Causes::default(), LogIndex(0));
+        replica.entries.enter(LogIndex(1), Term(1));
         replica.reload(Time(5), &tables, None, position, &mut Vec::new()).unwrap();
-        let (_, of_others) = replica.kept_responses.enter(Term(3)).unwrap();
+        let Some(super::ToGroup::Outcomes { of_others, .. }) =
+            replica.entries.enter(LogIndex(5), Term(3))
+        else {
+            panic!("a new term has outcomes")
+        };
         assert_eq!(
             of_others.unwrap().since,
             Term(3),

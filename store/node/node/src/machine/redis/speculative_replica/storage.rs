@@ -1,11 +1,21 @@
-//! How the data gets into the tables.
+//! How the data gets into the tables, and into a new shard.
 
-use super::super::rows::Rows;
 use super::SpeculativeReplica;
-use crate::machine::redis::rows::{Position, UNWRITTEN_LEN_BYTES};
+use crate::machine::input::MachineEffect;
+use crate::machine::redis::rows::{Position, Rows, UNWRITTEN_LEN_BYTES};
 use quorate_consensus::raft::{Configuration, SnapshotMeta};
+use quorate_redis_data::Dataset;
 use quorate_table::{Batch, Read, TableError};
 use quorate_types::{LogIndex, Term, Time, bug};
+use std::ops::Range;
+
+/// The upper half of a shard.
+pub(in super::super) struct Half {
+    pub dataset: Dataset,
+    pub shared_pages: Range<u64>,
+    /// What differs from these pages, and the position of the data.
+    pub rows: Batch,
+}
 
 impl SpeculativeReplica {
     /// Whether the data can be written to tables: only if all of it is committed.
@@ -38,16 +48,16 @@ impl SpeculativeReplica {
             return self.rows.has_undone();
         }
         self.must_stage(now)
-            && if self.may_stage() { self.inline.has_postponed } else { !self.may_stage_ahead() }
+            && if self.may_stage() { self.has_postponed() } else { !self.may_stage_ahead() }
     }
 
     pub fn stage_ahead(&mut self, now: Time, spare_bytes: u64) {
-        self.compare_halves();
+        self.range.compare_halves(&self.dataset);
         self.rows.stage_ahead(
             now,
             &mut self.dataset,
             self.in_flight.newest(),
-            self.fence.version,
+            self.fence.version(),
             spare_bytes,
         );
     }
@@ -92,7 +102,7 @@ impl SpeculativeReplica {
 
     /// Counts effects that were applied.
     pub(super) fn note_effects(&mut self, effects: usize) {
-        self.counted.effects += effects as u64;
+        self.entries.count_effects(effects);
         self.rows.note(effects);
     }
 
@@ -108,11 +118,48 @@ impl SpeculativeReplica {
         spare_bytes: u64,
     ) -> (SnapshotMeta, Batch) {
         assert!(self.may_stage(), "tables contain only committed data");
-        self.compare_halves();
+        self.range.compare_halves(&self.dataset);
         let (index, term) = self.applied();
         let position = self.position(now, SnapshotMeta { index, term, configuration });
         let batch = self.rows.stage(now, &mut self.dataset, &position, spare_bytes);
         (position.at, batch)
+    }
+
+    /// Removes the buckets from `at` on. They are the first state of a group with these members.
+    pub(in super::super) fn split_off(
+        &mut self,
+        now: Time,
+        at: u8,
+        configuration: Configuration,
+        out: &mut Vec<MachineEffect>,
+    ) -> Half {
+        let shared_pages = self.dataset.page_numbers();
+        let (index, term) = self.applied();
+        let mut dataset = self.dataset.split_off(at);
+        self.in_flight.set_last(self.in_flight.last(), self.dataset.state_hash());
+        self.follow_range();
+        bug!(EXECUTED_WRITE_REFUSED, {
+            for request in self.responses.take_held() {
+                self.refuse_moved(request, out);
+            }
+        });
+        self.requeue_waiting();
+        let moment = self.clock.present(now);
+        let mut position =
+            Position { moment, ..self.position(now, SnapshotMeta { index, term, configuration }) };
+        position.splits.retain(|split| split.child == usize::from(at));
+        // Without space, no old rows are written again. Clients wait for this step.
+        let rows = Rows::default().stage(now, &mut dataset, &position, 0);
+        Half { dataset, shared_pages, rows }
+    }
+
+    /// The rows of this half. The next ones follow after the child had time to make the tables
+    /// durable.
+    pub fn stage_half(&mut self, now: Time, configuration: Configuration) -> (SnapshotMeta, Batch) {
+        let staged = self.stage(now, configuration, 0);
+        self.rows = Rows::new(false);
+        self.rows.wake(now);
+        staged
     }
 
     /// The term of the leader whose time is stored now. `None` if no key expires, or the wall clock
@@ -135,9 +182,9 @@ impl SpeculativeReplica {
             at,
             last,
             moment,
-            causes: self.causes.logged.clone(),
-            splits: self.splitting.done.clone(),
-            fence: self.fence.version,
+            causes: self.entries.logged_causes().clone(),
+            splits: self.range.splits().to_vec(),
+            fence: self.fence.version(),
             is_deleted: self.rows.is_deleted(),
         }
     }

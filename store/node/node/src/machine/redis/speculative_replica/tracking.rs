@@ -1,8 +1,8 @@
 //! Reports changed keys to the clients that cache them (ADR 0037).
 
-use super::SpeculativeReplica;
 use crate::machine::redis::entry::RedisEntry;
 use crate::messages::redis_messages::RedisRequest;
+use quorate_redis_data::Dataset;
 use quorate_redis_data::pubsub::{ChangeReporter, Position, SubscriberInterest};
 use quorate_types::{Bytes, GroupId, LogIndex, Term};
 use std::sync::Arc;
@@ -23,6 +23,30 @@ impl Tracking {
             .for_each(|reporter| reporter.on_loaded(Position { term, index }, is_deleted));
     }
 
+    /// The next entry was applied to `dataset`. `command` is its content if it has effects.
+    pub fn on_applied(
+        &mut self,
+        index: LogIndex,
+        term: Term,
+        command: Option<Bytes>,
+        dataset: &Dataset,
+    ) {
+        let Some(reporter) = &mut self.0 else { return };
+        reporter.on_applied(Position { term, index }, || match command {
+            // This shard will report nothing more about the keys that move.
+            Some(command) if RedisEntry::split_at(&command).is_some() => None,
+            Some(command) => dataset.changed_keys(&RedisEntry::decode(command).ok()?.effects),
+            None => Some(Vec::new()),
+        });
+    }
+
+    /// Sets whether this node executes commands as the leader.
+    pub fn set_leads(&mut self, leads: bool) {
+        if let Some(reporter) = &mut self.0 {
+            reporter.set_leads(leads);
+        }
+    }
+
     /// The node can hear of a change before the replica that serves a stale read has it. Nothing
     /// would invalidate that reply later. So requests must see what the node has heard of.
     pub fn require_heard(&self, requests: &mut [RedisRequest]) {
@@ -34,29 +58,10 @@ impl Tracking {
     }
 }
 
-impl SpeculativeReplica {
-    /// The next entry was applied. `command` is its content if it has effects.
-    pub(super) fn report_applied(&mut self, command: Option<Bytes>) {
-        let (index, term) = self.applied();
-        let Some(reporter) = &mut self.tracking.0 else { return };
-        reporter.on_applied(Position { term, index }, || match command {
-            // This shard will report nothing more about the keys that move.
-            Some(command) if RedisEntry::split_at(&command).is_some() => None,
-            Some(command) => self.dataset.changed_keys(&RedisEntry::decode(command).ok()?.effects),
-            None => Some(Vec::new()),
-        });
-        self.report_role();
-    }
-
-    pub(super) fn report_role(&mut self) {
-        let leads = self.leadership.evaluating().is_some();
-        self.tracking.0.iter_mut().for_each(|reporter| reporter.set_leads(leads));
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use super::{ChangeReporter, Position, RedisRequest, SpeculativeReplica, SubscriberInterest};
+    use super::{ChangeReporter, Position, RedisRequest, SubscriberInterest};
+    use crate::machine::redis::speculative_replica::SpeculativeReplica;
     use crate::messages::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::ShardRequest;
     use quorate_redis_data::pubsub::{Broker, Message, Notifications, TrackedKeys};
