@@ -3,7 +3,7 @@
 //! **Problem:** the many components of a node must agree on one order of events, but disks, sockets
 //! and clocks respond in any order.
 //!
-//! **Idea:** two kinds of state machines without I/O. [`ShardWorker`] replicates: it contains the
+//! **Idea:** two kinds of state machines without I/O. [`ShardWorker`] replicates: it contains
 //! Raft groups and the requests that wait for them. [`Machine`] executes: it owns the data of one
 //! group and its watchers. A driver executes their effects and passes the results back. The two
 //! sides communicate only through it, so neither waits for the other.

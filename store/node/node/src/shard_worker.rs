@@ -1,4 +1,4 @@
-//! The shards of one node.
+//! The shards that one thread of a node replicates.
 
 use crate::declaration::{DEFAULT_GROUP, Keyspace};
 use crate::forwarded::fail;
@@ -18,21 +18,22 @@ use quorate_types::{GroupId, NodeId, RequestFailure, Time, bug, reach};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::discriminant;
 
-/// The replication side of a [`WorkerId`]. Call [`ShardWorker::flush`] after each batch of inputs.
+/// Replicates the shards that belong to one [`WorkerId`]. Call [`ShardWorker::flush`] after each
+/// batch of inputs.
 #[derive(Default)]
 pub struct ShardWorker {
-    worker: WorkerId,
+    id: WorkerId,
     shards: BTreeMap<GroupId, Hosted>,
     shared: Shared,
     /// The newest input of each kind that describes a lasting state of the node. Later shards get
     /// these first.
     lasting: Vec<Input>,
-    /// Whether inputs wait until their shard is [lent](ShardWorker::lend).
-    lends: bool,
+    /// Whether inputs wait until their shard is [offloaded](ShardWorker::lend) to another thread.
+    offloads: bool,
     /// Those inputs with their times, by shard. No queue is empty.
     waiting: BTreeMap<GroupId, Inputs>,
-    /// The shards that are lent, with the members that each one needs.
-    lent: BTreeMap<GroupId, Vec<NodeId>>,
+    /// The shards that are offloaded, with the members that each one needs.
+    offloaded: BTreeMap<GroupId, Vec<NodeId>>,
 }
 
 /// What the shards of a worker have in common.
@@ -69,7 +70,7 @@ type Inputs = VecDeque<(Time, Input)>;
 const WAITING_MAX: usize = 16_384;
 
 /// A shard with its inputs, for another thread. It gets the same inputs in the same order as
-/// without a loan.
+/// on the thread of its worker.
 pub struct OffloadedShard {
     hosted: Hosted,
     inputs: Inputs,
@@ -200,31 +201,31 @@ impl ShardWorker {
 
     /// One of several workers, without shards.
     #[must_use]
-    pub fn with_id(worker: WorkerId) -> Self {
-        ShardWorker { worker, ..ShardWorker::default() }
+    pub fn with_id(id: WorkerId) -> Self {
+        ShardWorker { id, ..ShardWorker::default() }
     }
 
     /// Adds a shard, at any time. A replica without a leader then needs an [`Input::Tick`] before
     /// its first request.
     ///
     /// # Panics
-    /// If the node already has this shard.
+    /// If this worker already has the shard, or it belongs to another worker.
     pub fn add(&mut self, now: Time, shard: Shard, out: &mut Vec<Effect>) {
         let id = shard.id();
-        assert!(self.worker.has(id), "shard {id} belongs to another worker");
+        assert!(self.id.has(id), "shard {id} belongs to another worker");
         if let Some(config) = shard.raft_group().map(|group| group.raft().config()) {
             self.shared.heartbeats.get_or_insert_with(|| {
                 [
                     // Followers wake before their election timers can expire, so that they replace
                     // a leader as fast as busy ones.
                     Heartbeats::new(
-                        self.worker,
+                        self.id,
                         Topic::Replication,
                         config.heartbeat_interval,
                         config.election_timeout_min,
                     ),
                     Heartbeats::new(
-                        self.worker,
+                        self.id,
                         Topic::Leaders,
                         non_members::INTERVAL,
                         non_members::TIMEOUT,
@@ -251,7 +252,10 @@ impl ShardWorker {
     pub fn declare(&mut self, now: Time, keyspace: &Keyspace, out: &mut Vec<Effect>) {
         let members = self.lasting.iter().find(|input| matches!(input, Input::Members { .. }));
         for group in keyspace.shards() {
-            assert!(!self.lent.contains_key(&group), "a loan ends before a declaration");
+            assert!(
+                !self.offloaded.contains_key(&group),
+                "a shard is taken back before a declaration"
+            );
             let Some(hosted) = self.shards.get_mut(&group) else { continue };
             for (at, input) in self.waiting.remove(&group).into_iter().flatten() {
                 hosted.step(at, input, &mut self.shared, out);
@@ -281,7 +285,7 @@ impl ShardWorker {
     /// ignored, as if the network had lost it.
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match (input.group(), input) {
-            (Some(group), input) if self.lends => self.enqueue(now, group, input, out),
+            (Some(group), input) if self.offloads => self.enqueue(now, group, input, out),
             (Some(group), input) => {
                 let Some(hosted) = self.shards.get_mut(&group) else { return };
                 match hosted.round_for(now, &input) {
@@ -296,7 +300,7 @@ impl ShardWorker {
                         });
                         hosted.step(now, input, &mut self.shared, out);
                         if is_read {
-                            share_confirmations(self.worker, first, out);
+                            share_confirmations(self.id, first, out);
                         }
                     }
                 }
@@ -333,7 +337,7 @@ impl ShardWorker {
         for (group, hosted) in &mut self.shards {
             if !hosted.needs(now, input) {
                 self.shared.schedule(hosted.deadline);
-            } else if self.lends {
+            } else if self.offloads {
                 self.waiting.entry(*group).or_default().push_back((now, input.clone()));
             } else {
                 if is_tick {
@@ -342,7 +346,7 @@ impl ShardWorker {
                 hosted.step(now, input.clone(), &mut self.shared, out);
             }
         }
-        for group in self.lent.keys().filter(|_| !is_tick) {
+        for group in self.offloaded.keys().filter(|_| !is_tick) {
             self.waiting.entry(*group).or_default().push_back((now, input.clone()));
         }
     }
@@ -368,7 +372,7 @@ impl ShardWorker {
                 );
             }
             if work == Work::Reads {
-                share_confirmations(self.worker, first, out);
+                share_confirmations(self.id, first, out);
             }
             has_stepped = true;
         }
@@ -467,7 +471,7 @@ impl ShardWorker {
                     is_confirmed
                 });
                 if !rounds.is_empty() {
-                    heartbeats::send(self.worker, from, WorkerMessage::Confirmed(rounds), out);
+                    heartbeats::send(self.id, from, WorkerMessage::Confirmed(rounds), out);
                 }
             }
             WorkerMessage::Confirmed(rounds) => {
@@ -479,7 +483,7 @@ impl ShardWorker {
     }
 
     fn enqueue(&mut self, now: Time, group: GroupId, input: Input, out: &mut Vec<Effect>) {
-        if !self.shards.contains_key(&group) && !self.lent.contains_key(&group) {
+        if !self.shards.contains_key(&group) && !self.offloaded.contains_key(&group) {
             return;
         }
         let inputs = self.waiting.entry(group).or_default();
@@ -490,35 +494,36 @@ impl ShardWorker {
         }
     }
 
-    /// From now on, shards take steps only in a [`OffloadedShard`]. A replica without a leader
+    /// From now on, shards take steps only in an [`OffloadedShard`]. A replica without a leader
     /// executes commands itself, which must not delay other keyspaces.
     pub fn begin_lending(&mut self) {
-        self.lends = true;
+        self.offloads = true;
     }
 
-    /// Lends the shards for which inputs wait. [Return](ShardWorker::take_back) each before it is
-    /// declared or removed.
+    /// Offloads the shards for which inputs wait. [Take each back](ShardWorker::take_back) before
+    /// it is declared or removed.
     pub fn lend(&mut self) -> Vec<OffloadedShard> {
         let ready: Vec<_> =
             self.waiting.keys().copied().filter(|group| self.shards.contains_key(group)).collect();
-        let lend = |group| {
+        let offload = |group| {
             let inputs = self.waiting.remove(&group).expect("they wait");
             let hosted = self.shards.remove(&group).expect("it is ready");
-            self.lent.insert(
+            self.offloaded.insert(
                 group,
                 hosted.shard.replica().into_iter().flat_map(moving_members).collect(),
             );
             OffloadedShard { hosted, inputs, effects: Vec::new() }
         };
-        ready.into_iter().map(lend).collect()
+        ready.into_iter().map(offload).collect()
     }
 
-    /// Ends a loan, and appends its effects to `out`. The inputs that are left stay the next ones.
-    pub fn take_back(&mut self, loan: OffloadedShard, out: &mut Vec<Effect>) {
-        let OffloadedShard { mut hosted, mut inputs, effects } = loan;
+    /// Takes a shard back, and appends its effects to `out`. The inputs that are left stay the next
+    /// ones.
+    pub fn take_back(&mut self, offloaded: OffloadedShard, out: &mut Vec<Effect>) {
+        let OffloadedShard { mut hosted, mut inputs, effects } = offloaded;
         hosted.on_changed(&mut self.shared);
         let group = hosted.shard.id();
-        assert!(self.lent.remove(&group).is_some(), "shard {group} was lent");
+        assert!(self.offloaded.remove(&group).is_some(), "shard {group} was offloaded");
         inputs.extend(self.waiting.remove(&group).into_iter().flatten());
         if !inputs.is_empty() {
             self.waiting.insert(group, inputs);
@@ -527,7 +532,7 @@ impl ShardWorker {
         out.extend(effects);
     }
 
-    /// When the node needs the next [`Input::Tick`].
+    /// When the worker needs the next [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<Time> {
         let heartbeats = self.shared.heartbeats.iter().flatten().map(Heartbeats::next_deadline);
@@ -551,7 +556,7 @@ impl ShardWorker {
         self.shards.values_mut().filter_map(move |hosted| changed(hosted).then_some(&hosted.shard))
     }
 
-    /// The members and leaders that the shards of this node need. This determines which nodes can
+    /// The members and leaders that the shards of this worker need. This determines which nodes can
     /// connect.
     #[must_use]
     pub fn needs(&self) -> GroupNeeds {
@@ -560,13 +565,13 @@ impl ShardWorker {
             .shards
             .iter()
             .filter(|(_, hosted)| !hosted.shard.raft_group().is_some_and(is_unknown));
-        let groups = known.map(|(id, _)| *id).chain(self.lent.keys().copied()).collect();
+        let groups = known.map(|(id, _)| *id).chain(self.offloaded.keys().copied()).collect();
         let mut needs =
             GroupNeeds { members: Some(BTreeSet::new()), groups, ..GroupNeeds::default() };
         self.groups().for_each(|group| add_needs(group, &mut needs));
         if let Some(members) = &mut needs.members {
             members.extend(self.replicas().flat_map(moving_members));
-            members.extend(self.lent.values().flatten());
+            members.extend(self.offloaded.values().flatten());
         }
         needs
     }
@@ -590,12 +595,12 @@ impl ShardWorker {
             (
                 to,
                 DEFAULT_GROUP,
-                PeerMessage::WorkerId { worker: self.worker, message: WorkerMessage::Keepalive },
+                PeerMessage::WorkerId { worker: self.id, message: WorkerMessage::Keepalive },
             )
         }))
     }
 
-    /// The Raft groups on this node, for observers.
+    /// The Raft groups of this worker, for observers.
     pub fn groups(&self) -> impl Iterator<Item = &Group> + '_ {
         self.shards.values().filter_map(|hosted| hosted.shard.raft_group())
     }

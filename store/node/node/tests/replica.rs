@@ -701,7 +701,7 @@ fn an_invalid_update_is_not_merged() {
 }
 
 #[test]
-fn a_lent_shard_gets_its_inputs_in_their_order() {
+fn an_offloaded_shard_gets_its_inputs_in_their_order() {
     let mut cluster = Cluster::new();
     cluster.run(1_000);
     let now = cluster.now;
@@ -722,15 +722,15 @@ fn a_lent_shard_gets_its_inputs_in_their_order() {
     node.step(now, read(2), &mut effects);
     assert!(effects.is_empty());
 
-    // The first loan ends early, and a request arrives during it.
-    let mut loan = node.lend().pop().expect("inputs wait");
+    // The shard is taken back early, and a request arrives while it is offloaded.
+    let mut offloaded = node.lend().pop().expect("inputs wait");
     node.step(now, read(3), &mut effects);
     assert!(node.lend().is_empty());
-    assert!(loan.step(now));
-    node.take_back(loan, &mut effects);
-    let mut loan = node.lend().pop().expect("inputs are left");
-    while loan.step(now) {}
-    node.take_back(loan, &mut effects);
+    assert!(offloaded.step(now));
+    node.take_back(offloaded, &mut effects);
+    let mut offloaded = node.lend().pop().expect("inputs are left");
+    while offloaded.step(now) {}
+    node.take_back(offloaded, &mut effects);
 
     assert!(node.lend().is_empty());
     let answered = |effect: &Effect| match effect {
