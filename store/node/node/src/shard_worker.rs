@@ -86,6 +86,8 @@ impl OffloadedShard {
     /// Processes the next input. Returns false if there is none.
     pub fn step(&mut self, now: Time) -> bool {
         let Some((arrived_at, input)) = self.inputs.pop_front() else { return false };
+
+        // Under overload, only requests of clients are refused. All other inputs are processed.
         let is_overloaded = self.hosted.overload.refuses(now, now.since(arrived_at));
         if !(is_overloaded && refuse(&input, &mut self.effects)) {
             self.hosted.step(arrived_at, input, &mut Shared::default(), &mut self.effects);
@@ -97,9 +99,9 @@ impl OffloadedShard {
 /// Refuses the requests of clients. Returns false for another input.
 fn refuse(input: &Input, out: &mut Vec<Effect>) -> bool {
     let Input::Redis { group, requests, .. } = input else { return false };
-    requests
-        .iter()
-        .for_each(|request| fail(*group, request.origin, RequestFailure::Overloaded, out));
+    for request in requests {
+        fail(*group, request.origin, RequestFailure::Overloaded, out);
+    }
     true
 }
 
@@ -127,19 +129,18 @@ impl Hosted {
             group.prepare_step(now, &input, heartbeats);
             group.step(now, input, out);
             group.finish_step(now, heartbeats);
+
             if group.raft.leader().is_some() {
                 shared.elections.on_ended(group.id());
             }
             for work in Work::ALL {
-                shared.rounds[work as usize].on_progress(
-                    now,
-                    &mut self.shares[work as usize],
-                    work.progress(group.raft()),
-                );
+                let share = &mut self.shares[work as usize];
+                shared.rounds[work as usize].on_progress(now, share, work.progress(group.raft()));
             }
         } else {
             self.shard.step(now, input, out);
         }
+
         self.on_changed(shared);
     }
 
@@ -159,6 +160,8 @@ impl Hosted {
         if group.id() == DEFAULT_GROUP || !group.raft.is_election_due(now) {
             return;
         }
+
+        // The heartbeats of the worker may show that the leader is alive.
         group.hear_partners(now, Topic::Replication, heartbeats);
         let until = now + group.raft.config().election_timeout_max;
         if group.raft.is_election_due(now)
@@ -213,6 +216,7 @@ impl ShardWorker {
     pub fn add(&mut self, now: Time, shard: Shard, out: &mut Vec<Effect>) {
         let id = shard.id();
         assert!(self.id.has(id), "shard {id} belongs to another worker");
+
         if let Some(config) = shard.raft_group().map(|group| group.raft().config()) {
             self.shared.heartbeats.get_or_insert_with(|| {
                 [
@@ -233,6 +237,7 @@ impl ShardWorker {
                 ]
             });
         }
+
         let mut hosted = Hosted {
             shard,
             deadline: None,
@@ -241,9 +246,9 @@ impl ShardWorker {
             shares: Default::default(),
         };
         hosted.on_changed(&mut self.shared);
-        self.lasting
-            .iter()
-            .for_each(|input| hosted.step(now, input.clone(), &mut self.shared, out));
+        for input in &self.lasting {
+            hosted.step(now, input.clone(), &mut self.shared, out);
+        }
         assert!(self.shards.insert(id, hosted).is_none(), "shard {id} was added twice");
     }
 
@@ -257,16 +262,19 @@ impl ShardWorker {
                 "a shard is taken back before a declaration"
             );
             let Some(hosted) = self.shards.get_mut(&group) else { continue };
+
+            // Inputs that have arrived earlier are processed with the old declaration.
             for (at, input) in self.waiting.remove(&group).into_iter().flatten() {
                 hosted.step(at, input, &mut self.shared, out);
             }
+
             match &mut hosted.shard {
                 Shard::Raft(group) => group.declare(now, keyspace),
                 Shard::Leaderless(replica) => replica.declare(now, keyspace, out),
             }
-            members
-                .into_iter()
-                .for_each(|members| hosted.step(now, members.clone(), &mut self.shared, out));
+            if let Some(members) = members {
+                hosted.step(now, members.clone(), &mut self.shared, out);
+            }
         }
     }
 
@@ -276,7 +284,9 @@ impl ShardWorker {
         let mut shard = self.shards.remove(&group)?.shard;
         self.shared.has_changed = true;
         if let (Shard::Raft(group), Some(heartbeats)) = (&mut shard, &mut self.shared.heartbeats) {
-            Topic::ALL.into_iter().for_each(|topic| group.set_claim(topic, None, heartbeats));
+            for topic in Topic::ALL {
+                group.set_claim(topic, None, heartbeats);
+            }
         }
         Some(shard)
     }
@@ -286,25 +296,7 @@ impl ShardWorker {
     pub fn step(&mut self, now: Time, input: Input, out: &mut Vec<Effect>) {
         match (input.group(), input) {
             (Some(group), input) if self.offloads => self.enqueue(now, group, input, out),
-            (Some(group), input) => {
-                let Some(hosted) = self.shards.get_mut(&group) else { return };
-                match hosted.round_for(now, &input) {
-                    Some(work) => {
-                        self.shared.rounds[work as usize]
-                            .hold(input, &mut hosted.shares[work as usize]);
-                    }
-                    None => {
-                        let first = out.len();
-                        let is_read = hosted.shard.raft_group().is_some_and(|group| {
-                            Work::of(&input, group.raft()) == Some(Work::Reads)
-                        });
-                        hosted.step(now, input, &mut self.shared, out);
-                        if is_read {
-                            share_confirmations(self.id, first, out);
-                        }
-                    }
-                }
-            }
+            (Some(group), input) => self.step_shard(now, group, input, out),
             (
                 None,
                 Input::Peer { from, message: PeerMessage::WorkerId { worker, message }, .. },
@@ -315,24 +307,45 @@ impl ShardWorker {
         }
     }
 
+    /// Passes an input to its shard, now or with the next round.
+    fn step_shard(&mut self, now: Time, group: GroupId, input: Input, out: &mut Vec<Effect>) {
+        let Some(hosted) = self.shards.get_mut(&group) else { return };
+        if let Some(work) = hosted.round_for(now, &input) {
+            self.shared.rounds[work as usize].hold(input, &mut hosted.shares[work as usize]);
+            return;
+        }
+
+        let first = out.len();
+        let is_read = hosted
+            .shard
+            .raft_group()
+            .is_some_and(|group| Work::of(&input, group.raft()) == Some(Work::Reads));
+        hosted.step(now, input, &mut self.shared, out);
+        if is_read {
+            share_confirmations(self.id, first, out);
+        }
+    }
+
     fn step_all(&mut self, now: Time, input: &Input, out: &mut Vec<Effect>) {
         let is_tick = matches!(input, Input::Tick { .. });
         match input {
             Input::Tick { .. } => self.tick_heartbeats(now, out),
-            Input::Stalled { duration } => self
-                .shared
-                .heartbeats
-                .iter_mut()
-                .flatten()
-                .for_each(|heartbeats| heartbeats.on_stalled(now, *duration)),
+            Input::Stalled { duration } => {
+                for heartbeats in self.shared.heartbeats.iter_mut().flatten() {
+                    heartbeats.on_stalled(now, *duration);
+                }
+            }
             _ => {
                 self.lasting.retain(|earlier| discriminant(earlier) != discriminant(input));
                 self.lasting.push(input.clone());
             }
         }
+
         if is_tick && self.shared.earliest.is_none_or(|earliest| now < earliest) {
             return;
         }
+
+        // The loop schedules the deadline of each shard again.
         self.shared.earliest = None;
         for (group, hosted) in &mut self.shards {
             if !hosted.needs(now, input) {
@@ -346,14 +359,19 @@ impl ShardWorker {
                 hosted.step(now, input.clone(), &mut self.shared, out);
             }
         }
-        for group in self.offloaded.keys().filter(|_| !is_tick) {
-            self.waiting.entry(*group).or_default().push_back((now, input.clone()));
+
+        // An offloaded shard needs no tick: its deadline is scheduled when it is taken back.
+        if !is_tick {
+            for group in self.offloaded.keys() {
+                self.waiting.entry(*group).or_default().push_back((now, input.clone()));
+            }
         }
     }
 
     /// Begins the rounds and elections that are due. Returns whether any shard has taken a step.
     pub fn flush(&mut self, now: Time, out: &mut Vec<Effect>) -> bool {
         let mut has_stepped = self.begin_elections(now, out);
+
         for work in Work::ALL {
             let Some(inputs) = self.shared.rounds[work as usize].begin(now) else { continue };
             let first = out.len();
@@ -371,6 +389,7 @@ impl ShardWorker {
                     progress,
                 );
             }
+
             if work == Work::Reads {
                 share_confirmations(self.id, first, out);
             }
@@ -402,7 +421,9 @@ impl ShardWorker {
             let Some(heartbeats) = &mut self.shared.heartbeats else { return };
             let affected: BTreeSet<GroupId> =
                 heartbeats[topic as usize].tick(now, out).into_iter().collect();
-            affected.into_iter().for_each(|group| self.review(now, group, topic));
+            for group in affected {
+                self.review(now, group, topic);
+            }
         }
     }
 
@@ -432,12 +453,7 @@ impl ShardWorker {
         out: &mut Vec<Effect>,
     ) {
         let Some(heartbeats) = &mut self.shared.heartbeats else { return };
-        let of_group = |ReadRound { group, term, .. }, body| Input::Peer {
-            from,
-            group,
-            message: PeerMessage::Raft(Message { term, body }),
-            sent_at: now,
-        };
+
         match message {
             WorkerMessage::Keepalive => {
                 heartbeats[Topic::Replication as usize].on_keepalive(now, from, worker)
@@ -447,38 +463,44 @@ impl ShardWorker {
                 for (id, before) in
                     heartbeats[topic as usize].on_heartbeat(now, from, worker, heartbeat, out)
                 {
-                    self.group_mut(id)
-                        .into_iter()
-                        .for_each(|group| group.hear(now, topic, from, before));
+                    // The group first counts the claim that this heartbeat replaces.
+                    if let Some(group) = self.group_mut(id) {
+                        group.hear(now, topic, from, before);
+                    }
                     self.review(now, id, topic);
                 }
             }
-            WorkerMessage::Confirm(mut rounds) => {
-                rounds.retain(|read| {
-                    let is_confirmed = self
-                        .group_mut(read.group)
-                        .is_some_and(|group| group.confirm(now, from, *read));
-                    if !is_confirmed {
-                        self.step(
-                            now,
-                            of_group(
-                                *read,
-                                Body::Heartbeat { commit: read.commit, round: read.round },
-                            ),
-                            out,
-                        );
-                    }
-                    is_confirmed
-                });
-                if !rounds.is_empty() {
-                    heartbeats::send(self.id, from, WorkerMessage::Confirmed(rounds), out);
-                }
-            }
+            WorkerMessage::Confirm(rounds) => self.confirm_rounds(now, from, rounds, out),
             WorkerMessage::Confirmed(rounds) => {
                 for read in rounds {
-                    self.step(now, of_group(read, Body::HeartbeatReply { round: read.round }), out);
+                    let reply = Body::HeartbeatReply { round: read.round };
+                    self.step(now, raft_input(now, from, read, reply), out);
                 }
             }
+        }
+    }
+
+    /// Confirms the rounds of another worker's leaders in one message. A group that would learn
+    /// something from its round gets it as a heartbeat instead, and responds itself.
+    fn confirm_rounds(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        mut rounds: Vec<ReadRound>,
+        out: &mut Vec<Effect>,
+    ) {
+        rounds.retain(|read| {
+            let is_confirmed =
+                self.group_mut(read.group).is_some_and(|group| group.confirm(now, from, *read));
+            if !is_confirmed {
+                let heartbeat = Body::Heartbeat { commit: read.commit, round: read.round };
+                self.step(now, raft_input(now, from, *read, heartbeat), out);
+            }
+            is_confirmed
+        });
+
+        if !rounds.is_empty() {
+            heartbeats::send(self.id, from, WorkerMessage::Confirmed(rounds), out);
         }
     }
 
@@ -486,6 +508,8 @@ impl ShardWorker {
         if !self.shards.contains_key(&group) && !self.offloaded.contains_key(&group) {
             return;
         }
+
+        // Other inputs, such as the completion of a write, must not be lost.
         let inputs = self.waiting.entry(group).or_default();
         let is_dropped = inputs.len() >= WAITING_MAX
             && (matches!(input, Input::Peer { .. }) || refuse(&input, out));
@@ -505,16 +529,16 @@ impl ShardWorker {
     pub fn lend(&mut self) -> Vec<OffloadedShard> {
         let ready: Vec<_> =
             self.waiting.keys().copied().filter(|group| self.shards.contains_key(group)).collect();
-        let offload = |group| {
-            let inputs = self.waiting.remove(&group).expect("they wait");
-            let hosted = self.shards.remove(&group).expect("it is ready");
-            self.offloaded.insert(
-                group,
-                hosted.shard.replica().into_iter().flat_map(moving_members).collect(),
-            );
-            OffloadedShard { hosted, inputs, effects: Vec::new() }
-        };
-        ready.into_iter().map(offload).collect()
+
+        let mut shards = Vec::with_capacity(ready.len());
+        for group in ready {
+            let inputs = self.waiting.remove(&group).expect("inputs wait for a ready shard");
+            let hosted = self.shards.remove(&group).expect("a ready shard is here");
+            let members = hosted.shard.replica().into_iter().flat_map(moving_members).collect();
+            self.offloaded.insert(group, members);
+            shards.push(OffloadedShard { hosted, inputs, effects: Vec::new() });
+        }
+        shards
     }
 
     /// Takes a shard back, and appends its effects to `out`. The inputs that are left stay the next
@@ -524,6 +548,7 @@ impl ShardWorker {
         hosted.on_changed(&mut self.shared);
         let group = hosted.shard.id();
         assert!(self.offloaded.remove(&group).is_some(), "shard {group} was offloaded");
+
         inputs.extend(self.waiting.remove(&group).into_iter().flatten());
         if !inputs.is_empty() {
             self.waiting.insert(group, inputs);
@@ -566,9 +591,12 @@ impl ShardWorker {
             .iter()
             .filter(|(_, hosted)| !hosted.shard.raft_group().is_some_and(is_unknown));
         let groups = known.map(|(id, _)| *id).chain(self.offloaded.keys().copied()).collect();
+
         let mut needs =
             GroupNeeds { members: Some(BTreeSet::new()), groups, ..GroupNeeds::default() };
-        self.groups().for_each(|group| add_needs(group, &mut needs));
+        for group in self.groups() {
+            add_needs(group, &mut needs);
+        }
         if let Some(members) = &mut needs.members {
             members.extend(self.replicas().flat_map(moving_members));
             members.extend(self.offloaded.values().flatten());
@@ -586,6 +614,7 @@ impl ShardWorker {
                 .keepalives()
                 .map(|(to, message)| (to, group.id(), PeerMessage::Raft(message)))
         });
+
         let peers = self
             .shared
             .heartbeats
@@ -616,6 +645,12 @@ impl ShardWorker {
     }
 }
 
+/// The Raft message that a round in a message of a worker stands for.
+fn raft_input(now: Time, from: NodeId, read: ReadRound, body: Body) -> Input {
+    let message = PeerMessage::Raft(Message { term: read.term, body });
+    Input::Peer { from, group: read.group, message, sent_at: now }
+}
+
 /// Adds the members and the leader that `group` needs.
 fn add_needs(group: &Group, needs: &mut GroupNeeds) {
     if group.is_elsewhere() {
@@ -626,14 +661,19 @@ fn add_needs(group: &Group, needs: &mut GroupNeeds) {
         bug!(UNNEEDED_ELSEWHERE, return);
         // This node forwards requests to them. And they may have been removed without learning of
         // it.
-        return needs.members.iter_mut().for_each(|all| all.extend(group.needed_elsewhere()));
+        if let Some(all) = &mut needs.members {
+            all.extend(group.needed_elsewhere());
+        }
+        return;
     }
+
     let leader = group.raft.leader();
     let members = group.raft.possible_members();
     let has_contact =
         if group.id() == DEFAULT_GROUP { &mut needs.is_led } else { &mut needs.is_in_shard };
     *has_contact |=
         leader.is_some_and(|leader| leader != group.raft.id() || members != [group.raft.id()]);
+
     match (leader, &mut needs.members) {
         (Some(leader), Some(all)) if !members.is_empty() => {
             all.extend(members.into_iter().chain([leader]))
@@ -663,7 +703,8 @@ fn share_confirmations(worker: WorkerId, first: usize, out: &mut Vec<Effect>) {
         true
     };
     out.extract_if(first.., take).for_each(drop);
-    by_peer
-        .into_iter()
-        .for_each(|(to, rounds)| heartbeats::send(worker, to, WorkerMessage::Confirm(rounds), out));
+
+    for (to, rounds) in by_peer {
+        heartbeats::send(worker, to, WorkerMessage::Confirm(rounds), out);
+    }
 }

@@ -189,10 +189,12 @@ impl Forwarding {
             });
             return;
         }
+
         coverage_points::REQUESTS_FORWARDED.reach();
         let Context { now, group, term, .. } = context;
         let prepare = |request: RedisRequest| {
             let left = request.deadline.since(now);
+            // A blocking command waits only briefly at the leader, and is then renewed.
             let (timeout, until) = if request.is_blocking() {
                 let wait = left.min(WAIT_MAX);
                 (wait, now + wait + LATE_EMPTY_RESPONSE)
@@ -201,6 +203,7 @@ impl Forwarding {
             };
             (forwarded(&request, timeout), Sent { request, term, until, is_untraceable: false })
         };
+
         let route = Route { group, to: leader, term, quorum: Quorum::default() };
         self.forwarder.send(route, requests.into_iter().map(prepare), out);
     }
@@ -220,12 +223,16 @@ impl Forwarding {
         if !leads && !self.forwarder.remembers(batch.term) {
             return;
         }
+
         let Some(mut requests) = self.forwarder.receive(from, sent_at, batch) else { return };
         if !leads {
-            return requests.iter().for_each(|request| {
-                fail(context.group, request.origin, RequestFailure::NoLeader, out)
-            });
+            for request in &requests {
+                fail(context.group, request.origin, RequestFailure::NoLeader, out);
+            }
+            return;
         }
+
+        // The cancellation of a blocking command can overtake its request.
         requests.retain(|RedisRequest { origin, body, deadline, .. }| {
             let is_canceled = body.waiting().is_some() && self.canceled.contains(origin);
             if is_canceled {
@@ -254,6 +261,7 @@ impl Forwarding {
             }
             return;
         };
+
         let still_waits = request.deadline > context.now && request.is_blocking();
         if still_waits && response.as_ref().is_ok_and(|response| response.body.is_end_of_wait()) {
             coverage_points::WAIT_RENEWED.reach();
@@ -299,6 +307,7 @@ impl Forwarding {
         if context.leader == Some(context.me) {
             self.forwarder.remember(context.term);
         }
+
         let earlier = self
             .forwarder
             .sent()
@@ -315,6 +324,7 @@ impl Forwarding {
                     coverage_points::RESPONSE_FROM_LOG.reach();
                     self.on_response(context, number, Ok(RedisResponse::new(body, seen)), out);
                 }
+                // No entry has the request, or a second execution does no harm.
                 None if is_lost => {
                     coverage_points::FORWARDED_AGAIN.reach();
                     let request =
@@ -330,6 +340,7 @@ impl Forwarding {
                 }
             }
         }
+
         self.check(context, out);
     }
 
@@ -354,7 +365,9 @@ impl Forwarding {
         let mut lost = Vec::new();
         self.waiting_members.retain(|id, until| {
             let is_there = responds(*id);
-            lost.extend((!is_there).then_some(*id));
+            if !is_there {
+                lost.push(*id);
+            }
             is_there && *until > now
         });
         lost
@@ -377,6 +390,7 @@ impl Forwarding {
         if self.waiting.len() < before {
             return fail(context.group, origin, RequestFailure::NotApplied, out);
         }
+
         let sent = self.forwarder.sent_mut().find(|(_, sent)| sent.request.origin == origin);
         if let Some((number, sent)) = sent {
             sent.request.cancel();
@@ -413,6 +427,7 @@ impl Forwarding {
             }
             !is_late
         });
+
         let ended = self.forwarder.take_ended(|sent| {
             let is_lost = sent.term != context.term || context.leader.is_none();
             if is_lost && context.leader.is_some() && sent.request.body.can_repeat() {
@@ -423,6 +438,7 @@ impl Forwarding {
             }
             sent.until <= now && !(is_lost && sent.awaits_outcome(now))
         });
+
         for Sent { request, .. } in ended {
             if request.deadline > now && request.body.can_repeat() {
                 coverage_points::READ_FORWARDED_AGAIN.reach();
@@ -432,6 +448,7 @@ impl Forwarding {
                 fail(group, request.origin, RequestFailure::TimedOut, out);
             }
         }
+
         self.send(context, out);
     }
 }

@@ -83,17 +83,20 @@ impl Handover {
         if raft.role() != Role::Leader {
             return None;
         }
+
         let voters = raft.configuration().voters();
         if let Some(to) =
             self.backup_reach.successor(now, raft.id(), voters, |member| raft.has_caught_up(member))
         {
             return Some(to);
         }
+
         let preferred = self.preferred_leader.as_mut()?;
         // A declared region is more important than a steady leader.
         if preferred.region().is_none() && self.votes.is_slow(now) {
             return None;
         }
+
         // The new replicas of a move have no vote until all of them have caught up.
         let can_lead = |member| {
             reach!(

@@ -66,18 +66,22 @@ impl LogWriter {
         let group = self.group;
         let mut then: Vec<_> =
             then.into_iter().map(|(to, message)| (to, PeerMessage::Raft(message))).collect();
-        let mut sent = Vec::new();
+
         let has_learners = !raft.configuration().learners().is_empty();
-        let acknowledges =
-            |unsynced: &mut Unsynced| unsynced.acknowledges(now, write, &log, has_learners);
-        let is_acknowledged = self.unsynced.as_mut().is_some_and(acknowledges);
+        let is_acknowledged = self
+            .unsynced
+            .as_mut()
+            .is_some_and(|unsynced| unsynced.acknowledges(now, write, &log, has_learners));
+        let mut sent = Vec::new();
         if is_acknowledged {
             coverage_points::ACKNOWLEDGED_FROM_MEMORY.reach();
             std::mem::swap(&mut then, &mut sent);
         }
 
         out.push(Effect::Append { group, is_acknowledged, write, log, then });
-        out.extend(sent.into_iter().map(|(to, message)| Effect::Send { to, group, message }));
+        for (to, message) in sent {
+            out.push(Effect::Send { to, group, message });
+        }
     }
 
     /// The newest write that was acknowledged from memory since the last call.

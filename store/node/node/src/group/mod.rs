@@ -290,13 +290,15 @@ impl Group {
                 self.raft_step(now, raft::Input::LogRead { to, first, entries }, out);
             }
             Input::SnapshotRead { to, chunk, .. } => {
-                let input =
-                    match chunk.filter(|chunk| chunk.sequence > 0 || !self.splits.is_unsettled()) {
-                        Some(SnapshotChunk { meta, sequence, data, last }) => {
-                            raft::Input::SnapshotRead { to, meta, sequence, data, last }
-                        }
-                        None => raft::Input::SnapshotReadFailed { to },
-                    };
+                // No snapshot begins while a split is unsettled, because its receiver would skip
+                // the split.
+                let chunk = chunk.filter(|chunk| chunk.sequence > 0 || !self.splits.is_unsettled());
+                let input = match chunk {
+                    Some(SnapshotChunk { meta, sequence, data, last }) => {
+                        raft::Input::SnapshotRead { to, meta, sequence, data, last }
+                    }
+                    None => raft::Input::SnapshotReadFailed { to },
+                };
                 self.raft_step(now, input, out);
             }
             Input::SnapshotStored { index, sequence, .. } => {
@@ -381,14 +383,17 @@ impl Group {
 
     /// Passes waiting requests to the core, if there is a leader.
     fn submit(&mut self, now: Time, out: &mut Vec<Effect>) {
+        // A node that is cut off keeps its writes unsent, so that it can still refuse them.
         if self.raft.leader().is_none() || self.is_cut_off() {
             return;
         }
+
         let log_time_ns = self.clock.log_time_ns(now, &self.raft);
         let mut unsent = self.requests.send_writes(self.raft.term(), log_time_ns);
         while let Some(proposals) = requests::take_batch(&mut unsent) {
             self.raft_step(now, raft::Input::Propose { proposals }, out);
         }
+
         if let Some(id) = self.requests.send_reads(now) {
             self.raft_step(now, raft::Input::Read { id }, out);
         }
@@ -398,18 +403,21 @@ impl Group {
         let mut effects = std::mem::take(&mut self.scratch);
         self.raft.step(now, input, &mut effects);
         self.machine.update_sole_leader(&self.raft);
+
         let mut leader_changed = false;
         for effect in effects.drain(..) {
             leader_changed |= matches!(effect, raft::Effect::Became { leader: Some(_), .. });
             self.on_raft_effect(now, effect, out);
         }
         self.scratch = effects;
+
         if self.log.has_old_retention(&self.raft) {
             self.log.compact(&self.raft, out);
         }
         if let Some(write) = self.log.take_acknowledged() {
             self.raft_step(now, raft::Input::Persisted { write }, out);
         }
+
         if leader_changed {
             self.handover.on_new_leader(now, &self.raft);
             self.non_members.on_new_leader(now, &self.raft, out);
@@ -456,7 +464,9 @@ impl Group {
                 out.push(Effect::ReadSnapshot { group, request });
             }
             raft::Effect::StoreSnapshot { meta, sequence, data, last } => {
-                self.forwarding.iter_mut().for_each(Forwarding::on_snapshot);
+                if let Some(forwarding) = &mut self.forwarding {
+                    forwarding.on_snapshot();
+                }
                 let chunk = SnapshotChunk { meta, sequence, data, last };
                 out.push(Effect::StoreSnapshot { group, chunk });
             }
@@ -477,6 +487,7 @@ impl Group {
         if ids.iter().any(|id| id.sequence == NO_WAITER) {
             self.on_internal_rejected(out);
         }
+
         let me = self.raft.id();
         for id in ids.iter().filter(|id| id.origin == me && id.sequence != NO_WAITER) {
             self.requests.on_write_rejected(now, id.sequence, reason, out);
@@ -492,19 +503,24 @@ impl Group {
         out: &mut Vec<Effect>,
     ) {
         self.requests.on_responded(responded);
+
+        // The entries of earlier terms are final now. A write that is not among them is lost.
         if term > self.applied_term {
             self.applied_term = term;
             self.requests.requeue_before(term);
             self.reconciler.wake(now);
             self.splits.hurry(now);
         }
+
         self.raft_step(now, raft::Input::Applied { index }, out);
         self.log.plan_commit_record(now);
         self.non_members.announce_members(now, &self.raft, out);
         bug!(COMPACT_BEFORE_DURABLE, self.on_durable(now, index, out));
+
         if self.requests.has_writes_to_send() {
             self.submit(now, out);
         }
+
         bug!(READ_WAITS_FOR_DELETED_COPY, return);
         self.delete_data(now, out);
     }
@@ -517,21 +533,20 @@ impl Group {
     ) {
         let verdict = self.checkpoints.record_own(index, hash);
         self.on_comparison(verdict, out);
+
         if self.raft.role() == Role::Leader {
             let group = self.id;
             let me = self.raft.id();
             let message =
                 PeerMessage::Checkpoint { index, hash, version: ClusterVersion::SUPPORTED };
             let others = self.raft.configuration().members().filter(|to| *to != me);
-            out.extend(others.map(|to| Effect::Send { to, group, message: message.clone() }));
+            for to in others {
+                out.push(Effect::Send { to, group, message: message.clone() });
+            }
         }
     }
 
-    fn on_comparison(
-        &mut self,
-        verdict: Result<(), crate::group::checkpoint::Diverged>,
-        out: &mut Vec<Effect>,
-    ) {
+    fn on_comparison(&mut self, verdict: Result<(), checkpoint::Diverged>, out: &mut Vec<Effect>) {
         if let Err(diverged) = verdict
             && self.checkpoints.diverge()
         {
@@ -543,20 +558,13 @@ impl Group {
         if !self.leads_in(term) {
             return;
         }
+
         let id = ProposalId { origin: self.raft.id(), sequence: NO_WAITER };
         let log_time_ns = self.clock.log_time_ns(now, &self.raft).unwrap_or(0);
-        let command = Envelope {
-            id,
-            log_time_ns,
-            unix_ms: self.clock.unix_ms(now),
-            ..Envelope::by_node(command)
-        }
-        .encode();
-        self.raft_step(
-            now,
-            raft::Input::Propose { proposals: vec![Proposal { id, command }] },
-            out,
-        );
+        let unix_ms = self.clock.unix_ms(now);
+        let command = Envelope { id, log_time_ns, unix_ms, ..Envelope::by_node(command) }.encode();
+        let proposals = vec![Proposal { id, command }];
+        self.raft_step(now, raft::Input::Propose { proposals }, out);
     }
 
     fn on_archived(
@@ -592,10 +600,13 @@ impl Group {
     ) {
         let applied = self.raft.applied();
         self.raft_step(now, raft::Input::SnapshotStored { index, sequence }, out);
+
+        // The snapshot is installed. It may contain writes that were sent, but not their outcomes.
         if self.raft.applied() > applied {
             bug!(RETRY_AFTER_SNAPSHOT, self.requests.requeue_before(Term(u64::MAX)));
             self.requests.fail_sent(out);
         }
+
         self.log.compact(&self.raft, out);
     }
 
@@ -611,18 +622,22 @@ impl Group {
     fn on_tick(&mut self, now: Time, out: &mut Vec<Effect>) {
         self.raft_step(now, raft::Input::Tick, out);
         self.log.record_commit(now, &self.raft, self.disk_failed, out);
+
         self.reconcile_members(now, out);
         self.splits.advance(now, self.is_established_leader(), out);
         if let Some(to) = self.handover.successor(now, &self.raft) {
             self.raft_step(now, raft::Input::TransferLeadership { to }, out);
         }
+
         if !self.is_quiescent(Topic::Leaders) {
             self.non_members.announce_leader(now, &self.raft, out);
         }
         self.delete_data(now, out);
+
         if self.forwarding.as_ref().is_some_and(|forwarding| forwarding.is_due(now)) {
             self.check_forwarded(now, out);
         }
+
         if self.requests.is_sweep_due(now) {
             self.requests.expire(now, self.disk_failed, out);
             if self.is_cut_off() {
@@ -654,6 +669,7 @@ impl Group {
             coverage_points::REQUEST_LATE.reach();
             return;
         }
+
         self.clock.stamp_forwarded(now, &self.raft, &mut message);
         self.raft_step(now, raft::Input::Message { from, message }, out);
     }
@@ -667,6 +683,7 @@ impl Group {
             Contradiction::Committed(index) => Some(index),
             Contradiction::Acknowledged(_) | Contradiction::Leader(_) => None,
         };
+
         out.push(Effect::Ignored { group, from, what: InvalidMessage::Contradiction(what) });
         if let Some(index) = differs_at {
             out.push(Effect::Diverged { group, index });
@@ -680,12 +697,14 @@ impl Group {
         if let Some(forwarding) = &mut self.forwarding {
             forwarding.nearby.set_members(list, self.id, self.raft.id());
         }
+
         if let Some(InitialVoters { first_candidate, voters, .. }) = list.groups.get(&self.id) {
             let members = Configuration::of_voters(voters.clone());
             let campaigns = *first_candidate == self.raft.id();
             self.raft_step(now, raft::Input::InitialMembers { members, campaigns }, out);
         }
         self.handover.set_members(now, self.id, list);
+
         // The list does not contain a group that is being closed.
         let is_listed = self.id == DEFAULT_GROUP || list.groups.contains_key(&self.id);
         if is_listed && let Some(target) = list.configuration(self.id) {
@@ -730,6 +749,7 @@ impl Group {
         if !self.non_members.on_leads(now, &self.raft, from, term, members, out) {
             return;
         }
+
         if self.leader() != before {
             self.check_forwarded(now, out);
         }
@@ -793,6 +813,7 @@ impl Group {
 
     /// Does the part of this node in a [forced recovery](crate::forced_recovery).
     fn on_recover(&mut self, now: Time, order: Order, out: &mut Vec<Effect>) {
+        // An order is valid only for the state that this replica has reported.
         let own = self.report();
         let (term, index) = order.start;
         let mut is_valid =
@@ -803,6 +824,7 @@ impl Group {
         else {
             return;
         };
+
         forwarding.on_snapshot();
         self.raft_step(now, raft::Input::ContinueAlone { meta: order.meta() }, out);
         out.push(Effect::Redis { group: self.id, message: ToMachine::Recover(Box::new(order)) });
@@ -814,6 +836,7 @@ impl Group {
             let has_better_leader = self.handover.has_better_leader(&self.raft);
             return quiescence::delayed_tick(deadline, &self.raft, has_better_leader);
         }
+
         (!(self.raft.is_dormant() && self.is_elsewhere())).then_some(deadline)
     }
 
@@ -846,6 +869,7 @@ impl Group {
             }
             _ => {}
         }
+
         if needs_contact {
             self.hear_partners(now, Topic::Replication, heartbeats);
         }
@@ -863,6 +887,7 @@ impl Group {
             if has_changed {
                 self.set_claim(topic, claim, heartbeats);
             }
+
             // A busy leader has a claim for all other nodes, and its steps do not concern them.
             if claim.is_some()
                 && (has_changed || topic == Topic::Replication || self.non_members.take_announced())

@@ -118,10 +118,9 @@ impl NearbyReads {
         for SentRead { request, to, .. } in
             numbers.iter().filter_map(|number| self.sent.remove(number))
         {
-            self.replicas
-                .iter_mut()
-                .filter(|(id, _)| *id == to)
-                .for_each(|(_, until)| *until = now + AVOIDED_FOR);
+            for (_, until) in self.replicas.iter_mut().filter(|(id, _)| *id == to) {
+                *until = now + AVOIDED_FOR;
+            }
             late.push(request);
         }
         late

@@ -169,6 +169,7 @@ impl NonMembers {
         if self.list.is_none() {
             return raft::Input::ChangeMembers { target };
         }
+
         let mut successors =
             target.voters().iter().filter(|id| present.is_voter(**id) && has_caught_up(id));
         let term = Some(raft.term());
@@ -178,6 +179,8 @@ impl NonMembers {
             return raft::Input::TransferLeadership { to };
         }
         bug!(LEADER_REMOVES_ITSELF, must_hand_over = false);
+
+        // Votes change only when all new voters have caught up.
         if target.voters().iter().all(|id| present.is_voter(*id) || has_caught_up(id)) {
             let voters = target
                 .voters()
@@ -188,6 +191,8 @@ impl NonMembers {
             let target = Configuration::new(voters, Vec::new(), target.learners().to_vec());
             return raft::Input::ChangeMembers { target };
         }
+
+        // Until then, the new members are learners.
         let voters = present.voters().to_vec();
         let next = target.members().collect();
         raft::Input::ChangeMembers { target: Configuration::new(voters, Vec::new(), next) }
@@ -209,6 +214,7 @@ impl NonMembers {
             let is_announced = *raft.configuration() == self.announced;
             return is_announced.then(|| Claim { term: raft.term(), state: self.announced_hash });
         }
+
         let hint = self.hint.as_ref()?;
         let is_uninformed =
             !hint.members.contains(raft.id()) && raft.possible_members().contains(&raft.id());
@@ -221,6 +227,7 @@ impl NonMembers {
         if self.announce_at.is_none_or(|at| now < at) {
             return;
         }
+
         let leads = raft.role() == Role::Leader;
         self.announce_at = leads.then(|| now + INTERVAL);
         if leads {
@@ -230,9 +237,9 @@ impl NonMembers {
             self.announced_hash = hash(&members);
             self.has_announced = true;
             let message = RedisMessage::Leads { term, members };
-            self.receivers(raft)
-                .into_iter()
-                .for_each(|to| send(self.group, to, message.clone(), out));
+            for to in self.receivers(raft) {
+                send(self.group, to, message.clone(), out);
+            }
         }
     }
 

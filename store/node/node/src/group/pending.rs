@@ -78,6 +78,7 @@ impl Pending {
         {
             return false;
         }
+
         self.len_bytes += command.len();
         self.unsent += 1;
         let before = self
@@ -94,10 +95,12 @@ impl Pending {
         if self.unsent == 0 {
             return proposals;
         }
+
         // Unsent requests are mostly the newest ones, so search from the end.
         for (sequence, request) in self.requests.iter_mut().rev() {
             if request.sent.is_none() {
                 request.sent = Some(term);
+
                 // The time of an earlier leadership must not be used again, because another
                 // leader's clock may have been ahead.
                 let mut must_stamp = log_time_ns.is_some() || request.is_stamped;
@@ -111,6 +114,7 @@ impl Pending {
                     request.command = stamp(std::mem::take(&mut request.command), time_ns);
                     request.is_stamped = log_time_ns.is_some();
                 }
+
                 let id = ProposalId { origin: self.origin, sequence: *sequence };
                 proposals.push(Proposal { id, command: request.command.clone() });
                 if proposals.len() == self.unsent {
@@ -118,6 +122,12 @@ impl Pending {
                 }
             }
         }
+
+        debug_assert_eq!(
+            proposals.len(),
+            self.unsent,
+            "`unsent` counts the requests without a term"
+        );
         self.unsent = 0;
         proposals.reverse();
         proposals

@@ -74,8 +74,13 @@ impl Quiescence {
             if claim.is_some() { partners(topic, raft, non_members) } else { Vec::new() };
         let standing = &mut self.topics[topic as usize];
         let heartbeats = &mut heartbeats[topic as usize];
-        standing.partners.iter().for_each(|id| heartbeats.set(*id, self.group, None));
-        partners.iter().for_each(|id| heartbeats.set(*id, self.group, claim));
+
+        for id in &standing.partners {
+            heartbeats.set(*id, self.group, None);
+        }
+        for id in &partners {
+            heartbeats.set(*id, self.group, claim);
+        }
         *standing = Standing { claim, partners, is_quiescent: false };
     }
 
@@ -90,6 +95,7 @@ impl Quiescence {
         if topic == Topic::Leaders {
             return non_members.claim(raft);
         }
+
         let idle_after = raft.config().election_timeout_max * IDLE_AFTER_TIMEOUTS;
         (self.active_at.is_none_or(|at| at + idle_after <= now) && raft.is_settled())
             .then(|| Claim { term: raft.term(), state: raft.last_index().0 })
@@ -111,6 +117,7 @@ impl Quiescence {
         else {
             return;
         };
+
         let heard = |id| {
             heartbeats[topic as usize]
                 .heard(id, self.group)
@@ -128,6 +135,7 @@ impl Quiescence {
                     && raft.configuration().has_quorum(|id| id == raft.id() || agrees(id))
             }
         };
+
         match (topic, *was_quiescent, is_quiescent) {
             (Topic::Replication, false, true) => coverage_points::GROUP_QUIESCED.reach(),
             (Topic::Replication, true, false) => coverage_points::GROUP_WOKEN.reach(),

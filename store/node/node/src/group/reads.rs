@@ -47,6 +47,8 @@ impl Reads {
             return false;
         }
         coverage_points::STALE_READ_SERVED.reach();
+
+        // Renews the proof before it is too old, unless a recent round is in flight.
         let newest = self.rounds.starts().next_back().map(|(_, at)| at);
         self.must_renew |=
             !self.staleness.is_fresh(now, max) && !Staleness::of(newest).is_fresh(now, max);
@@ -75,7 +77,9 @@ impl Reads {
     /// This replica is recent enough for the batch. Removes its reads and returns them.
     pub fn serve(&mut self, now: Time, id: ReadId) -> Vec<u64> {
         let (requested_at, reads) = self.rounds.take(id.0..=id.0);
-        requested_at.into_iter().for_each(|at| self.staleness.on_proved(now, at));
+        if let Some(at) = requested_at {
+            self.staleness.on_proved(now, at);
+        }
         reads.into_iter().map(|read| read.sequence).collect()
     }
 
@@ -93,8 +97,11 @@ impl Reads {
     pub fn expire(&mut self, now: Time) -> Vec<u64> {
         let mut expired = Vec::new();
         let mut keep = |read: &ReadRequest| {
-            expired.extend((read.deadline <= now).then_some(read.sequence));
-            read.deadline > now
+            let is_late = read.deadline <= now;
+            if is_late {
+                expired.push(read.sequence);
+            }
+            !is_late
         };
         self.waiting.retain(&mut keep);
         self.rounds.retain(keep);

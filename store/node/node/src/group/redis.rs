@@ -48,6 +48,7 @@ impl Group {
         };
         // With a replica here, the machine has tried that one.
         let reads_nearby = requests.iter().any(is_stale) && self.is_elsewhere();
+
         let Some(forwarding) = &mut self.forwarding else { return };
         if reads_nearby
             && let Some(to) = forwarding
@@ -58,6 +59,7 @@ impl Group {
                 forwarding.read_nearby(context, to, read, out);
             }
         }
+
         forwarding.forward(context, requests, out);
         self.schedule_forwarding_check(now);
     }
@@ -77,6 +79,7 @@ impl Group {
             // late.
             return;
         }
+
         let Some(forwarding) = &mut self.forwarding else { return };
         match message {
             ToGroup::Respond { to, number, response } => {
@@ -125,6 +128,7 @@ impl Group {
     ) {
         let context = self.forwarding_context(now);
         let Some(forwarding) = &mut self.forwarding else { return };
+
         match message {
             RedisMessage::Requests(batch) => {
                 forwarding.on_requests(context, from, sent_at, batch, out);
@@ -134,6 +138,7 @@ impl Group {
             }
             RedisMessage::StaleRead { number, max_staleness, read } => {
                 let read = received(Origin::Member(from, number), sent_at, max_staleness, *read);
+                // After a refusal, the sender passes the read to the leader.
                 if may_be_stale(&read) && !self.disk_failed && !self.checkpoints.has_diverged() {
                     out.push(Effect::Redis {
                         group: self.id,
@@ -201,22 +206,26 @@ impl Group {
         let context = self.forwarding_context(now);
         let is_cut_off = self.is_cut_off();
         let Some(forwarding) = &mut self.forwarding else { return };
+
         if let Some(leader) = context.leader
             && self.machine.set_leader(leader)
         {
             let message = ToMachine::LeaderChanged { term: context.term };
             out.push(Effect::Redis { group: self.id, message });
         }
+
         let responds = |id| self.raft.is_active(id) || self.non_members.is_active(now, id);
         for id in forwarding.take_lost_members(now, responds) {
             coverage_points::WAITS_OF_LOST_MEMBER_ENDED.reach();
             out.push(Effect::Redis { group: self.id, message: ToMachine::MemberLost { id } });
         }
+
         forwarding.check(context, out);
         if is_cut_off {
             forwarding.refuse_waiting(self.id, out);
         }
         forwarding.end_check(now);
+
         if let Some(id) = self.machine.take_rejected_round() {
             self.raft_step(now, raft::Input::Read { id }, out);
         }

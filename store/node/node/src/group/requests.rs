@@ -180,8 +180,10 @@ impl Requests {
             }
             out.push(Effect::Fail { sequence: expired.sequence, failure });
         }
-        let reads = self.reads.expire(now).into_iter();
-        out.extend(reads.map(|sequence| Effect::Fail { sequence, failure: unsent }));
+
+        for sequence in self.reads.expire(now) {
+            out.push(Effect::Fail { sequence, failure: unsent });
+        }
     }
 
     /// Ends the reads, and the writes that no leader can have, because this node is cut off.

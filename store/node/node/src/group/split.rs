@@ -87,20 +87,25 @@ impl Splits {
         else {
             return;
         };
+
         let splitting = entry.splitting.map(usize::from);
         self.complete = entry.splits.iter().filter(|shard| Some(*shard) != splitting).collect();
+
         // The parent may have made its offer before this shard was opened.
         let was_child =
             std::mem::replace(&mut self.is_child, entry.splits.contains(self.group.number()));
         if !was_child && self.awaits_offer(raft) {
             out.push(Effect::Redis { group: self.group, message: ToMachine::AcceptOffer });
         }
+
         let pending = entry.pending_split(self.group.keyspace());
         let pending = pending
             .and_then(|(parent, child)| [parent, child].contains(&self.group).then_some(child));
         if std::mem::replace(&mut self.pending, pending) != pending {
             self.due_at = pending.map(|_| now + OPENING_MAX);
         }
+
+        // No node that can be reached still has to open the child.
         if list.unconfirmed(list.catalog.version).all(|id| !reachability.is_reached(id)) {
             self.hurry(now);
         }
@@ -119,6 +124,7 @@ impl Splits {
         if !is_established_leader {
             return;
         }
+
         out.push(if child == self.group {
             Effect::ChangeMembers { command: MemberCommand::SplitCompleted { child } }
         } else {
@@ -135,6 +141,7 @@ impl Splits {
         if !self.awaits_offer(raft) || !matches!(message.body, Body::Append { .. }) {
             return false;
         }
+
         let (since, ..) = self.held.get_or_insert_with(|| (now, from, message.clone()));
         bug!(APPENDS_HELD_FOREVER, return true);
         let is_held = now.since(*since) < OFFER_MAX;

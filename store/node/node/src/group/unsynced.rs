@@ -61,9 +61,11 @@ impl Unsynced {
     ) -> bool {
         let keeps_up = self.len_bytes <= MAX_LEN_BYTES
             && self.under_way.front().is_none_or(|oldest| now < oldest.since + MAX_AGE);
+
         let len_bytes = log.commands_len_bytes();
         self.under_way.push_back(PendingSync { write, since: now, len_bytes });
         self.len_bytes += len_bytes;
+
         if std::mem::take(&mut self.follows_others) || must_be_on_disk(log) {
             self.waited_for = write;
         }

@@ -218,6 +218,7 @@ impl Heartbeats {
             );
             remote.worker == worker && !remote.is_silent && remote.claims.hash == hash
         };
+
         let mut changed = Vec::new();
         let mut lacks_claims = false;
         if let Some(remote) = peer.workers.iter_mut().find(is_same) {
@@ -235,6 +236,7 @@ impl Heartbeats {
             coverage_points::CLAIMS_REQUESTED.reach();
             lacks_claims = true;
         }
+
         // A response has claims, so it causes no further request.
         if wants_claims || lacks_claims {
             let response =

@@ -42,6 +42,8 @@ impl Work {
             }
             _ => return None,
         };
+
+        // Reads under a lease need no messages, so they have nothing to share.
         (work == Work::Writes || raft.config().lease_reads.is_none()).then_some(work)
     }
 
@@ -111,6 +113,7 @@ impl Rounds {
         if self.waiting.len() > 1 {
             coverage_points::ROUND_SHARED.reach();
         }
+
         self.number += 1;
         self.ends_at = None;
         Some(std::mem::take(&mut self.waiting))
@@ -118,6 +121,8 @@ impl Rounds {
 
     pub fn on_joined(&mut self, now: Time, share: &mut Share, progress: Option<(u64, u64)>) {
         share.waits_at = None;
+
+        // The round waits only for work that is in flight, and will probably be quick.
         if let Some((newest, _)) =
             progress.filter(|(newest, done)| done < newest && share.pace.is_quick(now))
         {
@@ -132,15 +137,15 @@ impl Rounds {
             share.pace = Pace::default();
             return;
         };
+
         share.pace.on_done(now, done);
         if done < newest {
             share.pace.on_begun(now, newest);
         }
-        if share
-            .joined
-            .take_if(|(_, number)| *number <= done)
-            .is_some_and(|(round, _)| round == self.number)
-        {
+
+        // The first group that is done ends the round.
+        let ended = share.joined.take_if(|(_, number)| *number <= done);
+        if ended.is_some_and(|(round, _)| round == self.number) {
             self.ends_at = None;
         }
     }
