@@ -200,14 +200,16 @@ impl KeysMachine {
             MachineInput::CloseStream { stream } => {
                 self.hub_step(now, HubInput::Close { stream })?
             }
-            // `Machine::step` has handled the first one.
+            // `Machine::step` stores snapshots, and messages for Redis data do not apply.
             MachineInput::StoreSnapshot { .. } | MachineInput::Redis { .. } => {}
             MachineInput::Declare(keyspace) => self.declare(&keyspace),
             MachineInput::Tick => self.on_tick(now, out)?,
         }
+
         self.propose_due(now, out);
-        let deliveries = self.deliveries.drain(..);
-        out.extend(deliveries.map(|(stream, message)| MachineEffect::Watch { stream, message }));
+        for (stream, message) in self.deliveries.drain(..) {
+            out.push(MachineEffect::Watch { stream, message });
+        }
         Ok(())
     }
 
@@ -235,8 +237,11 @@ impl KeysMachine {
                 term.map(|_| now.0.saturating_add_signed(self.clock_offset_ns)),
             ),
         ];
+
         let Some(term) = term else { return };
-        due.into_iter().flatten().for_each(|command| self.propose(command, term, out));
+        for command in due.into_iter().flatten() {
+            self.propose(command, term, out);
+        }
     }
 
     fn propose(&self, command: Command, term: Term, out: &mut Vec<MachineEffect>) {
@@ -274,12 +279,15 @@ impl KeysMachine {
                 break;
             }
         }
+
+        // The view comes before the responses, so that a client can read its own write.
         let (index, term) = self.kv.applied();
         let committed = self.kv.commit()?;
         let known = std::mem::replace(&mut self.view, committed.view);
         let clock_offset_ns = self.set_clock(now);
         out.push(MachineEffect::Publish { view: self.view.clone(), clock_offset_ns });
         self.report_members(&known, out);
+
         let responded = responses.iter().map(|(sequence, _)| *sequence).collect();
         out.extend(
             responses
@@ -289,6 +297,7 @@ impl KeysMachine {
         let applied = Input::Applied { group, index, term, responded, clock_offset_ns };
         out.push(MachineEffect::ToNode(applied));
         out.append(&mut checkpoints);
+
         self.hub_step(now, HubInput::Applied { events: &committed.events })?;
         if self.compact_at.is_none() && self.kv.has_garbage() {
             self.compact_at = Some(now + COMPACTION_PAUSE);
@@ -332,6 +341,8 @@ impl KeysMachine {
                         return Ok(());
                     }
                 };
+
+                // Only the node that has received the request builds a response.
                 let is_awaited = self.is_awaited(envelope.id);
                 let applied = self.kv.apply_for(is_awaited, index, term, Some(&envelope))?;
                 if is_awaited {
@@ -376,6 +387,8 @@ impl KeysMachine {
             self.clock_offset_ns = 0;
             return 0;
         });
+
+        // A leader sets its clock once. Any other replica follows the time in the entries.
         if !self.clock_leads {
             self.clock_offset_ns = offset(self.kv.log_time_ns(), now);
         } else if !led {
@@ -402,6 +415,7 @@ impl KeysMachine {
         let expiry =
             self.view.next_lease_expiry().filter(|_| !self.view.has_alarm(AlarmKind::Corrupt));
         let Some(expiry) = expiry else { return Ok(()) };
+
         let log_time_ns = now.0.saturating_add_signed(self.clock_offset_ns);
         if self.expire_again_at.is_none_or(|again| again <= now) {
             let waited = self.expire_again_at.take().is_some();
@@ -418,6 +432,7 @@ impl KeysMachine {
                 }
             }
         }
+
         if now.since(self.clock_written_at) >= CLOCK_INTERVAL {
             coverage_points::CLOCK_WRITTEN.reach();
             self.clock_written_at = now;
@@ -436,6 +451,7 @@ impl KeysMachine {
         self.kv = Kv::open_with(tables, self.kv.options()).map_err(MachineFailure::Reopen)?;
         let known = std::mem::replace(&mut self.view, self.kv.view());
         self.compact_at = Some(now + COMPACTION_PAUSE);
+
         let clock_offset_ns = self.set_clock(now);
         out.push(MachineEffect::Publish { view: self.view.clone(), clock_offset_ns });
         self.report_members(&known, out);

@@ -66,6 +66,7 @@ impl Machine {
         if let Machine::Redis(machine) = self {
             machine.begin_step(now, allowance, out);
         }
+
         let input = match input {
             MachineInput::StoreSnapshot { chunk } => {
                 self.store_snapshot(now, &chunk, out)?;
@@ -73,6 +74,7 @@ impl Machine {
             }
             other => other,
         };
+
         match self {
             Machine::Keys(machine) => machine.step(now, input, out),
             Machine::Redis(machine) => machine.step(now, input, out),
@@ -110,6 +112,7 @@ impl Machine {
                 );
             }
         }
+
         let index = chunk.meta.index;
         let sequence = chunk.sequence;
         out.push(MachineEffect::ToNode(Input::SnapshotStored { group, index, sequence }));

@@ -253,23 +253,7 @@ impl RedisMachine {
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), MachineFailure> {
         match input {
-            MachineInput::Apply { entries } => {
-                let mut entries = entries.into_iter().peekable();
-                while entries.peek().is_some() {
-                    match self.on_apply(now, &mut entries, out) {
-                        Some(EntryKind::Barrier(backup)) => {
-                            self.store(now, out)?;
-                            self.backups.keep(now, backup, self.stored());
-                        }
-                        Some(EntryKind::Split(at)) => self.split(now, at, out)?,
-                        _ if self.replica.rows().has_undone() && self.replica.may_stage() => {
-                            self.store(now, out)?;
-                        }
-                        _ if entries.peek().is_some() => drop(self.write_rows(now, out)?),
-                        _ => {}
-                    }
-                }
-            }
+            MachineInput::Apply { entries } => self.apply_all(now, entries, out)?,
             MachineInput::Declare(keyspace) => self.replica.declare(&keyspace),
             MachineInput::Role { term, leads } => self.replica.on_role(term, leads, out),
             MachineInput::Redis { message: ToMachine::AcceptOffer, unix } => {
@@ -283,9 +267,11 @@ impl RedisMachine {
                 self.recover(now, &order, out)?;
             }
             MachineInput::Redis { message: ToMachine::Execute { mut requests }, unix } => {
+                // The rows of backups are kept here, not in the replica.
                 requests.retain(|request| {
-                    let rows = self.backups.read(&request.body);
-                    rows.map(|rows| self.replica.respond(request.origin, rows, out)).is_none()
+                    let Some(rows) = self.backups.read(&request.body) else { return true };
+                    self.replica.respond(request.origin, rows, out);
+                    false
                 });
                 self.replica.set_unix_time(now, unix);
                 self.replica.on_message(now, ToMachine::Execute { requests }, out);
@@ -294,7 +280,7 @@ impl RedisMachine {
                 self.replica.set_unix_time(now, unix);
                 self.replica.on_message(now, message, out);
             }
-            // `Machine::step` has handled the first one.
+            // `Machine::step` stores snapshots. A tick needs only the work below.
             MachineInput::StoreSnapshot { .. }
             | MachineInput::Tick
             | MachineInput::OpenStream { .. }
@@ -302,9 +288,38 @@ impl RedisMachine {
             | MachineInput::Consumed { .. }
             | MachineInput::CloseStream { .. } => {}
         }
+
         self.backups.drop_old(now);
         if !self.write_rows(now, out)? {
             self.replica.work(now, out);
+        }
+        Ok(())
+    }
+
+    /// Applies committed entries, and writes rows between them where that is necessary.
+    fn apply_all(
+        &mut self,
+        now: Time,
+        entries: Vec<Entry>,
+        out: &mut Vec<MachineEffect>,
+    ) -> Result<(), MachineFailure> {
+        let mut entries = entries.into_iter().peekable();
+        while entries.peek().is_some() {
+            match self.on_apply(now, &mut entries, out) {
+                Some(EntryKind::Barrier(backup)) => {
+                    self.store(now, out)?;
+                    self.backups.keep(now, backup, self.stored());
+                }
+                Some(EntryKind::Split(at)) => self.split(now, at, out)?,
+                _ if self.replica.rows().has_undone() && self.replica.may_stage() => {
+                    self.store(now, out)?;
+                }
+                // After the last entry, the end of the step writes the rows.
+                _ if entries.peek().is_some() => {
+                    self.write_rows(now, out)?;
+                }
+                _ => {}
+            }
         }
         Ok(())
     }
@@ -321,6 +336,7 @@ impl RedisMachine {
         let group = self.group;
         let mut checkpoints = Vec::new();
         let mut stop = None;
+
         for Entry { term, index, payload } in entries {
             last = (index, term);
             match payload {
@@ -342,18 +358,20 @@ impl RedisMachine {
                 Payload::Damaged => unreachable!("a damaged entry is never applied"),
                 Payload::NoOp => self.replica.on_other(index, term, out),
             }
+
             self.replica.complete_rows(now, &self.configuration);
             if index.0 % CHECKPOINT_INTERVAL == 0 {
                 let hash = self.replica.state_hash();
                 checkpoints.push(MachineEffect::ToNode(Input::Checkpoint { group, index, hash }));
             }
-            if stop.is_some()
-                || self.replica.may_stage()
-                    && (self.replica.rows().has_undone() || self.replica.has_long_rows())
-            {
+
+            let must_store = self.replica.may_stage()
+                && (self.replica.rows().has_undone() || self.replica.has_long_rows());
+            if stop.is_some() || must_store {
                 break;
             }
         }
+
         let (index, term) = last;
         let applied =
             Input::Applied { group, index, term, responded: Vec::new(), clock_offset_ns: 0 };
@@ -368,21 +386,26 @@ impl RedisMachine {
         if self.replica.applied().0 != self.stored.index || self.replica.shares_pages() {
             self.replica.wake(now);
         }
+
         let is_due = self.replica.must_stage(now)
             && (self.replica.may_stage() || self.replica.may_stage_ahead());
         if !is_due && !self.replica.rows().has_committed() {
             return Ok(false);
         }
+
+        // A thread with other clients must not wait for the tables.
         if self.replica.is_inline() {
             self.replica.postpone();
             return Ok(false);
         }
+
         let before = out.len();
         self.replica.release(out);
         if out.len() > before {
             self.replica.postpone();
             return Ok(true);
         }
+
         if is_due {
             self.store(now, out)?;
         } else {
@@ -396,6 +419,7 @@ impl RedisMachine {
         self.store_committed(now, out)?;
         let spare_bytes = self.tables.spare_len_bytes();
         self.replica.sweep_pages(&*self.tables, spare_bytes)?;
+
         if !self.replica.may_stage() {
             self.replica.stage_ahead(now, spare_bytes);
             return Ok(());
@@ -410,10 +434,8 @@ impl RedisMachine {
         now: Time,
         out: &mut Vec<MachineEffect>,
     ) -> Result<(), TableError> {
-        self.replica
-            .rows()
-            .take_committed()
-            .map_or(Ok(()), |(at, batch)| self.commit_rows(now, at, batch, out))
+        let Some((at, batch)) = self.replica.rows().take_committed() else { return Ok(()) };
+        self.commit_rows(now, at, batch, out)
     }
 
     fn commit_rows(
@@ -426,6 +448,7 @@ impl RedisMachine {
         self.tables.commit(batch)?;
         self.stored = at;
         out.push(MachineEffect::Stored(self.stored()));
+
         let clock_term = self.replica.clock_term(now);
         if clock_term > self.clock_term {
             // Until this time is durable, keys would not age after a crash of all replicas.
@@ -446,7 +469,8 @@ impl RedisMachine {
         self.replica.on_left(appended, out);
         let rows = self.replica.without_data(now, self.configuration.clone());
         let tables = self.space.replace(rows)?;
-        self.replace_tables(now, tables, out).map(drop)
+        self.replace_tables(now, tables, out)?;
+        Ok(())
     }
 
     /// Whether the data was deleted here, because other nodes keep the group.
@@ -478,6 +502,7 @@ impl RedisMachine {
         self.tables = tables;
         self.backups = Backups::default();
         self.clock_term = None;
+
         let position = Position::read(&*self.tables)?;
         let at = position.at.clone();
         self.replica.reload(now, &*self.tables, dataset, position, out)?;

@@ -27,6 +27,7 @@ impl RedisMachine {
         let SnapshotMeta { index, term, configuration } = order.meta();
         self.store_committed(now, out)?;
         self.replica.on_other(index, term, out);
+
         let upper =
             order.next.filter(|next| u16::from(*next) < self.replica.range_end()).map(|next| {
                 self.replica.abort_locks_from(next);
@@ -35,6 +36,7 @@ impl RedisMachine {
                 let members = Configuration::new(Vec::new(), Vec::new(), vec![order.node]);
                 (next, self.replica.split_off(now, next, members, out))
             });
+
         let (at, mut batch) = self.replica.stage(now, configuration.clone(), 0);
         Position::undelete(&mut batch);
         if let Some((next, half)) = upper.filter(|_| order.passes_on) {
@@ -47,12 +49,15 @@ impl RedisMachine {
         } else {
             self.tables.commit(batch)?;
         }
+
         // The log is reset next.
         self.tables.persist_handle().persist()?;
+
         // As after any snapshot, the replica must not believe that it has seen all entries.
         self.replica.reload(now, &*self.tables, None, Position::read(&*self.tables)?, out)?;
         self.configuration = configuration;
         self.stored = at;
+
         out.push(MachineEffect::Stored(self.stored()));
         out.push(MachineEffect::ToNode(Input::SnapshotStored {
             group: self.group,

@@ -65,6 +65,7 @@ impl ReplyLimit {
         if len_bytes > self.len_max_bytes() {
             return Err(self.refusal());
         }
+
         let taken_len_bytes = self.taken_len_bytes + len_bytes;
         if taken_len_bytes > SHORT_LEN_BYTES {
             dataset.check_replies(self.taken_len_bytes + reply.memory_bytes())?;

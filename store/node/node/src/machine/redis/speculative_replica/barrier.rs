@@ -72,13 +72,17 @@ impl SpeculativeReplica {
         bug!(BACKUP_UNCONFIRMED, return);
         if matches!(kind, EntryKind::Barrier(_)) {
             self.queue.pause_at_barrier(now + PAUSE_MAX);
+
+            // A backup must not wait for another one, so their requests are refused.
             let others: Vec<_> = self
                 .queue
                 .iter()
                 .filter(|request| begins(request))
                 .map(|request| request.origin)
                 .collect();
-            others.into_iter().for_each(|origin| self.refuse_barrier(origin, out));
+            for origin in others {
+                self.refuse_barrier(origin, out);
+            }
             self.queue.retain(|request| !begins(request));
         }
     }

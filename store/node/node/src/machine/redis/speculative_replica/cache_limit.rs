@@ -76,6 +76,7 @@ impl CacheLimit {
         let own = dataset.memory_meter().map_or(CacheShare::FULL, |meter| meter.cache_share());
         let max_memory_bytes = own.min(cache.reported(now)).of(cache.declared.max_memory_bytes);
         dataset.set_eviction(Some(Eviction { max_memory_bytes, ..cache.declared }));
+
         if now.since(cache.checked_at) < REPORT_INTERVAL {
             return None;
         }

@@ -69,12 +69,14 @@ impl SpeculativeReplica {
         if !self.dataset.has_prepared() && self.participant.is_idle() {
             return Some(request);
         }
+
         let own_step = self.coordinator.own_step(&request).map(|(step, _)| step);
         let Some(keys) =
             self.participant.conflict(&request.body, own_step, &self.dataset, batch.at)
         else {
             return Some(request);
         };
+
         if let ShardRequest::Prepare { waits: false, id, .. } = request.body {
             let orphans = self.participant.take_orphans(id, self.dataset.prepared_transactions());
             self.act(orphans.into_iter().map(|id| query(id, request.deadline)).collect(), out);
@@ -130,6 +132,8 @@ impl SpeculativeReplica {
                 );
                 // They would see the old elements.
                 self.queue.put_first(self.waiters.take_blocked(&self.dataset, batch.at));
+
+                // Other shards rely on this step, so it must be on disk.
                 batch.kind = EntryKind::Synced;
                 bug!(PREPARE_IN_MEMORY, batch.kind = EntryKind::Plain);
                 ShardResponse::Vote(replies.map_or_else(Vote::Rejected, Vote::Prepared))
@@ -143,6 +147,7 @@ impl SpeculativeReplica {
                         return;
                     }
                 );
+
                 batch.effects.extend(effects);
                 batch.has_expired_keys = self.is_expiry_due(now);
                 batch.kind = EntryKind::Synced;
@@ -154,6 +159,7 @@ impl SpeculativeReplica {
                 id: *id,
                 decision: self.coordinator.decision(now, *id, &self.dataset),
             },
+            // `Coordinate` comes twice: to begin the transaction, and to decide it after the votes.
             _ => {
                 let mut actions = Vec::new();
                 match self.decide(now, &request, batch, &mut actions) {
@@ -163,6 +169,7 @@ impl SpeculativeReplica {
                 return self.act(actions, out);
             }
         };
+
         batch.responses.push((request, response));
     }
 
@@ -191,7 +198,10 @@ impl SpeculativeReplica {
         let has_scripts = step.commands.iter().any(|command| command.spec().group == Group::Script);
         let supervisor = if has_scripts { self.supervision.supervisor() } else { None };
         let before = Point::of(&self.dataset, batch);
-        supervisor.iter().for_each(|supervisor| supervisor.begin_step(time_max));
+
+        if let Some(supervisor) = &supervisor {
+            supervisor.begin_step(time_max);
+        }
         let replies = self.execution(batch).run_transaction(
             prepared,
             &step.watched,
@@ -224,6 +234,7 @@ impl SpeculativeReplica {
         } else {
             self.run_step(None, step, request.deadline.since(now), &mut reply_limit, batch)
         };
+
         Some(match self.coordinator.decide(now, request, own, actions) {
             Ok(commit) => {
                 assert_eq!(
@@ -270,6 +281,7 @@ impl SpeculativeReplica {
         if let Some(shard) = self.coordinator.receiver_of(number) {
             self.entries.on_message(shard, cause);
         }
+
         match response.map(|response| response.body) {
             Ok(ShardResponse::Decision { decision: Decision::Undecided, .. }) => {}
             Ok(ShardResponse::Decision { id, decision }) => {

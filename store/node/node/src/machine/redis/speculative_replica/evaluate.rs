@@ -36,6 +36,7 @@ impl SpeculativeReplica {
     pub fn work(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         self.clock.begin(now);
         self.queue.wake(now);
+
         // First puts back the elements that were popped for disconnected clients.
         let ready = out.len();
         self.release(out);
@@ -43,6 +44,7 @@ impl SpeculativeReplica {
             // Else, the script would delay these responses.
             self.queue.pause_until(now + Duration::from_nanos(1));
         }
+
         if !self.participant.is_idle() {
             self.queue.put_first(self.participant.take_unblocked(now, &self.dataset));
         }
@@ -57,6 +59,7 @@ impl SpeculativeReplica {
         {
             out.push(self.to_leader(vec![report]));
         }
+
         if !self.leads() {
             self.follow(now, out);
         } else if let Some(term) = self.leadership.evaluating() {
@@ -64,13 +67,14 @@ impl SpeculativeReplica {
             self.fresh_reads.take_proof(now);
             self.serve_postponed_reads(now, out);
             self.try_split(now, term, out);
+
             // This is decided once, so that all requests that have waited together also commit
             // together.
             let awaits_rows = self.awaits_rows(now);
             while !awaits_rows && self.may_evaluate(now) {
-                if self.allowance.is_exhausted()
-                    || self.is_inline() && !self.queue.is_empty() && !self.is_next_inline(now)
-                {
+                let needs_own_thread = self.allowance.is_exhausted()
+                    || self.is_inline() && !self.queue.is_empty() && !self.is_next_inline(now);
+                if needs_own_thread {
                     self.postpone();
                     break;
                 }
@@ -80,6 +84,7 @@ impl SpeculativeReplica {
                 self.allowance.exhaust();
             }
         }
+
         self.release(out);
         self.announce_decisions(now, out);
         self.sweep(now, out);
@@ -95,13 +100,8 @@ impl SpeculativeReplica {
         if self.has_postponed() || self.has_open_work() {
             return Some(Time(0));
         }
-        let expiry = self.leadership.evaluating().and_then(|_| self.dataset.next_removal());
-        let expiry = expiry.filter(|_| self.responses.can_hold() && !self.fence.is_closed());
-        let expiry = expiry.map(|at| {
-            let due_at =
-                self.clock.when_after(at).min(self.in_flight.proposed_at() + TIME_INTERVAL);
-            due_at.max(self.queue.paused_until().unwrap_or_default())
-        });
+
+        let expiry = self.expiry_deadline();
         // While entries are in flight, the next commit triggers this work.
         let [expiry, rows] =
             [expiry, self.rows_deadline()].map(|at| at.filter(|_| self.may_stage()));
@@ -123,6 +123,18 @@ impl SpeculativeReplica {
         .chain(waiting)
         .flatten()
         .min()
+    }
+
+    /// When the leader must remove expired keys, or write the time to the log.
+    fn expiry_deadline(&self) -> Option<Time> {
+        self.leadership.evaluating()?;
+        let at = self.dataset.next_removal()?;
+        if !self.responses.can_hold() || self.fence.is_closed() {
+            return None;
+        }
+
+        let due_at = self.clock.when_after(at).min(self.in_flight.proposed_at() + TIME_INTERVAL);
+        Some(due_at.max(self.queue.paused_until().unwrap_or_default()))
     }
 
     pub(super) fn can_begin_entry(&self) -> bool {
@@ -159,11 +171,13 @@ impl SpeculativeReplica {
         while let Some(overdue) = self.queue.pop_overdue(now) {
             self.respond(overdue.origin, Err(RequestFailure::Overloaded), out);
         }
+
         let at = self.clock.now(now);
         let before = self.dataset.savepoint();
         let mut batch = Batch::new(at, term.0, before, Vec::new());
         self.dataset.begin_entry();
         let admits = self.remove_due(now, &mut batch);
+
         let mut len_bytes = 0;
         let mut read_ahead = 0;
         let steps = self.dataset.steps();
@@ -181,6 +195,8 @@ impl SpeculativeReplica {
             read_ahead -= 1;
             len_bytes += 1 + request.body.len_bytes();
             batch.taken += 1;
+
+            // A blocking command is executed a last time at its deadline, without blocking.
             if request.deadline <= now && (!request.is_blocking() || request.is_canceled()) {
                 coverage_points::EXPIRED_UNSENT.reach();
                 self.respond(request.origin, Err(RequestFailure::NotApplied), out);
@@ -192,6 +208,7 @@ impl SpeculativeReplica {
                 break;
             }
         }
+
         self.queue.end_entry();
         let steps = self.dataset.steps() - steps;
         if steps >= STEPS_PER_TURN && !self.queue.is_empty() {
@@ -217,6 +234,7 @@ impl SpeculativeReplica {
             // The element still reaches the destination. A refusal would lose it.
             return Some(request);
         }
+
         coverage_points::REFUSED_BY_FENCE.reach();
         if self.coordinator.own_step(&request).is_some() {
             self.abort_own_step(now, &request, out);
@@ -237,6 +255,7 @@ impl SpeculativeReplica {
         if self.has_range_of(&request) {
             return self.range.pass(request);
         }
+
         if self.coordinator.own_step(&request).is_some() {
             bug!(OWN_STEP_UNCHECKED, return Some(request));
             self.abort_own_step(now, &request, out);
@@ -258,11 +277,13 @@ impl SpeculativeReplica {
         if self.queue.paused_until().is_some() || self.rows.has_undone() {
             return;
         }
+
         let mut is_locked = self.dataset.has_locks_from(at);
         bug!(SPLIT_WHILE_LOCKED, is_locked = false);
         if is_locked {
             return coverage_points::SPLIT_WAITED_FOR_LOCKS.reach();
         }
+
         self.dataset.begin_entry();
         let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
         self.end_entry(now, term, Batch { kind: EntryKind::Split(at), ..batch }, 0, out);
@@ -282,6 +303,7 @@ impl SpeculativeReplica {
             }
             batch.has_expired_keys = self.is_expiry_due(now);
         }
+
         let admits =
             self.fence.is_closed() || self.cache.evict(&mut self.dataset, &mut self.rng, batch);
         if batch.effects.len() > first {
@@ -292,6 +314,7 @@ impl SpeculativeReplica {
 
     fn stamp(&self, now: Time, batch: &Batch, steps: u64) -> entry::EntryStamp {
         let ahead_ms = self.clock.unix(now).map_or(0, |unix| unix.0.saturating_sub(batch.at.0));
+
         let is_of_job = batch
             .responses
             .last()
@@ -315,8 +338,10 @@ impl SpeculativeReplica {
         if self.dataset.is_entry_full() {
             return self.divide(batch, out);
         }
+
         let at = batch.at;
         self.forget_decisions(&mut batch);
+
         // Steps of transactions are marked with either durability, because another replica may
         // already have the other one. Without effects, they need an entry only to get earlier ones
         // from memory to disk.
@@ -324,6 +349,9 @@ impl SpeculativeReplica {
             && self.durability == crate::declaration::Durability::Disk;
         let needs_entry = batch.kind != EntryKind::Plain && !is_step;
         let count = batch.effect_count();
+
+        // Without an entry, a round must confirm that this node still led, unless it is the only
+        // voter.
         let round = if count > 0 || needs_entry || self.is_time_due(now) {
             if count > 0 {
                 batch
@@ -342,6 +370,7 @@ impl SpeculativeReplica {
             if entry.len() > ENTRY_LEN_MAX_BYTES {
                 return self.divide(batch, out);
             }
+
             self.note_effects(count);
             let number = self.in_flight.propose(
                 now,
@@ -364,6 +393,7 @@ impl SpeculativeReplica {
         } else {
             self.confirm_responses(now, term, &batch.responses, out)
         };
+
         let until = Condition { after: self.in_flight.newest(), round };
         self.responses.hold(batch.responses, self.dataset.take_published(), until, term, steps);
     }
@@ -405,6 +435,7 @@ impl SpeculativeReplica {
         self.dataset.retract(batch.before);
         self.responses.on_unproposed(self.in_flight.next_number());
         self.coordinator.on_too_long(batch.taken == 1);
+
         let mut responses = batch.responses;
         if batch.taken == 1
             // The responses to the blocking commands that it served are before its own.
@@ -420,6 +451,7 @@ impl SpeculativeReplica {
             let body = request.body.refusal(refusal);
             self.respond(request.origin, Ok(RedisResponse::new(body, self.applied().0)), out);
         }
+
         self.queue.split(responses.len());
         self.requeue(responses.into_iter().map(|(request, _)| request));
     }
@@ -443,6 +475,7 @@ impl SpeculativeReplica {
                     .filter_map(|(database, key)| self.dataset.expire(batch.at, *database, key)),
             );
         }
+
         match &request.body {
             _ if self.is_inline() => return self.execute_queued_inline(now, request, batch, out),
             body if body.runs_scripts() => return self.execute_scripts(now, request, batch, out),
@@ -510,6 +543,7 @@ impl SpeculativeReplica {
             out.push(MachineEffect::PublishMessages { messages });
         }
         self.end_tickets(out);
+
         while let Some(HeldResponse { request, response, term, .. }) =
             self.responses.take_response(committed, confirmed)
         {
@@ -531,47 +565,13 @@ impl SpeculativeReplica {
     /// Ends requests whose clients have stopped waiting.
     fn sweep(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
         if self.sweep_at.is_some_and(|at| at <= now) {
-            let is_late = |request: &RedisRequest| {
-                let last_check = if request.is_blocking() { LAST_CHECK } else { Duration::ZERO };
-                // Elements that were popped for a disconnected client must be put back, however
-                // long that takes.
-                !request.is_canceled()
-                    && request.deadline.0 != u64::MAX
-                    && request.deadline + last_check <= now
-            };
             self.responses.give_up_tickets(now);
             self.end_tickets(out);
-            let mut late = Vec::new();
-            self.queue.retain(|request| {
-                late.extend(
-                    is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
-                );
-                !is_late(request)
-            });
-            self.responses.retain_held(|request| {
-                let is_undone = request.body.can_repeat();
-                let failure =
-                    if is_undone { RequestFailure::NotApplied } else { RequestFailure::TimedOut };
-                late.extend(is_late(request).then_some((request.origin, failure)));
-                !is_late(request)
-            });
-            let others = self.participant.drop_unless(|request| {
-                late.extend(
-                    is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
-                );
-                !is_late(request)
-            });
-            self.queue.put_first(others);
-            self.fresh_reads.retain(|request| {
-                late.extend(
-                    is_late(request).then_some((request.origin, RequestFailure::NotApplied)),
-                );
-                !is_late(request)
-            });
-            late.into_iter().for_each(|(origin, failure)| self.respond(origin, Err(failure), out));
+            self.end_late_requests(now, out);
             self.check_transactions(now, out);
             self.sweep_at = None;
         }
+
         let is_idle =
             self.queue.is_empty() && self.responses.is_empty() && self.fresh_reads.len() == 0;
         let is_idle = is_idle && !self.has_transactions();
@@ -579,6 +579,40 @@ impl SpeculativeReplica {
             self.sweep_at = Some(now + SWEEP_INTERVAL);
         }
     }
+
+    /// Fails the requests whose deadline has passed, wherever they wait.
+    fn end_late_requests(&mut self, now: Time, out: &mut Vec<MachineEffect>) {
+        let mut late = Vec::new();
+        let mut keep = |request: &RedisRequest, was_executed: bool| {
+            if !is_late(now, request) {
+                return true;
+            }
+            // The effects of an executed write can still be committed.
+            let may_be_done = was_executed && !request.body.can_repeat();
+            let failure =
+                if may_be_done { RequestFailure::TimedOut } else { RequestFailure::NotApplied };
+            late.push((request.origin, failure));
+            false
+        };
+
+        self.queue.retain(|request| keep(request, false));
+        self.responses.retain_held(|request| keep(request, true));
+        let others = self.participant.drop_unless(|request| keep(request, false));
+        self.queue.put_first(others);
+        self.fresh_reads.retain(|request| keep(request, false));
+
+        for (origin, failure) in late {
+            self.respond(origin, Err(failure), out);
+        }
+    }
+}
+
+/// Whether the client of a request has stopped waiting.
+fn is_late(now: Time, request: &RedisRequest) -> bool {
+    let last_check = if request.is_blocking() { LAST_CHECK } else { Duration::ZERO };
+    // Elements that were popped for a disconnected client must be put back, however long that
+    // takes.
+    !request.is_canceled() && request.deadline.0 != u64::MAX && request.deadline + last_check <= now
 }
 
 #[cfg(test)]

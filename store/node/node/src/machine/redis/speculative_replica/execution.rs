@@ -138,6 +138,7 @@ impl Execution<'_> {
     ) -> Option<ShardResponse> {
         let mut replies = Vec::with_capacity(commands.len());
         for (at, command) in commands.iter().enumerate() {
+            // The client's node sends the remaining commands again.
             if at > 0
                 && (!reply_limit.is_left_for(command, self.dataset)
                     || self.dataset.is_over_allowance())
@@ -167,6 +168,7 @@ impl Execution<'_> {
     ) -> Result<Reply, Unfinished> {
         let at = self.batch.at;
         let seed = self.rng.next_u64();
+
         if command.spec().is_read() {
             let reply = self.dataset.read(at, seed, command);
             return Ok(reply_limit.take(&reply, self.dataset).err().unwrap_or(reply));
@@ -174,6 +176,7 @@ impl Execution<'_> {
         if command.spec().may_take_memory() && self.dataset.is_full() {
             return Ok(ResourceLimit::Memory.refusal());
         }
+
         if command.spec().is_blocking() && !may_block {
             // Commands of a transaction never block, so this one becomes a transaction.
             let replies =
@@ -184,8 +187,10 @@ impl Execution<'_> {
             };
             return Ok(replies.map_or_else(Refusal::reply, only));
         }
+
         let before = self.dataset.savepoint();
         let evaluated = self.dataset.evaluate(at, seed, command);
+        // A script can find that it needs something from another shard.
         if command.spec().group == Group::Script
             && let Some(missing) = self.dataset.take_missing()
         {
@@ -198,6 +203,7 @@ impl Execution<'_> {
             self.dataset.retract(before);
             return Ok(refusal);
         }
+
         match self.take_effects(evaluated) {
             Outcome::Reply(reply) => Ok(reply),
             Outcome::WouldBlock { .. } => Err(Unfinished::Blocks),
@@ -211,6 +217,7 @@ impl Execution<'_> {
         let seed = self.rng.next_u64();
         let served = self.waiters.serve(self.dataset, at, seed, &new);
         self.batch.effects.extend(new);
+
         for (request, served) in served {
             let Evaluated { outcome, effects: more } = served.evaluated;
             self.batch.effects.extend(more);
@@ -256,11 +263,13 @@ impl Execution<'_> {
         {
             return Err(Refusal::Error(ResourceLimit::Memory.transaction_refusal()));
         }
+
         let watched = watched
             .iter()
             .map(|watched| (watched.database, watched.key.clone(), watched.version))
             .collect();
         let transaction = Transaction { watched, commands: commands.to_vec() };
+
         let before = self.dataset.savepoint();
         let seed = self.rng.next_u64();
         let at = self.batch.at;
@@ -269,6 +278,7 @@ impl Execution<'_> {
             Some(id) => self.dataset.prepare(at, seed, id, &transaction, len_max_bytes),
             None => self.dataset.evaluate_short(at, seed, &transaction, len_max_bytes),
         };
+
         let accepted = match (self.dataset.take_missing(), evaluated) {
             (Some(missing), _) => Err(missing),
             (None, None) => Err(Refusal::Error(reply_limit.refusal())),

@@ -214,6 +214,7 @@ impl InFlight {
             );
             return Committed::Other;
         }
+
         let entry = self.entries.pop_front().expect("`is_own` found this entry");
         self.len_bytes -= entry.len_bytes;
         self.last = sequence;

@@ -84,6 +84,8 @@ impl SpeculativeReplica {
             };
             steps = steps.saturating_add(entry.stamp.steps);
         }
+
+        // The data has the effects of own entries already.
         (are_own || steps <= allowance)
             && !self.dataset.has_large_to_forget()
             && !self.rows.has_undone()
@@ -99,6 +101,7 @@ impl SpeculativeReplica {
         if request.deadline <= now {
             return None;
         }
+
         self.entries.require_heard(std::slice::from_mut(request));
         let steps = self.dataset.steps();
         let (body, wait) = match self.leadership.evaluating() {
@@ -106,6 +109,7 @@ impl SpeculativeReplica {
             Some(term) => (self.write_inline(now, term, request, out)?, Some(Wait::OpenEntry)),
             None => (self.read_as_follower(now, request)?, None),
         };
+
         Some(match wait {
             Some(wait) => Executed::Held(
                 body,
@@ -134,10 +138,12 @@ impl SpeculativeReplica {
         {
             return None;
         }
+
         if self.open_entry.as_ref().is_some_and(|open| open.is_full()) {
             self.close_open_work(now, out);
         }
         let mut open = self.open_entry.take().or_else(|| self.begin_entry(now, term))?;
+
         let steps = self.dataset.steps();
         let batch = open.begin_request();
         let response = self.execute_in(now, request, batch);
@@ -151,6 +157,7 @@ impl SpeculativeReplica {
         if !self.can_begin_entry() || self.awaits_rows(now) {
             return None;
         }
+
         self.take_lead(now, term);
         let batch = Batch::new(self.clock.now(now), term.0, self.dataset.savepoint(), Vec::new());
         self.dataset.begin_entry();
@@ -172,6 +179,7 @@ impl SpeculativeReplica {
         if is_locked || !self.remove_due(now, batch) || batch.has_expired_keys {
             return None;
         }
+
         let before = Point::of(&self.dataset, batch);
         if let ShardRequest::Commands(commands) = &request.body
             && commands.len() > 1
@@ -179,6 +187,8 @@ impl SpeculativeReplica {
             self.dataset.read_ahead(commands.iter().take(TOGETHER));
         }
         let (response, is_complete) = self.within_allowance(now, request, batch);
+
+        // The queue has the rules for locks, and for requests that need the router.
         let has_met_lock = self.has_met_lock(&before, batch);
         let needs_router = matches!(
             response,
@@ -213,6 +223,8 @@ impl SpeculativeReplica {
             }
             return true;
         }
+
+        // The request runs again in a step without an allowance.
         let _ = self.dataset.take_met_lock();
         let served = before.undo(&mut self.dataset, batch);
         self.queue.push_first(request);
@@ -229,6 +241,7 @@ impl SpeculativeReplica {
             ShardRequest::Watch(keys) => (&[][..], keys.len()),
             _ => return false,
         };
+
         let scripts =
             commands.iter().filter(|command| command.spec().group == Group::Script).count();
         let runs_scripts = self.supervision.admits_inline(now);
@@ -246,6 +259,7 @@ impl SpeculativeReplica {
         let is_supervised = self.supervision.begin_inline(request);
         let lookups = self.dataset.lookups();
         let response = self.execution(batch).respond_to(now, request);
+
         let mut is_complete = !self.dataset.is_over_allowance();
         if is_supervised {
             is_complete = self.supervision.end_inline(now, is_complete);

@@ -36,6 +36,7 @@ impl SpeculativeReplica {
         if request.origin == Origin::Here(NO_WAITER) {
             return execute(self);
         }
+
         let begun_at = self.supervision.now();
         let result = execute(self);
         self.supervision.on_executed(request.origin, begun_at);
@@ -62,12 +63,15 @@ impl SpeculativeReplica {
             self.undo_if_locked(&before, batch, out);
             return true;
         };
+
+        // The supervisor gets the other requests while a script runs alone, to refuse them.
         let others =
             runs_alone.then(|| self.waiters.take_all().chain(self.queue.take_all()).collect());
         supervisor.begin(request.origin, others);
         self.execute(now, request, batch, out);
         let ended = supervisor.end();
         self.dataset.note_script_time(ended.took);
+
         if ended.is_postponed {
             // The script will run into the same lock again.
             let _ = self.dataset.take_met_lock();
@@ -80,6 +84,7 @@ impl SpeculativeReplica {
             self.queue.pause_until(now + Duration::from_nanos(1));
             return false;
         }
+
         self.undo_if_locked(&before, batch, out);
         if runs_alone {
             self.queue.extend(ended.others);
@@ -111,7 +116,9 @@ impl SpeculativeReplica {
             let mut undone = before.undo(&mut self.dataset, batch);
             let script = undone.pop();
             self.requeue_served(undone);
-            script.into_iter().for_each(|script| self.wait_for_locks(script, Vec::new(), out));
+            if let Some(script) = script {
+                self.wait_for_locks(script, Vec::new(), out);
+            }
         }
     }
 }

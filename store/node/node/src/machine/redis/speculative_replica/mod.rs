@@ -99,7 +99,9 @@ use quorate_redis_data::{
 };
 use quorate_table::{Read, TableError};
 use quorate_types::codec::DecodeError;
-use quorate_types::{Bytes, GroupId, LogIndex, RequestFailure, Rng, StateHash, Term, Time, bug};
+use quorate_types::{
+    Bytes, GroupId, LogIndex, NodeId, RequestFailure, Rng, StateHash, Term, Time, bug,
+};
 use range::ShardRange;
 use request_queue::RequestQueue;
 use responses::Responses;
@@ -155,6 +157,7 @@ impl SpeculativeReplica {
         let RedisOptions { me, group, databases, hash_seed, keyspace, sole_leader, range_end, rng } =
             options;
         let dataset = Dataset::load_with_seed(tables, databases, hash_seed)?;
+
         let mut replica = SpeculativeReplica {
             group,
             fresh_reads: FreshReads::new(super::LocalReads::new(&keyspace), keyspace.eviction()),
@@ -193,6 +196,7 @@ impl SpeculativeReplica {
         if self.range_end() != range_end {
             self.requeue_waiting();
         }
+
         if self.fence.declare(keyspace) {
             self.dataset.keep_export_to(keyspace.admission().gate.stage.destination());
             // Blocking commands may have to continue in another keyspace.
@@ -279,24 +283,7 @@ impl SpeculativeReplica {
             ToMachine::Execute { mut requests } => {
                 self.entries.require_heard(&mut requests);
                 for request in self.serve_reads(now, requests, out) {
-                    if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. }))
-                    {
-                        self.queue.resume();
-                        self.queue.push_first(request);
-                    } else if self.queue.is_at_barrier() && barrier::begins(&request) {
-                        self.refuse_barrier(request.origin, out);
-                    } else if let ShardRequest::Shrink(share) = request.body {
-                        self.cache.on_shrink(now, share);
-                        let body = ShardResponse::Done;
-                        self.respond(
-                            request.origin,
-                            Ok(RedisResponse::new(body, LogIndex(0))),
-                            out,
-                        );
-                    } else if let Err(origin) = self.queue.push(request) {
-                        coverage_points::REFUSED_OVERLOADED.reach();
-                        self.respond(origin, Err(RequestFailure::Overloaded), out);
-                    }
+                    self.accept(now, request, out);
                 }
             }
             ToMachine::Responded { number, response } => {
@@ -320,16 +307,42 @@ impl SpeculativeReplica {
             ToMachine::DeleteData { .. } | ToMachine::AcceptOffer | ToMachine::Recover(_) => {
                 unreachable!("the machine does this")
             }
-            ToMachine::Forget { origin } => drop(self.cancel(origin, out)),
-            ToMachine::MemberLost { id } => {
-                let is_of_lost = |request: &RedisRequest| matches!(request.origin, Origin::Member(from, _) if from == id);
-                let locked = self.participant.take_waiting().into_iter();
-                let (lost, others): (Vec<_>, Vec<_>) =
-                    locked.partition(|request| is_of_lost(request) && request.is_blocking());
-                self.queue.put_first(others);
-                let lost = self.waiters.take_of(id).into_iter().chain(lost);
-                lost.for_each(|request| self.decline(request, out));
+            ToMachine::Forget { origin } => {
+                self.cancel(origin, out);
             }
+            ToMachine::MemberLost { id } => self.on_member_lost(id, out),
+        }
+    }
+
+    /// Queues a new request, unless it must be handled at once.
+    fn accept(&mut self, now: Time, request: RedisRequest, out: &mut Vec<MachineEffect>) {
+        if matches!(request.body, ShardRequest::Barrier(BarrierRequest::Resume { .. })) {
+            // It confirms that nothing was logged since the barrier, so no write may precede it.
+            self.queue.resume();
+            self.queue.push_first(request);
+        } else if self.queue.is_at_barrier() && barrier::begins(&request) {
+            self.refuse_barrier(request.origin, out);
+        } else if let ShardRequest::Shrink(share) = request.body {
+            self.cache.on_shrink(now, share);
+            let response = RedisResponse::new(ShardResponse::Done, LogIndex(0));
+            self.respond(request.origin, Ok(response), out);
+        } else if let Err(origin) = self.queue.push(request) {
+            coverage_points::REFUSED_OVERLOADED.reach();
+            self.respond(origin, Err(RequestFailure::Overloaded), out);
+        }
+    }
+
+    /// A member does not respond. Its blocking commands end, so that no element is taken for them.
+    fn on_member_lost(&mut self, id: NodeId, out: &mut Vec<MachineEffect>) {
+        let is_lost = |request: &RedisRequest| {
+            matches!(request.origin, Origin::Member(from, _) if from == id) && request.is_blocking()
+        };
+        let (lost, others): (Vec<_>, Vec<_>) =
+            self.participant.take_waiting().into_iter().partition(is_lost);
+        self.queue.put_first(others);
+
+        for request in self.waiters.take_of(id).into_iter().chain(lost) {
+            self.decline(request, out);
         }
     }
 
@@ -340,6 +353,7 @@ impl SpeculativeReplica {
         if self.responses.cancel(origin) {
             return true;
         }
+
         let count = |replica: &SpeculativeReplica| {
             replica.queue.len() + replica.participant.len() + replica.fresh_reads.len()
         };
@@ -348,6 +362,7 @@ impl SpeculativeReplica {
         let others = self.participant.drop_unless(|request| request.origin != origin);
         self.queue.put_first(others);
         self.fresh_reads.retain(|request| request.origin != origin);
+
         let has_waited = self.waiters.cancel(origin) || count(self) < before;
         if has_waited {
             self.respond(origin, Err(RequestFailure::NotApplied), out);
@@ -360,10 +375,12 @@ impl SpeculativeReplica {
         if !self.leadership.set_term(leads.then_some(term)) {
             return;
         }
+
         self.begin();
         self.entries.on_role(&self.leadership);
         self.end_split_attempt();
         self.dataset.keep_export_to(None);
+
         // It can no longer be confirmed that this node was the leader when it executed these
         // requests. They have changed nothing. Blocking commands cannot wait here either.
         let unconfirmed = self.responses.on_leadership_ended();
@@ -404,6 +421,7 @@ impl SpeculativeReplica {
         let (index, term) = self.applied();
         let (kind, RedisEntry { at, sequence, stamp, .. }) = entry::peek(command)?;
         self.entries.on_command(index, kind, &stamp.causes);
+
         if let EntryKind::Fence(version) = kind {
             self.fence.raise(version);
         }
@@ -414,7 +432,9 @@ impl SpeculativeReplica {
             let at_ms = at.0.saturating_add(stamp.ahead_ms);
             self.range.on_split(super::Split { parent, child: child.into(), index, term, at_ms });
         }
+
         match self.in_flight.on_committed(now, sequence) {
+            // The data has the effects already, and they can no longer be undone.
             Committed::Own => {
                 self.entries.on_own();
                 let kept =
@@ -430,6 +450,7 @@ impl SpeculativeReplica {
             }
             Committed::Other => {}
         }
+
         let mut entry = RedisEntry::decode(command.clone())?;
         self.entries.take_responses(&self.dataset, &mut entry.effects);
         self.clock.follow(now, entry.at, term);
@@ -447,6 +468,7 @@ impl SpeculativeReplica {
         if let Some(outcomes) = self.entries.enter(index, term) {
             out.push(self.to_group(outcomes));
         }
+
         if let Some((first, savepoint)) = self.in_flight.take_lost(term) {
             coverage_points::IN_FLIGHT_LOST.reach();
             let lost = self.undo(first, savepoint);
@@ -535,6 +557,7 @@ impl SpeculativeReplica {
     ) -> Result<(), TableError> {
         let Position { at, last, moment, causes, splits, fence, is_deleted } = position;
         assert!(!self.leads(), "a leader receives no snapshots");
+
         let databases = self.dataset.databases();
         let hash_seed = self.dataset.hash_seed();
         let interest = self.dataset.interest().cloned();
@@ -558,6 +581,7 @@ impl SpeculativeReplica {
         if let Some(outcomes) = self.entries.on_snapshot(at.index, at.term, causes, is_deleted) {
             out.push(self.to_group(outcomes));
         }
+
         self.in_flight.replace(last, self.dataset.state_hash());
         self.responses.give_up_tickets(Time(u64::MAX));
         for request in self.responses.take_held() {
@@ -580,7 +604,10 @@ impl SpeculativeReplica {
         out: &mut Vec<MachineEffect>,
     ) {
         let executed = self.supervision.take_time(origin);
-        response.iter_mut().for_each(|response| response.executed_us = executed.as_micros() as u64);
+        if let Ok(response) = &mut response {
+            response.executed_us = executed.as_micros() as u64;
+        }
+
         if let Ok(RedisResponse { body, seen, .. }) = &mut response
             && matches!(
                 body,

@@ -113,6 +113,7 @@ impl ShardRange {
         dataset.declare_notifications(self.declared.notifications);
 
         dataset.set_slots((end != UNSHARDED).then(|| slots_of(buckets)));
+
         self.shared_end.set(dataset.buckets().end);
         self.compare_halves(dataset);
         eviction
@@ -127,6 +128,7 @@ impl ShardRange {
         if self.declared.eviction.is_none() || end == UNSHARDED || end <= start + 1 {
             return;
         }
+
         let middle = start.midpoint(end);
         let all = dataset.memory_bytes();
         let upper = dataset.memory_bytes_from(middle as u8);

@@ -45,12 +45,15 @@ impl SpeculativeReplica {
         if is_hopeless {
             forwarded.extend(self.fresh_reads.take_all());
         }
+
         let mut confirmed = self.fresh_reads.take_confirmed(now);
         if !self.is_inline() {
             confirmed.append(&mut self.fresh_reads.take_postponed());
         }
+        // A former leader has uncommitted data while its entries are in flight.
         let may_read = has_copy && self.in_flight.is_empty();
         forwarded.extend(if may_read { self.execute_here(now, confirmed, out) } else { confirmed });
+
         let may_queue = has_copy && self.fresh_reads.has_capacity();
         let mut ready = Vec::new();
         let mut waiting = Vec::new();
@@ -72,6 +75,7 @@ impl SpeculativeReplica {
             }
         }
         forwarded.extend(self.execute_here(now, ready, out));
+
         if !waiting.is_empty() || is_proof_needed && has_copy {
             let round = self.fresh_reads.start_round(now, waiting);
             out.push(self.to_group(ToGroup::ConfirmRead { round, term: None }));
@@ -108,6 +112,7 @@ impl SpeculativeReplica {
         if may_be_stale && !requests.any(|read| self.fresh_reads.needs_proof(now, read)) {
             return None;
         }
+
         let round = self.prove_leadership(now, term, out);
         (!may_be_stale).then_some(round)
     }
@@ -136,30 +141,30 @@ impl SpeculativeReplica {
         else {
             return requests;
         };
+
         let steps_end = self.dataset.steps() + STEPS_PER_TURN;
         let mut others = Vec::new();
         for request in requests {
             let steps = self.dataset.steps();
             let is_next = is_read(&request) && steps < steps_end && now < request.deadline;
-            match is_next.then(|| self.read_as_leader(now, term, &request)).flatten() {
+            let executed = if is_next { self.read_as_leader(now, term, &request) } else { None };
+            match executed {
                 Some((body, None)) => {
-                    self.respond(
-                        request.origin,
-                        Ok(RedisResponse::new(body, self.applied().0)),
-                        out,
-                    );
+                    let response = RedisResponse::new(body, self.applied().0);
+                    self.respond(request.origin, Ok(response), out);
                 }
-                Some((body, Some(wait))) => self
-                    .responses
-                    .issue_ticket(wait, request.deadline, self.dataset.steps() - steps)
-                    .reads
-                    .push((request, body)),
+                Some((body, Some(wait))) => {
+                    let steps = self.dataset.steps() - steps;
+                    let ticket = self.responses.issue_ticket(wait, request.deadline, steps);
+                    ticket.reads.push((request, body));
+                }
                 None if is_next && self.dataset.is_over_allowance() => {
-                    self.postpone_reads([request])
+                    self.postpone_reads([request]);
                 }
                 None => others.push(request),
             }
         }
+
         if self.dataset.steps() >= steps_end && !others.is_empty() {
             // The turn is over. Else, the next request would delay these responses.
             self.queue.end_turn(now);
@@ -200,11 +205,15 @@ impl SpeculativeReplica {
         if !names_its_keys || self.is_split_in_flight() || read.seen > self.applied().0 {
             return None;
         }
+
+        // Only an entry removes an expired key. A read that may be stale uses an earlier time
+        // instead.
         let may_be_stale = self.is_recent(now, read);
         let mut at = self.clock.now(now);
         if read.commands().iter().any(|command| self.dataset.may_find_expired(command, at)) {
             at = self.dataset.next_expiry().filter(|_| may_be_stale)?;
         }
+
         let mut needs_round = !may_be_stale && !self.leadership.is_sole_in(term);
         bug!(REDIS_READ_WITHOUT_ROUND, needs_round = false);
         let entry = self.last_write(read);
@@ -215,6 +224,7 @@ impl SpeculativeReplica {
         if wait.is_some() && !has_ticket || self.needs_leader(read, at) {
             return None;
         }
+
         let body = self.read(at, read)?;
         if may_be_stale && wait.is_none() && !self.in_flight.is_empty() {
             coverage_points::STALE_READ_OVERTOOK.reach();
@@ -243,6 +253,7 @@ impl SpeculativeReplica {
         if !may_read || !self.is_recent(now, read) || !is_read(read) {
             return None;
         }
+
         let at = self.time_of_follower(now);
         let has_messages =
             self.fresh_reads.reports_used_keys() || self.fresh_reads.needs_proof(now, read);
@@ -308,9 +319,11 @@ impl SpeculativeReplica {
         if requests.is_empty() {
             return requests;
         }
+
         let at = self.time_of_follower(now);
         let (blocked, requests): (Vec<_>, Vec<_>) =
             requests.into_iter().partition(|request| self.needs_leader(request, at));
+
         let steps = self.dataset.steps();
         let mut done = 0;
         for (position, request) in requests.iter().enumerate() {
@@ -327,6 +340,7 @@ impl SpeculativeReplica {
             self.fresh_reads.on_executed(now, request);
             self.respond(request.origin, Ok(RedisResponse::new(body, self.applied().0)), out);
         }
+
         coverage_points::READ_ON_FOLLOWER.reach();
 
         if done < requests.len() {

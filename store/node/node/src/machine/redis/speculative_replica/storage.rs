@@ -144,6 +144,7 @@ impl SpeculativeReplica {
             }
         });
         self.requeue_waiting();
+
         let moment = self.clock.present(now);
         let mut position =
             Position { moment, ..self.position(now, SnapshotMeta { index, term, configuration }) };

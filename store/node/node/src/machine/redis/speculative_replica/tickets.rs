@@ -76,6 +76,7 @@ impl Tickets {
                 steps: 0,
             });
         }
+
         self.requests += 1;
         self.steps += steps;
         let issued = &mut self.issued[position];
@@ -90,10 +91,9 @@ impl Tickets {
 
     /// The open entry has closed, and its requests wait for this.
     pub fn on_closed(&mut self, wait: Wait) {
-        self.issued
-            .iter_mut()
-            .filter(|issued| issued.wait == Wait::OpenEntry)
-            .for_each(|issued| issued.wait = wait);
+        for issued in self.issued.iter_mut().filter(|issued| issued.wait == Wait::OpenEntry) {
+            issued.wait = wait;
+        }
     }
 
     /// This entry and all later ones were undone.
@@ -142,6 +142,7 @@ impl Tickets {
             .issued
             .iter()
             .position(|issued| issued.failure.is_some() || is_over(issued.wait))?;
+
         let issued = self.issued.remove(position);
         self.requests -= issued.requests;
         self.steps -= issued.steps;

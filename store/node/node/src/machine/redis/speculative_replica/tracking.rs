@@ -18,9 +18,9 @@ impl Tracking {
 
     /// The replica has loaded the data after this entry, or has deleted its data.
     pub fn on_loaded(&mut self, index: LogIndex, term: Term, is_deleted: bool) {
-        self.0
-            .iter_mut()
-            .for_each(|reporter| reporter.on_loaded(Position { term, index }, is_deleted));
+        if let Some(reporter) = &mut self.0 {
+            reporter.on_loaded(Position { term, index }, is_deleted);
+        }
     }
 
     /// The next entry was applied to `dataset`. `command` is its content if it has effects.
@@ -53,7 +53,9 @@ impl Tracking {
         if let Some(heard) =
             self.0.as_ref().map(ChangeReporter::heard).filter(|heard| *heard > LogIndex(0))
         {
-            requests.iter_mut().for_each(|request| request.seen = request.seen.max(heard));
+            for request in requests {
+                request.seen = request.seen.max(heard);
+            }
         }
     }
 }

@@ -200,11 +200,14 @@ impl Coordinator {
     fn advance(&mut self, now: Time, origin: Origin, mut attempt: Attempt, out: &mut Vec<Action>) {
         assert_eq!(attempt.missing, 0, "the first phase continues only when no vote is missing");
         let request = attempt.request.take().expect("the first phase has not ended");
+
         if attempt.is_locked || attempt.abort.is_some() {
             self.send_aborts(now, &attempt, out);
             if let Some(reason) = attempt.abort {
                 return out.push(Action::Abort(origin, reason));
             }
+
+            // A key was locked. The next attempt waits for locks.
             coverage_points::TRANSACTION_LOCKED.reach();
             self.conflicts += 1;
             return self.begin_attempt(
@@ -216,10 +219,12 @@ impl Coordinator {
                 out,
             );
         }
+
         if attempt.left.is_empty() {
             out.push(Action::Decide(request));
         } else {
             let Attempt { id, waits, deadline, .. } = attempt;
+            // An attempt that waits takes its locks one shard after the other, to avoid deadlocks.
             attempt.missing = if waits { 1 } else { attempt.left.len() };
             bug!(LOCKS_IN_ANY_ORDER, attempt.missing = attempt.left.len());
             let CrossShardTransaction { steps, lock, .. } = transaction(&request);
