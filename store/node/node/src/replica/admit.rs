@@ -52,10 +52,11 @@ pub fn decode(
             updates.retain_mut(|update| {
                 let read = merging::decode(data, guard, update);
                 let read = read.ok().filter(|_| update.time <= latest);
-                let is_taken = read.is_some();
-                decoded.extend(read.map(|read| (update.dot, read)));
-                is_taken
+                let Some(read) = read else { return false };
+                decoded.insert(update.dot, read);
+                true
             });
+
             let has_dropped = updates.len() < count;
             if has_dropped {
                 // The request stays open, so that it is only repeated after its timeout.

@@ -64,6 +64,9 @@ impl Replica {
         if self.is_elsewhere() {
             return self.forwarding.forward(now, requests, out);
         }
+
+        // A read with a quorum first waits for other replicas. Reads with the same quorum share a
+        // query.
         let is_ready = self.core.has_data() && !self.is_paused();
         let mut reads = BTreeMap::<usize, Vec<QuorumRequest>>::new();
         let mut others = Vec::new();
@@ -74,6 +77,7 @@ impl Replica {
                 if must_query { reads.entry(read_quorum).or_default() } else { &mut others };
             queue.push((request, quorum));
         }
+
         for (read_quorum, reads) in reads {
             if let Some(id) = self.requests.wait_for_replicas(now, reads, out) {
                 self.feed(now, leaderless::Input::Read { id, quorum: read_quorum }, out);
@@ -114,6 +118,7 @@ impl Replica {
             } else {
                 self.admission.refusal(&queued.0.body)
             };
+
             match refusal {
                 Some(failure) => fail(self.id, queued.0.origin, failure, out),
                 None if self.is_paused() => self.requests.pause(now, queued, out),
@@ -125,6 +130,7 @@ impl Replica {
                 }
                 None => self.execute_one(now, queued, &mut batch, out),
             }
+
             if batch.len_bytes >= BATCH_LEN_BYTES {
                 self.replicate(now, &mut batch, out);
             }
@@ -172,6 +178,7 @@ impl Replica {
                 if is_slow { RequestFailure::Overloaded } else { RequestFailure::TooFewReplicas };
             return fail(self.id, origin, failure, out);
         }
+
         let (request, seen) = match request.body {
             ShardRequest::Session { request, seen } => (*request, Some(seen)),
             request => (request, None),
@@ -180,6 +187,7 @@ impl Replica {
         let mut is_lost = seen.as_ref().is_some_and(|seen| self.core.lacks(seen));
         reach!("node: a session has seen a write that is lost", if is_lost);
         bug!(TOKEN_IGNORED, is_lost = false);
+
         let executed = match request {
             ShardRequest::Transaction { .. } if is_lost => {
                 Ok((ShardResponse::Replies(vec![SESSION_LOST]), None))
@@ -209,14 +217,17 @@ impl Replica {
                 None,
             )),
         };
+
         let (body, written) = match executed {
             Ok(executed) => executed,
             Err(error) => {
+                // The earlier requests of the batch were executed completely.
                 self.replicate(now, batch, out);
                 self.on_merge_failed(now, &error, out);
                 return fail(self.id, origin, RequestFailure::DiskFailed, out);
             }
         };
+
         // The position is set after the updates of the batch have positions.
         let dependencies = Dependencies { position: LogIndex(0), written };
         let response =
@@ -275,10 +286,12 @@ impl Replica {
             Ok(commands) => commands,
             Err(key) => return Ok((TransferResponse::Different(key), None)),
         };
+
         let (replies, written) = match admit::refusal(&commands, false, self.data.terms()) {
             Some(refusal) => (vec![refusal], None),
             None => self.make_update(now, &commands, usize::MAX, batch)?,
         };
+
         let response = match replies.iter().find(|reply| reply.is_error()) {
             Some(Reply::Error(text)) => {
                 TransferResponse::Refused(String::from_utf8_lossy(text).into_owned())
@@ -303,12 +316,14 @@ impl Replica {
             let replies = vec![refusal; if is_transaction { 1 } else { commands.len() }];
             return Ok((ShardResponse::Replies(replies), None));
         }
+
         let mut len = commands.len().max(1);
         bug!(DELTA_IN_CHUNKS, {
             if is_transaction {
                 len = 1;
             }
         });
+
         let max_bytes = if is_transaction { usize::MAX } else { REPLIES_LEN_BYTES };
         let mut updates =
             commands.chunks(len).map(|commands| self.make_update(now, commands, max_bytes, batch));
@@ -318,6 +333,7 @@ impl Replica {
             replies.extend(more);
             written = last.or(written);
         }
+
         if is_transaction {
             replies = vec![Reply::Array(replies)];
         }
@@ -333,18 +349,18 @@ impl Replica {
         max_bytes: usize,
         batch: &mut Batch,
     ) -> Result<(Vec<Reply>, Option<u64>), TableError> {
+        // The core has not numbered the earlier updates of the batch yet.
         let Dot { replica, sequence } = self.core.next_dot();
         let dot = Dot { replica, sequence: sequence + batch.updates.len() as u64 };
         let unix_ms = self.wall_clock.unix_ms(now);
         let seed = self.seeds.next_u64();
         let Evaluated { replies, update } =
             self.data.evaluate_some(self.rows.tables(), dot, unix_ms, seed, commands, max_bytes)?;
-        let written = update.map(|Update { time, body }| {
-            batch.len_bytes += body.len();
-            batch.updates.push(NewUpdate { time, body });
-            dot.sequence
-        });
-        Ok((replies, written))
+
+        let Some(Update { time, body }) = update else { return Ok((replies, None)) };
+        batch.len_bytes += body.len();
+        batch.updates.push(NewUpdate { time, body });
+        Ok((replies, Some(dot.sequence)))
     }
 
     /// Logs and sends the updates of the batch. Its responses wait for that.
@@ -354,6 +370,7 @@ impl Replica {
             self.rows.on_changed(now, self.data.changed_rows());
             self.feed(now, leaderless::Input::Write { updates }, out);
         }
+
         for (mut response, is_in_session) in executed {
             response.dependencies.position = self.core.position();
             if is_in_session {

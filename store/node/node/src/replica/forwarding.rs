@@ -163,6 +163,7 @@ impl Forwarding {
                 new.push((queued, 0));
             }
         }
+
         if now >= self.return_at {
             self.prefer_nearest();
         }
@@ -177,17 +178,20 @@ impl Forwarding {
         if self.replicas.is_empty() {
             return self.waiting.extend(requests);
         }
+
         let Some(first) =
             self.replicas.iter().position(|replica| !self.unreachable.contains(replica))
         else {
-            let refuse = |((request, _), _): (QuorumRequest, usize)| {
+            for ((request, _), _) in requests {
                 fail(self.group, request.origin, RequestFailure::TooFewReplicas, out);
-            };
-            return requests.into_iter().for_each(refuse);
+            }
+            return;
         };
         self.replicas.rotate_left(first);
         let to = self.replicas[0];
         coverage_points::FORWARDED_TO_REPLICA.reach();
+
+        // A batch has one quorum, so consecutive requests with the same one are sent together.
         let mut requests = requests.into_iter().peekable();
         while let Some(&((_, quorum), _)) = requests.peek() {
             let alike = std::iter::from_fn(|| requests.next_if(|((_, other), _)| *other == quorum));
@@ -211,6 +215,7 @@ impl Forwarding {
         else {
             return;
         };
+
         let has_quorum_reads = self.has_quorum_reads;
         let is_slow = |(_, sent): &(u64, &mut Sent)| {
             let (request, quorum) = &sent.queued;
@@ -220,6 +225,7 @@ impl Forwarding {
             let is_late = now.since(sent.at) >= HEDGE_DELAY;
             is_late && can_hedge && request.body.is_read() && !sent.is_hedged && sent.to != to
         };
+
         let mut hedged = Vec::new();
         for (number, sent) in self.forwarder.sent_mut().filter(is_slow) {
             sent.is_hedged = true;
@@ -246,6 +252,7 @@ impl Forwarding {
         let Some(requests) = self.forwarder.receive(from, sent_at, batch) else {
             return Vec::new();
         };
+
         let mut may_be_duplicate =
             self.reopened_at.is_some_and(|reopened_at| sent_at < reopened_at);
         reach!("node: a forwarded request was older than its replica", if may_be_duplicate);
@@ -262,13 +269,14 @@ impl Forwarding {
             }
             return Vec::new();
         }
+
         let mut is_late = now.since(sent_at) >= RESPONSE_TIMEOUT;
         bug!(LATE_REQUEST_EXECUTED, is_late = false);
         if is_late {
             coverage_points::REQUEST_LATE.reach();
-            requests.iter().for_each(|request| {
-                fail(self.group, request.origin, RequestFailure::NoLeader, out)
-            });
+            for request in &requests {
+                fail(self.group, request.origin, RequestFailure::NoLeader, out);
+            }
             return Vec::new();
         }
         requests.into_iter().map(|request| (request, quorum)).collect()
@@ -296,6 +304,7 @@ impl Forwarding {
         if !is_unable {
             return respond(self.group, queued.0.origin, response, out);
         }
+
         self.give_up(now, to);
         if attempts < self.replicas.len() {
             self.send(now, vec![(queued, attempts)], out);
@@ -323,6 +332,7 @@ impl Forwarding {
         if self.sweep_at.is_none_or(|at| at > now) {
             return;
         }
+
         self.hedge(now, out);
         let is_silent = |sent: &Sent| now.since(sent.at) >= RESPONSE_TIMEOUT;
         if let Some(to) =
@@ -330,6 +340,7 @@ impl Forwarding {
         {
             self.give_up(now, to);
         }
+
         let mut again = std::mem::take(&mut self.waiting);
         let is_repeatable = |request: &RedisRequest| {
             bug!(DUPLICATE_COMMAND_EXECUTED, return true);
@@ -343,6 +354,7 @@ impl Forwarding {
             let (request, _) = &sent.queued;
             request.deadline <= now || is_lost(sent) || is_silent(sent) && is_repeatable(request)
         };
+
         for Sent { queued, attempts, .. } in self.forwarder.take_ended(has_ended) {
             let (request, _) = &queued;
             if request.deadline > now && is_repeatable(request) {
@@ -355,6 +367,7 @@ impl Forwarding {
                 fail(self.group, request.origin, failure, out);
             }
         }
+
         let (again, late) = again.into_iter().partition(|((request, _), _)| request.deadline > now);
         let late: Vec<(QuorumRequest, usize)> = late;
         for ((request, _), _) in late {

@@ -44,12 +44,16 @@ pub fn merge(
 ) -> Result<(), TableError> {
     let watched =
         guard.count().then_some(EntryId::Update { group: guard.group(), dot: update.dot });
-    watched
-        .into_iter()
-        .for_each(|id| guard.enter(id, &update.body, &|| EntrySummary::of_update(update)));
+    if let Some(id) = watched {
+        guard.enter(id, &update.body, &|| EntrySummary::of_update(update));
+    }
+
     let decoded = decoded.map_or_else(|| data.decode(update.dot, update.time, &update.body), Ok);
     let merged =
         data.merge_decoded(tables, decoded.expect("invalid updates were dropped before this"));
-    watched.into_iter().for_each(|id| guard.leave(id, true));
+
+    if let Some(id) = watched {
+        guard.leave(id, true);
+    }
     merged
 }

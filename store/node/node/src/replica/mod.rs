@@ -149,6 +149,7 @@ impl Replica {
             min_incarnation,
             mut guard,
         } = recovered;
+
         let (mut rows, stored) = RowStore::open(tables, now)?;
         let mut data = MergedData::open(rows.tables(), databases, level, hash_seed)?;
         data.observe(stored.clock);
@@ -159,6 +160,7 @@ impl Replica {
         if data.changed_rows() > 0 && !is_damaged {
             rows.on_changed(now, data.changed_rows());
         }
+
         // A replica logs its incarnation before its first write.
         let has_run_before = is_damaged || !records.is_empty() || stored.position.0 > 0;
         let recovered = leaderless::Recovered {
@@ -176,9 +178,11 @@ impl Replica {
         if is_damaged {
             core.on_damaged();
         }
+
         let responses = Responses::new(id, is_in_memory, core.position());
         let mut forwarding = Forwarding::new(id, protocol.read_quorum > 1, seeds.next_u64());
         forwarding.reopened_at = has_run_before.then_some(now);
+
         Ok(Replica {
             id,
             admission: crate::declaration::Admission::default(),
@@ -281,10 +285,11 @@ impl Replica {
                 leaderless::Record::Incarnation(_) | leaderless::Record::Replicas(_) => {}
             }
         }
+
         let mut had = VersionVector::new();
-        dots.into_iter()
-            .filter(|(_, sequence)| *sequence > 0)
-            .for_each(|(replica, sequence)| _ = had.raise(replica, sequence));
+        for (replica, sequence) in dots.into_iter().filter(|(_, sequence)| *sequence > 0) {
+            had.raise(replica, sequence);
+        }
         had
     }
 
@@ -386,28 +391,34 @@ impl Replica {
             Input::Durable { index, .. } => self.on_rows_durable(now, index, out),
             Input::LogGrown { .. } => self.rows.hurry(now),
             Input::DiskFailed | Input::MachineFailed { .. } => self.fail(now, out),
-            Input::Tick { unix } => {
-                self.set_wall_clock(now, unix);
-                let unix_ms = self.wall_clock.unix_ms(now);
-                self.feed(now, leaderless::Input::Tick { unix_ms }, out);
-                self.responses.sweep(now, out);
-                self.requests.sweep(now, out);
-                self.evict(now, out);
-                self.resume(now, out);
-                self.execute_behind(now, out);
-                self.forwarding.sweep(now, out);
-                if self.rows.is_due(now) && self.rows.is_emptying() {
-                    self.delete_rows(now, out);
-                } else if self.rows.is_due(now) {
-                    self.write_rows(now, out);
-                }
-            }
+            Input::Tick { unix } => self.on_tick(now, unix, out),
             _ => {}
         }
+
+        // The data matches the version of the core now.
         while let Some(effect) = self.deferred.pop_front() {
             self.on_deferred(now, effect, out);
         }
         self.responses.release(now, || self.core.copied().collect(), out);
+    }
+
+    fn on_tick(&mut self, now: Time, unix: Option<UnixMs>, out: &mut Vec<Effect>) {
+        self.set_wall_clock(now, unix);
+        let unix_ms = self.wall_clock.unix_ms(now);
+        self.feed(now, leaderless::Input::Tick { unix_ms }, out);
+
+        self.responses.sweep(now, out);
+        self.requests.sweep(now, out);
+        self.evict(now, out);
+        self.resume(now, out);
+        self.execute_behind(now, out);
+        self.forwarding.sweep(now, out);
+
+        if self.rows.is_due(now) && self.rows.is_emptying() {
+            self.delete_rows(now, out);
+        } else if self.rows.is_due(now) {
+            self.write_rows(now, out);
+        }
     }
 
     fn set_wall_clock(&mut self, now: Time, unix: Option<UnixMs>) {
@@ -425,10 +436,13 @@ impl Replica {
         if has_dropped {
             out.push(Effect::Ignored { group: self.id, from, what: InvalidMessage::Command });
         }
+
         self.decoded = decoded;
         self.data.set_time(self.wall_clock.unix_ms(now));
         self.feed(now, leaderless::Input::Message { from, message }, out);
         self.decoded.clear();
+
+        // The message may have brought what waiting requests need.
         self.resume(now, out);
         self.execute_behind(now, out);
     }
@@ -440,33 +454,12 @@ impl Replica {
         let mut effects = std::mem::take(&mut self.scratch);
         self.core.set_hurried(self.data.must_forget());
         self.core.step(now, input, &mut effects);
+
         let mut merged = Ok(());
         for effect in effects.drain(..) {
             match effect {
                 leaderless::Effect::Append { position, records, then } => {
-                    let write = WriteId(position.0 + records.len() as u64 - 1);
-                    let entries = (position.0..)
-                        .zip(&records)
-                        .map(|(index, record)| log::entry(LogIndex(index), record));
-                    let is_repaired =
-                        !self.core.is_outdated() && std::mem::take(&mut self.has_loss);
-                    let log = LogWrite {
-                        entries: entries.collect(),
-                        loss: is_repaired.then(Loss::default),
-                        ..LogWrite::default()
-                    };
-                    let then = then
-                        .into_iter()
-                        .map(|(to, message)| (to, PeerMessage::Leaderless(message)));
-                    let is_acknowledged =
-                        self.protocol.durability == Durability::Memory && then.len() == 0;
-                    out.push(Effect::Append {
-                        group,
-                        is_acknowledged,
-                        write,
-                        log,
-                        then: then.collect(),
-                    });
+                    self.append(position, &records, then, out);
                 }
                 leaderless::Effect::Send { to, message } => {
                     out.push(Effect::Send { to, group, message: PeerMessage::Leaderless(message) });
@@ -474,11 +467,17 @@ impl Replica {
                 leaderless::Effect::Deliver { updates } => {
                     for update in updates {
                         let decoded = self.decoded.remove(&update.dot);
-                        let data = &mut self.data;
-                        let tables = self.rows.tables();
-                        merged = merged.and_then(|()| {
-                            merging::merge(data, tables, &mut self.guard, &update, decoded)
-                        });
+                        // After a failure, the data must not be used any more.
+                        if merged.is_ok() {
+                            let tables = self.rows.tables();
+                            merged = merging::merge(
+                                &mut self.data,
+                                tables,
+                                &mut self.guard,
+                                &update,
+                                decoded,
+                            );
+                        }
                     }
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
@@ -489,9 +488,35 @@ impl Replica {
             }
         }
         self.scratch = effects;
+
         if let Err(error) = merged {
             self.on_merge_failed(now, &error, out);
         }
+    }
+
+    /// Writes records to the log, from `position` on. The messages in `then` wait for the disk.
+    fn append(
+        &mut self,
+        position: LogIndex,
+        records: &[leaderless::Record],
+        then: Vec<(NodeId, Message)>,
+        out: &mut Vec<Effect>,
+    ) {
+        let write = WriteId(position.0 + records.len() as u64 - 1);
+        let entries =
+            (position.0..).zip(records).map(|(index, record)| log::entry(LogIndex(index), record));
+        // The first write after a repair ends the loss that the log records.
+        let is_repaired = !self.core.is_outdated() && std::mem::take(&mut self.has_loss);
+        let log = LogWrite {
+            entries: entries.collect(),
+            loss: is_repaired.then(Loss::default),
+            ..LogWrite::default()
+        };
+
+        let is_acknowledged = self.protocol.durability == Durability::Memory && then.is_empty();
+        let then =
+            then.into_iter().map(|(to, message)| (to, PeerMessage::Leaderless(message))).collect();
+        out.push(Effect::Append { group: self.id, is_acknowledged, write, log, then });
     }
 
     fn on_deferred(&mut self, now: Time, effect: leaderless::Effect, out: &mut Vec<Effect>) {
@@ -512,6 +537,7 @@ impl Replica {
                 if self.data.tombstones() > 0 {
                     self.rows.on_changed(now, self.data.changed_rows());
                 }
+
                 // A hurried core reports after each sync. Clients need pauses between the deletions
                 // nevertheless.
                 let is_early = self.data.must_forget()
@@ -524,14 +550,8 @@ impl Replica {
             }
             leaderless::Effect::ReadRows { to, fetch } => {
                 let state = self.seeds.next_u64();
-                match self.rows.read(
-                    now,
-                    &mut self.data,
-                    &self.core,
-                    Reader::Replica(to),
-                    &fetch,
-                    state,
-                ) {
+                let reader = Reader::Replica(to);
+                match self.rows.read(now, &mut self.data, &self.core, reader, &fetch, state) {
                     Ok(Some(rows)) => self.feed(now, leaderless::Input::RowsRead { to, rows }, out),
                     Ok(None) => {}
                     Err(error) => self.on_tables_failed(now, &error, out),
@@ -566,6 +586,7 @@ impl Replica {
                 return self.on_tables_failed(now, &error, out);
             }
         }
+
         let (chunks, is_last) =
             if is_new { (vec![rows.data], rows.is_last) } else { self.rows.receive(rows) };
         let merged = match is_outdated {
@@ -577,6 +598,7 @@ impl Replica {
         if let Err(error) = merged {
             return self.on_merge_failed(now, &error, out);
         }
+
         if is_last {
             self.rows.begin_merge(version);
         }
@@ -595,6 +617,7 @@ impl Replica {
         if self.is_paused() || self.core.replicas().nodes().any(|node| node < me) {
             return;
         }
+
         let unix_ms = self.wall_clock.unix_ms(now);
         for _ in 0..EXPIRING_UPDATES_MAX {
             let dot = self.core.next_dot();
@@ -609,13 +632,8 @@ impl Replica {
                 Err(error) => return self.on_merge_failed(now, &error, out),
             };
             self.publish(out);
-            let Some(Update { time, body }) = deleted else { return };
-            self.rows.on_changed(now, self.data.changed_rows());
-            self.feed(
-                now,
-                leaderless::Input::Write { updates: vec![NewUpdate { time, body }] },
-                out,
-            );
+            let Some(update) = deleted else { return };
+            self.write_removal(now, update, out);
         }
     }
 
@@ -631,11 +649,13 @@ impl Replica {
             self.full_since = None;
             return;
         }
+
         let me = self.core.replica().node;
         let rank = self.core.replicas().nodes().filter(|node| *node < me).count() as u32;
         if now.since(*self.full_since.get_or_insert(now)) < EVICTION_DELAY * rank {
             return;
         }
+
         let unix_ms = self.wall_clock.unix_ms(now);
         match self.data.evict(
             self.rows.tables(),
@@ -643,18 +663,20 @@ impl Replica {
             unix_ms,
             self.seeds.next_u64(),
         ) {
-            Ok(Some(Update { time, body })) => {
+            Ok(Some(update)) => {
                 self.publish(out);
-                self.rows.on_changed(now, self.data.changed_rows());
-                self.feed(
-                    now,
-                    leaderless::Input::Write { updates: vec![NewUpdate { time, body }] },
-                    out,
-                );
+                self.write_removal(now, update, out);
             }
             Ok(None) => {}
             Err(error) => self.on_merge_failed(now, &error, out),
         }
+    }
+
+    /// Replicates an update that has removed expired or evicted keys from the data.
+    fn write_removal(&mut self, now: Time, update: Update, out: &mut Vec<Effect>) {
+        let Update { time, body } = update;
+        self.rows.on_changed(now, self.data.changed_rows());
+        self.feed(now, leaderless::Input::Write { updates: vec![NewUpdate { time, body }] }, out);
     }
 
     fn write_rows(&mut self, now: Time, out: &mut Vec<Effect>) {

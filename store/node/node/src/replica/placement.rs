@@ -40,6 +40,7 @@ impl Replica {
         if self.rows.is_emptying() {
             return;
         }
+
         let known = self.core.replicas();
         let me = self.core.replica().node;
         let has_left = known.is_known()
@@ -50,6 +51,7 @@ impl Replica {
         if has_left && self.is_member || is_restored && !replicas.current.contains_key(&me) {
             return self.leave(now, replicas.epoch, out);
         }
+
         self.core.set_outdated(&self.outdated);
         self.feed(now, leaderless::Input::Replicas(replicas), out);
         if has_left {
@@ -73,6 +75,7 @@ impl Replica {
         coverage_points::SHARD_LEFT.reach();
         self.responses.fail_all(out);
         let requests = self.requests.take_all();
+
         let last = self.core.replica();
         let position = self.core.position();
         let replicas = Replicas { epoch, ..Replicas::default() };
@@ -86,6 +89,7 @@ impl Replica {
         self.responses =
             Responses::new(self.id, self.protocol.durability == Durability::Memory, position);
         self.deferred.clear();
+
         let unix_ms = self.wall_clock.unix_ms(now);
         self.feed(now, leaderless::Input::Tick { unix_ms }, out);
         self.on_requests(now, requests, out);

@@ -51,11 +51,12 @@ impl Requests {
         out: &mut Vec<Effect>,
     ) -> Option<ReadId> {
         if self.reads.len() >= REQUESTS_MAX {
-            reads.iter().for_each(|(request, _)| {
-                fail(self.group, request.origin, RequestFailure::Overloaded, out)
-            });
+            for (request, _) in &reads {
+                fail(self.group, request.origin, RequestFailure::Overloaded, out);
+            }
             return None;
         }
+
         self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         self.last_read = ReadId(self.last_read.0 + 1);
         self.reads.insert(self.last_read, reads);
@@ -99,6 +100,7 @@ impl Requests {
         if self.sweep_at.is_none_or(|at| at > now) {
             return;
         }
+
         let mut waits = |(request, _): &QuorumRequest| {
             let is_late = request.deadline <= now;
             if is_late {
@@ -106,9 +108,12 @@ impl Requests {
             }
             !is_late
         };
-        self.reads.values_mut().for_each(|reads| reads.retain(&mut waits));
+        for reads in self.reads.values_mut() {
+            reads.retain(&mut waits);
+        }
         self.paused.retain(&mut waits);
         self.behind.retain(&mut waits);
+
         self.sweep_at = (self.len() > 0).then(|| now + SWEEP_INTERVAL);
     }
 
@@ -119,8 +124,8 @@ impl Requests {
 
     /// Ends all requests, because the disk has failed.
     pub fn fail_all(&mut self, out: &mut Vec<Effect>) {
-        self.take_all().into_iter().for_each(|(request, _)| {
-            fail(self.group, request.origin, RequestFailure::DiskFailed, out)
-        });
+        for (request, _) in self.take_all() {
+            fail(self.group, request.origin, RequestFailure::DiskFailed, out);
+        }
     }
 }

@@ -101,6 +101,7 @@ impl Responses {
         } else {
             self.unsynced.push_back(response);
         }
+
         if self.len() > 0 {
             self.sweep_at.get_or_insert(now + SWEEP_INTERVAL);
         }
@@ -139,11 +140,13 @@ impl Responses {
         if self.demanding.is_empty() {
             return;
         }
+
         let copied = copied();
         let copies = |response: &PendingResponse| {
             copied.iter().filter(|upto| Some(**upto) >= response.dependencies.written).count()
         };
         let is_ready = |response: &mut PendingResponse| {
+            // `WAIT` does not fail at its deadline, but returns the number of copies so far.
             let is_over = response.body.is_none() && response.deadline <= now;
             is_over || response.write_quorum <= Some(copies(response))
         };
@@ -168,6 +171,7 @@ impl Responses {
         if self.sweep_at.is_none_or(|at| at > now) {
             return;
         }
+
         for queue in [&mut self.unsynced, &mut self.uncopied] {
             queue.retain(|response| {
                 let is_late = response.deadline <= now;
@@ -183,6 +187,7 @@ impl Responses {
         {
             give_up(self.group, &response, out);
         }
+
         self.sweep_at = (self.len() > 0).then(|| now + SWEEP_INTERVAL);
     }
 
@@ -190,7 +195,9 @@ impl Responses {
     pub fn fail_all(&mut self, out: &mut Vec<Effect>) {
         let all =
             self.unsynced.drain(..).chain(self.uncopied.drain(..)).chain(self.demanding.drain(..));
-        all.for_each(|response| give_up(self.group, &response, out));
+        for response in all {
+            give_up(self.group, &response, out);
+        }
         self.sweep_at = None;
     }
 }

@@ -196,6 +196,7 @@ impl RowStore {
     ) -> Result<Option<LogIndex>, TableError> {
         self.outgoing.retain(|_, outgoing| now.since(outgoing.read_at) < OUTGOING_TIMEOUT);
         self.commit(data, core)?;
+
         // A reader can stop while there are no other changes.
         let check_again = (!self.outgoing.is_empty()).then_some(now + OUTGOING_TIMEOUT);
         let (persisted, at) = self.persisted;
@@ -207,6 +208,7 @@ impl RowStore {
             self.write_at = (self.committed > persisted).then_some(later).or(check_again);
             return Ok(None);
         }
+
         self.persisted = (self.committed, now);
         self.write_at = check_again;
         Ok(Some(self.persist()))
@@ -215,12 +217,17 @@ impl RowStore {
     fn persist(&mut self) -> LogIndex {
         self.is_persisting = true;
         self.is_hurried = false;
-        self.merge.iter_mut().for_each(|merge| merge.is_persisting = true);
+        if let Some(merge) = &mut self.merge {
+            merge.is_persisting = true;
+        }
         self.committed
     }
 
     fn commit(&mut self, data: &mut MergedData, core: &Leaderless) -> Result<(), TableError> {
-        self.failure.clone().map_or(Ok(()), Err)?;
+        if let Some(failure) = &self.failure {
+            return Err(failure.clone());
+        }
+
         let mut version = core.version().clone();
         if let Some(merge) = &self.merge {
             version.merge(&merge.version);
@@ -233,6 +240,7 @@ impl RowStore {
             stable: core.stable().clone(),
             is_emptying: false,
         };
+
         let mut batch = Batch::new();
         data.stage(&mut batch);
         write_stored(&mut *self.tables, batch, &stored)
@@ -278,6 +286,7 @@ impl RowStore {
         fetch: &Fetch,
         state: u64,
     ) -> Result<Option<Rows>, TableError> {
+        // A new request gets a snapshot. A repeated one gets its chunk again.
         let is_repeated =
             self.outgoing.get(&to).is_some_and(|outgoing| outgoing.request == fetch.request);
         if fetch.sequence == 0 && !is_repeated {
@@ -303,6 +312,7 @@ impl RowStore {
                 Outgoing { request, snapshot, seen, newest, next: chunk.next, read_at: now },
             );
         }
+
         let Some(outgoing) =
             self.outgoing.get_mut(&to).filter(|outgoing| outgoing.request == fetch.request)
         else {
@@ -310,6 +320,7 @@ impl RowStore {
         };
         outgoing.read_at = now;
         self.write_at.get_or_insert(now + OUTGOING_TIMEOUT);
+
         if fetch.sequence == outgoing.newest.sequence + 1
             && let Some(from) = outgoing.next.take()
         {
@@ -368,6 +379,7 @@ impl RowStore {
             self.write_at = Some(now + DELETE_PAUSE);
             return Ok(None);
         }
+
         stored.is_emptying = false;
         write_stored(&mut *self.tables, Batch::new(), &stored)?;
         self.committed = stored.position;
