@@ -8,7 +8,7 @@
 //! longer needs them.
 
 use crate::branch::ABANDONED_S;
-use crate::history::{self, History, Span};
+use crate::history::{self, History};
 use crate::interface::{Confirmed, Effect, Input, Job, JobId, Outcome, Policy, Round};
 use crate::manifest::Manifest;
 use crate::writer::ShardWriter;
@@ -186,11 +186,16 @@ impl Archiver {
         self.round += 1;
         self.run_ms += elapsed_ms;
         self.forget_tombstones();
+
+        // A writer belongs to one term of a leader.
         self.writers.retain(|group, writer| led.get(group) == Some(&writer.term()));
         if self.round > self.progress_round + STALLED_ROUNDS {
-            self.writers.values_mut().for_each(|writer| *writer.upload() = None);
+            for writer in self.writers.values_mut() {
+                *writer.upload() = None;
+            }
             self.progress_round = self.round;
         }
+
         let (known, new): (Vec<_>, Vec<_>) =
             confirmed.into_iter().partition(|shard| self.writers.contains_key(&shard.group));
         let is_over = |history: &&History| {
@@ -215,8 +220,12 @@ impl Archiver {
                 self.published.shards.values().filter(is_over).map(|history| history.group),
             );
         }
-        known.into_iter().for_each(|shard| self.on_confirmed(shard, out));
+
+        for shard in known {
+            self.on_confirmed(shard, out);
+        }
         self.check_one(out);
+
         let lacks_moment = |(id, entry): (&GroupId, &CatalogEntry)| {
             let has_one = |group| {
                 self.published.shards.get(&group).is_some_and(|known| !known.windows().is_empty())
@@ -275,14 +284,12 @@ impl Archiver {
                     .map(|history| history.run_ms)
                     .fold(self.run_ms, i64::max);
                 self.forget_tombstones();
-                for one in new {
-                    if self
-                        .published
-                        .shards
-                        .get(&one.group)
-                        .is_none_or(|known| known.version.0 <= one.term)
-                    {
-                        self.on_confirmed(one, out);
+
+                // A leader of a later term may have written the history already.
+                for shard in new {
+                    let known = self.published.shards.get(&shard.group);
+                    if known.is_none_or(|known| known.version.0 <= shard.term) {
+                        self.on_confirmed(shard, out);
                     }
                 }
             }
@@ -294,16 +301,18 @@ impl Archiver {
                 self.slot ^= 1;
                 self.failing_since = None;
                 for (group, history) in &written.shards {
-                    let archived =
-                        |span: &Span| Effect::Archived { group: *group, upto: span.last.index };
-                    out.extend(history.spans.last().map(archived));
+                    if let Some(span) = history.spans.last() {
+                        out.push(Effect::Archived { group: *group, upto: span.last.index });
+                    }
                 }
                 self.published.merge(written);
             }
             (Purpose::ReadManifests(..), _) => self.is_blocked = true,
             (Purpose::WriteManifest(_), None) => {
-                (self.is_blocked, self.slot) = (true, self.rng.next_u64())
+                self.is_blocked = true;
+                self.slot = self.rng.next_u64();
             }
+
             (Purpose::Log(group, term), outcome) => {
                 let writer = self.writers.get_mut(&group).filter(|writer| writer.term() == term);
                 let done =
@@ -311,26 +320,33 @@ impl Archiver {
                 self.note(done);
             }
             (Purpose::Snapshot(group, id), outcome) => {
-                *if outcome.is_some() {
-                    &mut self.progress_round
+                if outcome.is_some() {
+                    self.progress_round = self.round;
                 } else {
-                    &mut self.paused_round
-                } = self.round;
-                if let Some(writer) = self.writers.get_mut(&group) {
-                    writer
-                        .upload()
-                        .take_if(|upload| upload.snapshot.id == id && !upload.on_done(outcome));
+                    self.paused_round = self.round;
+                }
+                if let Some(writer) = self.writers.get_mut(&group)
+                    && let Some(upload) = writer.upload()
+                    && upload.snapshot.id == id
+                    && !upload.on_done(outcome)
+                {
+                    *writer.upload() = None;
                 }
             }
+
             (Purpose::Check(group, number, name), Some(Outcome::Missing)) => {
                 self.error = Some((
                     self.round,
                     format!("the object {name} is missing, so a new snapshot follows"),
                 ));
-                self.writers.entry(group).and_modify(|writer| writer.on_lost(number, name));
+                if let Some(writer) = self.writers.get_mut(&group) {
+                    writer.on_lost(number, name);
+                }
             }
             (Purpose::Check(..), _) => {}
-            (Purpose::Delete(group, below), Some(_)) => _ = self.deleted.insert(group, below),
+            (Purpose::Delete(group, below), Some(_)) => {
+                self.deleted.insert(group, below);
+            }
             (Purpose::Delete(..), None) => self.undeleted_round = self.round,
         }
     }

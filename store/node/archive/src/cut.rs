@@ -37,22 +37,27 @@ pub(crate) fn find(
     if !origins.values().all(|split| is_later(split) || shards.contains_key(&split.child)) {
         return Err(ReadError::NotCovered);
     }
+
     let mut ends = BTreeMap::new();
     for (shard, objects) in shards {
         if objects.history.span_at(at_ms).is_some() || !origins.get(shard).is_some_and(is_later) {
             ends.insert(*shard, End::at(*objects, at_ms)?);
         }
     }
+
+    // Shards retreat until none depends on an entry outside the cut.
     let mut before = Cut::new();
     loop {
         let mut cut: Cut = ends.iter().map(|(shard, end)| (*shard, end.index())).collect();
         for split in origins.values() {
+            // A child exists only if the cut has its split.
             if cut.get(&split.parent) < Some(&split.index) {
                 cut.remove(&split.child);
             } else {
                 cut.entry(split.child).or_insert(split.index);
             }
         }
+
         bug!(BACKUP_WITHOUT_CAUSES, return Ok(cut));
         if cut == before {
             assert!(
@@ -61,6 +66,7 @@ pub(crate) fn find(
             );
             return Ok(cut);
         }
+
         ends.retain(|shard, _| cut.contains_key(shard));
         for (shard, end) in &mut ends {
             match end.retreat(&cut) {

@@ -196,31 +196,33 @@ impl<'a> Reader<'a> {
             key.map(|key| self.shards.keys().copied().collect::<ShardSet>().owner(bucket(key)));
         let owners: ShardSet =
             std::iter::successors(last, |shard| Some(self.origins.get(shard)?.parent)).collect();
+
         for (_, objects) in
             self.shards.iter().filter(|(shard, _)| key.is_none() || owners.contains(**shard))
         {
             for span in objects.history.spans.iter().filter(|span| span.until_ms >= since_ms) {
                 let base = span.snapshots.iter().rfind(|snapshot| snapshot.at_ms <= since_ms);
                 let Some(base) = base.or(span.snapshots.first()) else { continue };
+
                 if self.keyspace.data == Data::Keys {
                     Replay::load(*objects, base, Data::Keys)?.run(
                         span,
                         span.last.index,
                         None,
                         &mut |at_ms, events| {
-                            key_log::of_revision(at_ms, events, key)
-                                .into_iter()
-                                .for_each(&mut *found);
+                            if let Some(change) = key_log::of_revision(at_ms, events, key) {
+                                found(change);
+                            }
                         },
                     )?;
                     continue;
                 }
+
                 let mut log = RedisLog::new(key);
                 for segment in objects.segments(base.number..span.end) {
-                    segment?
-                        .entries
-                        .iter()
-                        .for_each(|(at_ms, entry)| log.read(*at_ms, entry, found));
+                    for (at_ms, entry) in &segment?.entries {
+                        log.read(*at_ms, entry, found);
+                    }
                 }
             }
         }

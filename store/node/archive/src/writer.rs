@@ -111,13 +111,15 @@ impl ShardWriter {
         if target.group == target.keyspace.id {
             self.history.declaration = serde_json::json!(*target.keyspace).to_string();
         }
-        out.extend(
-            self.gap_since_ms.take().map(|since_ms| Effect::Gap { group: target.group, since_ms }),
-        );
+        if let Some(since_ms) = self.gap_since_ms.take() {
+            out.push(Effect::Gap { group: target.group, since_ms });
+        }
         self.target = target;
         self.history.run_ms = run_ms;
         let now_ms = self.target.ended_ms;
         self.expire(policy, published);
+
+        // A shard without a leader has no log, so its history consists of snapshots.
         let Some(state) = self.target.state.clone() else {
             let is_recent = |last: &Snapshot| {
                 last.at_ms >= policy.requested_ms.max(self.lost_ms)
@@ -136,6 +138,7 @@ impl ShardWriter {
             }
             return Ok(());
         };
+
         self.note_splits(&state)?;
         if matches!(self.log, LogState::Ready | LogState::Paused) {
             self.log = LogState::Ready;
@@ -143,6 +146,7 @@ impl ShardWriter {
                 return self.begin_span(&state, out);
             }
         }
+
         if self.upload.is_none()
             && state.stored.at.index >= self.span().last.index
             && self.needs_snapshot(policy)
@@ -269,7 +273,9 @@ impl ShardWriter {
     pub fn log_job(&mut self, policy: &Policy) -> Option<Job> {
         let state = self.target.state.as_ref()?;
         let span = self.history.spans.last_mut()?;
+
         match &mut self.log {
+            // The bucket has all entries, so the span also covers the time since the last one.
             LogState::Ready if self.is_checked && span.last.index >= state.applied => {
                 span.until_ms = span.until_ms.max(self.target.began_ms);
                 span.hash = Some(state.hash);
@@ -318,6 +324,7 @@ impl ShardWriter {
         out: &mut Vec<Effect>,
     ) -> Result<(), TableError> {
         bug!(BACKUP_BEFORE_STORED, outcome = outcome.or(Some(Outcome::Done)));
+
         match (std::mem::replace(&mut self.log, LogState::Paused), outcome) {
             (LogState::Reading(mut earlier), outcome) if !earlier.is_empty() => {
                 self.log = match outcome {
@@ -342,6 +349,7 @@ impl ShardWriter {
                 *span = Span { snapshots: std::mem::take(&mut span.snapshots), ..next };
                 self.log = LogState::Ready;
             }
+            // The object may have been stored nevertheless, so its name is not used again.
             (LogState::Storing(_), None) => {
                 bug!(BACKUP_NAME_REUSED, return Ok(()));
                 let number = self.span().end;

@@ -116,24 +116,26 @@ impl Controller {
                 }
             }
         }
+
         self.confirm(now, cluster, out);
         if now >= self.upkeep_at {
             self.upkeep_at = now + INTERVAL;
             self.announce(cluster, out);
             self.watch_members(now, cluster, out);
-            out.extend(
-                crate::rejoin::next_removal(cluster)
-                    .map(|command| Effect::Propose { command, notice: None }),
-            );
+            if let Some(command) = crate::rejoin::next_removal(cluster) {
+                out.push(Effect::Propose { command, notice: None });
+            }
             if self.purges.step(now, cluster, &Survey::new(), out) && now >= self.check_backup_at {
                 self.check_backup_at = now + BACKUP_INTERVAL;
                 self.begin_survey(now, out);
             }
         }
+
         if now >= self.observe_at {
             self.observe_at = now + ShardPolicy::INTERVAL;
             out.push(Effect::Observe);
         }
+
         self.jobs.advance(now, cluster, out);
     }
 
@@ -214,6 +216,7 @@ impl Controller {
             is_disk_low: cluster.is_disk_low,
             cores: self.cores,
         };
+
         for proposal in self.policy.step(now, &surroundings, shards) {
             match proposal {
                 Proposal::Members(command) => out.push(Effect::Propose { command, notice: None }),
@@ -225,15 +228,16 @@ impl Controller {
                     };
                     let name = keyspace.name.clone();
                     let notice = Some(Notice::Split { keyspace: name.clone(), at, usage });
+
                     // A keyspace with a job refuses the split, and the policy proposes it again
                     // later.
                     let planned = Change::Split { name, at }.plan(list, cluster.me).ok();
                     let change = planned
                         .filter(|planned| planned.id == id)
                         .and_then(|planned| planned.change);
-                    out.extend(
-                        change.map(|change| Effect::Propose { command: change.into(), notice }),
-                    );
+                    if let Some(change) = change {
+                        out.push(Effect::Propose { command: change.into(), notice });
+                    }
                 }
             }
         }

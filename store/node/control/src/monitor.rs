@@ -162,10 +162,13 @@ impl Monitor {
             );
         }
         self.tick(now, out);
+
         if self.protocols.links {
-            let reports = self.links.tick(now, connections);
-            out.extend(reports.into_iter().map(|(to, report)| Effect::Report { to, report }));
+            for (to, report) in self.links.tick(now, connections) {
+                out.push(Effect::Report { to, report });
+            }
         }
+
         if self.protocols.clocks {
             for (to, wants_reply) in self.clocks.receivers(now) {
                 out.push(Effect::Send {
@@ -173,13 +176,11 @@ impl Monitor {
                     message: PeerMessage::WallClock { unix, wants_reply },
                 });
             }
-            let changed = self.clocks.changed();
-            out.extend(
-                changed
-                    .into_iter()
-                    .map(|(member, ahead_ms)| Effect::ClockChanged { member, ahead_ms }),
-            );
+            for (member, ahead_ms) in self.clocks.changed() {
+                out.push(Effect::ClockChanged { member, ahead_ms });
+            }
         }
+
         self.disks.on_tick(now);
         if let Some(max_delete_len_bytes) = self.disks.report() {
             for to in self.others() {

@@ -67,6 +67,7 @@ impl<'a> Removal<'a> {
         if is_forced {
             return Ok(());
         }
+
         let mut affected = Vec::new();
         let mut silent = BTreeSet::new();
         let mut copying = None;
@@ -92,15 +93,14 @@ impl<'a> Removal<'a> {
                     None => {}
                 }
             }
-            let state = if declarations.get(&declared.name) == Some(declared) {
-                ""
-            } else {
-                "the deleted "
-            };
-            affected.extend(
-                (!numbers.is_empty()).then(|| format!("{state}{}", describe(declared, &numbers))),
-            );
+
+            if !numbers.is_empty() {
+                let is_deleted = declarations.get(&declared.name) != Some(declared);
+                let state = if is_deleted { "the deleted " } else { "" };
+                affected.push(format!("{state}{}", describe(declared, &numbers)));
+            }
         }
+
         if !affected.is_empty() {
             return Err(RemovalRefusal::TooFewReplicas {
                 member: self.cluster.name_of(self.id),
@@ -108,9 +108,10 @@ impl<'a> Removal<'a> {
                 silent: self.cluster.names_of(silent),
             });
         }
-        copying.map_or(Ok(()), |keyspace| {
-            Err(RemovalRefusal::StillCopying { keyspace: keyspace.name.clone() })
-        })
+        match copying {
+            Some(keyspace) => Err(RemovalRefusal::StillCopying { keyspace: keyspace.name.clone() }),
+            None => Ok(()),
+        }
     }
 
     /// The refusal for a member that does not respond, if it can acknowledge writes alone in some

@@ -196,30 +196,7 @@ fn plan_keyspace(keyspace: &Keyspace) -> KeyspacePlan {
 fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
     let of_level = guarantee(keyspace.level, operation);
     match operation {
-        _ if keyspace.replicas.is_some() => {
-            // Other nodes forward requests to a replica. Each side of a partition can have too few
-            // replicas of a shard.
-            let whole = declared(&Keyspace { replicas: None, ..keyspace.clone() }, operation);
-            let forwarded = |trips: RoundTrips| match keyspace.level.has_leader() {
-                true if operation == Operation::BoundedRead => {
-                    RoundTrips { at_follower: 1, ..trips }
-                }
-                true => RoundTrips { at_follower: 2, ..trips },
-                false => RoundTrips { at_follower: trips.at_follower + 1, ..trips },
-            };
-            let side = whole.round_trips.map_or(whole.majority_side, |_| FEW);
-            let round_trips = whole.round_trips.map(forwarded);
-            let basic =
-                Guarantee { round_trips, majority_side: side, minority_side: side, ..whole };
-            match operation {
-                _ if keyspace.level.has_leader() || !keyspace.reads_meet_writes() => basic,
-                Operation::Read => {
-                    let guarantee = "sees every acknowledged write";
-                    Guarantee { guarantee, pacelc: Pacelc::ConsistentAlways, ..basic }
-                }
-                _ => Guarantee { pacelc: Pacelc::ConsistentAlways, ..basic },
-            }
-        }
+        _ if keyspace.replicas.is_some() => on_few_nodes(keyspace, operation),
         Operation::Get | Operation::Range | Operation::Read
             if keyspace.max_staleness_ms.is_some() =>
         {
@@ -252,6 +229,29 @@ fn declared(keyspace: &Keyspace, operation: Operation) -> Guarantee {
             ..of_level
         },
         _ => of_level,
+    }
+}
+
+/// The same for a keyspace whose shards are not on all nodes. Other nodes forward requests to a
+/// replica. Each side of a partition can have too few replicas of a shard.
+fn on_few_nodes(keyspace: &Keyspace, operation: Operation) -> Guarantee {
+    let whole = declared(&Keyspace { replicas: None, ..keyspace.clone() }, operation);
+    let forwarded = |trips: RoundTrips| match keyspace.level.has_leader() {
+        true if operation == Operation::BoundedRead => RoundTrips { at_follower: 1, ..trips },
+        true => RoundTrips { at_follower: 2, ..trips },
+        false => RoundTrips { at_follower: trips.at_follower + 1, ..trips },
+    };
+    let side = whole.round_trips.map_or(whole.majority_side, |_| FEW);
+    let round_trips = whole.round_trips.map(forwarded);
+    let basic = Guarantee { round_trips, majority_side: side, minority_side: side, ..whole };
+
+    match operation {
+        _ if keyspace.level.has_leader() || !keyspace.reads_meet_writes() => basic,
+        Operation::Read => {
+            let guarantee = "sees every acknowledged write";
+            Guarantee { guarantee, pacelc: Pacelc::ConsistentAlways, ..basic }
+        }
+        _ => Guarantee { pacelc: Pacelc::ConsistentAlways, ..basic },
     }
 }
 
@@ -404,6 +404,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
         leader_region,
         ..
     } = &plan.keyspace;
+
     let clients = match (data, select) {
         (Data::Keys, _) => "etcd clients".to_owned(),
         (Data::Redis, None) => "Redis clients".to_owned(),
@@ -417,6 +418,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
     if let Some(nodes) = reads {
         let _ = writeln!(out, "Reads ask {nodes} node{}.", if *nodes == 1 { "" } else { "s" });
     }
+
     match plan.keyspace.eviction().map(|eviction| (eviction.policy, eviction.max_memory_bytes)) {
         None => {}
         Some((EvictionPolicy::NoEviction, max)) => {
@@ -430,6 +432,7 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
             );
         }
     }
+
     if let Some(region) = leader_region {
         let _ = writeln!(out, "The leader is in region {region}, if a node there can lead.");
     }
@@ -447,12 +450,14 @@ fn write_keyspace(out: &mut String, plan: &KeyspacePlan) {
         let _ =
             writeln!(out, "The data has {shards} shards on all nodes, each with its own leader.");
     }
+
     if plan.keyspace.local_conditions && !level.has_leader() {
         let _ = writeln!(
             out,
             "With local_conditions, WATCH and conditional writes are not refused: each node decides by itself."
         );
     }
+
     out.push('\n');
     write_rows(out, &plan.rows);
     out.push('\n');

@@ -117,6 +117,7 @@ impl Bucket {
                     .parse::<http::Uri>()
                     .is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")))
         };
+
         if destination.key.as_ref().is_some_and(|key| key.len() < KEY_LEN_MIN) {
             return Err(invalid(
                 &"the key needs at least 32 characters: create one with `openssl rand -hex 32`",
@@ -132,6 +133,7 @@ impl Bucket {
         {
             return Err(invalid(&"the region or the access key has an invalid character"));
         }
+
         let (store, path): (Box<dyn ObjectStore>, &str) = match url
             .strip_prefix("s3://")
             .map(|rest| rest.split_once('/').unwrap_or((rest, "")))
@@ -145,6 +147,7 @@ impl Bucket {
             _ => return Err(invalid(&"use s3://BUCKET/PATH, or the absolute path of a directory")),
         };
         let root = Path::parse(path).map_err(|error| invalid(&error))?;
+
         Ok(Bucket {
             url: url.to_owned(),
             store,

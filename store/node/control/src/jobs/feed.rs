@@ -90,17 +90,20 @@ pub fn plan_feed(cluster: &Cluster<'_>, id: JobId, request: FeedRequest) -> Resu
         .hidden
         .filter(|_| is_current)
         .ok_or_else(|| Stop::Again("the attempt has ended".to_owned()))?;
+
     let is_sealed = load.sealed.as_ref().is_some_and(|sealed| sealed.epoch == job.epoch);
     let progress = job.progress.clone();
     let changed = |load: Load, progress: Progress| {
         let job = Job { task: Task::Load(Box::new(load)), progress, ..job.clone() };
         Ok(FeedPlan::Change(change_of(cluster, id, job, None)?))
     };
+
     match request.feed {
         Feed::Approve => {
             let answered = Progress { needs_operator: false, note: String::new(), ..progress };
             changed(Load { is_approved: true, ..*load.clone() }, answered)
         }
+        // After its seal, an attempt accepts only the approval.
         _ if is_sealed => Ok(FeedPlan::Nothing),
         Feed::Seal(counts) => {
             let keys = counts.keys.iter().try_fold(0, |sum: u64, keys| sum.checked_add(*keys));

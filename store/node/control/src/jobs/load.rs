@@ -120,14 +120,14 @@ impl LoadRunner {
                 *self = LoadRunner::default();
                 Step::Receive { advanced_s: context.job.advanced_s, since: context.now }
             }
+
             Step::Begin | Step::Inspect | Step::Survey => self.check(context, step, wanted)?,
             Step::Stage => {
-                context.enter(
-                    Phase::Loading,
-                    Some(&receiving(context.id, load_of(context), wanted.clone())),
-                )?;
+                let receive = receiving(context.id, load_of(context), wanted.clone());
+                context.enter(Phase::Loading, Some(&receive))?;
                 step
             }
+
             Step::Receive { advanced_s, since } => receive(context, advanced_s, since)?,
             Step::Count if wanted.data == Data::Keys => count_keys(context)?,
             Step::Count => self.count_redis(context, wanted)?,
@@ -139,6 +139,7 @@ impl LoadRunner {
                 }
                 step
             }
+
             Step::PreviewRedis(mut overlap) => {
                 match overlap.advance(context, expected(context).total()) {
                     Some(changes)
@@ -157,10 +158,9 @@ impl LoadRunner {
             }
             Step::PreviewKeys(mut merge) => match merge.preview(context)? {
                 Some(changes) => {
-                    merge
-                        .grown_bytes
-                        .map_or(Ok(()), |len_bytes| check_limit(len_bytes, wanted))
-                        .map_err(Stop::Fail)?;
+                    if let Some(len_bytes) = merge.grown_bytes {
+                        check_limit(len_bytes, wanted).map_err(Stop::Fail)?;
+                    }
                     ask(context, changes, Step::Merge(merge))
                 }
                 None => Step::PreviewKeys(merge),
@@ -169,8 +169,10 @@ impl LoadRunner {
                 true => *then,
                 false => Step::Ask { then, since },
             },
+
             Step::Switch(mut transfer) => {
-                transfer.advance(context).map(|()| Step::Switch(transfer))?
+                transfer.advance(context)?;
+                Step::Switch(transfer)
             }
             Step::Merge(keys) => merge(context, keys)?,
             Step::Finish => {

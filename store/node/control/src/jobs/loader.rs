@@ -190,6 +190,8 @@ impl Loader {
                 !replaced.contains(incompatible.database, &incompatible.key)
             });
         }
+
+        // What all shards have counts only once.
         incompatible_keys.retain(|incompatible| number == 0 || !incompatible.is_in_all_shards());
         if let Some(IncompatibleKey { key, obstacle, .. }) =
             incompatible_keys.first().filter(|_| !self.leaves_keys)
@@ -199,6 +201,7 @@ impl Loader {
                 shown(key)
             )));
         }
+
         let progress = &mut context.attempt.progress;
         progress.skipped += incompatible_keys.len() as u64;
         match self.pass {
@@ -206,6 +209,7 @@ impl Loader {
             Pass::Compare => progress.compared += keys,
             Pass::Follow | Pass::Final => {}
         }
+
         let loads = self.destination.distribute(values, number == 0);
         let shard = self.shards.get_mut(&number).expect("it has sent the page");
         *shard = Source {

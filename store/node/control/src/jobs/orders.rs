@@ -107,6 +107,7 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
     else {
         return Ok(Vec::new());
     };
+
     let metadata = &cluster.metadata;
     let declared = Declarations::of_catalog(&metadata.catalog).map_err(ChangeRefusal::from)?;
     let keyspace = Keyspace::decode(declaration).map_err(ChangeRefusal::from)?;
@@ -116,6 +117,7 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
         ),
         _ => None,
     };
+
     let others: Vec<&Keyspace> =
         source.map_or_else(|| declared.holders_of(&keyspace).collect(), |source| vec![source]);
     let names = idle_names(cluster, &keyspace, &others)?;
@@ -124,6 +126,7 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
         JobStep::Reserve { keyspace }.plan(metadata)?;
         return Ok(names);
     };
+
     let is_copy = matches!(task, Task::Copy { .. });
     if is_copy && declared.get(&keyspace.name).is_some() {
         return Err(JobRefusal::NotReady(format!(
@@ -139,6 +142,7 @@ fn keyspaces_of(cluster: &Cluster<'_>, task: &Task) -> Result<Vec<String>, JobRe
             "a copy has the same kind of data as its source".to_owned(),
         ));
     }
+
     check_members(cluster, source, &keyspace).map_err(JobRefusal::NotReady)?;
     match (JobStep::Stage { from: source.id, keyspace }).plan(metadata) {
         // The job waits for it.

@@ -76,6 +76,7 @@ fn next_step(
     let &Task::Replace { accepts_loss, is_forced, .. } = &context.job.task else {
         unreachable!("it replaces")
     };
+
     let cluster = context.cluster;
     let of_new = survey.get(&new).and_then(|report| report.groups.get(&DEFAULT_GROUP));
     if cluster.metadata.present[&new].is_learner {
@@ -93,6 +94,7 @@ fn next_step(
     } else if !cluster.metadata.present.contains_key(&old) {
         return Ok(None);
     }
+
     let removal = Removal::new(cluster, old);
     match removal.check(is_forced) {
         Err(refusal @ RemovalRefusal::TooFewReplicas { .. }) => {
@@ -101,6 +103,7 @@ fn next_step(
         Err(refusal) => return Err(Wait::Cluster(refusal.to_string())),
         Ok(()) => {}
     }
+
     let name = cluster.name_of(old);
     let has_responded = survey.contains_key(&old);
     let is_last_replica = cluster.metadata.is_last_replica(old);

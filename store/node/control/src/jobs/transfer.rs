@@ -277,6 +277,7 @@ impl Transfer {
                 context.attempt.progress.keys = counts.total();
                 Step::Stage
             }
+
             Step::Stage if context.job.phase == Phase::Checking => {
                 let stage = JobStep::Stage { from: source.id, keyspace: wanted.clone() };
                 context.enter(Phase::Loading, Some(&stage))?;
@@ -299,6 +300,7 @@ impl Transfer {
                 }
                 begin_load(context, source, wanted, self.replaced.take())
             }
+
             Step::LoadKeys(mut loader) => match loader.advance(context)? {
                 true => Step::Commit,
                 false => Step::LoadKeys(loader),
@@ -307,6 +309,7 @@ impl Transfer {
                 load(context, loader, follow_passes, source, wanted)?
             }
             Step::Measure(loader) => measure(context, loader, wanted)?,
+
             Step::Fence(loader) => self.fence(context, loader, source)?,
             Step::Drain(mut loader) => match loader.advance(context)? {
                 Some(passed) => Step::Verify(passed.counts),

@@ -493,6 +493,7 @@ impl Keyspace {
         if !is_name(&name) {
             return Err(DeclarationError::BadName { name });
         }
+
         if !self.level.has_leader() && self.data == Data::Keys && name != DEFAULT_KEYSPACE {
             return Err(DeclarationError::KeysNeedLeader { name, level: self.level });
         }
@@ -505,6 +506,7 @@ impl Keyspace {
         if self.writes == Some(0) || self.reads == Some(0) {
             return Err(DeclarationError::ZeroQuorum { name });
         }
+
         shards::check(self)?;
         cache::check(self)?;
         if let Some(region) = &self.leader_region {
@@ -515,18 +517,21 @@ impl Keyspace {
                 return Err(DeclarationError::BadRegion { name, region: region.clone() });
             }
         }
+
         if self.durability == Durability::Memory && self.data == Data::Keys {
             return Err(DeclarationError::KeysInMemory { name });
         }
         if name == DEFAULT_KEYSPACE && self.level != Level::Linearizable {
             return Err(DeclarationError::DefaultIsLinearizable { level: self.level });
         }
+
         if self.max_staleness_ms.is_some() && self.level != Level::Sequential {
             return Err(DeclarationError::NoBoundedStaleness { name, level: self.level });
         }
         if self.max_staleness_ms == Some(0) {
             return Err(DeclarationError::NoStaleness { name });
         }
+
         self.check_databases()
     }
 

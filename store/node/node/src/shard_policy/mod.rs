@@ -83,6 +83,7 @@ impl ShardPolicy {
         let mut proposals = Vec::new();
         let declared: BTreeMap<GroupId, &Keyspace> =
             cluster.declarations.iter().map(|keyspace| (keyspace.id, keyspace)).collect();
+
         for shards in shards.chunk_by(|left, right| left.group.keyspace() == right.group.keyspace())
         {
             let id = shards[0].group.keyspace();
@@ -92,17 +93,20 @@ impl ShardPolicy {
             };
             let is_reported = entry.groups(id).any(|group| list.usage.contains_key(&group));
             let halves = entry.pending_split(id).map(<[GroupId; 2]>::from);
+
             let mut due = Vec::new();
             for shard in shards
                 .iter()
                 .filter(|shard| !halves.is_some_and(|halves| halves.contains(&shard.group)))
             {
                 let buckets = entry.shard_set().buckets(shard.group.number());
+                // Measurements of other buckets say nothing about these.
                 let led = before.remove(&shard.group).filter(|led| led.buckets() == buckets);
                 let led = self
                     .led
                     .entry(shard.group)
                     .or_insert(led.unwrap_or_else(|| Led::new(now, buckets)));
+
                 let recorded = list.usage.get(&shard.group).copied();
                 let usage = led.observe(now, shard, recorded.unwrap_or_default());
                 if recorded
@@ -110,34 +114,39 @@ impl ShardPolicy {
                 {
                     news.insert(shard.group, usage);
                 }
+
                 let is_large = shard.len_bytes > keyspace.split_len_bytes()
                     && cluster.has_spare_nodes(keyspace);
                 let is_due = is_large
                     || led.is_overloaded()
                         && (cluster.has_room_for(usage) || cluster.has_cores_for(usage));
                 let at = entry.shard_set().middle(shard.group.number());
-                due.extend(at.filter(|_| is_due && !shard.must_stay_whole).map(|at| (at, usage)));
+                if let Some(at) = at
+                    && is_due
+                    && !shard.must_stay_whole
+                {
+                    due.push((at, usage));
+                }
             }
+
+            // A keyspace splits one shard at a time, the largest first.
             if entry.splitting.is_none()
                 && !cluster.is_disk_low
                 && cluster.declarations.has_room_for_shard()
+                && let Some((at, usage)) = due.into_iter().max_by_key(|(_, usage)| usage.len_bytes)
             {
-                let largest = due.into_iter().max_by_key(|(_, usage)| usage.len_bytes);
-                proposals.extend(largest.map(|(at, usage)| Proposal::Split {
-                    keyspace: id,
-                    at,
-                    usage,
-                }));
+                proposals.push(Proposal::Split { keyspace: id, at, usage });
             }
         }
+
         if !news.is_empty() && now >= self.next_report_at {
             self.next_report_at = now + REPORT_INTERVAL;
             // After a split, it would overwrite the size of a half.
             proposals.insert(0, Proposal::Members(MemberCommand::Report { shards: news }));
         }
-        proposals.extend(
-            self.should_move(now, cluster).then_some(Proposal::Members(MemberCommand::Rebalance)),
-        );
+        if self.should_move(now, cluster) {
+            proposals.push(Proposal::Members(MemberCommand::Rebalance));
+        }
         proposals
     }
 
