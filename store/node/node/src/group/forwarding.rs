@@ -27,7 +27,6 @@ use crate::coverage_points;
 use crate::forwarded::{fail, respond, send};
 use crate::forwarder::{Forwarder, REQUESTS_MAX, Route, forwarded};
 use crate::input::Effect;
-
 use crate::messages::redis_messages::{
     Origin, Outcomes, Quorum, RedisMessage, RedisRequest, RedisResponse, RequestBatch, ToMachine,
 };

@@ -274,11 +274,13 @@ impl Group {
             | Input::Wait { .. }
             | Input::Suspected { .. }
             | Input::LogGrown { .. } => {}
+
             Input::FromMachine { message, .. } => self.on_machine_message(now, message, out),
             Input::Redis { requests, .. } => self.on_redis_requests(now, requests, out),
             Input::Requests { writes, reads, .. } => self.on_requests(now, writes, reads, out),
             Input::Persisted { write, .. } => self.on_synced(now, write, out),
             Input::DiskFailed | Input::MachineFailed { .. } => self.on_failed(now, out),
+
             Input::Applied { index, term, responded, clock_offset_ns, .. } => {
                 self.clock.on_applied(&self.raft, term, clock_offset_ns);
                 self.on_applied(now, index, term, &responded, out);
@@ -304,6 +306,7 @@ impl Group {
             Input::SnapshotStored { index, sequence, .. } => {
                 self.on_snapshot_stored(now, index, sequence, out);
             }
+
             Input::TransferLeadership { to, .. } => {
                 self.raft_step(now, raft::Input::TransferLeadership { to }, out);
             }
@@ -312,6 +315,7 @@ impl Group {
             }
             Input::Archived { upto, unix_ms, .. } => self.on_archived(now, upto, unix_ms, out),
             Input::Recover(order) => self.on_recover(now, order, out),
+
             Input::Members { list } => self.on_members(now, &list, out),
             Input::Distances { members } => {
                 if let Some(forwarding) = &mut self.forwarding {
@@ -441,6 +445,7 @@ impl Group {
                 self.quiescence.on_committed(now, &entries);
                 out.push(Effect::Apply { group, entries });
             }
+
             raft::Effect::ReadReady { id, .. } => {
                 if !self.on_round_ready(id, out) {
                     self.requests.on_read_ready(now, id, out);
@@ -452,6 +457,7 @@ impl Group {
                 }
             }
             raft::Effect::Rejected { ids, reason } => self.on_rejected(now, &ids, reason, out),
+
             raft::Effect::ReadLog { to, first, last, max_bytes } => {
                 out.push(Effect::ReadLog {
                     group,
@@ -470,6 +476,7 @@ impl Group {
                 let chunk = SnapshotChunk { meta, sequence, data, last };
                 out.push(Effect::StoreSnapshot { group, chunk });
             }
+
             raft::Effect::Contradicted { from, what } => self.on_contradiction(from, what, out),
             raft::Effect::Became { role, term, leader } => {
                 out.push(Effect::Became { group, role, term, leader });

@@ -30,7 +30,7 @@ impl Reachability {
         !self.unreachable.contains(&id)
     }
 
-    /// Adds members that a forced recovery has given up.
+    /// Adds removed members whose messages no node accepts.
     pub fn add_lost<'a>(&mut self, members: impl IntoIterator<Item = &'a NodeId>) {
         self.lost.extend(members);
     }

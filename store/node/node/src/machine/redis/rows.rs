@@ -172,8 +172,10 @@ impl Rows {
     }
 
     fn encode(&mut self, now: Time, dataset: &mut Dataset, spare_bytes: u64) -> Batch {
+        // Rows that were encoded ahead and then undone are stored with the rows that undo them.
         let mut batch = self.ahead.take().map(|(batch, _)| batch).unwrap_or_default();
         let has_work = dataset.stage(&mut batch, spare_bytes);
+
         let interval = if self.effects < EFFECTS_MAX / 64 { CLEANUP_INTERVAL } else { INTERVAL };
         self.effects = 0;
         self.due_at = has_work.then_some(now + interval);

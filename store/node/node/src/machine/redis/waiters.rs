@@ -61,11 +61,13 @@ impl Waiters {
     pub fn wait(&mut self, dataset: &Dataset, request: RedisRequest) -> Result<(), Origin> {
         let ShardRequest::Commands(commands) = &request.body else { return Err(request.origin) };
         let Some(command) = commands.first().cloned() else { return Err(request.origin) };
+
         self.arrivals += 1;
         let number = self.arrivals;
         if !self.waiting.wait(dataset, number, command) {
             return Err(request.origin);
         }
+
         self.by_time.insert((request.deadline, number));
         self.by_origin.insert(request.origin, number);
         self.by_number.insert(number, request);

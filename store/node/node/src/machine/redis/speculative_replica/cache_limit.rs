@@ -9,7 +9,6 @@
 
 use super::execution::Batch;
 use crate::coverage_points;
-
 use crate::messages::redis_messages::{Origin, RedisRequest};
 use quorate_redis_data::{CacheShare, CacheUsage, Dataset, Eviction, ShardRequest};
 use quorate_types::{NO_WAITER, Rng, Time};

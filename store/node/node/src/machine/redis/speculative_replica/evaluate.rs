@@ -3,14 +3,12 @@
 use super::SpeculativeReplica;
 use super::execution::{Batch, EFFECTS_PER_ENTRY, REQUESTS_PER_ENTRY_LEN_BYTES, STEPS_PER_TURN};
 use super::held_responses::{Condition, HeldResponse};
-
 use crate::coverage_points;
 use crate::machine::input::MachineEffect;
 use crate::machine::redis::entry::{self, EntryKind};
 use crate::machine::redis::outcomes;
 use crate::machine::redis::transactions::Participant;
 use crate::messages::redis_messages::{RedisRequest, RedisResponse, ToGroup};
-
 use quorate_redis_data::{
     Change, ENTRY_LEN_MAX_BYTES, Effect, ShardRequest, ShardResponse, TOGETHER, UnixMs,
 };
@@ -350,8 +348,8 @@ impl SpeculativeReplica {
         let needs_entry = batch.kind != EntryKind::Plain && !is_step;
         let count = batch.effect_count();
 
-        // Without an entry, a round must confirm that this node still led, unless it is the only
-        // voter.
+        // The commit of an entry proves that this node has led. Without an entry, a round must
+        // prove it, unless this node is the only voter.
         let round = if count > 0 || needs_entry || self.is_time_due(now) {
             if count > 0 {
                 batch
@@ -619,7 +617,6 @@ fn is_late(now: Time, request: &RedisRequest) -> bool {
 mod tests {
     use super::{MachineEffect, RedisRequest, SpeculativeReplica, TIME_INTERVAL, ToGroup};
     use crate::input::Input;
-
     use crate::machine::redis::{EndedScript, ScriptSupervisor};
     use crate::messages::redis_messages::{Origin, ToMachine};
     use quorate_redis_data::pubsub::{Message, Notifications, SubscriberInterest};

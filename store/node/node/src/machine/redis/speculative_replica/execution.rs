@@ -82,6 +82,7 @@ impl Execution<'_> {
     pub fn respond_to(&mut self, now: Time, request: &RedisRequest) -> Option<ShardResponse> {
         let mut reply_limit = ReplyLimit::new(request.origin, self.dataset);
         let at = self.batch.at;
+
         let response = match &request.body {
             ShardRequest::Commands(commands) => {
                 // A blocking command is alone in its request, so that no other response waits for
@@ -104,6 +105,7 @@ impl Execution<'_> {
                 };
                 ShardResponse::Replies(vec![reply])
             }
+            // An empty transaction checks the watched keys.
             ShardRequest::ReadValues { watched, keys, value_max_bytes, len_max_bytes } => {
                 let is_unchanged = self.run_transaction(None, watched, &[], &mut reply_limit);
                 let values = is_unchanged.and_then(|_| {

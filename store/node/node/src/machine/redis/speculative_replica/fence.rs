@@ -6,9 +6,7 @@
 use super::execution::Batch;
 use crate::coverage_points;
 use crate::declaration::{Admission, Keyspace};
-
 use crate::machine::redis::entry::EntryKind;
-
 use quorate_redis_data::transfer::{TransferRequest, TransferResponse};
 use quorate_redis_data::{Dataset, ShardRequest};
 use quorate_types::{RequestFailure, Rng, bug};

@@ -14,7 +14,6 @@
 //! Source: ADR 54.
 
 use super::SpeculativeReplica;
-
 use super::execution::{Batch, EFFECTS_PER_ENTRY};
 use super::long_scripts::Point;
 use super::open_entry::OpenEntry;

@@ -1,5 +1,7 @@
 //! Whether this node can execute commands: it leads, and its data contains everything from before
 //! this leadership.
+//!
+//! **Invariant:** a leader executes commands only after it has applied an entry of its own term.
 
 use crate::machine::redis::sole_leader::SoleLeader;
 use quorate_types::{LogIndex, Term};

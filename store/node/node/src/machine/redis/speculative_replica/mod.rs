@@ -24,7 +24,7 @@
 //! | `barrier` | finds one moment for a backup of all shards |
 //! | `storage` | writes rows, splits the data, and deletes a copy that this node should not keep |
 //!
-//! The parts own the state, and each one keeps an invariant:
+//! The parts own the state:
 //!
 //! | part | what it owns |
 //! |---|---|
@@ -178,12 +178,10 @@ impl SpeculativeReplica {
             range: ShardRange::new(group, &keyspace, range_end, splits),
             fence: Fence::new(&keyspace, fence),
             durability: keyspace.durability,
-
             rng,
             supervision: Supervision::default(),
             rows: Rows::new(is_deleted),
         };
-
         replica.follow_range();
         Ok(replica)
     }
@@ -440,7 +438,6 @@ impl SpeculativeReplica {
                 let kept =
                     self.in_flight.oldest_savepoint().unwrap_or_else(|| self.dataset.savepoint());
                 self.dataset.forget(kept);
-
                 self.rows.on_entry(index, kind);
                 return Ok(Some(kind));
             }

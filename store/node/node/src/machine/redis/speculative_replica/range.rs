@@ -111,7 +111,6 @@ impl ShardRange {
             .map(|all| Eviction { max_memory_bytes: share(all.max_memory_bytes), ..all });
         dataset.set_eviction(eviction);
         dataset.declare_notifications(self.declared.notifications);
-
         dataset.set_slots((end != UNSHARDED).then(|| slots_of(buckets)));
 
         self.shared_end.set(dataset.buckets().end);

@@ -206,10 +206,10 @@ impl SpeculativeReplica {
             return None;
         }
 
-        // Only an entry removes an expired key. A read that may be stale uses an earlier time
-        // instead.
         let may_be_stale = self.is_recent(now, read);
         let mut at = self.clock.now(now);
+        // Only an entry removes an expired key. A read that may be stale uses a time before the
+        // expiry. Any other read takes the queue.
         if read.commands().iter().any(|command| self.dataset.may_find_expired(command, at)) {
             at = self.dataset.next_expiry().filter(|_| may_be_stale)?;
         }
