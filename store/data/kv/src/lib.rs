@@ -7,7 +7,19 @@
 //! Each write of a client creates a new revision of the whole store. One table contains the newest
 //! pairs, so that a single scan can read them. A history contains the replaced values. With it, any
 //! revision since the last compaction can be read, and a compaction deletes only the oldest rows of
-//! the history. Module `row` describes all tables.
+//! the history.
+//!
+//! | module | content |
+//! |---|---|
+//! | `kv` | the state machine: start here to follow a write |
+//! | `view` | committed states: start here to follow a read |
+//! | `requests` | the types of requests, responses and events, their validation and encoding |
+//! | `operations` | what each request does: puts, ranges, transactions, leases, compaction |
+//! | `tables` | the stored rows and their indexes; `tables::row` describes all tables |
+//! | `auth`, `rights` | users and roles; the checks of their permissions |
+//! | [`watch`], `history` | the delivery of events to watchers; past events |
+//! | `maintenance` | quotas, alarms, hashes and consistency checks |
+//! | `import` | fills an empty store from a backup |
 //!
 //! **Invariant:** applying is deterministic and cannot fail after the checks of an entry. Replicas
 //! that applied the same entries have the same rows, whatever their batches were. A rejected entry

@@ -1,9 +1,11 @@
 //! The data behind Redis commands.
 //!
-//! A [`Dataset`] contains numbered databases with strings, hashes, sets, lists and sorted sets. The
-//! leader of a replicated keyspace [evaluates](Dataset::evaluate) each [`Command`]. The result is a
-//! list of [`Effect`]s, which the log contains and every replica [applies](Dataset::apply). Replies
-//! are the same as in Redis 8.8, byte for byte where Redis is deterministic.
+//! A [`Dataset`] contains numbered databases with strings, hashes, sets, lists, sorted sets and
+//! streams. The leader of a replicated keyspace [evaluates](Dataset::evaluate) each [`Command`].
+//! The result is a list of [`Effect`]s, which the log contains and every replica
+//! [applies](Dataset::apply). Replies are the same as in Redis 8.8, byte for byte where Redis is
+//! deterministic.
+//!
 //! `docs/reference/redis.md` lists the commands and deviations. ADR 0012 describes who can see data
 //! before it is committed.
 //!
@@ -11,8 +13,19 @@
 //! [written](Dataset::stage) to tables from time to time, and [loaded](Dataset::load) at startup.
 //! Replicas compare [`Dataset::state_hash`].
 //!
-//! `lua` runs scripts, [`pubsub`] delivers messages to subscribers, and [`rdb`] reads and writes
-//! Redis' dump files.
+//! | module | content |
+//! |---|---|
+//! | `table`, `spec` | the list of all commands, with their arguments, keys and flags |
+//! | `commands`, `context` | the implementation of each command; its access to the data |
+//! | `execution` | runs commands, transactions and scripts; blocked clients |
+//! | `databases` | keys, the effects that change them, undo, and the stored rows |
+//! | [`value`], `collections` | the data types; the containers that they are built from |
+//! | `limits` | eviction, and the budgets for memory and work |
+//! | `shards` | requests of routers, and transactions across shards |
+//! | `lua` | the interpreter for scripts |
+//! | [`pubsub`] | messages for subscribers, and the invalidation of client caches |
+//! | [`rdb`], `dump` | the format of Redis' dump files; writes values in that format |
+//! | [`transfer`] | copies the data of a keyspace to another one |
 //!
 //! **Invariant:** replicas that applied the same effects are equal. Time and random numbers are
 //! only arguments of the evaluation.

@@ -19,6 +19,9 @@
 //! - [`KnownMembers`] is what one node knows of the members: which nodes it accepts messages from,
 //!   and whether it was removed itself.
 //! - [`failure_detector`] finds out which members respond.
+//!
+//! The module `rules` applies each command to the list. `placement` and `even_placement` decide
+//! where replicas and leaders belong. `codec` encodes the commands, and `row` the list.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,9 @@
-//! What operators and jobs do with a whole store: quotas, alarms, checks and merges.
+//! What operators and jobs do with a whole store.
+//!
+//! - Limits: `quota` limits the size, and `alarm_rule` rejects commands during an alarm.
+//! - Checks: `hash` compares members, and `verify` checks the consistency of one state.
+//! - Backups and restores: `backup_settings`, `revision_floor` for a restored cluster, and `merge`
+//!   for keys that a job writes into a keyspace that serves clients.
 
 pub(crate) mod alarm_rule;
 pub(crate) mod backup_settings;

@@ -1,6 +1,16 @@
 //! The stored data: keys with their values, the effects that change them, and their rows.
 //!
-//! Every replica runs this code. It knows no commands: `execution` turns those into effects.
+//! Every replica runs this code. It executes no commands: `execution` turns those into effects.
+//!
+//! - Data: `state` has all databases, each a `database` with its `keys`. A key has an `entry`, a
+//!   `slot`, and its `usage` for eviction.
+//! - Effects: `effect` defines them, and `codec` encodes them for the log. `apply` executes them,
+//!   with `change` for parts of values.
+//! - Undo: `undo_log` records what effects replace, and `undo` restores it.
+//! - Time: `deadlines` orders keys by expiry. See also `taken_expiries` and `wall_clock`.
+//! - Storage: `rows` and `pages`.
+//! - Coordination: `locks` for transactions across shards, and `claims` for missing values that
+//!   clients are computing.
 
 pub(crate) mod apply;
 pub(crate) mod change;

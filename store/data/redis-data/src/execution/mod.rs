@@ -1,4 +1,11 @@
-//! Executes commands, scripts and functions on the leader, and turns them into effects.
+//! Executes commands, scripts and functions, and turns them into effects. The implementation of
+//! each command is in `commands`.
+//!
+//! - Commands and transactions: start in `evaluate`. `prefetch` reads their data ahead.
+//! - Checks: `permit` for the rights of a user, `reserve` and `growth` for what a write may add.
+//! - Scripts: `script` for `EVAL`, `functions` for `FCALL`, and `stored_scripts`.
+//! - Blocking commands: `wait`, and `requeue` for a client that has disconnected.
+//! - Keyspace notifications: `notify`.
 
 pub(crate) mod evaluate;
 pub(crate) mod functions;
