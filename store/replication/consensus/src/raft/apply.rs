@@ -97,6 +97,7 @@ impl Raft {
             return;
         }
         assert!(index <= self.log.last_index(), "only entries in the log can be committed");
+
         if let Some(leadership) = &mut self.leadership {
             leadership.on_committed(self.log.len_bytes_between(self.commit, index));
         }
@@ -110,11 +111,13 @@ impl Raft {
         if self.is_installing() || self.needs_snapshot() {
             return;
         }
+
         let budget = Budget {
             len_bytes: self.config.max_apply_bytes,
             entries: self.config.max_apply_entries,
         };
         let end = self.last_applicable();
+        // Each batch has at least one entry, so this loop ends.
         while self.apply.emitted < end
             && self.apply.in_flight_bytes < self.config.max_unapplied_bytes
         {
@@ -122,6 +125,7 @@ impl Raft {
             let last = LogIndex(self.apply.emitted.0 + entries.len() as u64);
             self.apply.on_emitted(last, len_bytes);
             out.push(Effect::Apply { entries });
+
             if last < self.commit {
                 coverage_points::APPLY_BOUND_MET.reach();
                 if self.apply.in_flight_bytes >= self.config.max_unapplied_bytes {
@@ -134,8 +138,10 @@ impl Raft {
     /// The last committed entry that the state machine can reach.
     fn last_applicable(&self) -> LogIndex {
         if self.has_lost_state() {
+            // The entries that follow its position are no longer in the log.
             return self.apply.emitted;
         }
+        // A damaged entry is never applied.
         self.commit.min(self.log.readable_from(self.apply.emitted.next()))
     }
 
@@ -166,6 +172,7 @@ impl Raft {
 
     pub(super) fn on_compactable(&mut self, index: LogIndex, out: &mut Vec<Effect>) {
         self.update_retention(out);
+
         // The tail is for members that are behind.
         let has_others = self.log.configuration().members().any(|id| id != self.config.id);
         let config = &self.config;
@@ -175,6 +182,7 @@ impl Raft {
                 / if config.reads_log_from_disk { IDLE_TAIL_SHARE } else { 1 },
             entries: share(config.max_log_tail_entries),
         };
+
         // Two kinds of entries must stay. After a crash, an applied entry may not be known to be
         // committed again; then the entry at its index in this log can be a different one. And a
         // write of entries that are not durable here may be in progress while the driver drops the
@@ -186,6 +194,7 @@ impl Raft {
             entries: tails * config.max_log_tail_entries,
         };
         self.log.compact(allowed, tail, self.unneeded_up_to(), longest);
+
         if allowed < index {
             coverage_points::COMPACTION_WAITED.reach();
         }

@@ -134,6 +134,7 @@ impl Disk {
 
     /// `snapshot` has replaced the log.
     pub(super) fn stage_reset(&mut self, snapshot: SnapshotMeta) {
+        // No entry of the old log counts, and the snapshot counts only when its write is durable.
         self.lower_durable(LogIndex(0));
         self.staged_from = None;
         self.staged_reset = Some(snapshot);
@@ -164,6 +165,7 @@ impl Disk {
         out: &mut Vec<Effect>,
     ) {
         if !self.has_staged() {
+            debug_assert!(self.staged_then.is_empty(), "a message can only wait for a write");
             return;
         }
         bug!(VOTE_WITHOUT_PERSISTING, {
@@ -175,6 +177,7 @@ impl Disk {
                 return;
             }
         });
+
         let then = std::mem::take(&mut self.staged_then);
         let reset = self.staged_reset.take();
         let hard_state = std::mem::take(&mut self.staged_hard_state).then_some(hard_state);
@@ -182,17 +185,22 @@ impl Disk {
             Some(from) => log.slice(from, log.last_index(), WHOLE).0,
             None => Vec::new(),
         };
+        // After a failure, the changes are dropped, and so are the messages that would promise
+        // them.
         if self.failed {
             return;
         }
+
         let write = self.next_write();
         self.issued = write;
         if hard_state.is_some() {
             self.hard_state_write = write;
         }
+        // Behind an unfinished write, the time of this one starts when that one is durable.
         if self.in_flight.is_empty() {
             self.started = now;
         }
+
         let last = log.last_index();
         let log = LogWrite { loss: None, reset, hard_state, entries };
         self.in_flight.push_back(InFlight {
@@ -205,6 +213,7 @@ impl Disk {
 
     pub(super) fn on_persisted(&mut self, now: Time, write: WriteId) {
         assert!(write <= self.issued, "only emitted writes can become durable");
+
         self.started = now;
         while self.in_flight.front().is_some_and(|oldest| oldest.write <= write) {
             let done = self.in_flight.pop_front().expect("the front was checked above");

@@ -156,23 +156,28 @@ impl Raft {
     /// Enters `term`, or stays in it, as a follower without a known leader.
     pub(super) fn become_follower(&mut self, term: Term) {
         assert!(term >= self.hard_state.term, "terms never fall");
+
         self.cover_end_of_leadership(term);
         self.step_down();
         if term > self.hard_state.term {
             self.enter_term(term, None);
         }
+
         self.role = self.passive_role();
         self.election.votes.clear();
         self.set_leader(None);
     }
 
     fn enter_term(&mut self, term: Term, vote: Option<NodeId>) {
+        debug_assert!(term > self.hard_state.term, "a vote never changes within a term");
         self.hard_state.term = term;
         self.hard_state.vote = vote;
         self.disk.stage_hard_state();
+
         self.election.own_vote = None;
         self.election.voted_at = vote.map(|_| self.now);
         self.election.terms_without_leader += 1;
+        // What was verified holds only for the leader of the previous term.
         self.following.reset(self.commit);
         self.forwards.on_new_term();
     }
@@ -196,6 +201,7 @@ impl Raft {
                 return;
             }
         });
+
         self.role = self.passive_role();
         self.election.contact = Some(self.now);
         if self.leader.is_none() {
@@ -240,11 +246,13 @@ impl Raft {
         if self.is_voting() {
             return reach!("raft: an election timed out before the vote was on disk");
         }
+
         if self.role == Role::Candidate {
             coverage_points::ELECTION_TIMED_OUT.reach();
         }
         self.set_leader(None);
         self.election.votes.clear();
+
         if self.is_promotable() {
             self.campaign_for_pre_votes(out);
         } else {
@@ -258,9 +266,11 @@ impl Raft {
     fn campaign_for_pre_votes(&mut self, out: &mut Vec<Effect>) {
         self.role = Role::PreCandidate;
         self.election.votes.add(self.config.id, self.reported_gap(self.log.last()));
+        // A single voter needs no other votes.
         if self.is_elected() {
             return self.campaign(false);
         }
+
         let term = self.hard_state.term.next();
         let body =
             Body::PreVote { last_index: self.log.last_index(), last_term: self.log.last_term() };
@@ -277,8 +287,10 @@ impl Raft {
         self.enter_term(self.hard_state.term.next(), Some(self.config.id));
         self.role = Role::Candidate;
         self.election.votes.clear();
+        // Its own vote counts only when this write is durable.
         self.election.own_vote = Some(self.disk.next_write());
         self.restart_election_timer();
+
         let body = Body::Vote {
             last_index: self.log.last_index(),
             last_term: self.log.last_term(),
@@ -322,6 +334,7 @@ impl Raft {
         let Some(voted_at) = self.election.voted_at.take_if(|_| self.disk.has_hard_state()) else {
             return;
         };
+
         let write_time =
             self.now.since(voted_at).min(self.config.election_timeout_max * BACKOFF_MAX as u32);
         if self.leader.is_none() && write_time > self.config.election_timeout_min / 2 {
@@ -352,6 +365,7 @@ impl Raft {
             && !self.has_active_leader()
             && self.is_up_to_date(last_index, last_term)
             && !self.disk.has_failed();
+
         if self.has_active_leader() {
             coverage_points::PRE_VOTE_REFUSED_FOR_LEADER.reach();
         } else if !self.is_up_to_date(last_index, last_term) {
@@ -363,6 +377,7 @@ impl Raft {
                 self.election.hurry(self.now);
             }
         }
+
         self.send(
             from,
             Body::PreVoteReply { granted, gap_before: self.reported_gap((last_term, last_index)) },
@@ -373,6 +388,7 @@ impl Raft {
     pub(super) fn on_pre_vote_reply(&mut self, from: NodeId, granted: bool, gap_before: Term) {
         if self.role == Role::PreCandidate && granted {
             self.election.votes.add(from, gap_before);
+            // The disk may have failed or stalled since the pre-votes were requested.
             if self.is_elected() && self.is_promotable() {
                 self.campaign(false);
             }
@@ -395,6 +411,7 @@ impl Raft {
         let mut is_free =
             self.hard_state.vote.is_none_or(|vote| vote == from) && self.leader.is_none();
         bug!(VOTE_TWICE, is_free = self.leader.is_none());
+        // A repeated request gets the same vote again, because the first response may be lost.
         let is_voted = self.hard_state.vote == Some(from);
         let may_vote =
             is_free && self.is_up_to_date(last_index, last_term) && !self.disk.has_failed();
@@ -406,12 +423,14 @@ impl Raft {
             }
             return self.refuse_vote(from, out);
         }
+
         if !is_voted {
             self.hard_state.vote = Some(from);
             self.disk.stage_hard_state();
             self.election.voted_at = Some(self.now);
             self.restart_election_timer();
         }
+
         let gap_before = self.reported_gap((last_term, last_index));
         if gap_before > Term(0) {
             coverage_points::VOTED_WITH_GAP.reach();
@@ -421,6 +440,8 @@ impl Raft {
             body: Body::VoteReply { granted: true, gap_before },
         };
         bug!(VOTE_WITHOUT_PERSISTING, return out.push(Effect::Send { to: from, message }));
+
+        // The vote must be durable before it is sent.
         if self.disk.has_staged() {
             self.disk.stage_then(from, message);
         } else if self.disk.has_hard_state() {
@@ -461,6 +482,7 @@ impl Raft {
         if !self.election.votes.are_proof(self.log.configuration()) {
             coverage_points::ELECTED_BY_ALL.reach();
         }
+
         self.role = Role::Leader;
         self.election.votes.on_elected(self.hard_state.term);
         self.set_leader(Some(self.config.id));

@@ -64,6 +64,8 @@ impl Raft {
         if !self.reserve_backlog(&entries) {
             return;
         }
+
+        // The entries are accepted only after an entry that is equal in both logs.
         let last = LogIndex(previous_index.0 + entries.len() as u64);
         let mut has_previous = self.log.term_at(previous_index) == Some(previous_term);
         bug!(SKIP_PREVIOUS_TERM_CHECK, has_previous = previous_index <= self.log.last_index());
@@ -75,8 +77,10 @@ impl Raft {
         } else if !has_previous {
             return self.reject_append(leader, previous_index, previous_term, out);
         }
+
         self.take_entries(entries);
         self.following.verify(last.max(self.commit));
+
         // A leader's disk can send faster than the state machine applies, and the difference would
         // fill the memory.
         self.following.is_withholding = self.config.reads_log_from_disk
@@ -88,9 +92,11 @@ impl Raft {
         } else {
             self.acknowledge(leader, out);
         }
+
         // The write to disk starts before the state machine applies entries.
         self.disk.flush(self.now, self.hard_state, &self.log, out);
         bug!(COMMIT_BEYOND_MATCHED, self.following.verify(commit.min(self.log.last_index())));
+        // Entries after `verified` may be left over from an earlier leader.
         self.commit_to(commit.min(self.following.verified), out);
     }
 
@@ -102,6 +108,7 @@ impl Raft {
             self.log.term_at(entry.index) == Some(entry.term)
         };
         let held = entries.iter().take_while(|entry| is_held(entry)).count();
+
         let Some(first) = entries.get(held) else { return };
         let from = first.index;
         if from <= self.log.last_index() {
@@ -111,6 +118,7 @@ impl Raft {
             // With this bug, the core believes that its log was never longer.
             bug!(TRUNCATE_WITHOUT_CONFLICT, self.following.reset(self.commit));
         }
+
         for entry in entries.into_iter().skip(held) {
             self.log.append(entry);
         }
@@ -128,6 +136,7 @@ impl Raft {
     ) {
         coverage_points::APPEND_REJECTED.reach();
         let (index, term) = self.log.last_not_above(previous_index, previous_term);
+        // Committed entries are equal on all members, so the leader need not go further back.
         let hint_index = index.max(self.commit);
         let hint_term = self.log.term_at(hint_index).unwrap_or(term);
         let body = Body::AppendRejected { rejected: previous_index, hint_index, hint_term };
@@ -143,14 +152,17 @@ impl Raft {
         if has_failed {
             return;
         }
+
         let body = Body::AppendAccepted { matched: self.following.verified };
         bug!(ACKNOWLEDGE_BEFORE_SYNC, return self.send(leader, body, out));
         if self.disk.has_staged() {
+            // The response is sent with the write that this step emits.
             let message = Message { term: self.hard_state.term, body };
             self.disk.stage_then(leader, message);
         } else if self.disk.is_idle() {
             self.send(leader, body, out);
         } else {
+            // The entries are in an earlier write that is not durable yet.
             coverage_points::ACKNOWLEDGEMENT_OWED.reach();
             self.following.acknowledge_after = Some(self.disk.last_issued());
         }
@@ -165,7 +177,7 @@ impl Raft {
     pub(super) fn send_withheld_acknowledgment(&mut self, out: &mut Vec<Effect>) {
         let is_due =
             self.following.is_withholding && self.leadership.is_none() && !self.has_backlog();
-        if let Some(leader) = self.leader.filter(|_| is_due) {
+        if is_due && let Some(leader) = self.leader {
             self.following.is_withholding = false;
             self.acknowledge(leader, out);
         }
@@ -175,8 +187,12 @@ impl Raft {
     pub(super) fn send_delayed_acknowledgment(&mut self, out: &mut Vec<Effect>) {
         let is_due =
             self.following.acknowledge_after.is_some_and(|write| self.disk.is_persisted(write));
-        if let Some(leader) = self.leader.filter(|_| is_due && self.leadership.is_none()) {
+        if is_due
+            && self.leadership.is_none()
+            && let Some(leader) = self.leader
+        {
             self.following.acknowledge_after = None;
+            // Later entries may have been verified since, but are not durable yet.
             let matched = self.following.verified.min(self.disk.durable());
             self.send(leader, Body::AppendAccepted { matched }, out);
         }
@@ -190,10 +206,12 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         self.request_repair(out);
+        // Round 0 only carries the commit index.
         if round > 0 {
             self.send(leader, Body::HeartbeatReply { round }, out);
         }
         self.remind_of_snapshot(leader, out);
+
         bug!(COMMIT_BEYOND_MATCHED, commit = commit.min(self.log.last_index()));
         // In this term, this member has acknowledged the entries up to `commit` from its disk. So
         // its log is equal up to there.

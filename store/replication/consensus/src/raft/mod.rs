@@ -113,11 +113,13 @@ impl Raft {
     #[must_use]
     pub fn new(config: Config, restored: Restored, now: Time, seed: u64) -> Raft {
         assert_eq!(config.validate(), Ok(()), "the configuration was checked by the caller");
+
         let mut rng = Rng::new(seed);
         let commit = restored.snapshot.index.max(restored.committed);
         let (log, needs_reset) =
             restore_log(restored.snapshot, restored.entries, restored.compacted_terms);
         assert!(commit <= log.last_index(), "the log contains every committed entry");
+
         let mut disk = Disk::new(log.last_index());
         if restored.applied > log.last_index() {
             coverage_points::MACHINE_AHEAD_OF_LOG.reach();
@@ -126,6 +128,7 @@ impl Raft {
             coverage_points::LOG_RESET_AT_START.reach();
             disk.stage_reset(log.snapshot().clone());
         }
+
         let mut following = Following::default();
         following.reset(commit);
         let mut raft = Raft {
@@ -149,11 +152,14 @@ impl Raft {
             commit,
             following,
         };
+
         if raft.config.reads_log_from_disk {
+            // Until a leader says which entries other members need, the disk keeps its old entries.
             raft.apply.retention = Retention::unknown();
         }
         raft.role = raft.passive_role();
         raft.restart_election_timer();
+
         let is_alone =
             |members: &Configuration| members.has_quorum(|voter| voter == raft.config.id);
         let before = raft.log.previous_configuration();
@@ -173,6 +179,7 @@ impl Raft {
         self.now = self.now.max(now);
         let term = self.hard_state.term;
         let commit = self.commit;
+
         match input {
             Input::Message { from, message } => self.on_message(from, message, out),
             Input::Propose { proposals } => self.on_propose(proposals, out),
@@ -201,8 +208,10 @@ impl Raft {
             Input::Stalled { duration } => self.on_stalled(duration),
             Input::Tick => self.on_tick(out),
         }
+
         self.disk.flush(self.now, self.hard_state, &self.log, out);
         self.announce(out);
+
         let mut keeps_both = self.hard_state.term >= term && self.commit >= commit;
         bug!(SNAPSHOT_OVER_NEWER, keeps_both = self.hard_state.term >= term);
         assert!(keeps_both, "term and commit index never decrease");
@@ -229,6 +238,7 @@ impl Raft {
                 .flatten()
                 .min();
         };
+
         let stall = self.disk.stalls_at(self.config.disk_stall_timeout);
         // A stall that was already noticed is checked again with each heartbeat.
         let stall = stall.filter(|at| *at > self.now);
@@ -254,7 +264,10 @@ impl Raft {
         if self.disk.has_failed() {
             return;
         }
+
         self.disk.on_persisted(self.now, write);
+
+        // Each of these steps may have waited for this write.
         self.allow_for_slow_votes();
         self.on_own_vote_persisted(out);
         self.send_delayed_acknowledgment(out);
@@ -263,6 +276,7 @@ impl Raft {
 
     fn on_message(&mut self, from: NodeId, message: Message, out: &mut Vec<Effect>) {
         let Message { term, body } = message;
+        // These messages are handled without adopting the term of their sender.
         match body {
             Body::PreVote { last_index, last_term } => {
                 return self.on_pre_vote(from, term, last_index, last_term, out);
@@ -271,7 +285,7 @@ impl Raft {
                 return coverage_points::VOTE_IGNORED_FOR_LEADER.reach();
             }
             _ if from == self.config.id => return,
-            // An entry is the same in all terms.
+            // Equal indexes and terms mean equal entries, so the term of the sender is irrelevant.
             Body::RepairRequest { first, last, has_lost_state } => {
                 return self.on_repair_request(from, (first, last), has_lost_state, out);
             }
@@ -284,11 +298,13 @@ impl Raft {
             }
             _ => {}
         }
+
         let mut is_stale = term < self.hard_state.term;
         bug!(ACCEPT_STALE_TERM, is_stale = false);
         if is_stale {
             return self.on_stale_message(from, &body, out);
         }
+
         if let Some(what) = self.contradiction(from, term, &body) {
             return out.push(Effect::Contradicted { from, what });
         }
@@ -315,6 +331,7 @@ impl Raft {
         if body.is_of_leader() {
             self.follow(from, out);
         }
+
         match body {
             Body::PreVote { .. } | Body::RepairRequest { .. } | Body::RepairResponse { .. } => {
                 unreachable!("handled before the term was checked")
@@ -372,6 +389,7 @@ impl Raft {
 /// to match.
 fn restore_log(snapshot: SnapshotMeta, entries: Vec<Entry>, terms: CompactedTerms) -> (Log, bool) {
     let after = snapshot.index.next();
+    // The restored entries are valid only if they continue the snapshot.
     let reaches_snapshot = match entries.iter().find(|entry| entry.index >= snapshot.index) {
         Some(entry) if entry.index == snapshot.index => entry.term == snapshot.term,
         Some(entry) => entry.index == after,
@@ -382,6 +400,7 @@ fn restore_log(snapshot: SnapshotMeta, entries: Vec<Entry>, terms: CompactedTerm
                 && (snapshot.index == LogIndex(0) || terms != CompactedTerms::default())
         }
     };
+
     let mut log = Log::with_terms(snapshot, terms);
     if reaches_snapshot {
         for entry in entries.into_iter().filter(|entry| entry.index >= after) {
@@ -451,6 +470,7 @@ impl Raft {
         } else {
             self.first_index().previous()
         };
+        // An unfinished write can still contain the entries after the durable index.
         if compacted <= self.disk.durable() { compacted } else { LogIndex(0) }
     }
 

@@ -44,7 +44,9 @@ impl SeenNumbers {
             self.recent |= 1;
             return true;
         }
+
         let age = self.end - 1 - number;
+        // An older number has left the window, so it may have been seen.
         if age >= WINDOW || self.recent >> age & 1 == 1 {
             return false;
         }
@@ -70,6 +72,7 @@ impl SeenForwards {
         {
             return seen.insert(forward.number);
         }
+
         if self.incarnations.len() == MAX_INCARNATIONS {
             self.incarnations.pop_front();
         }
@@ -116,6 +119,7 @@ impl Raft {
         if proposals.is_empty() {
             return;
         }
+
         if self.disk.has_failed() {
             out.push(Effect::Rejected { ids: ids(&proposals), reason: Rejection::DiskFailed });
         } else if self.leadership.is_some() {
@@ -140,6 +144,7 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) -> Option<(Vec<ProposalId>, Rejection)> {
         let leadership = self.leadership.as_ref().expect("only a leader accepts proposals");
+
         // After its own removal, a leader would never learn whether later entries are committed.
         let mut is_leaving = !self.log.configuration().contains(self.config.id);
         reach!("raft: a leader got a proposal during its own removal", if is_leaving);
@@ -148,6 +153,7 @@ impl Raft {
             coverage_points::PROPOSALS_DURING_TRANSFER.reach();
             return Some((ids(&proposals), Rejection::Transferring));
         }
+
         let lens_bytes =
             proposals.iter().map(|proposal| ENTRY_OVERHEAD_BYTES + proposal.command.len());
         let fitting = leadership.count_fitting(lens_bytes, self.config.max_uncommitted_bytes);
@@ -156,6 +162,7 @@ impl Raft {
             let commands = proposals.into_iter().map(|proposal| Payload::Command(proposal.command));
             self.append_as_leader(commands, out);
         }
+
         if refused.is_empty() {
             return None;
         }
@@ -176,6 +183,7 @@ impl Raft {
                 let mut is_new = leadership.insert_forward(from, forward);
                 bug!(DUPLICATE_FORWARD_APPENDED, is_new = true);
                 if !is_new {
+                    // The first copy may be in the log, so a rejection could be false.
                     coverage_points::FORWARD_REPEATED.reach();
                     return;
                 }
@@ -189,6 +197,7 @@ impl Raft {
             }
             None => Some((ids(&proposals), Rejection::NotLeader { leader: self.leader })),
         };
+
         if let Some((ids, reason)) = refusal {
             self.send(from, Body::ForwardRejected { forward, ids, reason }, out);
         }

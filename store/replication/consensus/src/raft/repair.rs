@@ -86,6 +86,7 @@ impl Raft {
         if !self.is_damaged() {
             return true;
         }
+
         let max_bytes =
             BACKLOG_TAILS * self.config.max_log_tail_bytes / self.config.log_tail_groups;
         // Only the leader's entries can replace a damaged one that is not committed.
@@ -96,6 +97,7 @@ impl Raft {
         {
             return false;
         }
+
         self.repair.backlog_bytes += entries.iter().map(Entry::len_bytes).sum::<usize>();
         true
     }
@@ -105,9 +107,11 @@ impl Raft {
         if !self.is_damaged() || self.now < self.repair.request_at || self.is_installing() {
             return;
         }
+
         self.repair.request_at = self.now + self.config.heartbeat_interval / 2;
         let (first, last) = self.log.damaged_run_after(self.apply.emitted()).unwrap_or_default();
         let body = Body::RepairRequest { first, last, has_lost_state: self.has_lost_state() };
+
         let members = self.log.configuration();
         // A former member repairs its copy only if a leader wants it.
         let others = members
@@ -118,6 +122,7 @@ impl Raft {
         }
     }
 
+    /// `from` needs the commands from `first` to `last`, or a whole state.
     pub(super) fn on_repair_request(
         &mut self,
         from: NodeId,
@@ -125,6 +130,8 @@ impl Raft {
         has_lost_state: bool,
         out: &mut Vec<Effect>,
     ) {
+        // Send the requested commands that are in memory and undamaged here. Any member does this,
+        // whatever its term.
         let held = first.max(self.log.first_index())..=last.min(self.log.last_index());
         let budget = Budget { len_bytes: self.config.max_append_bytes, entries: usize::MAX };
         let mut entries = if held.is_empty() {
@@ -137,12 +144,18 @@ impl Raft {
         if !entries.is_empty() {
             self.send(from, Body::RepairResponse { entries }, out);
         }
+
+        // The log cannot help if the member has lost its state, or if it needs an entry that is
+        // applied here and cannot be sent. A damaged member has no complete state to send.
         let needs_snapshot = has_lost_state || !has_first && first <= self.applied();
         let starts_snapshot = needs_snapshot && !self.is_damaged() && self.can_spare(from);
+
+        // Only a leader tracks damaged members and sends snapshots.
         let now = self.now;
         let until = now + self.config.election_timeout_max;
         let Some(progress) = self.progress_mut(from) else { return };
         progress.on_damaged(until);
+        // The member repeats its request, which must not restart a running transfer.
         if starts_snapshot && progress.state() != ProgressState::Snapshot {
             coverage_points::REPAIRED_BY_SNAPSHOT.reach();
             progress.become_snapshot(now);
@@ -164,13 +177,16 @@ impl Raft {
         if self.leadership.is_some() || self.disk.has_failed() || self.is_installing() {
             return;
         }
+
         for entry in entries.into_iter().filter(Entry::has_command) {
             let index = entry.index;
+            // `Log::repair` ignores a copy of another term, which is a different entry.
             if index > self.apply.emitted() && self.log.repair(entry) {
                 coverage_points::ENTRY_REPAIRED.reach();
                 self.disk.stage_entries(index);
             }
         }
+
         self.disk.flush(self.now, self.hard_state, &self.log, out);
         self.emit_committed(out);
     }
@@ -185,10 +201,13 @@ impl Raft {
         if !self.is_damaged() {
             return;
         }
+
+        // No successor has caught up in time.
         if self.now >= self.repair.elected_at + LEADING_TIMEOUTS * self.config.election_timeout_max
         {
             return self.become_follower(self.hard_state.term);
         }
+
         // A member reports its damage in response to a heartbeat.
         let has_log = |progress: &Progress| {
             progress.matched() == self.log.last_index() && progress.confirmed_round() > 0

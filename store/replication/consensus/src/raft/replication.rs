@@ -34,7 +34,9 @@ impl Raft {
         }
         self.leadership = Some(leadership);
         self.incoming.abort();
-        // The first entry of a log contains the members.
+
+        // The first entry of a log contains the members. Any other leader begins with an empty
+        // entry: by committing it, it learns what is committed (Raft §8).
         let members = (next == LogIndex(1)).then(|| self.log.configuration().clone());
         let first = members.map_or(Payload::NoOp, Payload::Configuration);
         self.append_as_leader(std::iter::once(first), out);
@@ -65,6 +67,7 @@ impl Raft {
             leadership.on_appended(entry.len_bytes());
             self.log.append(entry);
         }
+
         // The write to disk starts before the messages are sent, so that both run in parallel.
         self.disk.flush(self.now, self.hard_state, &self.log, out);
         self.replicate_to_all(out);
@@ -101,11 +104,13 @@ impl Raft {
         let is_in_memory = matched.next() >= self.log.first_index();
         let is_continued = self.continues_after(matched);
         let Some(progress) = self.progress_mut(from) else { return };
+
         progress.on_contact(now);
         progress.on_accepted(matched, now);
         if is_in_memory {
             progress.on_caught_up();
         }
+
         if progress.state() == ProgressState::Snapshot && !progress.awaits_repair(now) {
             // A late response from before the snapshot must not end it.
             if is_in_memory || (is_continued && progress.has_outgrown_snapshot()) {
@@ -118,6 +123,7 @@ impl Raft {
                 out.push(Effect::ReadSnapshot { to: from, index: None, sequence: 0 });
             }
         }
+
         self.advance_commit(out);
         self.replicate_to(from, out);
         self.notify_commit(out);
@@ -133,6 +139,7 @@ impl Raft {
         out: &mut Vec<Effect>,
     ) {
         let now = self.now;
+        // Skip all entries whose term is later than that of the hint: the member cannot have them.
         let (mut found, term) = self.log.last_not_above(hint_index, hint_term);
         if self.config.reads_log_from_disk && term > hint_term {
             found = self.log.last_compacted_not_above(hint_term);
@@ -142,8 +149,10 @@ impl Raft {
         if next < rejected && self.log.term_at(next.previous()) != self.log.term_at(next) {
             coverage_points::HINT_SKIPPED_TERM.reach();
         }
+
         let Some(progress) = self.progress_mut(from) else { return };
         progress.on_contact(now);
+        // The member denies an entry that it has acknowledged.
         if rejected == progress.matched() {
             progress.on_denied();
             if progress.has_lost_log() {
@@ -154,6 +163,7 @@ impl Raft {
                 return self.replicate_to(from, out);
             }
         }
+
         bug!(IGNORE_REJECTION_HINT, return);
         if progress.accepts_rejection(rejected) {
             progress.become_probe(next);
@@ -174,6 +184,7 @@ impl Raft {
             }
         };
         let Some(agreed) = self.log.configuration().agreed(matched) else { return };
+
         // An entry of an earlier term can be on a quorum and still be replaced. Only entries of
         // this term count (Raft §5.4.2).
         let mut is_own = self.log.term_at(agreed) == Some(self.hard_state.term);
@@ -188,19 +199,22 @@ impl Raft {
         if self.log.term_at(self.commit.next()) != Some(self.hard_state.term) {
             coverage_points::OLD_TERM_COMMITTED.reach();
         }
+
         let had_read_index = leadership.knows_commit(self.commit);
         self.commit_to(agreed, out);
         self.replicate_to_all(out);
-        if let Some(leadership) = self
-            .leadership
-            .as_mut()
-            .filter(|_| self.config.defers_appends && agreed == self.log.last_index())
+
+        if self.config.defers_appends
+            && agreed == self.log.last_index()
+            && let Some(leadership) = &mut self.leadership
         {
-            leadership.followers_mut().for_each(|(_, progress)| {
+            for (_, progress) in leadership.followers_mut() {
                 progress.on_all_committed(self.now, agreed, self.config.batching_delay);
-            });
+            }
         }
+
         self.notify_commit(out);
+        // Reads have waited for the first commit of this term.
         if !had_read_index {
             self.start_read_round_if_needed(out);
         }
@@ -225,6 +239,7 @@ impl Raft {
             .followers_mut()
             .filter(|(_, progress)| to_all || progress.is_reading(self.now))
         {
+            // A member may commit only the entries that it is known to share with this leader.
             let commit = self.commit.min(progress.matched());
             if progress.state() == ProgressState::Replicate && progress.on_commit_sent(commit) {
                 let body = Body::Heartbeat { commit, round: 0 };
@@ -251,6 +266,7 @@ impl Raft {
         self.check_transfer(out);
         self.check_disk_stall(out);
         self.hand_over_if_damaged(out);
+
         if self.deferral_deadline().is_some_and(|due| due <= self.now) {
             self.replicate_to_all(out);
         }
@@ -258,13 +274,13 @@ impl Raft {
             coverage_points::READ_HEDGED.reach();
             self.start_round(None, out);
         }
-        if self
-            .leadership
-            .as_mut()
-            .is_some_and(|leadership| leadership.take_commit_notice(self.now))
+        if let Some(leadership) = &mut self.leadership
+            && leadership.take_commit_notice(self.now)
         {
             self.send_commit_notices(true, out);
         }
+
+        // A step above may have ended this leadership.
         let Some(leadership) = &mut self.leadership else { return };
         if !leadership.take_heartbeat(self.now, self.config.until_next_heartbeat(self.now)) {
             return;
@@ -274,6 +290,7 @@ impl Raft {
             let term = self.hard_state.term;
             return self.become_follower(term);
         }
+
         self.forget_former_members();
         self.start_round(None, out);
         if self.leadership.as_ref().is_some_and(|leadership| leadership.is_retention_due(self.now))
@@ -327,6 +344,7 @@ impl Raft {
             }
             return;
         }
+
         let successor = self.best_successor();
         let (Some(leadership), Some(successor)) = (&mut self.leadership, successor) else { return };
         if leadership.is_transferring() {
@@ -336,6 +354,8 @@ impl Raft {
             coverage_points::SLOW_DISK_HANDED_OVER.reach();
             self.on_transfer_leadership(successor, out);
         } else {
+            // The transfer did not end this leadership. The other members elect a leader by
+            // timeout.
             coverage_points::SLOW_DISK_STEPPED_DOWN.reach();
             let term = self.hard_state.term;
             self.become_follower(term);
@@ -356,12 +376,12 @@ impl Raft {
         self.disk.on_failed();
         if self.role == Role::Leader {
             coverage_points::FAILED_DISK_STEPPED_DOWN.reach();
+            // The successor need not wait for its election timeout.
+            if let Some(successor) = self.best_successor() {
+                self.send(successor, Body::TimeoutNow, out);
+            }
         }
-        if self.role == Role::Leader
-            && let Some(successor) = self.best_successor()
-        {
-            self.send(successor, Body::TimeoutNow, out);
-        }
+
         if self.role != self.passive_role() {
             let term = self.hard_state.term;
             self.become_follower(term);
@@ -385,19 +405,24 @@ impl Sender<'_> {
         if progress.check_deferral(self.now) {
             return coverage_points::APPEND_DEFERRED.reach();
         }
+
         // Each iteration adds a message to the window or returns. So there are at most
         // `max_inflight_appends`.
         while progress.may_send(self.config) {
             let is_probe = progress.state() == ProgressState::Probe;
+            // A probe is sent even without entries, because its response shows where the logs
+            // match.
             if progress.next() > self.log.last_index() && !is_probe {
                 return;
             }
+
             let Some(previous_term) = self.previous_term(progress) else {
                 return self.start_snapshot(to, progress, out);
             };
             let budget = Budget { len_bytes: self.config.max_append_bytes, entries: usize::MAX };
             let end = self.log.readable_from(progress.next());
             let entries = match progress.next() >= self.log.first_index() {
+                // The next entry is damaged here, and a damaged entry is never sent.
                 true if end < progress.next() && !is_probe => {
                     return self.start_snapshot(to, progress, out);
                 }
@@ -406,6 +431,7 @@ impl Sender<'_> {
                 false if is_probe => Vec::new(),
                 false => return self.read_from_disk(to, progress, out),
             };
+
             let last = self.append(to, progress, previous_term, entries, out);
             if last < self.log.last_index() && !is_probe && !progress.may_send(self.config) {
                 coverage_points::INFLIGHT_WINDOW_FULL.reach();
@@ -433,6 +459,7 @@ impl Sender<'_> {
         let previous_index = progress.next().previous();
         let commit = self.commit;
         let last = LogIndex(previous_index.0 + entries.len() as u64);
+
         progress.on_sent(last, entries.iter().map(Entry::len_bytes).sum(), self.now);
         progress.on_commit_sent(commit.min(last));
         let body = Body::Append { previous_index, previous_term, entries, commit };
@@ -446,6 +473,7 @@ impl Sender<'_> {
         let Some(previous_term) = self.previous_term(progress) else {
             return self.start_snapshot(to, progress, out);
         };
+
         coverage_points::SILENT_FOLLOWER_QUERIED.reach();
         progress.wait_again(self.now);
         let body = Body::Append {

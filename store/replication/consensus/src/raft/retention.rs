@@ -98,9 +98,11 @@ impl Raft {
         else {
             return;
         };
+
         let now = self.now;
         let retry = self.config.snapshot_retry;
         let appended_bytes = leadership.on_retention_updated(now + retry);
+
         let mut needs = Vec::new();
         for (member, progress) in leadership.followers_mut() {
             progress.measure(now, retry * MEASURED_RETRIES, appended_bytes);
@@ -110,6 +112,7 @@ impl Raft {
                     continue;
                 }
             );
+
             // Until the member responds, the previous leader knows best.
             let need = match progress.state() {
                 ProgressState::Probe if progress.matched() == LogIndex(0) => {
@@ -120,16 +123,19 @@ impl Raft {
                 }
             };
             let is_stalled = now.since(progress.progressed_at()) >= retry * STALLED_RETRIES;
-            needs.extend(
-                need.map(|need| Need { is_stalled: need.is_stalled || is_stalled, ..need }),
-            );
+            if let Some(need) = need {
+                needs.push(Need { is_stalled: need.is_stalled || is_stalled, ..need });
+            }
         }
+
         let followers: Vec<NodeId> = leadership.followers().map(|(id, _)| id).collect();
+        // The next leader may have to send entries to this member, too.
         if !followers.is_empty() {
             let after = self.commit.min(self.disk.durable());
             needs.push(Need { member: self.config.id, after, is_stalled: false });
         }
         needs.extend(self.backup_need());
+
         self.apply.retention = Retention(needs);
         for to in followers {
             self.send(to, Body::Retain { retention: self.apply.retention.clone() }, out);
@@ -152,10 +158,12 @@ impl Raft {
         if !progress.end_read(first) {
             return;
         }
+
         let term = self.hard_state.term;
         let commit = self.commit;
         let mut sender =
             Sender { config: &self.config, log: &self.log, now: self.now, term, commit };
+
         let is_valid = |(entry, index): (&Entry, u64)| {
             entry.index == LogIndex(index)
                 && self.log.compacted_term_at(entry.index) == Some(entry.term)
@@ -167,6 +175,7 @@ impl Raft {
             coverage_points::LOG_NOT_RETAINED.reach();
             return sender.start_snapshot(to, progress, out);
         };
+
         coverage_points::LOG_READ_FROM_DISK.reach();
         sender.append(to, progress, previous_term, entries, out);
         self.replicate_to(to, out);

@@ -214,12 +214,17 @@ impl Raft {
         last: bool,
         out: &mut Vec<Effect>,
     ) {
+        // A member without a disk cannot acknowledge a snapshot, and an installation must finish
+        // first.
         if self.disk.has_failed() || self.is_installing() {
             return;
         }
+
         // A state machine that needs a snapshot does not get the committed entries from the log.
         let mut is_old =
             meta.index <= if self.needs_snapshot() { self.applied() } else { self.commit };
+        // A damaged member also accepts a snapshot below its commit index, if that covers the
+        // damage.
         if let Some(needed) = self.needed_index() {
             is_old = meta.index < needed.min(self.commit.next());
         }
@@ -237,6 +242,7 @@ impl Raft {
             }
             return;
         }
+
         if meta.index <= self.apply.emitted() {
             coverage_points::SNAPSHOT_FOR_LOG_ONLY.reach();
             // After a crash, the state machine is ahead of its log. So only the log needs the
@@ -244,6 +250,7 @@ impl Raft {
             self.incoming.abort();
             return self.install(meta, out);
         }
+
         match self.incoming.on_chunk(&meta, self.hard_state.term, sequence, last) {
             Received::Store => {
                 // This can be the first message of a later term. The state machine must stop
