@@ -94,6 +94,7 @@ impl Backup {
             Some(bump) => Revision(upto.unwrap_or(self.revision()?).0.saturating_add(bump)),
             None => in_backup,
         };
+
         let mut import = Import::new(tables, compacted).map_err(failed)?;
         for entry in self.bucket(layout::KEY)?.entries() {
             let entry = entry.map_err(|source| self.damaged(source))?;
@@ -104,6 +105,7 @@ impl Backup {
             if layout::revision(&entry.key).is_some_and(is_bump) {
                 continue;
             }
+
             let mut record = layout::decode(&entry.key, value).ok_or_else(|| self.no_record())?;
             if upto.is_some_and(|upto| record.revision() > upto) {
                 break;
@@ -115,11 +117,13 @@ impl Backup {
             }
             import.add(record).map_err(failed)?;
         }
+
         for lease in self.leases()? {
             import.add_lease(lease).map_err(failed)?;
         }
         import.add_auth(self.auth()?).map_err(failed)?;
         let unknown_leases = import.grant_missing_leases(LEASE_OF_UNKNOWN_TTL_S).map_err(failed)?;
+
         let kv = import.finish(index, term).map_err(failed)?;
         let view = kv.view();
         let keys = view.key_count();

@@ -143,8 +143,10 @@ impl Wal {
         if self.batch.len_bytes() + len_bytes > MAX_BATCH_BYTES {
             return Err(WalError::BatchTooLarge { len_bytes });
         }
+
         self.batch.put_write(group, write);
         let log = self.groups.entry(group).or_default();
+
         if let Some(meta) = &write.reset {
             coverage_points::RESET.reach();
             log.reset(meta.clone());
@@ -173,13 +175,16 @@ impl Wal {
         if self.batch.is_empty() {
             return Ok(());
         }
+
+        // The recorded bound for terms must be durable before a later term is. Recovery uses it if
+        // the end of the log is lost.
         if self.newest_term > self.noted.term_max {
             self.note_extent().map_err(|error| self.stop(error))?;
         }
+
         let capacity = self.options.segment_bytes.saturating_sub(self.end);
         let written = if format::padded(self.batch.len_bytes()) > capacity {
-            // A log that is never idle must delete its old segments too.
-            self.roll().and_then(|()| self.retire_unneeded().map(drop))
+            self.roll_and_retire()
         } else {
             self.write_batch()
         };
@@ -254,8 +259,9 @@ impl Wal {
     /// [`WalError::Stopped`], as [`Wal::sync`].
     pub fn close(mut self) -> Result<(), WalError> {
         self.sync()?;
-        let marked = self.mark().and_then(|()| self.try_note_extent().map(drop));
-        marked.map_err(|error| self.stop(error))
+        self.mark().map_err(|error| self.stop(error))?;
+        self.try_note_extent().map_err(|error| self.stop(error))?;
+        Ok(())
     }
 
     /// Begins a new segment, because one of the files is damaged. The old ones are deleted as soon
@@ -266,8 +272,9 @@ impl Wal {
     pub fn replace_segments(&mut self) -> Result<(), WalError> {
         self.sync()?;
         self.damaged_upto = self.active.sequence;
-        let rolled = self.roll().and_then(|()| self.try_note_extent().map(drop));
-        rolled.map_err(|error| self.stop(error))
+        self.roll().map_err(|error| self.stop(error))?;
+        self.try_note_extent().map_err(|error| self.stop(error))?;
+        Ok(())
     }
 
     /// Whether the log still needs a segment that it replaces.
@@ -336,11 +343,20 @@ impl Wal {
     }
 
     fn write_batch(&mut self) -> Result<(), DiskError> {
+        debug_assert!(self.stopped.is_none(), "a log writes nothing after a failure");
         let (bytes, checksum) = self.batch.finish(self.active.sequence, self.end, self.next_batch);
         let len_bytes = bytes.len() as u64;
         self.active.file.write_at(self.end, bytes)?;
         segment::sync(self.active.file.as_ref())?;
         self.on_batch_durable(len_bytes, checksum);
+        Ok(())
+    }
+
+    /// Writes the batch to a new segment. A log that is never idle must delete its old segments
+    /// too, so this does not leave that to [`Wal::maintain`].
+    fn roll_and_retire(&mut self) -> Result<(), DiskError> {
+        self.roll()?;
+        self.retire_unneeded()?;
         Ok(())
     }
 
@@ -363,17 +379,19 @@ impl Wal {
                 },
             );
         }
+
         self.batch.put_summary(false);
         coverage_points::ROLLED.reach();
+
         let sequence = self.active.sequence + 1;
         let (bytes, checksum) = self.batch.finish(sequence, BLOCK_BYTES, self.next_batch);
         let len_bytes = bytes.len() as u64;
         let header = format::SegmentHeader::new(&self.options, sequence, self.next_batch);
+
         self.active = Segment::create(self.disk.as_ref(), &self.dir, &header, bytes)?;
         self.end = BLOCK_BYTES;
         self.usage.on_new_segment(sequence);
         self.on_batch_durable(len_bytes, checksum);
-
         Ok(())
     }
 
@@ -382,6 +400,7 @@ impl Wal {
         assert!(self.end.is_multiple_of(BLOCK_BYTES), "batches begin at blocks");
         self.active.len_bytes = self.active.len_bytes.max(self.end);
         self.usage.on_batch(self.end);
+
         self.written_bytes += len_bytes;
         self.next_batch = self.next_batch.next(checksum);
         self.progress.write(self.next_batch.number);
@@ -393,6 +412,7 @@ impl Wal {
         if self.retire_unneeded()? {
             return Ok(true);
         }
+
         if self.usage.segment_count() > MAX_PINNED_SEGMENTS
             && self.usage.oldest() > self.damaged_upto
             && let Some((idle, newest)) =
@@ -401,9 +421,11 @@ impl Wal {
             self.move_entries(&idle, newest)?;
             return Ok(true);
         }
+
         if self.fill_ahead()? {
             return Ok(true);
         }
+
         // While the recorded length is beyond the end of the log, a file that was truncated
         // anywhere in its used part is shorter.
         let is_grown =
@@ -411,6 +433,7 @@ impl Wal {
         if (self.noted.sequence != self.active.sequence || is_grown) && self.try_note_extent()? {
             return Ok(true);
         }
+
         self.mark()?;
         Ok(false)
     }
@@ -420,12 +443,14 @@ impl Wal {
     fn retire_unneeded(&mut self) -> Result<bool, DiskError> {
         assert!(self.batch.is_empty(), "floors are durable before they cost a segment");
         let before = self.usage.segment_count();
+
         // Few at a time, because appends wait for this.
         while let Some(oldest) = self.usage.unneeded(|group| self.floor(group))
             && (oldest <= self.damaged_upto
                 || !self.usage.is_retained(&self.retentions, self.limits))
             && before - self.usage.segment_count() < RETIRED_AT_A_TIME
         {
+            // The file of a damaged segment is never used again.
             let max_spare_bytes =
                 if oldest <= self.damaged_upto { 0 } else { 2 * self.options.segment_bytes };
             match segment::retire(self.disk.as_ref(), &self.dir, oldest, max_spare_bytes) {
@@ -449,6 +474,8 @@ impl Wal {
             let offsets = BLOCK_BYTES..self.usage.end_of(sequence);
             match scan::for_each_batch(self.disk.as_ref(), &self.dir, sequence, offsets, apply) {
                 Err(WalError::Corrupt { .. } | WalError::Disk(DiskError::NotFound { .. })) => {
+                    // These entries cannot be moved. The segment is deleted as soon as this node
+                    // does not need it.
                     self.damaged_upto = sequence;
                     return Ok(());
                 }
@@ -456,6 +483,7 @@ impl Wal {
             }
             logs.groups.retain(|group, _| idle.contains(group));
         }
+
         for (group, replay::GroupReplay { mut entries, .. }) in logs.groups {
             let floor = self.floor(group);
             entries.retain(|entry| entry.index > floor);
@@ -478,6 +506,7 @@ impl Wal {
         if step == 0 || from + step > wanted {
             return Ok(false);
         }
+
         match self
             .active
             .file
@@ -487,6 +516,7 @@ impl Wal {
             Err(DiskError::Full { .. }) => return Ok(false),
             written => written?,
         }
+
         segment::sync(self.active.file.as_ref())?;
         self.active.len_bytes += step;
         Ok(true)
@@ -504,6 +534,7 @@ impl Wal {
 
     fn note_extent(&mut self) -> Result<(), DiskError> {
         segment::sync(self.active.file.as_ref())?;
+
         let term_max =
             self.noted.term_max.max(Term(self.newest_term.0.saturating_add(TERMS_AHEAD)));
         let Segment { sequence, len_bytes, .. } = self.active;
@@ -530,6 +561,7 @@ impl Wal {
             Err(DiskError::Full { .. }) => return Ok(()),
             written => written?,
         }
+
         self.active.len_bytes = self.active.len_bytes.max(self.end + bytes.len() as u64);
         self.marked = true;
         Ok(())

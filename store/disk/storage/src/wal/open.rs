@@ -73,6 +73,7 @@ impl Wal {
         let mut noted = Extent::read(disk.as_ref(), dir)?.ok_or_else(unknown)?;
         let progress = Progress::open(disk.as_ref(), dir)?;
         noted.next_batch = noted.next_batch.max(progress.read());
+
         let mut sequences: Vec<u64> =
             disk.list(dir)?.iter().filter_map(|name| segment::parse_name(name)).collect();
         let is_new = sequences.is_empty() && noted == Extent::default();
@@ -81,12 +82,14 @@ impl Wal {
             write_first_segment(disk.as_ref(), dir, &header, BTreeMap::new())?;
             sequences.push(header.sequence);
         }
+
         let mut replayed = recovery::replay(disk.as_ref(), dir, &options, &sequences, noted)?;
         if replayed.recovered.damage.is_some() {
             let sequence = noted.sequence.max(sequences.last().copied().unwrap_or(0)) + 1;
             replayed = rewrite(disk.as_ref(), dir, &options, replayed, &mut noted, sequence)?;
             sequences.push(sequence);
         }
+
         let Replayed { recovered, usage, last_batch } = replayed;
         let last = last_batch.expect("a log without damage has a batch");
         let active = Segment::open(disk.as_ref(), dir, sequences[sequences.len() - 1])?;
@@ -98,11 +101,14 @@ impl Wal {
         active.file.write_at(last.offset, &blocks)?;
         segment::sync(active.file.as_ref())?;
         disk.sync_dir(dir)?;
+
+        // A repaired log no longer needs its old segments. They are set aside, not deleted.
         if sequences[0] < usage.oldest() {
             set_aside(disk.as_ref(), dir, &|name| {
                 segment::parse_name(name).is_some_and(|old| old < usage.oldest())
             })?;
         }
+
         let mut wal = Wal {
             disk,
             dir: dir.to_path_buf(),
@@ -127,12 +133,17 @@ impl Wal {
             damaged_upto: 0,
             stopped: None,
         };
+
+        // The next batch overwrites the doubtful one, so it must record what that one may have
+        // promised.
         if recovered.doubtful.is_some() {
             for (id, group) in &recovered.groups {
                 wal.append(*id, &group.promises())?;
             }
             wal.sync()?;
         }
+
+        // A new log allocates its space now, so that the first syncs need not wait for that.
         while is_new && wal.fill_ahead()? {}
         wal.try_note_extent()?;
         Ok((wal, recovered))
@@ -163,6 +174,7 @@ fn rewrite(
     let Recovered { groups, doubtful, damage, .. } = damaged.recovered;
     noted.term_max = noted.term_max.max(Term(newest_term(&groups).0.saturating_add(TERMS_AHEAD)));
     noted.write(disk, dir)?;
+
     let number = noted.next_batch.max(damaged.last_batch.map_or(0, |last| last.next.number))
         + SKIPPED_BATCHES;
     write_first_segment(
@@ -171,11 +183,13 @@ fn rewrite(
         &SegmentHeader::new(options, sequence, BatchId { number, previous: 0 }),
         groups,
     )?;
+
     let mut replayed = recovery::replay(disk, dir, options, &[sequence], *noted)?;
     if let Some(again) = replayed.recovered.damage {
         let source = std::io::Error::other("the disk does not return what was just written").into();
         return Err(DiskError::Failed { op: "repair", path: again.file, source }.into());
     }
+
     replayed.recovered.doubtful = doubtful;
     replayed.recovered.damage = damage;
     Ok(replayed)

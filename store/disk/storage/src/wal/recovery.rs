@@ -109,6 +109,7 @@ pub(super) fn replay(
     sequences: &[u64],
     noted: Extent,
 ) -> Result<Replayed, WalError> {
+    // Check all headers first: the scan of a segment needs the first batch of the next one.
     let mut segments = Vec::new();
     for sequence in sequences {
         let reader = SegmentReader::open(disk, dir, *sequence)?;
@@ -125,6 +126,7 @@ pub(super) fn replay(
         }
         segments.push((reader, header.map(|header| header.first_batch)));
     }
+
     let logs = Logs::starting_at(sequences.first().copied().unwrap_or_default());
     let mut replay =
         Replay { dir, logs, last: None, tail: Tail::Nothing, may_hide_batch: false, damage: None };
@@ -140,6 +142,7 @@ pub(super) fn replay(
             replay.note(reader.sequence, 0, "the header of a segment is damaged");
         }
     }
+
     let (sequence, len_bytes) =
         segments.last().map_or((0, 0), |(newest, _)| (newest.sequence, newest.len_bytes));
     replay.check_end(noted, Extent { sequence, len_bytes, ..noted });
@@ -184,6 +187,7 @@ impl Replay<'_> {
                 self.apply(claim.id, batch);
                 continue;
             }
+
             if let Some(last) =
                 self.last.as_ref().filter(|_| self.end() == (reader.sequence, offset))
             {
@@ -207,6 +211,7 @@ impl Replay<'_> {
         if !is_next {
             self.bridge(id, &batch);
         }
+
         match format::records(&batch.bytes) {
             Ok(records) => {
                 if matches!(records.first(), Some((_, Record::Summary { is_first: true }, _))) {
@@ -220,6 +225,7 @@ impl Replay<'_> {
                 self.logs.on_missing_batches();
             }
         }
+
         self.logs.usage.on_batch(batch.end());
         self.may_hide_batch = batch.outline().is_empty();
         self.last = Some(batch);
@@ -235,6 +241,7 @@ impl Replay<'_> {
             id.number == last.next.number + 1 && !self.may_hide_batch
                 || id.number == last.next.number && last.outline().is_empty()
         };
+
         let [_, previous] = format::outlines(&batch.bytes);
         let outline = batch
             .bytes
@@ -263,6 +270,7 @@ impl Replay<'_> {
         else {
             return;
         };
+
         self.note(sequence, offset, reason);
         let is_only_one =
             noted.missing_in(Extent { next_batch: next_batch + 1, ..found }).is_none();
@@ -278,11 +286,14 @@ impl Replay<'_> {
             coverage_points::ENTRIES_LOST.reach();
             self.note(self.logs.usage.oldest(), 0, "earlier segments are missing");
         }
+
         let place = self.place(sequence, offset, "the last batch is incomplete or damaged");
+        // Without a bound for terms, no `Loss` can describe what is missing.
         if term_max == Term(0) && (self.logs.lacks_batches || matches!(self.tail, Tail::Unknown)) {
             let Damage { file, offset, reason } = self.damage.unwrap_or(place);
             return Err(WalError::Corrupt { file, offset, reason });
         }
+
         let terms = self
             .logs
             .groups
@@ -322,10 +333,13 @@ fn doubt(groups: &mut BTreeMap<GroupId, RecoveredGroup>, tail: Tail, term_max: T
         Tail::Nothing | Tail::Outlined(_) => return false,
         Tail::Unknown => {
             groups.entry(UNKNOWN_GROUPS).or_default();
-            groups.values_mut().for_each(|group| group.lose(Loss::of_terms(term_max, false)));
+            for group in groups.values_mut() {
+                group.lose(Loss::of_terms(term_max, false));
+            }
             return true;
         }
     };
+
     coverage_points::TAIL_TRUNCATED.reach();
     let mut losses: BTreeMap<GroupId, Loss> = BTreeMap::new();
     for (id, record, _) in outline {
@@ -348,6 +362,7 @@ fn doubt(groups: &mut BTreeMap<GroupId, RecoveredGroup>, tail: Tail, term_max: T
         };
         losses.entry(id).and_modify(|known| *known = known.and(loss)).or_insert(loss);
     }
+
     for (id, loss) in losses {
         let group = groups.entry(id).or_default();
         if loss != Loss::default() {
